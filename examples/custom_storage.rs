@@ -1,7 +1,8 @@
-//! A custom durable log, and 3 nodes that use it. The test at the end runs the conformance suite on the log.
+//! A custom durable log, and 3 nodes that use it. The test at the end runs the conformance suite on
+//! the log.
 //!
-//! The log is a file with a line of JSON for each batch. A write appends and syncs a line, and a start replays all lines. A last line that
-//! a crash has torn is invalid JSON, and is truncated.
+//! The log is a file with a line of JSON for each batch. A write appends and syncs a line, and a
+//! start replays all lines. A last line that a crash has torn is invalid JSON, and is truncated.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -67,7 +68,8 @@ impl Contents {
             _ => {}
         }
     }
-    /// Replays the file, and returns the store ID. The first line holds the owner's name and the store ID; a new file gets `owner`.
+    /// Replays the file, and returns the store ID. The first line holds the owner's name and the
+    /// store ID; a new file gets `owner`.
     fn open(&mut self, path: &Path, owner: &(String, u64)) -> io::Result<u64> {
         let mut file = OpenOptions::new()
             .create(true)

@@ -1,5 +1,6 @@
-//! A custom transport over Unix sockets, and 3 nodes that use it. Each node listens on a socket that is named after its ID, in a shared
-//! directory. A test at the end runs the conformance suite on the transport.
+//! A custom transport over Unix sockets, and 3 nodes that use it. Each node listens on a socket
+//! that is named after its ID, in a shared directory. A test at the end runs the conformance suite
+//! on the transport.
 
 use std::{
     collections::BTreeMap, error::Error, fs, io, path::PathBuf, sync::Arc, task, time::Duration,
@@ -23,7 +24,8 @@ type QueuedFrame = (Frame, OwnedSemaphorePermit);
 struct UnixSockets {
     directory: PathBuf,
     hello: Frame, // the first frame of a connection: cluster, engine and protocol version, and the sender's ID
-    /// The send queue of each peer and lane, with its capacity in bytes. Each lane has its own connection, so that lanes do not block each other.
+    /// The send queue of each peer and lane, with its capacity in bytes. Each lane has its own
+    /// connection, so that lanes do not block each other.
     lanes: BTreeMap<(NodeId, Lane), (mpsc::UnboundedSender<QueuedFrame>, Arc<Semaphore>)>,
     arrivals: Option<mpsc::Receiver<TransportEvent>>,
     tasks: tokio::task::JoinSet<()>, // aborted when the transport is dropped
@@ -96,7 +98,8 @@ impl Transport for UnixSockets {
     }
 }
 
-/// Sends the frames of a lane, and reconnects after errors. Frames that are queued when a connection breaks are dropped.
+/// Sends the frames of a lane, and reconnects after errors. Frames that are queued when a
+/// connection breaks are dropped.
 async fn dial(path: PathBuf, hello: Frame, mut queue: mpsc::UnboundedReceiver<QueuedFrame>) {
     loop {
         if let Ok(mut socket) = UnixStream::connect(&path).await {

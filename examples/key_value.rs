@@ -1,4 +1,5 @@
-//! A replicated key-value service: a state machine, a durable log, TCP between the members, and an exactly-once client.
+//! A replicated key-value service: a state machine, a durable log, TCP between the members, and an
+//! exactly-once client.
 //!
 //! Start 3 members, each in its own terminal:
 //!
@@ -17,8 +18,9 @@
 //! cargo run --example key_value -- delete color
 //! ```
 //!
-//! On several machines, pass the same `--peers` to every member, and the same `--endpoints` to every member and client.
-//! This example authenticates nobody. `docs/deployment.md` and `docs/clients.md` show how to secure both ports.
+//! On several machines, pass the same `--peers` to every member, and the same `--endpoints` to
+//! every member and client. This example authenticates nobody. `docs/deployment.md` and
+//! `docs/clients.md` show how to secure both ports.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -36,14 +38,17 @@ use serde::{Deserialize, Serialize};
 use tokio::signal::ctrl_c;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// The name of the cluster. A member rejects peers, clients and data directories of a cluster with another name.
+/// The name of the cluster. A member rejects peers, clients and data directories of a cluster with
+/// another name.
 const CLUSTER: &str = "key-value";
 
-/// The replicated state. Every member has a copy, and applies the same commands to it in the same order.
+/// The replicated state. Every member has a copy, and applies the same commands to it in the same
+/// order.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Store(BTreeMap<String, String>);
 
-/// A write. Commands are stored in the log, so add new variants at the end and leave the existing variants unchanged.
+/// A write. Commands are stored in the log, so add new variants at the end and leave the existing
+/// variants unchanged.
 #[derive(Serialize, Deserialize)]
 enum Command {
     Put {
@@ -64,7 +69,8 @@ enum Command {
 #[derive(Serialize, Deserialize)]
 enum Response {
     Applied,
-    /// The comparison of a compare-and-set failed, and the store is unchanged. `actual` is `None` if the key does not exist.
+    /// The comparison of a compare-and-set failed, and the store is unchanged. `actual` is `None`
+    /// if the key does not exist.
     Mismatch {
         actual: Option<String>,
     },
@@ -74,8 +80,8 @@ impl StateMachine for Store {
     type Command = Command;
     type Response = Response;
 
-    // Runs on every member, and again when a restarted member replays its log. So `apply` must be deterministic: no clock, no
-    // randomness, no I/O.
+    // Runs on every member, and again when a restarted member replays its log. So `apply` must be
+    // deterministic: no clock, no randomness, no I/O.
     fn apply(&mut self, _at: ApplyContext, command: Command) -> Response {
         match command {
             Command::Put { key, value } => self.0.insert(key, value),
@@ -180,8 +186,9 @@ async fn run_member(
     let peers: Vec<(u64, String)> = (1..).zip(peers).collect();
     let mut terminate = signal(SignalKind::terminate())?;
 
-    // The first start bootstraps the cluster with these members. A later start recovers the store from the data directory.
-    // The features select the engine, Raft by default. A service should pin it with `.engine::<Raft>()`.
+    // The first start bootstraps the cluster with these members. A later start recovers the store
+    // from the data directory. The features select the engine, Raft by default. A service should
+    // pin it with `.engine::<Raft>()`.
     let node = Node::builder(
         CLUSTER,
         id,
@@ -206,17 +213,20 @@ async fn run_member(
             _ = ctrl_c() => {}
         }
     };
-    // After the signal, the node transfers leadership, finishes the requests in flight and closes its log.
+    // After the signal, the node transfers leadership, finishes the requests in flight and closes
+    // its log.
     Ok(node.run_until(stop).await?)
 }
 
-/// Returns a client that tries the other members when a member does not respond. A service creates its client once and keeps it.
+/// Returns a client that tries the other members when a member does not respond. A service creates
+/// its client once and keeps it.
 fn connect(endpoints: Vec<String>) -> Client<Store> {
     let members = (1_u64..).zip(endpoints);
     Client::with_config(Remote::members(CLUSTER, members), ClientConfig::default())
 }
 
-/// Prints the value of `key`. The read is linearizable: it sees every write that was acknowledged before.
+/// Prints the value of `key`. The read is linearizable: it sees every write that was acknowledged
+/// before.
 async fn get(client: Client<Store>, key: String) -> Result<(), Box<dyn Error>> {
     let value = client
         .query(&key)
@@ -228,10 +238,12 @@ async fn get(client: Client<Store>, key: String) -> Result<(), Box<dyn Error>> {
 
 /// Executes `command` exactly once.
 ///
-/// The client numbers its commands within a session, and the members respond to a retry with the stored response. Without that, the retry
-/// of a successful compare-and-set would report a mismatch.
+/// The client numbers its commands within a session, and the members respond to a retry with the
+/// stored response. Without that, the retry of a successful compare-and-set would report a
+/// mismatch.
 async fn execute(client: Client<Store>, command: Command) -> Result<(), Box<dyn Error>> {
-    // An error states whether the command may have been applied: see `quorate::Error::may_have_happened`.
+    // An error states whether the command may have been applied: see
+    // `quorate::Error::may_have_happened`.
     let response = client.execute(&command).await?;
     // If closing fails, the session expires later.
     let _ = client.close().await;

@@ -1,10 +1,11 @@
-//! A job that only the leader runs, with fencing. The job publishes the count to a dashboard outside the cluster.
+//! A job that only the leader runs, with fencing. The job publishes the count to a dashboard
+//! outside the cluster.
 //!
-//! A deposed leader may not have noticed yet, and its last request may arrive late. So each request carries the leader's term, and the
-//! dashboard rejects an old term.
+//! A deposed leader may not have noticed yet, and its last request may arrive late. So each request
+//! carries the leader's term, and the dashboard rejects an old term.
 //!
-//! The job may skip a count. For a side effect that must not be lost use `quorate::outbox`, and for a command at a given time use
-//! `StateMachine::next_timer`.
+//! The job may skip a count. For a side effect that must not be lost use `quorate::outbox`, and for
+//! a command at a given time use `StateMachine::next_timer`.
 
 use std::error::Error;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -84,7 +85,8 @@ async fn run_while_leading<J: Future>(node: Node<Counter>, job: impl Fn(Generati
     }
 }
 
-/// Publishes the count periodically. The read is linearizable, but a new leader may publish a newer count before this request arrives.
+/// Publishes the count periodically. The read is linearizable, but a new leader may publish a newer
+/// count before this request arrives.
 async fn publish(node: Node<Counter>, dashboard: Arc<Dashboard>, term: Generation) {
     loop {
         if let Ok(count) = node.read(|counter| counter.0).await {

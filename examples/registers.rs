@@ -1,8 +1,8 @@
-//! Leaderless registers in 3 processes, with files and TCP. The processes agree once on an owner, and increment a counter with
-//! compare-and-set, also after a process is killed.
+//! Leaderless registers in 3 processes, with files and TCP. The processes agree once on an owner,
+//! and increment a counter with compare-and-set, also after a process is killed.
 //!
-//! Without arguments, the program starts 3 child processes of itself and sends them each other's addresses. A child reads commands from
-//! standard input, and prints a line for each command.
+//! Without arguments, the program starts 3 child processes of itself and sends them each other's
+//! addresses. A child reads commands from standard input, and prints a line for each command.
 
 use std::error::Error;
 use std::io::{BufRead, BufReader, Lines, Write, stdin};
@@ -41,7 +41,8 @@ async fn increment(registers: &Registers, key: &'static str) -> Result<u64, Regi
     }
 }
 
-/// Runs a child: prints its address, reads the addresses of all children, and then executes a command per line.
+/// Runs a child: prints its address, reads the addresses of all children, and then executes a
+/// command per line.
 async fn run_child(node: u64, directory: &str) -> Outcome<()> {
     let listener = Tcp::listen("127.0.0.1:0").await?;
     println!("{}", listener.local_addr());

@@ -17,8 +17,8 @@ use crate::{StartError, StateMachine};
 
 /// Selects the engine that wrote the node's log, or [`DefaultEngine`] for a new log.
 ///
-/// Cargo unifies the features of all crates in a program. Because the log decides, a dependency that enables another engine does not prevent
-/// a node from opening its log.
+/// Cargo unifies the features of all crates in a program. Because the log decides, a dependency
+/// that enables another engine does not prevent a node from opening its log.
 #[derive(Clone, Copy, Debug)]
 pub struct AutoEngine;
 
@@ -63,7 +63,8 @@ const ENABLED: &[EngineName] = &[
     Paxos::NAME,
 ];
 
-/// Warns if this build has several engines. The warning appears once, because a host may start thousands of groups.
+/// Warns if this build has several engines. The warning appears once, because a host may start
+/// thousands of groups.
 fn warn_if_ambiguous() {
     static WARNING: Once = Once::new();
     if ENABLED.len() > 1 {

@@ -1,4 +1,5 @@
-//! Backups: their description, and how a new cluster is bootstrapped from a backup. [`Node::backup`](crate::runtime::Node::backup) takes a backup.
+//! Backups: their description, and how a new cluster is bootstrapped from a backup.
+//! [`Node::backup`](crate::runtime::Node::backup) takes a backup.
 
 #[cfg(feature = "client")]
 #[doc(inline)]

@@ -1,4 +1,5 @@
-//! Exactly-once clients: how a [`Client`](crate::Client) reaches the members, and who may use a [`ClientListener`](crate::ClientListener).
+//! Exactly-once clients: how a [`Client`](crate::Client) reaches the members, and who may use a
+//! [`ClientListener`](crate::ClientListener).
 
 #[doc(inline)]
 pub use client::{

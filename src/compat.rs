@@ -1,8 +1,10 @@
-//! Released names and paths that have a replacement. All of them keep compiling, and none appears in the documentation.
+//! Released names and paths that have a replacement. All of them keep compiling, and none appears
+//! in the documentation.
 
 #![allow(deprecated, reason = "this module defines the deprecated items")]
 
-/// Re-exports the names that releases 0.1.0 and 0.1.1 had at the crate root. The list is closed: a new item goes into a module.
+/// Re-exports the names that releases 0.1.0 and 0.1.1 had at the crate root. The list is closed: a
+/// new item goes into a module.
 macro_rules! released_root_paths {
     () => {
         #[cfg(feature = "client")]

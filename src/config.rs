@@ -1,4 +1,5 @@
-//! The options of all parts. Each type has a default, a setter for each option, and a `check` that names a value outside of its range.
+//! The options of all parts. Each type has a default, a setter for each option, and a `check` that
+//! names a value outside of its range.
 
 #[cfg(feature = "client")]
 #[doc(inline)]

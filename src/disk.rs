@@ -1,4 +1,5 @@
-//! A state in an embedded database: implement [`DiskStateMachine`], and give the node an [`OnDisk`].
+//! A state in an embedded database: implement [`DiskStateMachine`], and give the node an
+//! [`OnDisk`].
 
 #[doc(inline)]
 pub use node::{

@@ -1,4 +1,5 @@
-//! For authors of an engine: the [`Engine`] trait, its events and effects, and the parts that leaders of several engines share.
+//! For authors of an engine: the [`Engine`] trait, its events and effects, and the parts that
+//! leaders of several engines share.
 
 #[doc(hidden)]
 #[allow(deprecated, reason = "released paths")]
@@ -15,15 +16,18 @@ pub use consensus_api::{
 #[cfg(feature = "__engine")]
 pub use crate::auto_engine::AutoEngine;
 
-/// The engine of a new log if the service names none: the first enabled of `paxos`, `multi-paxos` and `raft`.
+/// The engine of a new log if the service names none: the first enabled of `paxos`, `multi-paxos`
+/// and `raft`.
 #[cfg(feature = "paxos")]
 pub type DefaultEngine = crate::Paxos;
 
-/// The engine of a new log if the service names none: the first enabled of `paxos`, `multi-paxos` and `raft`.
+/// The engine of a new log if the service names none: the first enabled of `paxos`, `multi-paxos`
+/// and `raft`.
 #[cfg(all(feature = "multi-paxos", not(feature = "paxos")))]
 pub type DefaultEngine = crate::MultiPaxos;
 
-/// The engine of a new log if the service names none: the first enabled of `paxos`, `multi-paxos` and `raft`.
+/// The engine of a new log if the service names none: the first enabled of `paxos`, `multi-paxos`
+/// and `raft`.
 #[cfg(all(feature = "raft", not(feature = "multi-paxos"), not(feature = "paxos")))]
 pub type DefaultEngine = crate::Raft;
 

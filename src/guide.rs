@@ -1,5 +1,6 @@
-//! The manual. Its pages are the files in the directory `docs` of the repository. `cargo xtask ci book` builds them as a searchable book,
-//! which also has the diagrams and the pages for maintainers.
+//! The manual. Its pages are the files in the directory `docs` of the repository.
+//! `cargo xtask ci book` builds them as a searchable book, which also has the diagrams and the
+//! pages for maintainers.
 //!
 //! | part | pages |
 //! |---|---|
@@ -20,7 +21,8 @@ macro_rules! pages {
     };
     ($script:expr; $($(#[$when:meta])* $module:ident $name:literal,)*) => {$(
         $(#[$when])*
-        // Only rustdoc reads the page. Otherwise each edit of the manual would rebuild this crate and all tests.
+        // Only rustdoc reads the page. Otherwise each edit of the manual would rebuild this crate
+        // and all tests.
         #[cfg_attr(any(doc, doctest), doc = include_str!(concat!("../docs/", $name, ".md")))]
         #[doc = ""]
         #[doc = $script]
@@ -42,7 +44,8 @@ pages! {
     testing_a_service "testing-a-service",
     own_port "own-port",
     groups "groups",
-    // The extension crates test the examples of these 3 pages, so that this crate's doctests need not build those crates.
+    // The extension crates test the examples of these 3 pages, so that this crate's doctests need
+    // not build those crates.
     #[cfg(not(doctest))] partitions "partitions",
     #[cfg(not(doctest))] transactions "transactions",
     #[cfg(not(doctest))] coordination "coordination",

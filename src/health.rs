@@ -1,4 +1,5 @@
-//! The health model: the result of [`Node::health`](crate::runtime::Node::health), and the findings that parts and services add to it.
+//! The health model: the result of [`Node::health`](crate::runtime::Node::health), and the findings
+//! that parts and services add to it.
 
 #[doc(inline)]
 pub use consensus_api::health::{

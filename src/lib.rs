@@ -1,5 +1,5 @@
-//! Replicated state machines. You implement [`StateMachine`], and a cluster of nodes applies the same commands in the same order on every
-//! node, despite crashes, restarts and network faults.
+//! Replicated state machines. You implement [`StateMachine`], and a cluster of nodes applies the
+//! same commands in the same order on every node, despite crashes, restarts and network faults.
 //!
 //! ```
 //! use quorate::{ApplyContext, StateMachine};
@@ -53,8 +53,8 @@
 //!
 //! # A service on several machines
 //!
-//! Each machine runs one member and a listener for clients. A remote client cannot send a closure, so it reads by sending a query, which
-//! the state machine answers through [`Queryable`].
+//! Each machine runs one member and a listener for clients. A remote client cannot send a closure,
+//! so it reads by sending a query, which the state machine answers through [`Queryable`].
 //!
 //! ```no_run
 //! # use std::error::Error;
@@ -103,13 +103,16 @@
 //! }
 //! ```
 //!
-//! Methods of [`Node`] add, replace and remove members, such as `node.add_learner(4, "10.0.0.4:7000")`. `docs/membership.md` has the steps.
+//! Methods of [`Node`] add, replace and remove members, such as
+//! `node.add_learner(4, "10.0.0.4:7000")`. `docs/membership.md` has the steps.
 //!
 //! # Observing a node
 //!
-//! * A node logs through `tracing`. Install a subscriber, such as `tracing_subscriber::fmt::init()`, or the events are lost.
-//! * `node.status()` and `node.watch()` return the [`Status`]. Its field `notes` holds warnings for operators, and `stopped` holds the reason
-//!   why the node has stopped. A stopped node does not end the process.
+//! * A node logs through `tracing`. Install a subscriber, such as
+//!   `tracing_subscriber::fmt::init()`, or the events are lost.
+//! * `node.status()` and `node.watch()` return the [`Status`]. Its field `notes` holds warnings for
+//!   operators, and `stopped` holds the reason why the node has stopped. A stopped node does not
+//!   end the process.
 //! * Error messages name the remedy, also when `main` returns the error.
 //!
 //! # Assembling a node
@@ -126,26 +129,31 @@
 //!
 //! # Throughput and memory
 //!
-//! * A node is a task of the tokio runtime in which it is started. On a small machine, a current-thread runtime has the highest throughput:
+//! * A node is a task of the tokio runtime in which it is started. On a small machine, a
+//!   current-thread runtime has the highest throughput:
 //!   `#[tokio::main(flavor = "current_thread")]`.
-//! * Set `lto = "fat"` and `codegen-units = 1` in your release profile, because a node consists of many small crates.
-//! * If the state of your service shrinks, `tikv-jemallocator` with its feature `background_threads` returns the memory to the system.
+//! * Set `lto = "fat"` and `codegen-units = 1` in your release profile, because a node consists of
+//!   many small crates.
+//! * If the state of your service shrinks, `tikv-jemallocator` with its feature
+//!   `background_threads` returns the memory to the system.
 //!
 //! `docs/performance.md` has measurements, and `docs/configuration.md` lists every option.
 //!
 //! # Features
 //!
-//! Features are additive, with one exception. If a service names no engine, a new log gets the first enabled of `paxos`, `multi-paxos` and
-//! `raft`. A dependency may enable another engine, so **name the engine** with `.engine::<Raft>()`. A log belongs to its engine: a node with
-//! another engine refuses to start. [`admin::change_engine`] converts the data.
+//! Features are additive, with one exception. If a service names no engine, a new log gets the
+//! first enabled of `paxos`, `multi-paxos` and `raft`. A dependency may enable another engine, so
+//! **name the engine** with `.engine::<Raft>()`. A log belongs to its engine: a node with another
+//! engine refuses to start. [`admin::change_engine`] converts the data.
 //!
 //! * `raft` (default): the Raft engine.
 //! * `multi-paxos`: the Multi-Paxos engine.
-//! * `paxos`, or `paxos-leaderless`: single-decree Paxos for each log slot, without a leader and with a fixed membership. This feature also adds
-//!   the module `registers`, which replicates write-once and compare-and-set values without a log.
+//! * `paxos`, or `paxos-leaderless`: single-decree Paxos for each log slot, without a leader and
+//!   with a fixed membership. This feature also adds the module `registers`, which replicates
+//!   write-once and compare-and-set values without a log.
 //! * `tcp` (default): TCP between members.
-//! * `tls`: TLS with certificates between members (`transport::Tls`). With `client`, also between clients and members (`client::ListenerTls`,
-//!   `client::ClientTls`).
+//! * `tls`: TLS with certificates between members (`transport::Tls`). With `client`, also between
+//!   clients and members (`client::ListenerTls`, `client::ClientTls`).
 //! * `file` (default): logs and snapshots in files.
 //! * `client` (default): exactly-once clients, in process and over TCP.
 //! * `json`, `protobuf`: commands, responses and snapshots as JSON, or as `prost` messages.
@@ -220,7 +228,8 @@ pub use crate::compiled::COMPILED_ENGINES;
 
 compat::released_root_paths!();
 
-/// A handle of a running node. [`Node::builder`](runtime::Node::builder) creates a node, and [`runtime::Node`] lists all methods.
+/// A handle of a running node. [`Node::builder`](runtime::Node::builder) creates a node, and
+/// [`runtime::Node`] lists all methods.
 ///
 /// | purpose | methods |
 /// |---|---|
@@ -234,15 +243,17 @@ compat::released_root_paths!();
 #[cfg(feature = "__engine")]
 pub type Node<S> = runtime::Node<S, AutoEngine>;
 
-/// A handle of a running node. This build enables no engine, so the builder needs an engine of your own. [`runtime::Node`] lists all methods.
+/// A handle of a running node. This build enables no engine, so the builder needs an engine of your
+/// own. [`runtime::Node`] lists all methods.
 #[cfg(not(feature = "__engine"))]
 pub type Node<S> = runtime::Node<S, NoEngine>;
 
-/// A process that is a member of many groups, each with its own [`Node`]. [`host::Host`] lists all methods.
+/// A process that is a member of many groups, each with its own [`Node`]. [`host::Host`] lists all
+/// methods.
 #[cfg(feature = "__engine")]
 pub type Host<E = AutoEngine> = host::Host<AutoEngine, E>;
 
-/// A process that is a member of many groups. This build enables no engine, so the builder needs an engine of your own.
-/// [`host::Host`] lists all methods.
+/// A process that is a member of many groups. This build enables no engine, so the builder needs an
+/// engine of your own. [`host::Host`] lists all methods.
 #[cfg(not(feature = "__engine"))]
 pub type Host<E = NoEngine> = host::Host<NoEngine, E>;

@@ -9,7 +9,8 @@ pub use crate::compat::cluster_with;
 use crate::engine::{DefaultEngine, Engine};
 use crate::{Node, StartError, StateMachine};
 
-/// Starts `N` nodes on the default engine. `new` returns the state machine of each node; all must begin in the same state.
+/// Starts `N` nodes on the default engine. `new` returns the state machine of each node; all must
+/// begin in the same state.
 ///
 /// Call this function within a tokio runtime. The nodes stop when their handles are dropped.
 ///
@@ -31,7 +32,8 @@ where
 /// Starts `N` nodes like [`cluster`], on the engine `E` and with `config`.
 ///
 /// # Errors
-/// [`StartError::NoRuntime`] outside of a runtime, and [`StartError::Options`] if `config` is invalid.
+/// [`StartError::NoRuntime`] outside of a runtime, and [`StartError::Options`] if `config` is
+/// invalid.
 pub fn cluster_with_config<E: Engine, S: StateMachine, const N: usize>(
     new: impl Fn() -> S,
     config: &NodeConfig,

@@ -1,4 +1,5 @@
-//! What a [`StateMachine`](crate::StateMachine) uses: encodings of commands, snapshots, and positions in the log.
+//! What a [`StateMachine`](crate::StateMachine) uses: encodings of commands, snapshots, and
+//! positions in the log.
 
 #[cfg(feature = "json")]
 #[doc(inline)]

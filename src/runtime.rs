@@ -1,7 +1,9 @@
-//! A running node: its handle, the types in its [`Status`](crate::Status), and the type states of its [`Builder`](crate::Builder).
+//! A running node: its handle, the types in its [`Status`](crate::Status), and the type states of
+//! its [`Builder`](crate::Builder).
 //!
-//! [`Node`] has all methods. The alias [`quorate::Node`](crate::Node) sets its type parameter `D`, the engine that the builder uses if the
-//! service names none, to `AutoEngine`, or to `NoEngine` in a build without an engine.
+//! [`Node`] has all methods. The alias [`quorate::Node`](crate::Node) sets its type parameter `D`,
+//! the engine that the builder uses if the service names none, to `AutoEngine`, or to `NoEngine` in
+//! a build without an engine.
 
 #[doc(inline)]
 pub use consensus_api::{ClusterId, ClusterName, Role, StoreId};

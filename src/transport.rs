@@ -1,4 +1,5 @@
-//! Connections between members: the parts of the TCP transport, and the traits for authors of a transport or a clock.
+//! Connections between members: the parts of the TCP transport, and the traits for authors of a
+//! transport or a clock.
 
 #[doc(inline)]
 pub use consensus_api::{

@@ -1,4 +1,5 @@
-//! Fails the build with a single error on targets other than Unix. `compile_error!` would be followed by errors about unresolved imports.
+//! Fails the build with a single error on targets other than Unix. `compile_error!` would be
+//! followed by errors about unresolved imports.
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");

@@ -34,8 +34,9 @@ pub(crate) async fn print_table(rounds: usize, time: Duration) -> Result<(), Fai
     table("TCP and files", durable).await
 }
 
-/// Prints a row for each number of clients, with each cluster's median writes per second and the median of `ratio` over the rounds.
-/// Every round measures each cluster once, in rotating order. Stops the clusters at the end.
+/// Prints a row for each number of clients, with each cluster's median writes per second and the
+/// median of `ratio` over the rounds. Every round measures each cluster once, in rotating order.
+/// Stops the clusters at the end.
 async fn compare(
     clusters: Vec<Cluster>,
     clients: &[usize],

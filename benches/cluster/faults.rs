@@ -17,7 +17,8 @@ const BUCKET: Duration = Duration::from_millis(10);
 const STALL: Duration = Duration::from_millis(500);
 const CLIENTS: usize = 64;
 
-/// The measured values of `apply_ahead_bytes_max`, with their labels: the bytes that a node may apply before its own disk has synced them.
+/// The measured values of `apply_ahead_bytes_max`, with their labels: the bytes that a node may
+/// apply before its own disk has synced them.
 const APPLY_AHEAD: [(&str, usize); 2] = [("applied once durable", 0), ("applied ahead", 16 << 20)];
 
 /// Starts a durable cluster of 3 nodes with `apply_ahead_bytes_max`.
@@ -29,7 +30,8 @@ async fn start_cluster(apply_ahead_bytes_max: usize) -> Result<Cluster, Failure>
     .await
 }
 
-/// Prints write throughput and latency, with and without a delay of 5 ms for each sync of the leader's disk.
+/// Prints write throughput and latency, with and without a delay of 5 ms for each sync of the
+/// leader's disk.
 pub(crate) async fn slow_leader(time: Duration) -> Result<(), Failure> {
     header("writes, TCP and files, 5 ms more per sync of the leader's disk");
     for (applied, ahead) in APPLY_AHEAD {
@@ -49,7 +51,8 @@ pub(crate) async fn slow_leader(time: Duration) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Prints the write throughput around a stall of the leader's disk, and around a stall of a follower's disk.
+/// Prints the write throughput around a stall of the leader's disk, and around a stall of a
+/// follower's disk.
 pub(crate) async fn stalls(time: Duration) -> Result<(), Failure> {
     println!(
         "\n| 500 ms stall, {CLIENTS} clients | writes/s before | during | elections | time until half of the rate is back |"
@@ -68,8 +71,8 @@ pub(crate) async fn stalls(time: Duration) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Stalls `disk` under load. Prints the throughput before and during the stall, the number of elections, and the time until half of the
-/// throughput is back.
+/// Stalls `disk` under load. Prints the throughput before and during the stall, the number of
+/// elections, and the time until half of the throughput is back.
 #[allow(clippy::cast_precision_loss)] // an approximate value suffices
 async fn stall(
     name: &str,

@@ -1,6 +1,7 @@
 //! Measures the throughput and latency of a cluster in one process, with closed-loop clients.
 //!
-//! `cargo bench --bench cluster` prints all tables. `-- --only durable --seconds 5` prints one table, with longer measurements.
+//! `cargo bench --bench cluster` prints all tables. `-- --only durable --seconds 5` prints one
+//! table, with longer measurements.
 
 #[cfg(all(feature = "raft", feature = "multi-paxos"))]
 mod engines;
@@ -18,8 +19,9 @@ use benches::clusters::{Cluster, PAYLOAD_BYTES};
 use benches::sync_latency::sync_latency;
 use report::{header, median_of, row};
 
-/// Measures clusters in this process. Commands have 256 bytes unless a table states otherwise, and clients use the leader. By default, nodes
-/// and clients share one current-thread runtime. Each log also has its own threads.
+/// Measures clusters in this process. Commands have 256 bytes unless a table states otherwise, and
+/// clients use the leader. By default, nodes and clients share one current-thread runtime. Each log
+/// also has its own threads.
 #[derive(Parser)]
 struct Options {
     /// Seconds of each measurement.

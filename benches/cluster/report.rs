@@ -4,7 +4,8 @@ use benches::Failure;
 use benches::load::Outcome;
 use benches::median::median;
 
-/// The throughput and latency percentiles in a table row: of one run, or the medians of several runs.
+/// The throughput and latency percentiles in a table row: of one run, or the medians of several
+/// runs.
 pub(crate) struct Figures {
     pub(crate) per_second: f64,
     p50_ms: f64,

@@ -37,7 +37,8 @@ pub(crate) async fn nodes(rounds: usize, time: Duration) -> Result<(), Failure> 
     Ok(())
 }
 
-/// Prints the throughput and latency by payload size. Large payloads get fewer clients, to keep the bytes in flight within the node's budget.
+/// Prints the throughput and latency by payload size. Large payloads get fewer clients, to keep the
+/// bytes in flight within the node's budget.
 #[allow(clippy::cast_precision_loss)] // an approximate value suffices
 pub(crate) async fn payload(rounds: usize, time: Duration) -> Result<(), Failure> {
     header("writes, by payload");
@@ -73,8 +74,8 @@ pub(crate) async fn payload(rounds: usize, time: Duration) -> Result<(), Failure
 const FILL_CLIENTS: usize = 1024;
 const SHORT_BYTES: usize = 16;
 
-/// Prints the time per entry while a log without compaction grows to `entries` entries, each with one short command. A row shows the median
-/// of the measurements since the previous row.
+/// Prints the time per entry while a log without compaction grows to `entries` entries, each with
+/// one short command. A row shows the median of the measurements since the previous row.
 pub(crate) async fn log_length(entries: u64, time: Duration) -> Result<(), Failure> {
     let config = NodeConfig::default()
         .entry_bytes_max(1)

@@ -13,7 +13,8 @@ use benches::sink::Sink;
 
 type Address = (u64, String);
 
-/// Starts a node, and waits for the response to its first write. Returns the node and the elapsed time.
+/// Starts a node, and waits for the response to its first write. Returns the node and the elapsed
+/// time.
 async fn start(
     dir: &Path,
     id: u64,
@@ -57,7 +58,8 @@ async fn start_all(
     Ok((started.into_iter().map(|(node, _)| node).collect(), last))
 }
 
-/// Prints the startup times of a single-node cluster, of a single follower, and of all 3 nodes, over TCP with a small file log.
+/// Prints the startup times of a single-node cluster, of a single follower, and of all 3 nodes,
+/// over TCP with a small file log.
 pub(crate) async fn starts(rounds: usize) -> Result<(), Failure> {
     let mut times: [Vec<f64>; 5] = Default::default();
     for _ in 0..rounds {

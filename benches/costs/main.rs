@@ -1,6 +1,8 @@
-//! Counts the allocations and system calls of a write. This is a separate benchmark, because counting distorts timing.
+//! Counts the allocations and system calls of a write. This is a separate benchmark, because
+//! counting distorts timing.
 //!
-//! `cargo bench --bench costs` prints both tables. System calls are counted only if `perf` is installed and permitted.
+//! `cargo bench --bench costs` prints both tables. System calls are counted only if `perf` is
+//! installed and permitted.
 
 use std::alloc::System;
 use std::process;
@@ -17,7 +19,8 @@ use benches::clusters::{Cluster, PAYLOAD_BYTES, command};
 #[global_allocator]
 static COUNTING: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
-/// Counts allocations and system calls of clusters in this process, including those of the clients, which write to the leader.
+/// Counts allocations and system calls of clusters in this process, including those of the clients,
+/// which write to the leader.
 #[derive(Parser)]
 struct Options {
     /// Seconds of each measurement.
@@ -37,7 +40,8 @@ async fn main() -> Result<(), Failure> {
     system_calls(time).await
 }
 
-/// The 2 ways to submit 64 commands at once: the row's name, the number of clients, and the commands per call.
+/// The 2 ways to submit 64 commands at once: the row's name, the number of clients, and the
+/// commands per call.
 const WORKLOADS: [(&str, usize, usize); 2] = [
     ("64 clients, a command each", BATCH, 1),
     ("a client, propose_batch of 64", 1, BATCH),
@@ -84,7 +88,8 @@ async fn allocations(time: Duration) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the allocations of a call of `propose_batch` itself, before any node receives the request.
+/// Returns the allocations of a call of `propose_batch` itself, before any node receives the
+/// request.
 async fn call_allocations(cluster: &Cluster) -> Result<usize, Failure> {
     let mut fewest = usize::MAX;
     for _ in 0..BATCH {

@@ -1,6 +1,8 @@
-//! Measures the CPU time and memory of idle groups, and their failover time when 1 of 3 hosts is killed and restarted.
+//! Measures the CPU time and memory of idle groups, and their failover time when 1 of 3 hosts is
+//! killed and restarted.
 //!
-//! Each host is a process with `#[tokio::main]`, a file log, TCP and the default configuration. Every group has had one write. Linux only.
+//! Each host is a process with `#[tokio::main]`, a file log, TCP and the default configuration.
+//! Every group has had one write. Linux only.
 //!
 //! `cargo bench --bench idle_groups -- [--groups 10000] [--seconds 5]`
 
@@ -32,8 +34,8 @@ const IDS: [u64; 3] = [1, 2, 3];
 /// Number of groups that are started at once.
 const START_BATCH: u32 = 500;
 
-/// Runs one host as a child process, with the arguments `DIRECTORY ID QUIESCES ADDRESS`. Prints its address, reads its peers, and then
-/// serves the parent's requests.
+/// Runs one host as a child process, with the arguments `DIRECTORY ID QUIESCES ADDRESS`. Prints its
+/// address, reads its peers, and then serves the parent's requests.
 #[tokio::main]
 async fn serve(arguments: Vec<String>) -> Result<(), Failure> {
     let [directory, id, quiesces, address] = &arguments[..] else {
@@ -144,7 +146,8 @@ impl Hosts {
         Ok(hosts)
     }
 
-    /// Sends the addresses of all hosts to the host at position `at`, and waits until that host has started.
+    /// Sends the addresses of all hosts to the host at position `at`, and waits until that host has
+    /// started.
     fn send_peers(&mut self, at: usize) -> Result<(), Failure> {
         let peers: Vec<_> = IDS
             .iter()
@@ -181,7 +184,8 @@ impl Hosts {
         Ok(())
     }
 
-    /// Starts groups until there are `groups`, and writes once to each. If `quiesces` is true, waits until they are quiescent.
+    /// Starts groups until there are `groups`, and writes once to each. If `quiesces` is true,
+    /// waits until they are quiescent.
     fn start_groups(&mut self, groups: u32, quiesces: bool) -> Result<(), Failure> {
         while self.groups < groups {
             let before = self.groups;
@@ -203,8 +207,9 @@ impl Hosts {
 
     /// Prints the resource usage of the first host while it is idle.
     ///
-    /// `empty` is the host's memory with only a single group. `resident_at_half` is its resident bytes with half of the groups, which includes
-    /// the memory that the allocator retains after a start of [`START_BATCH`] groups.
+    /// `empty` is the host's memory with only a single group. `resident_at_half` is its resident
+    /// bytes with half of the groups, which includes the memory that the allocator retains after a
+    /// start of [`START_BATCH`] groups.
     #[allow(clippy::cast_precision_loss)] // an approximate value suffices
     fn print_idle(
         &mut self,
@@ -234,7 +239,8 @@ impl Hosts {
         Ok(())
     }
 
-    /// Kills the third host and restarts it. Returns the table row with the failover and recovery times.
+    /// Kills the third host and restarts it. Returns the table row with the failover and recovery
+    /// times.
     fn fail_over(&mut self, directory: &Path) -> Result<String, Failure> {
         let led = ask(&mut self.processes[2], "leading", 0)?;
         let killed = Instant::now();

@@ -1,8 +1,11 @@
-//! Measures durable writes of 256 clients over a growing number of groups, and the latency of a lightly loaded group beside a busy group.
+//! Measures durable writes of 256 clients over a growing number of groups, and the latency of a
+//! lightly loaded group beside a busy group.
 //!
-//! The 3 hosts and their clients share this process and one disk. The hosts use TCP and the default configuration. `--threads` lists the
-//! runtimes to measure. With N, all hosts share one runtime with N threads. With 0, each host has a runtime with a single thread, which also
-//! runs the clients of the groups that the host leads. In `--groups`, 0 stands for nodes without a host. The CPU time needs Linux.
+//! The 3 hosts and their clients share this process and one disk. The hosts use TCP and the default
+//! configuration. `--threads` lists the runtimes to measure. With N, all hosts share one runtime
+//! with N threads. With 0, each host has a runtime with a single thread, which also runs the
+//! clients of the groups that the host leads. In `--groups`, 0 stands for nodes without a host. The
+//! CPU time needs Linux.
 //!
 //! `cargo bench --bench groups -- [--millis 600] [--rounds 3] [--groups 1,16,256,1024,10000] [--threads 0,1,2]`
 
@@ -38,13 +41,15 @@ const IDS: [u64; 3] = [1, 2, 3];
 const WARM_UP: usize = 10;
 /// Number of groups that are started at once.
 const START_BATCH: usize = 500;
-/// Maximum time to wait until the groups of a cluster have quiesced. Groups on a leaderless engine never do.
+/// Maximum time to wait until the groups of a cluster have quiesced. Groups on a leaderless engine
+/// never do.
 const QUIESCE_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// The result of one period of load.
 struct Measured {
     outcome: Outcome,
-    /// CPU time of the process for each write, in microseconds. It covers all 3 members and the client.
+    /// CPU time of the process for each write, in microseconds. It covers all 3 members and the
+    /// client.
     cpu_micros: f64,
     /// Number of writes that failed. The rate does not include them.
     failed: usize,
@@ -76,7 +81,8 @@ async fn transports() -> Result<Vec<Tcp>, Failure> {
 }
 
 impl Cluster {
-    /// Starts 3 hosts with `groups` groups, and warms them up. If `groups` is 0, starts 3 standalone nodes instead.
+    /// Starts 3 hosts with `groups` groups, and warms them up. If `groups` is 0, starts 3
+    /// standalone nodes instead.
     async fn start(groups: u32, runtimes: &[Handle; 3]) -> Result<Self, Failure> {
         let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
         let mut hosts = Vec::new();
@@ -136,7 +142,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Waits until the heartbeats of this cluster take no noticeable CPU time from the next measurement.
+    /// Waits until the heartbeats of this cluster take no noticeable CPU time from the next
+    /// measurement.
     async fn quiesce(&self) {
         let began = Instant::now();
         let is_busy = |host: &Host| host.status().groups > host.status().resting + 16;
@@ -155,8 +162,9 @@ impl Cluster {
         Ok(leaders)
     }
 
-    /// Runs closed-loop writes to the groups of `leaders`. Each host gets clients in proportion to the groups that it leads. A client writes to
-    /// its groups round-robin, and shares them with other clients only if there are too few groups.
+    /// Runs closed-loop writes to the groups of `leaders`. Each host gets clients in proportion to
+    /// the groups that it leads. A client writes to its groups round-robin, and shares them with
+    /// other clients only if there are too few groups.
     async fn load(&self, leaders: &[Node<Sink>], time: Duration) -> Result<Measured, Failure> {
         let mut loads = Vec::new();
         let mut counters = Vec::new();
@@ -222,7 +230,8 @@ impl Cluster {
     }
 }
 
-/// Measures the latency of single writes, 1.5 to 3.5 ms apart. A thread sleeps between them, because tokio's timer has a resolution of 1 ms.
+/// Measures the latency of single writes, 1.5 to 3.5 ms apart. A thread sleeps between them,
+/// because tokio's timer has a resolution of 1 ms.
 async fn sparse_writes(
     cluster: &Cluster,
     leader: &Node<Sink>,
@@ -251,8 +260,9 @@ async fn sparse_writes(
     runtime.spawn(writes).await?
 }
 
-/// Prints the latency of a lightly loaded group, alone and while the first group is busy. `has_same_leader` selects a group with the
-/// same leader as the busy group. The percentiles cover all rounds, because one round has too few writes for a p99.
+/// Prints the latency of a lightly loaded group, alone and while the first group is busy.
+/// `has_same_leader` selects a group with the same leader as the busy group. The percentiles cover
+/// all rounds, because one round has too few writes for a p99.
 async fn print_light_latency(
     cluster: &Cluster,
     label: &str,
@@ -301,7 +311,8 @@ async fn print_interference(cluster: &Cluster, time: Duration, rounds: u64) -> R
     Ok(())
 }
 
-/// Returns the comma-separated numbers after the option `name` on the command line, or those of `default` if the option is absent.
+/// Returns the comma-separated numbers after the option `name` on the command line, or those of
+/// `default` if the option is absent.
 fn numbers(name: &str, default: &str) -> Result<Vec<u32>, Failure> {
     let list = env::args().skip_while(|argument| argument != name).nth(1);
     Ok(list

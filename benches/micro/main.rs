@@ -1,6 +1,7 @@
 //! Microbenchmarks of the engines without a runtime, and of the encoding of entries.
 //!
-//! `cargo bench --bench micro` prints time, throughput and allocations. `-- engines` runs only the engines.
+//! `cargo bench --bench micro` prints time, throughput and allocations. `-- engines` runs only the
+//! engines.
 
 #[cfg(any(feature = "raft", feature = "multi-paxos"))]
 mod engines;

@@ -1,4 +1,5 @@
-//! Measures the record encoding of an entry, which disk and wire share. The checksum is computed once, and verified by each reader.
+//! Measures the record encoding of an entry, which disk and wire share. The checksum is computed
+//! once, and verified by each reader.
 
 use bytes::{Bytes, BytesMut};
 use divan::Bencher;

@@ -1,6 +1,7 @@
 //! [`Trio`]: 3 engines in one thread, driven as `node` drives them.
 //!
-//! Every write is durable at once, and the messages that wait for it are then sent. The commit index is piggybacked on the next entries.
+//! Every write is durable at once, and the messages that wait for it are then sent. The commit
+//! index is piggybacked on the next entries.
 
 use std::collections::VecDeque;
 use std::error::Error;
@@ -59,7 +60,8 @@ pub(crate) struct Trio<E: Engine> {
 }
 
 impl<E: Engine> Trio<E> {
-    /// Starts 3 engines, and runs them until a leader is elected. Each round will propose `command`.
+    /// Starts 3 engines, and runs them until a leader is elected. Each round will propose
+    /// `command`.
     pub(crate) fn start(command: &Bytes) -> Result<Self, Failure> {
         let now = Time(1_000_000_000);
         let initial_members = Membership::of_voters((1..=3).map(NodeId))?;
@@ -120,7 +122,8 @@ impl<E: Engine> Trio<E> {
         Err("no leader was elected".into())
     }
 
-    /// Proposes the command `count` times at the leader, and delivers all messages. Followers learn the final commit index in the next round.
+    /// Proposes the command `count` times at the leader, and delivers all messages. Followers learn
+    /// the final commit index in the next round.
     pub(crate) fn round(&mut self, count: usize) -> Result<(), Failure> {
         let body = if count == 1 {
             self.single_body.clone()
@@ -159,7 +162,8 @@ impl<E: Engine> Trio<E> {
         self.members[self.leader].commands
     }
 
-    /// Drops the applied entries, as a service with snapshots does. Without compaction, touching fresh memory would take most of the time.
+    /// Drops the applied entries, as a service with snapshots does. Without compaction, touching
+    /// fresh memory would take most of the time.
     pub(crate) fn compact(&mut self) {
         for member in &mut self.members {
             // A node that has applied nothing keeps its whole log.
@@ -210,7 +214,8 @@ impl<E: Engine> Trio<E> {
 }
 
 impl<E: Engine> Member<E> {
-    /// Executes the effects of an event. Reports sent entries and durable writes to the engine, until the engine has no more effects.
+    /// Executes the effects of an event. Reports sent entries and durable writes to the engine,
+    /// until the engine has no more effects.
     fn process_effects(&mut self, now: Time, id: NodeId, network: &mut Network<E::Message>) {
         loop {
             if !self.effects.is_empty() {
@@ -291,7 +296,8 @@ impl<E: Engine> Member<E> {
         }
     }
 
-    /// Copies the entries of `range` to `entries`, up to the byte limit of the range. Returns their size in bytes.
+    /// Copies the entries of `range` to `entries`, up to the byte limit of the range. Returns their
+    /// size in bytes.
     fn read(&self, range: EntryRange, entries: &mut Vec<Entry>) -> usize {
         let mut bytes = 0;
         for entry in &self.log[self.position(range.first)..=self.position(range.last)] {

@@ -1,4 +1,5 @@
-//! The database and the transaction of the SQLite benchmarks. A transaction updates a random account, and appends a row to the history.
+//! The database and the transaction of the SQLite benchmarks. A transaction updates a random
+//! account, and appends a row to the history.
 
 use std::hash::{BuildHasher, RandomState};
 

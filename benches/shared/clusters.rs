@@ -15,7 +15,8 @@ use super::load::{Outcome, closed_loop};
 use super::sink::Sink;
 use super::slow_disk::{DiskFaults, SlowDisk};
 
-/// The engine that benchmarks use by default: Raft, even if another engine's feature is enabled for a comparison.
+/// The engine that benchmarks use by default: Raft, even if another engine's feature is enabled for
+/// a comparison.
 #[cfg(feature = "raft")]
 pub type MeasuredEngine = quorate::Raft;
 /// The engine that benchmarks use by default in a build without Raft.
@@ -128,7 +129,8 @@ impl Cluster {
         &self.disks[(self.leader + 1) % self.disks.len()]
     }
 
-    /// Measures closed-loop writes at the leader. Each client proposes `batch` commands of `bytes` bytes per call.
+    /// Measures closed-loop writes at the leader. Each client proposes `batch` commands of `bytes`
+    /// bytes per call.
     pub async fn writes(
         &self,
         clients: usize,
@@ -175,9 +177,11 @@ impl Cluster {
     }
 }
 
-/// Waits until the new log in `directory` has preallocated its next segment. That one-time write of zeros would distort measurements.
+/// Waits until the new log in `directory` has preallocated its next segment. That one-time write of
+/// zeros would distort measurements.
 async fn wait_for_preallocation(directory: &Path) -> Result<(), Failure> {
-    // A new log has a header-only segment 1 and writes to segment 2, so segment 3 is the preallocated file.
+    // A new log has a header-only segment 1 and writes to segment 2, so segment 3 is the
+    // preallocated file.
     let is_next_segment =
         |file: std::fs::DirEntry| file.file_name().to_string_lossy().ends_with("3.wal");
     let filled = async {

@@ -1,4 +1,5 @@
-//! Helpers that several benchmarks share: clusters, baselines and child processes. `benches/peers` includes some of these files by path.
+//! Helpers that several benchmarks share: clusters, baselines and child processes. `benches/peers`
+//! includes some of these files by path.
 
 #[cfg(all(feature = "__engine", feature = "tcp", feature = "file"))]
 pub mod clusters;

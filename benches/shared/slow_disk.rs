@@ -44,8 +44,8 @@ impl DiskFaults {
     }
 }
 
-/// A [`FileLog`] that simulates a slow disk by reporting syncs late, in order. Syncs that complete during a delay are reported together
-/// with the next sync.
+/// A [`FileLog`] that simulates a slow disk by reporting syncs late, in order. Syncs that complete
+/// during a delay are reported together with the next sync.
 pub struct SlowDisk {
     inner: FileLog,
     faults: DiskFaults,

@@ -1,4 +1,5 @@
-//! Measures the latency of a synced write without a log. `benches/peers` includes this file by path.
+//! Measures the latency of a synced write without a log. `benches/peers` includes this file by
+//! path.
 
 use std::fs::OpenOptions;
 use std::io;
@@ -9,7 +10,8 @@ use std::time::{Duration, Instant};
 
 use quorate_load::Latency;
 
-/// Measures sequential writes of 512 bytes, each followed by `fdatasync`, to `files` preallocated files concurrently.
+/// Measures sequential writes of 512 bytes, each followed by `fdatasync`, to `files` preallocated
+/// files concurrently.
 pub fn sync_latency(dir: &Path, files: usize, time: Duration) -> io::Result<Latency> {
     thread::scope(|scope| {
         let write = |number| {

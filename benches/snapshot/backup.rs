@@ -1,7 +1,8 @@
 //! Measures how the backup of a large state affects the leader and its clients.
 //!
-//! The backup works like `quorate backup`: the leader replaces its snapshot, and streams the new snapshot through its client listener into a
-//! file on the same disk. The baseline writes and syncs a plain file of the same size on that disk.
+//! The backup works like `quorate backup`: the leader replaces its snapshot, and streams the new
+//! snapshot through its client listener into a file on the same disk. The baseline writes and syncs
+//! a plain file of the same size on that disk.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -43,7 +44,8 @@ pub(crate) fn measure(plan: &Plan) -> Result<(), Failure> {
         let backup = || back_up(&address, &files.join("backup"));
         let mut operations: [(&str, &dyn Fn() -> _); 2] =
             [("a plain file", &plain), ("a backup", &backup)];
-        // Alternate the order, because the disk may still be busy with the first operation when the second begins.
+        // Alternate the order, because the disk may still be busy with the first operation when the
+        // second begins.
         operations.rotate_left(round as usize % 2);
         measure_during(leader, plan, "nothing", &|| Ok(()))?;
         operations
@@ -77,7 +79,8 @@ fn start(plan: &Plan, directory: &Path) -> Result<Vec<Process>, Failure> {
         Process::started(arguments.into_iter().chain(peers.iter().cloned()))
     };
     let mut members = (1..=3).map(member).collect::<Result<Vec<_>, _>>()?;
-    // The second snapshot waits for the compaction of the entries that filled the state, which must not count as a cost of the backup.
+    // The second snapshot waits for the compaction of the entries that filled the state, which must
+    // not count as a cost of the backup.
     for request in [
         "lead",
         &format!("fill {}", plan.state),
@@ -90,7 +93,8 @@ fn start(plan: &Plan, directory: &Path) -> Result<Vec<Process>, Failure> {
     Ok(members)
 }
 
-/// Runs `work` under write load. Prints its duration, the leader's longest stall, the slowest write, the elections and the peak memory.
+/// Runs `work` under write load. Prints its duration, the leader's longest stall, the slowest
+/// write, the elections and the peak memory.
 #[allow(clippy::cast_precision_loss)] // an approximate value suffices
 fn measure_during(
     leader: &mut Process,

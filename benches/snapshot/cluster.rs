@@ -20,7 +20,8 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// Interval at which a condition is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const TIMEOUT: Duration = Duration::from_secs(300);
-/// Number of entries that the write load must add to trigger a snapshot. No-op commands provide the entries before them.
+/// Number of entries that the write load must add to trigger a snapshot. No-op commands provide the
+/// entries before them.
 const TRIGGER_ENTRIES: u64 = 500;
 
 /// A cluster of 3 member processes that hold the state.
@@ -39,7 +40,8 @@ pub(crate) struct Cluster {
     pub(crate) state_bytes: u64,
 }
 
-/// The p99 write latency in milliseconds: overall, and with the duration of each phase of a snapshot (write, send, restore).
+/// The p99 write latency in milliseconds: overall, and with the duration of each phase of a
+/// snapshot (write, send, restore).
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Latencies {
     pub(crate) whole: f64,
@@ -49,7 +51,8 @@ pub(crate) struct Latencies {
 /// The measurements of one snapshot transfer.
 pub(crate) struct Transfer {
     pub(crate) p99: Latencies,
-    /// The sender's resident bytes before the transfer. `sender_growth` is the peak growth from there.
+    /// The sender's resident bytes before the transfer. `sender_growth` is the peak growth from
+    /// there.
     pub(crate) sender_before: u64,
     pub(crate) sender_growth: u64,
     /// Bytes of values that were overwritten while the snapshot was being taken.
@@ -78,7 +81,8 @@ impl Cluster {
             generation: String::new(),
             state_bytes,
         };
-        // No snapshot may be triggered during the 2 baseline measurements and the idle measurement that can lie between 2 snapshots.
+        // No snapshot may be triggered during the 2 baseline measurements and the idle measurement
+        // that can lie between 2 snapshots.
         cluster.entries = 2 * TRIGGER_ENTRIES + 3 * cluster.seconds() * ENTRIES_PER_SECOND_MAX;
         for id in 1..=MEMBERS as u64 {
             let member = cluster.member(id, "bootstrap", &cluster.peers)?;
@@ -102,7 +106,8 @@ impl Cluster {
         bytes / rate + (bytes >> 26) + 3
     }
 
-    /// Starts the process of member `id`. `mode` is `bootstrap` or `join`. Only member 1 takes snapshots.
+    /// Starts the process of member `id`. `mode` is `bootstrap` or `join`. Only member 1 takes
+    /// snapshots.
     fn member(&self, id: u64, mode: &str, peers: &[String]) -> Result<Process, Failure> {
         let directory = self.directory.join(id.to_string());
         let rate = self.plan.bytes_per_second.unwrap_or_default();
@@ -130,7 +135,8 @@ impl Cluster {
         self.leader().ask("generation")
     }
 
-    /// Waits until the index of the leader's snapshot differs from `before`, and returns the new index.
+    /// Waits until the index of the leader's snapshot differs from `before`, and returns the new
+    /// index.
     fn await_snapshot(&mut self, before: u64) -> Result<u64, Failure> {
         let end = Instant::now() + TIMEOUT;
         while Instant::now() < end {
@@ -196,7 +202,8 @@ impl Cluster {
         Ok(p99)
     }
 
-    /// Triggers a snapshot under load, adds the learner `id`, and waits until the learner has restored the snapshot. Then removes the learner.
+    /// Triggers a snapshot under load, adds the learner `id`, and waits until the learner has
+    /// restored the snapshot. Then removes the learner.
     pub(crate) fn measure_transfer(&mut self, id: u64) -> Result<Transfer, Failure> {
         let [port] = free_ports::<1>();
         let address = format!("127.0.0.1:{port}");
@@ -241,7 +248,8 @@ impl Cluster {
         }
         p99.phases[2] = (self.lap()?, phase_start.elapsed());
         p99.whole = self.end()?;
-        // The kernel counts memory in per-thread batches, so the peak can be slightly below the earlier value.
+        // The kernel counts memory in per-thread batches, so the peak can be slightly below the
+        // earlier value.
         let sender_growth = memory(self.leader().id(), "VmHWM:")?.saturating_sub(sender_before);
         let receiver = memory(learner.id(), "VmHWM:")?;
         self.leader().ask(format!("remove {id}"))?;

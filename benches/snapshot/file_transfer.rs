@@ -13,8 +13,8 @@ const CHUNK_BYTES: usize = 256 << 10;
 /// Bytes between syncs, as in `FileLog`'s snapshot writer.
 const SYNC_BYTES: u64 = 8 << 20;
 
-/// A plain file that goes through the phases of a snapshot: it is written, sent over loopback TCP into a second file, and read back.
-/// Both files are synced every [`SYNC_BYTES`].
+/// A plain file that goes through the phases of a snapshot: it is written, sent over loopback TCP
+/// into a second file, and read back. Both files are synced every [`SYNC_BYTES`].
 pub(crate) struct FileTransfer {
     directory: PathBuf,
     bytes: u64,
@@ -22,7 +22,8 @@ pub(crate) struct FileTransfer {
 }
 
 impl FileTransfer {
-    /// Creates a transfer of `bytes` bytes, with its files in `directory` and an optional rate limit for sending.
+    /// Creates a transfer of `bytes` bytes, with its files in `directory` and an optional rate
+    /// limit for sending.
     pub(crate) const fn new(directory: PathBuf, bytes: u64, bytes_per_second: Option<u64>) -> Self {
         Self {
             directory,
@@ -31,7 +32,8 @@ impl FileTransfer {
         }
     }
 
-    /// Writes the source file evenly over the duration `takes`, and replaces the previous source file.
+    /// Writes the source file evenly over the duration `takes`, and replaces the previous source
+    /// file.
     #[allow(clippy::cast_precision_loss)] // an approximate value suffices
     pub(crate) fn write_source(&self, takes: Duration) -> Result<(), Failure> {
         let begin = Instant::now();
@@ -75,7 +77,8 @@ impl FileTransfer {
         Ok(())
     }
 
-    /// Removes the received file. This is a separate step, because removing a large file also stalls the disk.
+    /// Removes the received file. This is a separate step, because removing a large file also
+    /// stalls the disk.
     pub(crate) fn remove_received(&self) -> Result<(), Failure> {
         Ok(fs::remove_file(self.directory.join("received"))?)
     }

@@ -41,7 +41,8 @@ struct Latency {
     whole: Histogram<u64>,
     /// Latencies since the last call of [`Load::lap`], in microseconds.
     lap: Histogram<u64>,
-    /// The longest time between 2 ticks. The writer shares the runtime's only thread with the node's task, so a stall of the node delays a tick.
+    /// The longest time between 2 ticks. The writer shares the runtime's only thread with the
+    /// node's task, so a stall of the node delays a tick.
     longest_stall: Duration,
 }
 
@@ -53,7 +54,8 @@ pub(crate) struct LoadSummary {
 }
 
 impl Load {
-    /// Starts to overwrite random keys, on the current runtime. A write's latency counts from its scheduled time.
+    /// Starts to overwrite random keys, on the current runtime. A write's latency counts from its
+    /// scheduled time.
     pub(crate) fn begin(node: Node<Store>, per_second: u64, state: State) -> Result<Self, Failure> {
         let histogram = || Histogram::new_with_bounds(1, 120_000_000, 3);
         let latency = Mutex::new(Latency {
@@ -77,7 +79,8 @@ impl Load {
         self.shared.written.load(Ordering::Relaxed)
     }
 
-    /// Returns the p99 latency, in milliseconds, of the writes that completed since the previous call.
+    /// Returns the p99 latency, in milliseconds, of the writes that completed since the previous
+    /// call.
     pub(crate) fn lap(&self) -> f64 {
         let mut latency = self
             .shared

@@ -1,16 +1,19 @@
 //! Measures write latency and memory while a large state is snapshotted and sent to a new member.
 //!
-//! `cargo bench --bench snapshot` runs 3 members over TCP with files, each in its own process. The state machine is the in-memory store of
-//! `extensions/kv`. The leader receives writes at a fixed rate. Each round measures their p99 latency in 3 situations:
+//! `cargo bench --bench snapshot` runs 3 members over TCP with files, each in its own process. The
+//! state machine is the in-memory store of `extensions/kv`. The leader receives writes at a fixed
+//! rate. Each round measures their p99 latency in 3 situations:
 //!
 //! 1. Nothing else runs.
 //! 2. A plain file of the snapshot's size is transferred at the same rate, as a baseline.
 //! 3. The leader takes a snapshot and sends it to a new member, which restores it.
 //!
-//! The output also has the sender's memory growth, the bytes overwritten during the snapshot, and the receiver's memory beyond the state.
+//! The output also has the sender's memory growth, the bytes overwritten during the snapshot, and
+//! the receiver's memory beyond the state.
 //!
-//! Only the leader takes snapshots, because the members share one disk. The state has 64 MiB by default. For 1 GiB, pass
-//! `-- --mebibytes 1024 --rate 64 --rounds 3`. `--rate` is in MiB/s, and 0 means no limit. `--value` is the size of a value in bytes.
+//! Only the leader takes snapshots, because the members share one disk. The state has 64 MiB by
+//! default. For 1 GiB, pass `-- --mebibytes 1024 --rate 64 --rounds 3`. `--rate` is in MiB/s, and 0
+//! means no limit. `--value` is the size of a value in bytes.
 //!
 //! `--backup` measures a [backup](backup) of the leader instead.
 
@@ -97,7 +100,8 @@ fn measure(plan: &Plan) -> Result<(), Failure> {
     let mut receiver_extra = 0_i64;
     for round in 0..plan.rounds {
         let idle = cluster.measure_idle()?;
-        // Alternate the order, because the disk may still be busy with the first measurement when the second begins.
+        // Alternate the order, because the disk may still be busy with the first measurement when
+        // the second begins.
         let (baseline, transfer) = if round % 2 == 0 {
             let transfer = cluster.measure_transfer(4 + round)?;
             (cluster.measure_baseline()?, transfer)

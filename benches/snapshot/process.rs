@@ -1,4 +1,5 @@
-//! The child processes of this benchmark: cluster members, and 2 helpers that measure the memory of the state alone.
+//! The child processes of this benchmark: cluster members, and 2 helpers that measure the memory of
+//! the state alone.
 
 use std::fs::File;
 use std::io::stdin;
@@ -81,7 +82,8 @@ fn write_snapshot(state: State, into: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Restores the snapshot in the file `from`, and responds with the growth of the resident memory in bytes.
+/// Restores the snapshot in the file `from`, and responds with the growth of the resident memory in
+/// bytes.
 fn measure_memory(from: &Path) -> Result<(), Failure> {
     let process = std::process::id();
     let mut store = Store::default();
@@ -93,8 +95,8 @@ fn measure_memory(from: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Starts a node that sends snapshots at `rate` bytes per second, or without a limit if `rate` is 0. If `mode` is `join`, the node joins an
-/// existing cluster.
+/// Starts a node that sends snapshots at `rate` bytes per second, or without a limit if `rate`
+/// is 0. If `mode` is `join`, the node joins an existing cluster.
 async fn start(
     id: u64,
     directory: &Path,
@@ -250,7 +252,8 @@ impl MemberServer {
         }
     }
 
-    /// Proposes an idempotent command, and retries until it succeeds or the node stops. A slow disk can make a proposal time out.
+    /// Proposes an idempotent command, and retries until it succeeds or the node stops. A slow disk
+    /// can make a proposal time out.
     async fn propose(&self, command: Command) {
         while self
             .node

@@ -1,8 +1,9 @@
 //! Measures how 3 faulty members of 7 affect the write throughput of the 4 healthy members.
 //!
-//! `cargo bench --bench faulty` runs 2 clusters of processes, and loads them alternately. In the baseline cluster, the 3 other members are
-//! down: nothing listens at their addresses. In the faulty cluster, one member is paused by SIGSTOP, one member's connections are reset
-//! repeatedly, and one member's address discards all data. `-- --rounds 3 --seconds 1` shortens the run.
+//! `cargo bench --bench faulty` runs 2 clusters of processes, and loads them alternately. In the
+//! baseline cluster, the 3 other members are down: nothing listens at their addresses. In the
+//! faulty cluster, one member is paused by SIGSTOP, one member's connections are reset repeatedly,
+//! and one member's address discards all data. `-- --rounds 3 --seconds 1` shortens the run.
 
 mod member;
 
@@ -19,7 +20,8 @@ use tests::ports::free_ports;
 use tests::proxy::{Fault, Wire};
 use tokio::time::sleep;
 
-/// Number of healthy members, which is a quorum of 7. The next 3 constants are the ids of the faulty members.
+/// Number of healthy members, which is a quorum of 7. The next 3 constants are the ids of the
+/// faulty members.
 const HEALTHY: u64 = 4;
 const PAUSED: u64 = 5;
 const FLAPPING: u64 = 6;
@@ -89,7 +91,8 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Starts 7 members. Then injects the faults if `is_faulty` is true, and otherwise kills the last 3 members.
+    /// Starts 7 members. Then injects the faults if `is_faulty` is true, and otherwise kills the
+    /// last 3 members.
     fn start(directory: &Path, is_faulty: bool) -> Result<Self, Failure> {
         let addresses = free_ports::<{ UNREACHABLE as usize }>()
             .map(|port| SocketAddr::from(([127, 0, 0, 1], port)));

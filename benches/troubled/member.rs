@@ -89,7 +89,8 @@ async fn leader(node: &Node<Sink>) -> NodeId {
     }
 }
 
-/// Runs closed-loop clients, and returns the writes per second. Failed writes are retried, because faults may cause an election.
+/// Runs closed-loop clients, and returns the writes per second. Failed writes are retried, because
+/// faults may cause an election.
 async fn load(node: &Node<Sink>, clients: usize, seconds: u64) -> Result<f64, Failure> {
     let node = node.clone();
     let command = command(PAYLOAD_BYTES)?;

@@ -68,7 +68,8 @@ impl From<ClientOptions> for ClientConfig {
     }
 }
 
-/// The predecessor of [`ClientListenerConfig`]. Programs list every field, so no field can be added.
+/// The predecessor of [`ClientListenerConfig`]. Programs list every field, so no field can be
+/// added.
 #[doc(hidden)]
 #[deprecated(note = "use `ClientListenerConfig`")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

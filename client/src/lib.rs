@@ -6,33 +6,41 @@
 //!      └ session, sequence numbers, retries
 //! ```
 //!
-//! * [`Client`]: numbers each command, retries on other members, follows the leader, and distributes reads. The replicas cache responses
-//!   per session (see the `node` crate), so retries are idempotent.
-//! * [`Endpoint`]: the channel to a member. [`InProcess`] wraps a node; [`Remote`] uses TCP. You can implement your own.
-//! * [`AdminClient`]: changes the membership, reads the members' status and takes backups, through the same listeners.
-//! * [`ClientListener`]: the server side of [`Remote`], for a node or for all groups of a host. Limits connections, requests, memory and
-//!   time. `docs/wire-format.md` specifies the protocol.
-//! * [`Extension`] and [`ExtensionClient`]: requests of your own type over the same port, with its authentication and limits.
-//! * [`Incoming`] and [`Dialer`]: replace TCP by any byte stream, with [`ClientListenerConfig::serve`] and [`ClientCredentials::dialer`].
+//! * [`Client`]: numbers each command, retries on other members, follows the leader, and
+//!   distributes reads. The replicas cache responses per session (see the `node` crate), so retries
+//!   are idempotent.
+//! * [`Endpoint`]: the channel to a member. [`InProcess`] wraps a node; [`Remote`] uses TCP. You
+//!   can implement your own.
+//! * [`AdminClient`]: changes the membership, reads the members' status and takes backups, through
+//!   the same listeners.
+//! * [`ClientListener`]: the server side of [`Remote`], for a node or for all groups of a host.
+//!   Limits connections, requests, memory and time. `docs/wire-format.md` specifies the protocol.
+//! * [`Extension`] and [`ExtensionClient`]: requests of your own type over the same port, with its
+//!   authentication and limits.
+//! * [`Incoming`] and [`Dialer`]: replace TCP by any byte stream, with
+//!   [`ClientListenerConfig::serve`] and [`ClientCredentials::dialer`].
 //! * [`RestoreListener`]: receives the backup from which a node bootstraps a new cluster.
 //!
 //! # Guarantees
 //!
-//! * **Exactly once.** A command keeps its sequence number through all attempts. The command gets a new number only if no earlier attempt
-//!   can have been applied. If that is unknown, the command fails with [`OutcomeUnknown`](consensus_api::Error::OutcomeUnknown), and is
-//!   never applied twice.
-//! * **A restarted process is a new client.** The replicas do not recognise commands of the earlier process. A command that is retried
-//!   across restarts needs its own idempotency key.
-//! * **Invalid input closes the connection.** Nothing is allocated for an unchecked length, and nothing panics.
-//! * **Panics in the service's code are contained.** If a query, its decoder or the encoder of its result panics, the listener logs the
-//!   panic, refuses that request, and continues to serve other requests.
-//! * **Clients are authenticated** by a secret or a certificate if [`ClientAccess`] requires it, and get the corresponding [`Permission`].
-//!   The feature `tls` adds encryption.
+//! * **Exactly once.** A command keeps its sequence number through all attempts. The command gets a
+//!   new number only if no earlier attempt can have been applied. If that is unknown, the command
+//!   fails with [`OutcomeUnknown`](consensus_api::Error::OutcomeUnknown), and is never applied
+//!   twice.
+//! * **A restarted process is a new client.** The replicas do not recognise commands of the earlier
+//!   process. A command that is retried across restarts needs its own idempotency key.
+//! * **Invalid input closes the connection.** Nothing is allocated for an unchecked length, and
+//!   nothing panics.
+//! * **Panics in the service's code are contained.** If a query, its decoder or the encoder of its
+//!   result panics, the listener logs the panic, refuses that request, and continues to serve other
+//!   requests.
+//! * **Clients are authenticated** by a secret or a certificate if [`ClientAccess`] requires it,
+//!   and get the corresponding [`Permission`]. The feature `tls` adds encryption.
 //!
 //! # Modules
 //!
-//! `protocol` has the messages and their encoding. `client` and `server` implement the two sides and do not import each other. `admin` builds
-//! on `client`.
+//! `protocol` has the messages and their encoding. `client` and `server` implement the two sides
+//! and do not import each other. `admin` builds on `client`.
 
 mod admin;
 mod client;

@@ -1,4 +1,5 @@
-//! The former names of renamed items, kept so that programs written against earlier releases still compile.
+//! The former names of renamed items, kept so that programs written against earlier releases still
+//! compile.
 
 use crate::{
     ApplyContext, CatchUp, Effects, ElectionTimers, Generation, Handover, Index, LogSummary,

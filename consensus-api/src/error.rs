@@ -1,4 +1,5 @@
-//! Errors: [`StartError`] before a node runs, [`Error`] while it runs, [`StorageError`] from its storage.
+//! Errors: [`StartError`] before a node runs, [`Error`] while it runs, [`StorageError`] from its
+//! storage.
 
 use std::fmt;
 use std::io;
@@ -12,7 +13,8 @@ use crate::explanation::{Explain, Explanation};
 use crate::legacy::{Corruption, LostResponse, Unavailability};
 use crate::{GroupId, Index, NodeId, SessionId, TransportError};
 
-/// The error returned when a node fails to start. Nothing was written, except that a new storage may have been created.
+/// The error returned when a node fails to start. Nothing was written, except that a new storage
+/// may have been created.
 #[derive(Clone, Error)]
 #[error("{}", self.explain())]
 #[non_exhaustive]
@@ -86,7 +88,8 @@ impl Explain for StartError {
     }
 }
 
-/// Implements `Debug` as `Display`. A `main` that returns an error prints it with `Debug`, which should show the cause and the remedy.
+/// Implements `Debug` as `Display`. A `main` that returns an error prints it with `Debug`, which
+/// should show the cause and the remedy.
 macro_rules! debug_as_display {
     ($($error:ty),*) => {$(
         impl fmt::Debug for $error {
@@ -100,7 +103,8 @@ macro_rules! debug_as_display {
 debug_as_display!(StartError, Error, StorageError, TransportError);
 
 impl StartError {
-    /// Creates the error for a missing snapshot: the log of `node` requires a snapshot at index `marked`, but the newest is at `newest`.
+    /// Creates the error for a missing snapshot: the log of `node` requires a snapshot at index
+    /// `marked`, but the newest is at `newest`.
     pub fn snapshot_missing(node: NodeId, marked: Index, newest: Index) -> Self {
         let problem = format!(
             "it continues a snapshot of entry {marked}, but the newest there is of {newest}; restore the snapshot file, or remove this node and add it again with an empty directory"
@@ -108,7 +112,8 @@ impl StartError {
         Self::Log { node, problem }
     }
 
-    /// Adds `group` to the message of a [`Log`](Self::Log) error, unless the group is [`GroupId::ZERO`]. Other errors are unchanged.
+    /// Adds `group` to the message of a [`Log`](Self::Log) error, unless the group is
+    /// [`GroupId::ZERO`]. Other errors are unchanged.
     #[must_use]
     pub fn in_group(self, group: GroupId) -> Self {
         match self {
@@ -123,14 +128,15 @@ impl StartError {
 
 /// The error of a request to a node.
 ///
-/// Only after [`OutcomeUnknown`](Self::OutcomeUnknown) may the failed attempt have taken effect; see
-/// [`may_have_happened`](Self::may_have_happened). The node keeps running after every error except [`Stopped`](Self::Stopped).
+/// Only after [`OutcomeUnknown`](Self::OutcomeUnknown) may the failed attempt have taken effect;
+/// see [`may_have_happened`](Self::may_have_happened). The node keeps running after every error
+/// except [`Stopped`](Self::Stopped).
 #[derive(Clone, PartialEq, Eq, Error)]
 #[error("{}", self.explain())]
 #[non_exhaustive]
 pub enum Error {
-    /// No leader was reached before the deadline, or this node was removed from the cluster. **The request had no effect.** Retry the
-    /// request, at another member if this node was removed.
+    /// No leader was reached before the deadline, or this node was removed from the cluster. **The
+    /// request had no effect.** Retry the request, at another member if this node was removed.
     NoLeader {
         /// The time that the node spent trying.
         waited: Duration,
@@ -154,28 +160,33 @@ pub enum Error {
         /// The reason for the rejection.
         reason: String,
     },
-    /// **The request may have taken effect, or may still take effect.** Read the state before you retry, or make the command idempotent.
-    /// If [`was_applied`](Self::was_applied) returns `true`, the command was applied and only its response is lost.
+    /// **The request may have taken effect, or may still take effect.** Read the state before you
+    /// retry, or make the command idempotent. If [`was_applied`](Self::was_applied) returns `true`,
+    /// the command was applied and only its response is lost.
     OutcomeUnknown {
         /// The reason why the outcome is unknown.
         reason: &'static str,
     },
-    /// The session is unknown, because it expired, was closed or was evicted. **This attempt had no effect,** but an earlier attempt of the
-    /// same command may have been applied. Open a new session for the next commands.
+    /// The session is unknown, because it expired, was closed or was evicted. **This attempt had no
+    /// effect,** but an earlier attempt of the same command may have been applied. Open a new
+    /// session for the next commands.
     SessionExpired {
         /// The unknown session.
         session: SessionId,
     },
-    /// The disk has no free space for new entries. **The request had no effect.** The node accepts requests again once space is freed.
+    /// The disk has no free space for new entries. **The request had no effect.** The node accepts
+    /// requests again once space is freed.
     StorageFull,
-    /// The node has stopped, or a client reached no member; [`is_unreachable`](Self::is_unreachable) distinguishes the cases. **The request
-    /// had no effect.** Restart the node, or check the client's addresses.
+    /// The node has stopped, or a client reached no member;
+    /// [`is_unreachable`](Self::is_unreachable) distinguishes the cases. **The request had no
+    /// effect.** Restart the node, or check the client's addresses.
     Stopped {
         /// The reason why the node stopped, or why no member was reached.
         cause: Arc<str>,
     },
-    /// This node's state machine did not reach the committed entries before the deadline, because it applies slowly or the node is catching
-    /// up. **The request had no effect.** Retry the request, preferably at another member.
+    /// This node's state machine did not reach the committed entries before the deadline, because
+    /// it applies slowly or the node is catching up. **The request had no effect.** Retry the
+    /// request, preferably at another member.
     Lagging {
         /// The time that the request waited.
         waited: Duration,
@@ -244,12 +255,14 @@ impl Error {
         matches!(self, Self::OutcomeUnknown { .. })
     }
 
-    /// Returns whether the command was certainly applied, and only its response is lost. Do not repeat such a command.
+    /// Returns whether the command was certainly applied, and only its response is lost. Do not
+    /// repeat such a command.
     pub fn was_applied(&self) -> bool {
         matches!(self, Self::OutcomeUnknown { reason } if LostResponse::from_text(reason).is_some())
     }
 
-    /// Creates the error for a request that was not sent because no member was reachable at `address`. For authors of clients.
+    /// Creates the error for a request that was not sent because no member was reachable at
+    /// `address`. For authors of clients.
     #[must_use]
     pub fn unreachable(address: &str, problem: &str) -> Self {
         Self::Stopped {
@@ -259,8 +272,9 @@ impl Error {
         }
     }
 
-    /// Creates the error for a request that was not sent because the handshake with `address` failed, for example because of a wrong secret.
-    /// The error counts as [unreachable](Self::is_unreachable). For authors of clients.
+    /// Creates the error for a request that was not sent because the handshake with `address`
+    /// failed, for example because of a wrong secret. The error counts as
+    /// [unreachable](Self::is_unreachable). For authors of clients.
     #[must_use]
     pub fn handshake_failed(address: &str, problem: &str) -> Self {
         Self::Stopped {
@@ -270,7 +284,8 @@ impl Error {
         }
     }
 
-    /// Returns whether this error is [unreachable](Self::is_unreachable) although a process accepted the connection.
+    /// Returns whether this error is [unreachable](Self::is_unreachable) although a process
+    /// accepted the connection.
     pub fn is_handshake_failure(&self) -> bool {
         matches!(
             self.unavailability(),
@@ -278,7 +293,8 @@ impl Error {
         )
     }
 
-    /// Returns whether this is a [`Stopped`](Self::Stopped) error because no member was reachable, and not because a node has stopped.
+    /// Returns whether this is a [`Stopped`](Self::Stopped) error because no member was reachable,
+    /// and not because a node has stopped.
     pub fn is_unreachable(&self) -> bool {
         matches!(
             self.unavailability(),
@@ -428,7 +444,8 @@ fn version_remedy(found: u32, oldest: u32, supported: u32) -> String {
 }
 
 impl StorageError {
-    /// Returns a closure for `map_err` that adds the operation `what` and `path` to an I/O error. A full disk becomes [`Full`](Self::Full).
+    /// Returns a closure for `map_err` that adds the operation `what` and `path` to an I/O error. A
+    /// full disk becomes [`Full`](Self::Full).
     pub fn io(what: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Self {
         let path = path.into();
         move |source| match source.kind() {

@@ -1,7 +1,8 @@
-//! The inputs of the health model: [`Findings`] that a storage, a transport or a service reports about itself.
+//! The inputs of the health model: [`Findings`] that a storage, a transport or a service reports
+//! about itself.
 //!
-//! A finding is a current condition, not an event. The node collects all findings again for each health check, so a condition disappears
-//! when its source stops reporting it.
+//! A finding is a current condition, not an event. The node collects all findings again for each
+//! health check, so a condition disappears when its source stops reporting it.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -19,7 +20,8 @@ pub enum Severity {
 
 macro_rules! problem_kinds {
     ($($(#[$doc:meta])+ $variant:ident = $name:literal,)+) => {
-        /// The category of a problem. Its [name](Self::name) is the label `kind` of the metrics, and is stable.
+        /// The category of a problem. Its [name](Self::name) is the label `kind` of the metrics,
+        /// and is stable.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
         #[non_exhaustive]
         pub enum ProblemKind {
@@ -98,7 +100,8 @@ problem_kinds! {
 }
 
 impl ProblemKind {
-    /// Returns whether a [`Condition`] of this kind describes the whole cluster, instead of the member that reports the condition.
+    /// Returns whether a [`Condition`] of this kind describes the whole cluster, instead of the
+    /// member that reports the condition.
     pub const fn is_cluster_wide(self) -> bool {
         matches!(
             self,
@@ -128,15 +131,18 @@ impl<'de> Deserialize<'de> for ProblemKind {
     }
 }
 
-/// A current fault of the reporting member, or of its cluster if the kind [is cluster-wide](ProblemKind::is_cluster_wide).
+/// A current fault of the reporting member, or of its cluster if the kind [is
+/// cluster-wide](ProblemKind::is_cluster_wide).
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Condition {
     /// The category.
     pub kind: ProblemKind,
-    /// The impact. A member with an [`Error`](Severity::Error) does not count towards the failures that the cluster tolerates.
+    /// The impact. A member with an [`Error`](Severity::Error) does not count towards the failures
+    /// that the cluster tolerates.
     pub severity: Severity,
-    /// The affected object, such as a file name. Conditions with the same kind and subject have the same start time.
+    /// The affected object, such as a file name. Conditions with the same kind and subject have the
+    /// same start time.
     pub subject: String,
     /// What is wrong. The node puts `Node 3: ` in front of it.
     pub cause: String,
@@ -190,7 +196,8 @@ pub struct DiskUsage {
 /// The validity period of a certificate that a member uses.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct CertificateValidity {
-    /// A noun phrase that identifies the certificate, such as `the certificate in /etc/orders/node.pem`.
+    /// A noun phrase that identifies the certificate, such as
+    /// `the certificate in /etc/orders/node.pem`.
     pub name: String,
     /// The start of the period.
     pub not_before: LogTime,
@@ -198,7 +205,8 @@ pub struct CertificateValidity {
     pub not_after: LogTime,
 }
 
-/// The facts that the parts of a node report in a health check. The node derives problems from the disk usage and the certificates.
+/// The facts that the parts of a node report in a health check. The node derives problems from the
+/// disk usage and the certificates.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 #[non_exhaustive]
 pub struct Findings {
@@ -208,7 +216,7 @@ pub struct Findings {
     pub disk: Option<DiskUsage>,
     /// The certificates in use, including the certificates of authorities.
     pub certificates: Vec<CertificateValidity>,
-    /// The address of the member's client listener, as `host:port`. An unspecified host, such as `0.0.0.0`, stands for the host at which
-    /// the other members reach this member.
+    /// The address of the member's client listener, as `host:port`. An unspecified host, such as
+    /// `0.0.0.0`, stands for the host at which the other members reach this member.
     pub client_address: Option<String>,
 }

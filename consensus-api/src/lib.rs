@@ -1,15 +1,18 @@
-//! The core types and traits of quorate, a framework for replicated state machines. This crate has no runtime and does no I/O.
+//! The core types and traits of quorate, a framework for replicated state machines. This crate has
+//! no runtime and does no I/O.
 //!
-//! Services depend on the `quorate` crate, which re-exports everything here. Depend on this crate directly to write a consensus engine, a
-//! log storage or a transport.
+//! Services depend on the `quorate` crate, which re-exports everything here. Depend on this crate
+//! directly to write a consensus engine, a log storage or a transport.
 //!
 //! # Overview
 //!
-//! The nodes of a cluster agree on a **log**: the same [entries](Entry) in the same order on every node. Each node applies the log to its
-//! own copy of a [`StateMachine`], so all replicas go through the same states. An entry is *committed* once a quorum of nodes has stored
-//! it durably. A committed entry is never lost and never changes.
+//! The nodes of a cluster agree on a **log**: the same [entries](Entry) in the same order on every
+//! node. Each node applies the log to its own copy of a [`StateMachine`], so all replicas go
+//! through the same states. An entry is *committed* once a quorum of nodes has stored it durably. A
+//! committed entry is never lost and never changes.
 //!
-//! A node is assembled from 5 traits. Each trait documents its contract as numbered promises, which the conformance tests cite.
+//! A node is assembled from 5 traits. Each trait documents its contract as numbered promises, which
+//! the conformance tests cite.
 //!
 //! | trait | responsibility | implement it for |
 //! |---|---|---|
@@ -27,17 +30,19 @@
 //!                    └──────────────────────┘
 //! ```
 //!
-//! The implementations never call each other. An engine is a pure (sans-I/O) state machine: the node passes [events](Event) to the engine
-//! and executes the resulting [effects](Effects). Each outgoing message names the write that it must wait for ([`After`]), so a vote cannot
-//! be sent before it is on disk.
+//! The implementations never call each other. An engine is a pure (sans-I/O) state machine: the
+//! node passes [events](Event) to the engine and executes the resulting [effects](Effects). Each
+//! outgoing message names the write that it must wait for ([`After`]), so a vote cannot be sent
+//! before it is on disk.
 //!
 //! # Guarantees
 //!
-//! * A command whose client received a response is committed. The command survives any crash that leaves the disks of a quorum intact.
+//! * A command whose client received a response is committed. The command survives any crash that
+//!   leaves the disks of a quorum intact.
 //! * A command is applied at most once per proposal, at the same log position on every node.
 //! * A linearizable read on any node sees every write that was acknowledged before the read began.
-//! * Every request ends with a response, with an [`Error`] that guarantees that the request had no effect, or with
-//!   [`Error::OutcomeUnknown`].
+//! * Every request ends with a response, with an [`Error`] that guarantees that the request had no
+//!   effect, or with [`Error::OutcomeUnknown`].
 //! * A node that cannot keep these guarantees stops and reports the cause.
 //!
 //! # Terminology

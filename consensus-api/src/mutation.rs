@@ -1,11 +1,14 @@
-//! Seeded bugs for mutation testing: places where production code can be made faulty on purpose, to prove that the tests notice.
+//! Seeded bugs for mutation testing: places where production code can be made faulty on purpose, to
+//! prove that the tests notice.
 //!
-//! Each place is a line of its own, such as `if mutated("raft/ack-before-sync")`, which readers can skip. Without the feature `mutations`,
-//! which no crate enables by default, [`mutated`] is the constant `false` and the place compiles to nothing. With the feature, one bug at a
-//! time is enabled at run time: for a thread by `mutate`, or for the process by the environment variable `QUORATE_MUTATION`.
-//! `docs/dev/seeded-bugs.md` lists all bugs, and the tests that catch each.
+//! Each place is a line of its own, such as `if mutated("raft/ack-before-sync")`, which readers can
+//! skip. Without the feature `mutations`, which no crate enables by default, [`mutated`] is the
+//! constant `false` and the place compiles to nothing. With the feature, one bug at a time is
+//! enabled at run time: for a thread by `mutate`, or for the process by the environment variable
+//! `QUORATE_MUTATION`. `docs/dev/seeded-bugs.md` lists all bugs, and the tests that catch each.
 
-/// Returns whether the named bug is enabled, which is never the case without the feature `mutations`.
+/// Returns whether the named bug is enabled, which is never the case without the feature
+/// `mutations`.
 #[cfg(not(feature = "mutations"))]
 #[inline(always)]
 #[allow(clippy::inline_always)] // it must compile to nothing
@@ -21,8 +24,8 @@ pub fn mutated(name: &str) -> bool {
         .is_some_and(|on| on == name)
 }
 
-/// Defines the module `mutation` of an extension. Its switch `ON` exists only in the extension's unit tests, so that no other crate needs
-/// a feature for the extension's bugs.
+/// Defines the module `mutation` of an extension. Its switch `ON` exists only in the extension's
+/// unit tests, so that no other crate needs a feature for the extension's bugs.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! mutation_module {

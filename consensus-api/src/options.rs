@@ -1,5 +1,5 @@
-//! The [`options!`](crate::options) macro, which declares a configuration struct with the default and the valid range of each option, and
-//! [`OptionError`].
+//! The [`options!`](crate::options) macro, which declares a configuration struct with the default
+//! and the valid range of each option, and [`OptionError`].
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -11,7 +11,8 @@ use thiserror::Error;
 use crate::poison::lock;
 use crate::{Error, StartError, TransportError};
 
-/// The error for an option that is out of range or conflicts with another option. Nothing was started.
+/// The error for an option that is out of range or conflicts with another option. Nothing was
+/// started.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("the option {option} {problem}")]
 #[non_exhaustive]
@@ -23,7 +24,8 @@ pub struct OptionError {
 }
 
 impl OptionError {
-    /// Creates an error. `problem` continues the sentence "the option `option` ..." with the actual value and the allowed values.
+    /// Creates an error. `problem` continues the sentence "the option `option` ..." with the actual
+    /// value and the allowed values.
     pub fn new(option: &'static str, problem: impl Into<String>) -> Self {
         Self {
             option,
@@ -58,7 +60,8 @@ impl From<OptionError> for Error {
 /// The maximum number of distinct messages that [`intern`] leaks.
 const INTERNED_MAX: usize = 1000;
 
-/// Converts `problem` to the `&'static str` that [`StartError::Options`] requires. Each distinct message is leaked only once.
+/// Converts `problem` to the `&'static str` that [`StartError::Options`] requires. Each distinct
+/// message is leaked only once.
 fn intern(problem: String) -> &'static str {
     static INTERNED: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
     let mut interned = lock(&INTERNED);
@@ -73,7 +76,8 @@ fn intern(problem: String) -> &'static str {
     problem
 }
 
-/// An option value that can be range-checked: a count, a size in bytes, or a duration in nanoseconds.
+/// An option value that can be range-checked: a count, a size in bytes, or a duration in
+/// nanoseconds.
 #[doc(hidden)]
 pub trait Amount: Sized {
     /// Converts `amount` to a value, saturating at the type's maximum.
@@ -155,8 +159,9 @@ pub fn check_amount<T: Amount>(
     ))
 }
 
-/// Declares a configuration struct. Each option has a description, a default and a valid range. From these, the macro generates the field,
-/// a setter of the same name, `Default`, `check`, and a sentence about range and default in the documentation.
+/// Declares a configuration struct. Each option has a description, a default and a valid range.
+/// From these, the macro generates the field, a setter of the same name, `Default`, `check`, and a
+/// sentence about range and default in the documentation.
 ///
 /// ```
 /// use std::time::Duration;
@@ -191,10 +196,11 @@ pub fn check_amount<T: Amount>(
 /// assert_eq!(refusal, "the option age_max is 0ns; it may be 1 s to 24 h (90 s by default)");
 /// ```
 ///
-/// Units are ns, us, ms, s, min, h, days, and KiB, MiB, GiB, TiB; a count has none. An `Option` may always be `None`.
+/// Units are ns, us, ms, s, min, h, days, and KiB, MiB, GiB, TiB; a count has none. An `Option` may
+/// always be `None`.
 ///
-/// A released option that no longer has an effect goes into `ignored { name: Type = default, }`, before `fits`. Its field and its setter
-/// are hidden and deprecated.
+/// A released option that no longer has an effect goes into `ignored { name: Type = default, }`,
+/// before `fits`. Its field and its setter are hidden and deprecated.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! options {
@@ -250,11 +256,12 @@ macro_rules! options {
                 }
             )*)?
 
-            /// Checks each option against its range, and then the options against each other. Constructors that take these options call
-            /// this method.
+            /// Checks each option against its range, and then the options against each other.
+            /// Constructors that take these options call this method.
             ///
             /// # Errors
-            /// Returns an [`OptionError`]($crate::OptionError) that names the option, its value and the allowed values.
+            /// Returns an [`OptionError`]($crate::OptionError) that names the option, its value and
+            /// the allowed values.
             pub fn check(&self) -> Result<(), $crate::OptionError> {
                 $($crate::option_check!(self $option $default $range);)*
                 $($fits(self)?;)?
@@ -275,8 +282,9 @@ macro_rules! options {
     };
 }
 
-/// Implements `Default` for a released options struct, and its conversion into the full configuration struct `$name`, which provides the
-/// defaults. Users construct the released struct field by field, so no field can be added to it.
+/// Implements `Default` for a released options struct, and its conversion into the full
+/// configuration struct `$name`, which provides the defaults. Users construct the released struct
+/// field by field, so no field can be added to it.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! released_options {

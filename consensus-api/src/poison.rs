@@ -14,8 +14,8 @@ pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     ignore_poison(mutex.lock())
 }
 
-/// Returns the result of an operation on a lock, such as `RwLock::read` or `Condvar::wait`, even if a
-/// thread has panicked while it held the lock.
+/// Returns the result of an operation on a lock, such as `RwLock::read` or `Condvar::wait`, even if
+/// a thread has panicked while it held the lock.
 pub fn ignore_poison<T>(result: LockResult<T>) -> T {
     result.unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,11 +1,13 @@
 //! Quorum arithmetic, as pure functions over small sets of nodes.
 //!
-//! Any 2 quorums of a configuration intersect. Every guarantee of this library depends on that property.
+//! Any 2 quorums of a configuration intersect. Every guarantee of this library depends on that
+//! property.
 
 use crate::NodeId;
 use crate::mutation::mutated;
 
-/// Returns the size of a majority of `members`: more than half. For 0 members the result is 1, which can never be reached.
+/// Returns the size of a majority of `members`: more than half. For 0 members the result is 1,
+/// which can never be reached.
 pub const fn majority(members: usize) -> usize {
     members / 2 + 1
 }
@@ -23,10 +25,11 @@ pub fn majority_holds(members: &[NodeId], mut holds: impl FnMut(NodeId) -> bool)
     members.iter().filter(|member| holds(**member)).count() >= quorum_size(members.len())
 }
 
-/// Returns the largest value that a majority of `members` has reached, or `None` for an empty set. `reached` returns each member's value.
-/// `scratch` is a reusable buffer.
+/// Returns the largest value that a majority of `members` has reached, or `None` for an empty set.
+/// `reached` returns each member's value. `scratch` is a reusable buffer.
 ///
-/// The result is at position `majority - 1` in descending order. For 4 members that is the third largest value, not the second largest.
+/// The result is at position `majority - 1` in descending order. For 4 members that is the third
+/// largest value, not the second largest.
 pub fn majority_reached<V: Ord + Copy>(
     members: &[NodeId],
     scratch: &mut Vec<V>,
@@ -48,8 +51,9 @@ pub fn majority_reached<V: Ord + Copy>(
     scratch.get(quorum_size(members.len()) - 1).copied()
 }
 
-/// Returns whether flexible quorums always intersect: whether every `first` of the `members` share a member with every `second` of them
-/// (Howard, Malkhi, Spiegelman 2016, "Flexible Paxos", section 3).
+/// Returns whether flexible quorums always intersect: whether every `first` of the `members` share
+/// a member with every `second` of them (Howard, Malkhi, Spiegelman 2016, "Flexible Paxos", section
+/// 3).
 pub const fn intersect(members: usize, first: usize, second: usize) -> bool {
     first >= 1 && second >= 1 && first <= members && second <= members && first + second > members
 }

@@ -49,8 +49,8 @@ impl<T: Send + 'static> AcceptLoop<T> {
         }
     }
 
-    /// Accepts connections like [`run`](Self::run) until a task completes, and returns the result of
-    /// that task. Cancel safe.
+    /// Accepts connections like [`run`](Self::run) until a task completes, and returns the result
+    /// of that task. Cancel safe.
     pub async fn next_result<F>(&mut self, mut serve: impl FnMut(ByteStream, Admission) -> F) -> T
     where
         F: Future<Output = T> + Send + 'static,
@@ -59,7 +59,8 @@ impl<T: Send + 'static> AcceptLoop<T> {
             let must_wait = self.must_wait();
             let is_eviction_near = self.is_eviction_near();
             let accept = async {
-                // Let the tasks run, so that a burst of connections does not evict those that are ready.
+                // Let the tasks run, so that a burst of connections does not evict those that are
+                // ready.
                 if is_eviction_near {
                     yield_now().await;
                 }
@@ -120,7 +121,8 @@ mod tests {
     /// The time is virtual, so this timeout expires only once all tasks wait.
     const IDLE: Duration = Duration::from_secs(1);
 
-    /// Returns a loop in whose backlog `count` connections wait, and the clients of those connections.
+    /// Returns a loop in whose backlog `count` connections wait, and the clients of those
+    /// connections.
     fn port_with(count: usize, limit: ConnectionLimit) -> (AcceptLoop<()>, Vec<DuplexStream>) {
         let (sender, incoming) = Incoming::channel();
         let mut clients = Vec::new();

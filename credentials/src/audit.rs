@@ -13,10 +13,11 @@ use crate::printable::printable;
 use crate::tls::{self, Certificate, Source};
 use crate::{pem, x509};
 
-/// The validity periods of the certificates in a TLS configuration, and the first fault for which a peer would reject them.
+/// The validity periods of the certificates in a TLS configuration, and the first fault for which a
+/// peer would reject them.
 ///
-/// A reload must [`check`](Self::check) the audit, because working certificates are in use. A start only [warns](Self::warn), because a
-/// running node can reload its certificates.
+/// A reload must [`check`](Self::check) the audit, because working certificates are in use. A start
+/// only [warns](Self::warn), because a running node can reload its certificates.
 #[derive(Clone, Default, Debug)]
 pub struct CertificateAudit {
     own: Vec<CertificateValidity>,
@@ -34,7 +35,8 @@ pub enum CertificateUsage {
 }
 
 impl CertificateAudit {
-    /// Adds a certificate and its intermediates, which were read from `source`. Each must be valid now.
+    /// Adds a certificate and its intermediates, which were read from `source`. Each must be valid
+    /// now.
     pub fn add_certificate(&mut self, certificate: &Certificate, source: &Source) {
         for (position, der) in certificate.chain().iter().enumerate() {
             let what = if position == 0 {
@@ -50,7 +52,8 @@ impl CertificateAudit {
         }
     }
 
-    /// Adds the certificates of authorities in `content`, which was read from `source`. At least 1 must be valid now.
+    /// Adds the certificates of authorities in `content`, which was read from `source`. At least 1
+    /// must be valid now.
     pub fn add_authorities(&mut self, content: &[u8], source: &Source) {
         let certificates = pem::certificates(content, "").unwrap_or_default();
         let added = certificates
@@ -62,7 +65,8 @@ impl CertificateAudit {
         self.authorities.extend(added);
     }
 
-    /// Requires that an authority in `content`, which was read from `source`, has signed `certificate` for `usage`.
+    /// Requires that an authority in `content`, which was read from `source`, has signed
+    /// `certificate` for `usage`.
     pub fn require_issuer(
         &mut self,
         certificate: &Certificate,
@@ -108,7 +112,8 @@ impl CertificateAudit {
                 findings.certificates.push(authority.clone());
                 continue;
             }
-            // rustls ignores the validity period of a trust anchor, so an expired authority does not make this member unfit.
+            // rustls ignores the validity period of a trust anchor, so an expired authority does
+            // not make this member unfit.
             let name = &authority.name;
             let remedy =
                 "replace the authority, or remove it if it is unused, and reload the certificates";

@@ -10,16 +10,19 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-/// A connection of any type, such as a TCP connection, a Unix socket or an upgraded HTTP connection.
+/// A connection of any type, such as a TCP connection, a Unix socket or an upgraded HTTP
+/// connection.
 ///
-/// The stream must deliver bytes reliably and in order, and dropping it must close it. It may buffer writes until it is flushed.
+/// The stream must deliver bytes reliably and in order, and dropping it must close it. It may
+/// buffer writes until it is flushed.
 pub struct ByteStream {
     io: Io,
     remote_addr: Option<SocketAddr>,
 }
 
 enum Io {
-    /// Not boxed, so that TCP needs no dynamic dispatch, splits without a lock, and keeps its socket options accessible.
+    /// Not boxed, so that TCP needs no dynamic dispatch, splits without a lock, and keeps its
+    /// socket options accessible.
     Tcp(TcpStream),
     Other {
         stream: Pin<Box<dyn ReadWrite>>,
@@ -33,7 +36,8 @@ trait ReadWrite: AsyncRead + AsyncWrite + Send {}
 impl<S: AsyncRead + AsyncWrite + Send> ReadWrite for S {}
 
 impl ByteStream {
-    /// Wraps `stream`. A [`TcpStream`] gets `TCP_NODELAY`, and a `ByteStream` is returned unchanged.
+    /// Wraps `stream`. A [`TcpStream`] gets `TCP_NODELAY`, and a `ByteStream` is returned
+    /// unchanged.
     pub fn new(stream: impl AsyncRead + AsyncWrite + Send + 'static) -> Self {
         match downcast::<TcpStream, _>(stream).map_err(downcast::<Self, _>) {
             Ok(stream) => {
@@ -55,7 +59,8 @@ impl ByteStream {
         }
     }
 
-    /// Sets the address of the other side, which appears in log lines and refusals. It has no effect on authentication.
+    /// Sets the address of the other side, which appears in log lines and refusals. It has no
+    /// effect on authentication.
     #[must_use]
     pub fn with_remote_addr(self, address: SocketAddr) -> Self {
         Self {
@@ -85,7 +90,8 @@ impl ByteStream {
         }
     }
 
-    /// Waits for the next byte, and returns it without consuming it. Returns `None` at the end of the stream.
+    /// Waits for the next byte, and returns it without consuming it. Returns `None` at the end of
+    /// the stream.
     pub async fn peek(&mut self) -> io::Result<Option<u8>> {
         let mut next = [0];
         match &mut self.io {

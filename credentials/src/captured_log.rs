@@ -10,8 +10,8 @@ use tracing::subscriber::{DefaultGuard, NoSubscriber, set_default};
 pub(crate) struct CapturedLog {
     file: NamedTempFile,
     _subscriber: DefaultGuard,
-    /// While there is a single subscriber, `tracing` lets a thread without a subscriber disable a log
-    /// statement for all threads. A second subscriber prevents that.
+    /// While there is a single subscriber, `tracing` lets a thread without a subscriber disable a
+    /// log statement for all threads. A second subscriber prevents that.
     _second: Dispatch,
 }
 

@@ -1,8 +1,10 @@
-//! The methods of earlier releases, kept so that programs written against those releases still compile.
+//! The methods of earlier releases, kept so that programs written against those releases still
+//! compile.
 
 use crate::secret::{Key, Secret};
 
-// These methods return references, so they use the keys with which the secret was created, and ignore reloads.
+// These methods return references, so they use the keys with which the secret was created, and
+// ignore reloads.
 impl Secret {
     #[doc(hidden)]
     #[deprecated(note = "use `proving_key`, which follows reloads")]

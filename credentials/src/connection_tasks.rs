@@ -55,7 +55,8 @@ impl<T: Send + 'static> ConnectionTasks<T> {
         }
     }
 
-    /// Returns the number of tasks. A task counts until [`join_next`](Self::join_next) has seen its end.
+    /// Returns the number of tasks. A task counts until [`join_next`](Self::join_next) has seen its
+    /// end.
     pub fn count(&self) -> usize {
         self.tasks.len()
     }
@@ -105,8 +106,8 @@ impl<T: Send + 'static> ConnectionTasks<T> {
         })
     }
 
-    /// Waits until a task ends, and returns its result, or `None` if it was evicted or has panicked.
-    /// Never returns while there is no task. Cancel safe.
+    /// Waits until a task ends, and returns its result, or `None` if it was evicted or has
+    /// panicked. Never returns while there is no task. Cancel safe.
     pub async fn join_next(&mut self) -> Option<T> {
         match self.tasks.join_next().await {
             Some(Ok(output)) => Some(output),
@@ -122,7 +123,8 @@ impl<T: Send + 'static> ConnectionTasks<T> {
     }
 }
 
-/// The handle with which the task of a connection reports that its client has completed the handshake.
+/// The handle with which the task of a connection reports that its client has completed the
+/// handshake.
 ///
 /// The default value belongs to no port, and counts as admitted.
 #[derive(Clone, Default, Debug)]

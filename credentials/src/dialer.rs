@@ -14,12 +14,15 @@ use tokio::net::TcpStream;
 use crate::byte_stream::ByteStream;
 use crate::resolver::{Resolver, SystemResolver};
 
-/// Opens connections to members. Only the dialer interprets an address, which can be any text, such as a URL or a path.
+/// Opens connections to members. Only the dialer interprets an address, which can be any text, such
+/// as a URL or a path.
 ///
-/// An async function from a `String` to an `io::Result` of a stream is a dialer, such as `UnixStream::connect::<String>`. Implement the
-/// trait, with `#[async_trait]`, to validate addresses too.
+/// An async function from a `String` to an `io::Result` of a stream is a dialer, such as
+/// `UnixStream::connect::<String>`. Implement the trait, with `#[async_trait]`, to validate
+/// addresses too.
 ///
-/// The caller adds the timeout, the retries, TLS and the handshake. It drops the future of an attempt that takes too long.
+/// The caller adds the timeout, the retries, TLS and the handshake. It drops the future of an
+/// attempt that takes too long.
 #[async_trait]
 pub trait Dialer: Send + Sync + 'static {
     /// Opens a connection to an address that [`resolve`](Self::resolve) has returned.
@@ -28,8 +31,9 @@ pub trait Dialer: Send + Sync + 'static {
     /// The cause of the failure, which operators see. The caller retries.
     async fn dial(&self, address: &str) -> io::Result<ByteStream>;
 
-    /// Returns the addresses to dial for a member's address, best first. The caller tries them until a handshake succeeds. Called before
-    /// every attempt to connect. The default returns `address` itself.
+    /// Returns the addresses to dial for a member's address, best first. The caller tries them
+    /// until a handshake succeeds. Called before every attempt to connect. The default returns
+    /// `address` itself.
     ///
     /// # Errors
     /// The cause of the failure, which operators see. The caller retries.
@@ -37,7 +41,8 @@ pub trait Dialer: Send + Sync + 'static {
         Ok(vec![address.to_owned()])
     }
 
-    /// Validates a member's address, and returns its normal form. The default accepts any text unchanged.
+    /// Validates a member's address, and returns its normal form. The default accepts any text
+    /// unchanged.
     ///
     /// # Errors
     /// The problem and the expected format. A membership change with this address is then refused.
@@ -45,8 +50,8 @@ pub trait Dialer: Send + Sync + 'static {
         Ok(address.to_owned())
     }
 
-    /// Returns the host name or IP address that the certificate at a member's address must contain, if certificates name hosts. The
-    /// default returns the host of `host:port` or of a URL.
+    /// Returns the host name or IP address that the certificate at a member's address must contain,
+    /// if certificates name hosts. The default returns the host of `host:port` or of a URL.
     fn server_name(&self, address: &str) -> Option<String> {
         let parsed: Address = match address.split_once("://") {
             None => address.parse().ok()?,
@@ -99,7 +104,8 @@ impl TcpDialer {
 impl Dialer for TcpDialer {
     async fn dial(&self, address: &str) -> io::Result<ByteStream> {
         let stream = TcpStream::connect(address).await?;
-        // TCP self-connect: if nothing listens on the port, the OS may pick that port as the source and connect the socket to itself.
+        // TCP self-connect: if nothing listens on the port, the OS may pick that port as the source
+        // and connect the socket to itself.
         if stream.local_addr()? == stream.peer_addr()? {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
@@ -126,7 +132,8 @@ impl Dialer for TcpDialer {
     }
 }
 
-/// A [`Dialer`] of any type that is cheap to clone. A panic while resolving or dialling fails only that attempt.
+/// A [`Dialer`] of any type that is cheap to clone. A panic while resolving or dialling fails only
+/// that attempt.
 #[derive(Clone)]
 pub struct SharedDialer(Arc<dyn Dialer>);
 

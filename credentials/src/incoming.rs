@@ -27,8 +27,9 @@ const NO_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED)
 
 /// A source of accepted connections, for the transport between members or for a client listener.
 ///
-/// A bound tokio `TcpListener` or `UnixListener` converts into `Incoming`. [`channel`](Self::channel) takes connections from the
-/// service's own server, and [`new`](Self::new) from any stream.
+/// A bound tokio `TcpListener` or `UnixListener` converts into `Incoming`.
+/// [`channel`](Self::channel) takes connections from the service's own server, and
+/// [`new`](Self::new) from any stream.
 pub struct Incoming {
     /// The mutex is never locked: it makes the owner `Sync`.
     connections: Mutex<BoxStream<'static, io::Result<ByteStream>>>,
@@ -42,8 +43,9 @@ pub struct Incoming {
 impl Incoming {
     /// Takes connections from a stream.
     ///
-    /// An error is logged, and delays the next connection by 100 ms. So yield errors of the listener, but omit errors of a single
-    /// connection, such as a failed TLS handshake. The end of the stream or a panic is logged too, and closes no connection.
+    /// An error is logged, and delays the next connection by 100 ms. So yield errors of the
+    /// listener, but omit errors of a single connection, such as a failed TLS handshake. The end of
+    /// the stream or a panic is logged too, and closes no connection.
     pub fn new<S: AsyncRead + AsyncWrite + Send + 'static>(
         connections: impl Stream<Item = io::Result<S>> + Send + 'static,
     ) -> Self {
@@ -65,7 +67,8 @@ impl Incoming {
         }
     }
 
-    /// Creates a source of the connections that are passed to the returned sender, for example by an HTTP handler.
+    /// Creates a source of the connections that are passed to the returned sender, for example by
+    /// an HTTP handler.
     pub fn channel() -> (IncomingSender, Self) {
         let (sender, mut receiver) = mpsc::channel(BACKLOG_MAX);
         (
@@ -79,7 +82,8 @@ impl Incoming {
         self.local_addr
     }
 
-    /// Returns whether only this machine can connect, as with a loopback address or a Unix socket. `false` if that is unknown.
+    /// Returns whether only this machine can connect, as with a loopback address or a Unix socket.
+    /// `false` if that is unknown.
     pub const fn is_local(&self) -> bool {
         self.is_local
     }
@@ -92,7 +96,8 @@ impl Incoming {
     /// Waits for the next connection. Cancel safe.
     ///
     /// # Errors
-    /// The error of the source; the next call begins with a backoff. The end of the source is 1 error, and later calls never return.
+    /// The error of the source; the next call begins with a backoff. The end of the source is 1
+    /// error, and later calls never return.
     pub async fn accept(&mut self) -> io::Result<ByteStream> {
         if self.has_ended {
             return pending().await;
@@ -105,7 +110,8 @@ impl Incoming {
         }
         let connections = ignore_poison(self.connections.get_mut());
         let Some(accepted) = connections.next().await else {
-            // Dropping the stream releases its listener, so that callers are refused instead of left waiting.
+            // Dropping the stream releases its listener, so that callers are refused instead of
+            // left waiting.
             (*connections, self.has_ended) = (empty().boxed(), true);
             return Err(io::Error::other(
                 "the stream of incoming connections has ended; keep it open, or only existing connections are served",
@@ -168,10 +174,12 @@ impl fmt::Debug for Incoming {
 pub struct IncomingSender(mpsc::Sender<ByteStream>);
 
 impl IncomingSender {
-    /// Queues a connection without waiting. To name the caller in log lines, pass a [`ByteStream::with_remote_addr`].
+    /// Queues a connection without waiting. To name the caller in log lines, pass a
+    /// [`ByteStream::with_remote_addr`].
     ///
     /// # Errors
-    /// If 128 connections are queued already, or the [`Incoming`] was dropped. The connection is closed, and its dialer retries.
+    /// If 128 connections are queued already, or the [`Incoming`] was dropped. The connection is
+    /// closed, and its dialer retries.
     pub fn send(&self, stream: impl AsyncRead + AsyncWrite + Send + 'static) -> io::Result<()> {
         self.0.try_send(ByteStream::new(stream)).map_err(|error| {
             let reason = match error {

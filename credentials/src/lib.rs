@@ -1,14 +1,19 @@
-//! Connections and authentication for a quorate cluster: between members, and between clients and members.
+//! Connections and authentication for a quorate cluster: between members, and between clients and
+//! members.
 //!
-//! * [`Secret`]: a shared secret for mutual challenge-response authentication. Each side sends a MAC over both sides' first messages
-//!   ([`Key::proof`]). Each message holds a fresh nonce, so a proof cannot be replayed. The secret is never sent, logged or displayed.
-//!   A secret can be reloaded, and its file may hold further accepted secrets ([`secret_list`]).
-//! * `pem` and `tls` (feature `tls`): parsing of certificates and private keys, checks of their validity, and TLS configurations.
+//! * [`Secret`]: a shared secret for mutual challenge-response authentication. Each side sends a
+//!   MAC over both sides' first messages ([`Key::proof`]). Each message holds a fresh nonce, so a
+//!   proof cannot be replayed. The secret is never sent, logged or displayed. A secret can be
+//!   reloaded, and its file may hold further accepted secrets ([`secret_list`]).
+//! * `pem` and `tls` (feature `tls`): parsing of certificates and private keys, checks of their
+//!   validity, and TLS configurations.
 //! * [`RefusalLog`] and [`LogThrottle`]: rate-limited log lines about refused handshakes.
-//! * [`Incoming`] and [`Dialer`]: the sources of accepted and of dialled connections. Both yield a [`ByteStream`], which is a connection
-//!   of any type. A TCP listener and [`TcpDialer`] are the defaults.
+//! * [`Incoming`] and [`Dialer`]: the sources of accepted and of dialled connections. Both yield a
+//!   [`ByteStream`], which is a connection of any type. A TCP listener and [`TcpDialer`] are the
+//!   defaults.
 //! * [`Socket`]: a connection with or without TLS.
-//! * [`saved`]: decoding of text files with a byte order mark or in UTF-16. The text encoding of a secret or certificate does not matter.
+//! * [`saved`]: decoding of text files with a byte order mark or in UTF-16. The text encoding of a
+//!   secret or certificate does not matter.
 //!
 //! ```
 //! use quorate_credentials::{Secret, Side};

@@ -12,7 +12,8 @@ const WAIT_MIN: Duration = Duration::from_secs(60);
 /// Maximum interval between log lines. An event that did not recur for this duration counts as new.
 const WAIT_MAX: Duration = Duration::from_secs(60 * 60);
 
-/// Rate limiter for log lines, by subject. The first event is logged at once; repetitions after 1, 2, 4, ... minutes, and finally hourly.
+/// Rate limiter for log lines, by subject. The first event is logged at once; repetitions after 1,
+/// 2, 4, ... minutes, and finally hourly.
 #[derive(Debug)]
 pub struct LogThrottle<K> {
     logged: HashMap<K, Logged>,
@@ -28,7 +29,8 @@ struct Logged {
 }
 
 impl<K: Eq + Hash> LogThrottle<K> {
-    /// Creates a throttle for at most `subjects_max` subjects. While all of them are recent, events of further subjects are not logged.
+    /// Creates a throttle for at most `subjects_max` subjects. While all of them are recent, events
+    /// of further subjects are not logged.
     pub fn new(subjects_max: usize) -> Self {
         Self {
             logged: HashMap::new(),
@@ -36,7 +38,8 @@ impl<K: Eq + Hash> LogThrottle<K> {
         }
     }
 
-    /// Returns `Some` if the event should be logged now, with the number of repetitions suppressed since the last log line.
+    /// Returns `Some` if the event should be logged now, with the number of repetitions suppressed
+    /// since the last log line.
     pub fn may_log(&mut self, subject: K) -> Option<u64> {
         self.may_log_at(subject, Instant::now())
     }

@@ -18,8 +18,8 @@ const SEVERAL_LINES: &str = "it has more than one line of text; is it the right 
 
 /// The accepted passwords of a user or a port, of which only digests are kept. Clones share them.
 ///
-/// A file has the syntax of a [`Secret`](crate::Secret)'s file, so neither its text encoding nor the
-/// white space around a password matters.
+/// A file has the syntax of a [`Secret`](crate::Secret)'s file, so neither its text encoding nor
+/// the white space around a password matters.
 #[derive(Clone)]
 pub struct PasswordList {
     file: Option<PasswordFile>,
@@ -43,8 +43,8 @@ pub enum PasswordFormat {
     /// A single line of text, and anything else is an error. A client may also send the blanks that
     /// surround the password in its line.
     Line,
-    /// Any bytes, and several lines of text cause a warning. A client may also send the password in the
-    /// encoding of the file, as a program does that reads the same file.
+    /// Any bytes, and several lines of text cause a warning. A client may also send the password in
+    /// the encoding of the file, as a program does that reads the same file.
     Bytes,
 }
 
@@ -141,8 +141,8 @@ impl Accepted {
 }
 
 impl PasswordFile {
-    /// Reads the password that a client with this file sends: the line of the current password, with
-    /// its blanks. Servers of all versions accept that form.
+    /// Reads the password that a client with this file sends: the line of the current password,
+    /// with its blanks. Servers of all versions accept that form.
     ///
     /// # Errors
     /// The errors of [`PasswordList::from_file`] for the format [`Line`](PasswordFormat::Line).
@@ -194,7 +194,8 @@ impl PasswordFile {
     }
 }
 
-/// Returns the line of each password in a file of the format [`PasswordFormat::Line`], or the problem.
+/// Returns the line of each password in a file of the format [`PasswordFormat::Line`], or the
+/// problem.
 fn password_lines(bytes: &[u8]) -> Result<Vec<String>, &'static str> {
     let text = saved::text(bytes).ok_or(NOT_TEXT)?;
     let (current, further) = secret_list::split(text.as_bytes());

@@ -1,5 +1,5 @@
-//! A tolerant parser for certificates and private keys in PEM or DER format. Accepts PEM that an editor, a shell or a YAML file has
-//! reformatted. Errors state what the input holds instead.
+//! A tolerant parser for certificates and private keys in PEM or DER format. Accepts PEM that an
+//! editor, a shell or a YAML file has reformatted. Errors state what the input holds instead.
 
 use std::borrow::Cow;
 
@@ -24,7 +24,8 @@ struct Section<'a> {
     body: &'a str,
 }
 
-/// Decodes a file as text, lossily if needed: tools write names around a section in whatever encoding the names were entered.
+/// Decodes a file as text, lossily if needed: tools write names around a section in whatever
+/// encoding the names were entered.
 fn text(bytes: &[u8]) -> Cow<'_, str> {
     saved::text(bytes).unwrap_or_else(|| String::from_utf8_lossy(bytes))
 }
@@ -32,7 +33,8 @@ fn text(bytes: &[u8]) -> Cow<'_, str> {
 /// Parses all certificates in a file. `what` names the file in errors.
 ///
 /// # Errors
-/// If the file holds no certificate or an invalid certificate. The error states what the file holds instead.
+/// If the file holds no certificate or an invalid certificate. The error states what the file holds
+/// instead.
 pub fn certificates(
     bytes: &[u8],
     what: &str,
@@ -147,7 +149,8 @@ fn is_pkcs_12(bytes: &[u8]) -> bool {
         .is_some_and(|content| content.starts_with(&[2, 1, 3]))
 }
 
-/// Returns all PEM sections, ignoring the text around them. A section is commented out if `#` precedes its `BEGIN` in the same line.
+/// Returns all PEM sections, ignoring the text around them. A section is commented out if `#`
+/// precedes its `BEGIN` in the same line.
 fn sections(text: &str) -> Result<Vec<Section<'_>>, String> {
     let mut sections = Vec::new();
     let mut rest = text;
@@ -182,7 +185,8 @@ fn last_line(text: &str) -> &str {
 }
 
 impl Section<'_> {
-    /// Returns the section in standard format (RFC 7468): without indentation, and without the escaped `\n` of JSON and environment variables.
+    /// Returns the section in standard format (RFC 7468): without indentation, and without the
+    /// escaped `\n` of JSON and environment variables.
     fn canonical(&self) -> String {
         let Self { label, body } = self;
         let body: String = body
@@ -214,7 +218,8 @@ mod tests {
         ]
     }
 
-    /// Returns variants of `pem` as they result from pasting into YAML, JSON and environment variables, or from tools that add text.
+    /// Returns variants of `pem` as they result from pasting into YAML, JSON and environment
+    /// variables, or from tools that add text.
     fn pasted(pem: &str) -> Vec<String> {
         vec![
             pem.to_owned(),

@@ -11,8 +11,8 @@ use crate::log_throttle::LogThrottle;
 /// Maximum number of different errors of a listener that are logged in an hour.
 const LOGGED_ERRORS_MAX: usize = 8;
 
-/// The listener of a port. It retries after errors, such as too many open files, with the backoff of
-/// [`Incoming`], and logs them with a rate limit.
+/// The listener of a port. It retries after errors, such as too many open files, with the backoff
+/// of [`Incoming`], and logs them with a rate limit.
 #[derive(Debug)]
 pub struct PortListener {
     /// The name of the port in log lines.

@@ -13,7 +13,8 @@ use crate::printable::printable;
 /// Maximum number of pairs of source address and cause that are logged in an hour.
 const SUBJECTS_MAX: usize = 256;
 
-/// The log of a port's refused handshakes. Each pair of source IP address and cause is a subject of a [`LogThrottle`].
+/// The log of a port's refused handshakes. Each pair of source IP address and cause is a subject of
+/// a [`LogThrottle`].
 #[derive(Debug)]
 pub struct RefusalLog {
     port: &'static str,
@@ -29,7 +30,8 @@ impl RefusalLog {
         }
     }
 
-    /// Logs a refusal. `cause` is the category for the rate limit. `reason` states the fault and the remedy, and may hold untrusted text.
+    /// Logs a refusal. `cause` is the category for the rate limit. `reason` states the fault and
+    /// the remedy, and may hold untrusted text.
     pub fn record(&self, from: Option<SocketAddr>, cause: &'static str, reason: &str) {
         let subject = (from.map(|address| address.ip()), cause);
         let report = lock(&self.throttle).may_log(subject);
@@ -50,7 +52,8 @@ impl RefusalLog {
         }
     }
 
-    /// Logs a failed TLS handshake on an accepted connection. A client that merely disconnects, as a TCP probe does, is not a refusal.
+    /// Logs a failed TLS handshake on an accepted connection. A client that merely disconnects, as
+    /// a TCP probe does, is not a refusal.
     pub fn record_tls(&self, from: Option<SocketAddr>, error: &io::Error) {
         use ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
         #[cfg(feature = "tls")]

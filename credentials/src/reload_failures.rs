@@ -12,8 +12,8 @@ use crate::LogThrottle;
 /// Maximum number of different reload errors that are logged in an hour.
 const LOGGED_ERRORS_MAX: usize = 16;
 
-/// The credentials whose last reload has failed. They are a health problem, because the previous credentials stay in use, and may admit
-/// a client that the files exclude.
+/// The credentials whose last reload has failed. They are a health problem, because the previous
+/// credentials stay in use, and may admit a client that the files exclude.
 #[derive(Debug)]
 pub struct ReloadFailures(Mutex<State>);
 

@@ -12,17 +12,18 @@ use consensus_api::Address;
 use consensus_api::internal::lock;
 use tokio::sync::oneshot;
 
-/// Resolves the addresses of peers. The default uses the system resolver (DNS and the hosts file) on `host:port`. A custom resolver may
-/// query a service registry instead (`Tcp::with_resolver`).
+/// Resolves the addresses of peers. The default uses the system resolver (DNS and the hosts file)
+/// on `host:port`. A custom resolver may query a service registry instead (`Tcp::with_resolver`).
 ///
-/// A system lookup may take 30 s if no name server responds. The default therefore runs each lookup on its own thread, with at most 1 lookup
-/// per name, so that a lookup delays neither other names nor process exit. A custom resolver should also avoid
+/// A system lookup may take 30 s if no name server responds. The default therefore runs each lookup
+/// on its own thread, with at most 1 lookup per name, so that a lookup delays neither other names
+/// nor process exit. A custom resolver should also avoid
 /// [`spawn_blocking`](tokio::task::spawn_blocking), because runtime shutdown waits for such tasks.
 #[async_trait]
 pub trait Resolver: Debug + Send + Sync + 'static {
-    /// Returns the socket addresses to dial, best first. They are tried in order, each for 250 ms at first and longer after failed attempts,
-    /// up to its share of the connect timeout. Called before every attempt to connect, within the same
-    /// timeout; results are not cached.
+    /// Returns the socket addresses to dial, best first. They are tried in order, each for 250 ms
+    /// at first and longer after failed attempts, up to its share of the connect timeout. Called
+    /// before every attempt to connect, within the same timeout; results are not cached.
     ///
     /// # Errors
     /// The cause of the failure. The attempt has then failed, and the dialer retries.

@@ -1,16 +1,19 @@
-//! Decodes text files as editors and shells save them: in UTF-8 or UTF-16, with or without a byte order mark.
+//! Decodes text files as editors and shells save them: in UTF-8 or UTF-16, with or without a byte
+//! order mark.
 
 use std::borrow::Cow;
 
 /// The byte order mark that editors on Windows put before UTF-8.
 const UTF_8_BOM: &[u8] = &[0xef, 0xbb, 0xbf];
 
-/// Decodes the contents of a file as UTF-8 or UTF-16, without the byte order mark. Returns `None` for binary data.
+/// Decodes the contents of a file as UTF-8 or UTF-16, without the byte order mark. Returns `None`
+/// for binary data.
 pub fn text(bytes: &[u8]) -> Option<Cow<'_, str>> {
     match (bytes, u16::from_le_bytes, u16::from_be_bytes) {
         ([0xff, 0xfe, rest @ ..], little, _) => utf_16(rest, little),
         ([0xfe, 0xff, rest @ ..], _, big) => utf_16(rest, big),
-        // Without a byte order mark, UTF-16 is recognised only for ASCII text, in which every other byte is zero.
+        // Without a byte order mark, UTF-16 is recognised only for ASCII text, in which every other
+        // byte is zero.
         ([1..=0xff, 0, ..], little, _) => utf_16(bytes, little).filter(|text| text.is_ascii()),
         ([0, 1..=0xff, ..], _, big) => utf_16(bytes, big).filter(|text| text.is_ascii()),
         _ => std::str::from_utf8(without_bom(bytes))

@@ -15,9 +15,11 @@ use crate::secret_file::{SecretFile, Secrets, printable_path};
 const SECRET_BYTES_MIN: usize = 16;
 /// Maximum length of a secret. A longer secret is probably the wrong file.
 const SECRET_BYTES_MAX: usize = 4096;
-/// Maximum number of further accepted secrets. Each adds to the cost of refusing a handshake or a datagram.
+/// Maximum number of further accepted secrets. Each adds to the cost of refusing a handshake or a
+/// datagram.
 const FURTHER_SECRETS_MAX: usize = 7;
-/// Length of an HMAC key. Shorter secrets are padded with zeros, and longer secrets are hashed, as in RFC 2104.
+/// Length of an HMAC key. Shorter secrets are padded with zeros, and longer secrets are hashed, as
+/// in RFC 2104.
 const KEY_BYTES: usize = 64;
 /// Length of a derived key.
 const DERIVED_BYTES: usize = 32;
@@ -26,23 +28,25 @@ pub const PROOF_BYTES: usize = 32;
 
 /// A secret shared by several processes of a cluster, such as all members.
 ///
-/// On every connection both sides prove that they know the secret without sending it: by HMAC-SHA256 over both hello messages, each of which
-/// carries a fresh nonce.
+/// On every connection both sides prove that they know the secret without sending it: by
+/// HMAC-SHA256 over both hello messages, each of which carries a fresh nonce.
 ///
-/// A secret does not protect against an attacker who can modify connections: nothing is encrypted, and nothing after the handshake is
-/// authenticated. Where that matters, use TLS (feature `tls`).
+/// A secret does not protect against an attacker who can modify connections: nothing is encrypted,
+/// and nothing after the handshake is authenticated. Where that matters, use TLS (feature `tls`).
 ///
 /// # Rotation
 ///
-/// A process proves its current secret, and accepts proofs of further secrets too. In a file, each further secret begins with `accept:`:
+/// A process proves its current secret, and accepts proofs of further secrets too. In a file, each
+/// further secret begins with `accept:`:
 ///
 /// ```text
 /// 6b0f3c...
 /// accept: 9d41e7...
 /// ```
 ///
-/// Clones share the secrets: keep a clone to [`reload`](Self::reload) them. First let all processes accept the new secret, then make it
-/// the current secret everywhere, and then remove the old secret.
+/// Clones share the secrets: keep a clone to [`reload`](Self::reload) them. First let all processes
+/// accept the new secret, then make it the current secret everywhere, and then remove the old
+/// secret.
 #[derive(Clone)]
 pub struct Secret(Arc<Shared>);
 
@@ -58,7 +62,8 @@ struct Shared {
 pub(crate) struct Keys {
     current: Key,
     further: Vec<Key>,
-    /// The key that earlier versions derive from the raw bytes of the whole file, if it differs. Proofs with this key are valid too.
+    /// The key that earlier versions derive from the raw bytes of the whole file, if it differs.
+    /// Proofs with this key are valid too.
     legacy: Option<Key>,
 }
 
@@ -66,7 +71,8 @@ pub(crate) struct Keys {
 #[derive(Clone, PartialEq, Eq)]
 pub struct Key(Arc<[u8; KEY_BYTES]>);
 
-/// The side of a connection that sends a proof. The proofs of the two sides differ, which prevents reflection attacks.
+/// The side of a connection that sends a proof. The proofs of the two sides differ, which prevents
+/// reflection attacks.
 #[derive(Clone, Copy, Debug)]
 pub enum Side {
     /// The side that dialled.
@@ -76,7 +82,8 @@ pub enum Side {
 }
 
 impl Secret {
-    /// Creates a secret from 16 to 4096 bytes, which must not be guessable. `openssl rand -hex 32` generates a good secret.
+    /// Creates a secret from 16 to 4096 bytes, which must not be guessable. `openssl rand -hex 32`
+    /// generates a good secret.
     ///
     /// # Errors
     /// If the secret is too short or too long.
@@ -84,8 +91,8 @@ impl Secret {
         Ok(Self::with_keys(None, Keys::new(bytes.as_ref(), &[])?))
     }
 
-    /// Reads the current secret and any [further secrets](Self#rotation) from a file. Leading and trailing white space and the file's text
-    /// encoding do not matter.
+    /// Reads the current secret and any [further secrets](Self#rotation) from a file. Leading and
+    /// trailing white space and the file's text encoding do not matter.
     ///
     /// # Errors
     /// If the file cannot be read or holds no secret.
@@ -103,7 +110,8 @@ impl Secret {
         }))
     }
 
-    /// Reads the file again. New connections use the new secrets; established connections stay open.
+    /// Reads the file again. New connections use the new secrets; established connections stay
+    /// open.
     ///
     /// # Errors
     /// If the file is invalid or the secret came from memory; nothing changes then.
@@ -118,10 +126,12 @@ impl Secret {
         Ok(())
     }
 
-    /// Replaces the current secret and the further accepted secrets from memory, like [`reload`](Self::reload).
+    /// Replaces the current secret and the further accepted secrets from memory, like
+    /// [`reload`](Self::reload).
     ///
     /// # Errors
-    /// If a secret is too short or too long, or there are more than 7 further secrets; nothing changes then.
+    /// If a secret is too short or too long, or there are more than 7 further secrets; nothing
+    /// changes then.
     pub fn replace(&self, current: &[u8], further: &[&[u8]]) -> Result<(), TransportError> {
         *self.keys() = Keys::new(current, further)?;
         Ok(())
@@ -132,26 +142,28 @@ impl Secret {
         1 + self.keys().further.len()
     }
 
-    /// Returns the key for a proof. `refused` states that the peer has rejected a proof. In that case, returns the key that earlier versions
-    /// derive from the same file, if that key differs.
+    /// Returns the key for a proof. `refused` states that the peer has rejected a proof. In that
+    /// case, returns the key that earlier versions derive from the same file, if that key differs.
     pub fn proving_key(&self, refused: bool) -> Key {
         self.keys().proving(refused).clone()
     }
 
-    /// Verifies the dialling side's proof against all accepted secrets. Returns the matching key, or `None` if the proof is invalid.
+    /// Verifies the dialling side's proof against all accepted secrets. Returns the matching key,
+    /// or `None` if the proof is invalid.
     pub fn verify(&self, proof: &[u8], caller_hello: &[u8], called_hello: &[u8]) -> Option<Key> {
         self.keys()
             .verify(proof, caller_hello, called_hello)
             .cloned()
     }
 
-    /// Derives a key for another purpose, such as encryption, from the current secret. The result reveals nothing about the secret or the keys
-    /// for other purposes.
+    /// Derives a key for another purpose, such as encryption, from the current secret. The result
+    /// reveals nothing about the secret or the keys for other purposes.
     pub fn derive(&self, purpose: &str) -> [u8; DERIVED_BYTES] {
         self.keys().current.derive(purpose)
     }
 
-    /// Derives a key like [`derive`](Self::derive) from each accepted secret, beginning with the current secret.
+    /// Derives a key like [`derive`](Self::derive) from each accepted secret, beginning with the
+    /// current secret.
     pub fn derive_accepted(&self, purpose: &str) -> Vec<[u8; DERIVED_BYTES]> {
         self.keys()
             .accepted()

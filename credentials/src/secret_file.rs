@@ -35,7 +35,8 @@ impl SecretFile {
         }
     }
 
-    /// Returns the secrets. The encoding of a text file does not matter, and a binary file is valid too.
+    /// Returns the secrets. The encoding of a text file does not matter, and a binary file is valid
+    /// too.
     pub(crate) fn secrets(&self) -> Secrets {
         match saved::text(&self.bytes) {
             Some(text) => Secrets::split(text.as_bytes()),

@@ -5,14 +5,17 @@
 //! accept: ANOTHER SECRET
 //! ```
 //!
-//! A line break alone does not separate secrets, because a single secret may have several lines or be binary.
+//! A line break alone does not separate secrets, because a single secret may have several lines or
+//! be binary.
 
 /// The word that begins each further secret.
 const MARKER: &[u8] = b"accept:";
 
-/// Splits the content of a file into the current secret and the further secrets. The parts keep their white space.
+/// Splits the content of a file into the current secret and the further secrets. The parts keep
+/// their white space.
 ///
-/// A further secret begins after `accept:`, in any case, at the start of a line other than the first. The line may be indented.
+/// A further secret begins after `accept:`, in any case, at the start of a line other than the
+/// first. The line may be indented.
 pub fn split(content: &[u8]) -> (&[u8], Vec<&[u8]>) {
     let mut parts = Vec::new();
     let mut part_start = 0;
@@ -32,7 +35,8 @@ pub fn split(content: &[u8]) -> (&[u8], Vec<&[u8]>) {
     (parts.remove(0), parts)
 }
 
-/// Returns a warning if `secret`, which is a part that [`split`] has returned, looks like a mistyped list.
+/// Returns a warning if `secret`, which is a part that [`split`] has returned, looks like a
+/// mistyped list.
 pub fn suspected_mistake(secret: &[u8]) -> Option<&'static str> {
     let secret = secret.trim_ascii();
     if secret

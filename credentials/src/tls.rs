@@ -87,7 +87,8 @@ pub struct Certificate {
 }
 
 impl Certificate {
-    /// Parses a certificate chain and its private key. `whose` names the owner in errors, such as "the node's".
+    /// Parses a certificate chain and its private key. `whose` names the owner in errors, such as
+    /// "the node's".
     ///
     /// # Errors
     /// If the certificate or the key has the wrong content.
@@ -119,7 +120,8 @@ impl Certificate {
         )
     }
 
-    /// Builds a server configuration with this certificate, the client verifier `callers`, and the ALPN name `protocol`.
+    /// Builds a server configuration with this certificate, the client verifier `callers`, and the
+    /// ALPN name `protocol`.
     ///
     /// # Errors
     /// If the key does not match the certificate.
@@ -136,14 +138,16 @@ impl Certificate {
             .with_single_cert(self.chain.clone(), self.key.clone_key())
             .map_err(key_mismatch)?;
         config.alpn_protocols = vec![protocol.to_vec()];
-        // Session resumption is off, so that every new connection presents certificates and a reload takes effect.
+        // Session resumption is off, so that every new connection presents certificates and a
+        // reload takes effect.
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
         Ok(Arc::new(config))
     }
 }
 
-/// Parses CA certificates into a trust store. `remedy` is appended to the error for an unusable certificate.
+/// Parses CA certificates into a trust store. `remedy` is appended to the error for an unusable
+/// certificate.
 ///
 /// # Errors
 /// If the input holds no certificate or an invalid certificate.
@@ -160,7 +164,8 @@ pub fn authorities(
     Ok(Arc::new(roots))
 }
 
-/// Builds a verifier that accepts client certificates signed by `authorities`. With `is_optional`, a client certificate is optional.
+/// Builds a verifier that accepts client certificates signed by `authorities`. With `is_optional`,
+/// a client certificate is optional.
 ///
 /// # Errors
 /// If there is no authority.
@@ -183,7 +188,8 @@ pub fn callers(
     })
 }
 
-/// Builds a client configuration that trusts `authorities`, offers the ALPN name `protocol`, and presents the certificate `identity`, if any.
+/// Builds a client configuration that trusts `authorities`, offers the ALPN name `protocol`, and
+/// presents the certificate `identity`, if any.
 ///
 /// # Errors
 /// If the key does not match the certificate.

@@ -7,7 +7,8 @@ use tokio_rustls::rustls::{AlertDescription, CertificateError, Error};
 /// The remedy for a certificate outside of its validity period.
 const RENEW: &str = "renew that certificate and reload it, or correct the clocks";
 
-/// Returns the remedy for a certificate that the other side of a connection has rejected with `alert`.
+/// Returns the remedy for a certificate that the other side of a connection has rejected with
+/// `alert`.
 pub fn remedy_for_alert(alert: AlertDescription) -> &'static str {
     match alert {
         // This alert also stands for a certificate that is not valid yet.
@@ -30,7 +31,8 @@ pub fn remedy_for_certificate(error: &CertificateError) -> &'static str {
     }
 }
 
-/// Returns the category and the description of a failed handshake on an accepted connection, or `None` if TLS has not caused `error`.
+/// Returns the category and the description of a failed handshake on an accepted connection, or
+/// `None` if TLS has not caused `error`.
 pub(crate) fn explain(error: &io::Error) -> Option<(&'static str, String)> {
     Some(match error.get_ref()?.downcast_ref::<Error>()? {
         Error::InvalidCertificate(problem) => (

@@ -1,4 +1,5 @@
-//! Extracts the fields of a certificate that rustls does not expose: the common name and the validity period (RFC 5280).
+//! Extracts the fields of a certificate that rustls does not expose: the common name and the
+//! validity period (RFC 5280).
 //!
 //! No signature is verified here.
 
@@ -24,11 +25,13 @@ pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     name.filter(|name| !name.is_empty()).map(ToOwned::to_owned)
 }
 
-/// Returns the start and the end of a certificate's validity period. Times before 1970 are returned as 0.
+/// Returns the start and the end of a certificate's validity period. Times before 1970 are returned
+/// as 0.
 pub(crate) fn validity(mut certificate: &[u8]) -> Option<(LogTime, LogTime)> {
     let (_, mut signed) = take_der_value(&mut certificate)?;
     let (_, mut fields) = take_der_value(&mut signed)?;
-    // The version and the serial number are no sequences. The signature algorithm and the issuer precede the validity.
+    // The version and the serial number are no sequences. The signature algorithm and the issuer
+    // precede the validity.
     let mut sequences =
         std::iter::from_fn(|| take_der_value(&mut fields)).filter(|(tag, _)| *tag == SEQUENCE);
     let (_, mut period) = sequences.nth(2)?;

@@ -12,7 +12,8 @@ use testkit::recording::{Event, Kind, Recording};
 use crate::legacy::Message;
 use crate::timestamp;
 
-/// Maximum size of a line, in bytes. Longer lines are skipped, because a file that is not a log may have no line endings.
+/// Maximum size of a line, in bytes. Longer lines are skipped, because a file that is not a log may
+/// have no line endings.
 const LINE_BYTES_MAX: usize = 1 << 20;
 
 /// The values of the field `role` in log lines.
@@ -20,8 +21,9 @@ const ROLES: [&str; 5] = ["leader", "follower", "candidate", "learner", "peer"];
 
 /// Merges `logs` into a recording, ordered by time. Also returns the number of skipped lines.
 ///
-/// Each log must be in the format of `--log-format json`, which is that of `tracing_subscriber::fmt().json()`. Other lines are skipped. The clocks of machines differ, so nearly
-/// simultaneous events of 2 nodes may be in the wrong order.
+/// Each log must be in the format of `--log-format json`, which is that of
+/// `tracing_subscriber::fmt().json()`. Other lines are skipped. The clocks of machines differ, so
+/// nearly simultaneous events of 2 nodes may be in the wrong order.
 pub(crate) fn recording_of<R: BufRead>(
     logs: impl IntoIterator<Item = R>,
 ) -> io::Result<(Recording, u64)> {
@@ -76,15 +78,16 @@ struct Disconnect {
     has_reconnected: bool,
 }
 
-/// Returns a stop event for each node that starts again without having logged a stop, as after SIGKILL. The event has the time at which a peer
-/// lost its connection to the node.
+/// Returns a stop event for each node that starts again without having logged a stop, as after
+/// SIGKILL. The event has the time at which a peer lost its connection to the node.
 fn missing_stops(entries: &[LogEntry]) -> Vec<Event> {
     let mut last_kind = BTreeMap::new();
     let mut stops = Vec::new();
     let mut disconnects = BTreeMap::<u64, Disconnect>::new();
     for LogEntry { event, message } in entries {
         if let (Kind::Link, Some(peer)) = (event.kind, event.peer) {
-            // After a restart, a peer may reconnect before the node logs its start. So a lost connection is remembered until the next loss.
+            // After a restart, a peer may reconnect before the node logs its start. So a lost
+            // connection is remembered until the next loss.
             if *message == Message::Unreachable {
                 if disconnects
                     .get(&peer)
@@ -172,7 +175,8 @@ fn number(value: Option<&Value>) -> Option<u64> {
     value.as_u64().or_else(|| value.as_str()?.parse().ok())
 }
 
-/// Returns the text of an event: the level if it is WARN or ERROR, the message, and the remaining fields, including `peer`.
+/// Returns the text of an event: the level if it is WARN or ERROR, the message, and the remaining
+/// fields, including `peer`.
 fn event_text(line: &Value, fields: &Map<String, Value>, message: &str) -> String {
     let level = line["level"]
         .as_str()

@@ -1,7 +1,8 @@
 //! Draws a timeline of a cluster from the logs of its nodes.
 //!
-//! `cargo run --example incident -- --html incident.html node-1.log node-2.log node-3.log` writes an HTML page with the leaders, the lost
-//! connections and the stopped nodes. The nodes must log in JSON: see docs/monitoring.md.
+//! `cargo run --example incident -- --html incident.html node-1.log node-2.log node-3.log` writes
+//! an HTML page with the leaders, the lost connections and the stopped nodes. The nodes must log in
+//! JSON: see docs/monitoring.md.
 
 mod legacy;
 mod log_lines;

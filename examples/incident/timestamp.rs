@@ -1,8 +1,11 @@
-//! A lenient parser for the RFC 3339 timestamps of log lines, such as `2026-03-01T12:00:00.123456Z`.
+//! A lenient parser for the RFC 3339 timestamps of log lines, such as
+//! `2026-03-01T12:00:00.123456Z`.
 //!
-//! `humantime` rejects UTC offsets, and `jiff` reads at most 9 fractional digits. This parser accepts both.
+//! `humantime` rejects UTC offsets, and `jiff` reads at most 9 fractional digits. This parser
+//! accepts both.
 
-/// Parses a timestamp into microseconds since the Unix epoch. Returns `None` if `text` is invalid or before 1970.
+/// Parses a timestamp into microseconds since the Unix epoch. Returns `None` if `text` is invalid
+/// or before 1970.
 pub(crate) fn micros(text: &str) -> Option<u64> {
     let (date, rest) = text.split_once(['T', ' '])?;
     let ends = rest.find(['Z', 'z', '+', '-'])?;
@@ -47,7 +50,8 @@ fn offset(zone: &str) -> Option<i64> {
     })
 }
 
-/// Returns the days since 1970-01-01 in the Gregorian calendar. Counts years from March, so that the leap day is the last day of a year.
+/// Returns the days since 1970-01-01 in the Gregorian calendar. Counts years from March, so that
+/// the leap day is the last day of a year.
 const fn days(year: i64, month: i64, day: i64) -> i64 {
     let year = if month <= 2 { year - 1 } else { year };
     let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;

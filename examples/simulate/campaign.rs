@@ -26,7 +26,8 @@ struct Totals {
 
 /// Number of seeds from which every kind of event must have occurred.
 const SEEDS_FOR_COVERAGE: u64 = 100;
-/// Factor by which a campaign may exceed `--seconds` while a rare kind of event has not occurred yet.
+/// Factor by which a campaign may exceed `--seconds` while a rare kind of event has not occurred
+/// yet.
 const OVERTIME_FACTOR: u64 = 5;
 
 /// Runs the requested seeds. Returns whether no property was violated.

@@ -1,4 +1,5 @@
-//! Reports a failing seed: the violated property, a shrunk schedule, its last events, and the commands that reproduce it.
+//! Reports a failing seed: the violated property, a shrunk schedule, its last events, and the
+//! commands that reproduce it.
 
 use std::fmt::Write as _;
 

@@ -1,7 +1,8 @@
 //! Runs simulations: whole clusters in virtual time, on networks, disks and clocks with faults.
 //!
-//! `cargo run --release --example simulate -- --engine raft --seeds 1000 --steps 20000` runs seeds 0 to 999 on all cores, and prints totals.
-//! For a violation, it prints the seed, the property, a shrunk schedule that still fails, its events, and the command that reproduces it.
+//! `cargo run --release --example simulate -- --engine raft --seeds 1000 --steps 20000` runs seeds
+//! 0 to 999 on all cores, and prints totals. For a violation, it prints the seed, the property, a
+//! shrunk schedule that still fails, its events, and the command that reproduces it.
 
 mod campaign;
 mod failure;
@@ -31,7 +32,8 @@ struct Arguments {
     /// Events per seed before faults stop.
     #[arg(long, default_value_t = 20_000)]
     steps: u64,
-    /// Start no new seed after this time. The run takes longer if a required kind of event has not occurred yet.
+    /// Start no new seed after this time. The run takes longer if a required kind of event has not
+    /// occurred yet.
     #[arg(long)]
     seconds: Option<u64>,
     /// Number of nodes. By default derived from the seed.
@@ -43,7 +45,8 @@ struct Arguments {
     /// Run every seed twice, and compare the traces.
     #[arg(long)]
     twice: bool,
-    /// Use the real file log on the simulated disks for every seed. By default every second seed uses it.
+    /// Use the real file log on the simulated disks for every seed. By default every second seed
+    /// uses it.
     #[arg(long, conflicts_with = "model")]
     files: bool,
     /// Never use the real file log.
@@ -58,7 +61,8 @@ struct Arguments {
     /// Print the events of every seed, even if it passes.
     #[arg(long)]
     tell: bool,
-    /// Write an HTML timeline: of the shrunk schedule if a seed fails, and otherwise of the first seed.
+    /// Write an HTML timeline: of the shrunk schedule if a seed fails, and otherwise of the first
+    /// seed.
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
 }

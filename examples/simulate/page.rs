@@ -17,7 +17,8 @@ pub(crate) fn recorded(arguments: &Arguments, run: Run) -> Run {
     }
 }
 
-/// Reruns the first seed and writes its page, if `--html` is given. For a campaign without violations.
+/// Reruns the first seed and writes its page, if `--html` is given. For a campaign without
+/// violations.
 pub(crate) fn write_first_seed<E: Engine>(arguments: &Arguments) {
     if arguments.html.is_some() {
         let plan = arguments.plan(arguments.from);

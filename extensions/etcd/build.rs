@@ -1,4 +1,5 @@
-//! Generates the messages and services of etcd's API from the files in `proto`, and their descriptors for the JSON gateway.
+//! Generates the messages and services of etcd's API from the files in `proto`, and their
+//! descriptors for the JSON gateway.
 
 use std::error::Error;
 use std::path::Path;
@@ -11,7 +12,8 @@ const FILES: [&str; 5] = [
     "election.proto",
     "health.proto",
 ];
-/// Messages that contain passwords or tokens. `src/wire.rs` gives them a redacted `Debug` implementation.
+/// Messages that contain passwords or tokens. `src/wire.rs` gives them a redacted `Debug`
+/// implementation.
 const SECRET: [&str; 4] = [
     "AuthenticateRequest",
     "AuthenticateResponse",
@@ -28,8 +30,9 @@ fn main() -> Result<(), Box<dyn Error>> {
         compiler.encode_file_descriptor_set(),
     )?;
     let mut descriptors = compiler.file_descriptor_set();
-    // Range, Put and Watch are implemented without tonic's generated servers, in `src/services`. A generated method would encode each
-    // response as a whole (Range, Watch), and wait for the end of the request stream (Put).
+    // Range, Put and Watch are implemented without tonic's generated servers, in `src/services`. A
+    // generated method would encode each response as a whole (Range, Watch), and wait for the end
+    // of the request stream (Put).
     for file in &mut descriptors.file {
         // The structs were released without this field, and programs construct them.
         file.message_type.iter_mut().for_each(|message| {

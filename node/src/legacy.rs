@@ -1,4 +1,5 @@
-//! The typed cause behind a released error that can carry only a string, converted in both directions.
+//! The typed cause behind a released error that can carry only a string, converted in both
+//! directions.
 
 use consensus_api::{GroupId, StartError};
 use replica::internal::StopCause;

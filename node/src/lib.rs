@@ -1,6 +1,8 @@
-//! Runs a quorate consensus engine on tokio. This crate holds the code that is the same for all engines.
+//! Runs a quorate consensus engine on tokio. This crate holds the code that is the same for all
+//! engines.
 //!
-//! A node consists of 2 synchronous parts, [`Replica`] and [`Applier`], inside a thin asynchronous driver:
+//! A node consists of 2 synchronous parts, [`Replica`] and [`Applier`], inside a thin asynchronous
+//! driver:
 //!
 //! ```text
 //!             Node (handle)                     The path of a write:
@@ -20,30 +22,42 @@
 //!
 //! * [`Node`] is the handle that a service holds. A [`Builder`] starts a node.
 //! * [`Host`] runs many groups in one process. Each group is a [`Node`].
-//! * [`Replica`] owns the engine, the entry cache and the pending requests. It has no clock and no I/O, so the simulator runs it too.
-//! * [`Applier`] owns the state machine and the client sessions. A state machine that may block runs on a thread, so that it delays no
-//!   heartbeat. A nonblocking state machine runs on the driver's task from its first command. See [`NodeConfig::apply_on`].
+//! * [`Replica`] owns the engine, the entry cache and the pending requests. It has no clock and no
+//!   I/O, so the simulator runs it too.
+//! * [`Applier`] owns the state machine and the client sessions. A state machine that may block
+//!   runs on a thread, so that it delays no heartbeat. A nonblocking state machine runs on the
+//!   driver's task from its first command. See [`NodeConfig::apply_on`].
 //! * [`OnDisk`] is the state machine of a service that keeps its state in an embedded database.
-//! * The driver is 1 task per node. It collects events, advances the replica, and executes the replica's outputs.
-//! * [`MemoryLog`], [`SharedMemoryLog`], [`LocalNetwork`] and [`SystemClock`] are the parts for a cluster inside one process.
+//! * The driver is 1 task per node. It collects events, advances the replica, and executes the
+//!   replica's outputs.
+//! * [`MemoryLog`], [`SharedMemoryLog`], [`LocalNetwork`] and [`SystemClock`] are the parts for a
+//!   cluster inside one process.
 //!
 //! # Guarantees
 //!
-//! * **Pipelined log writes.** The log receives the next writes while it syncs the previous write, and 1 sync covers all of them. Once a
-//!   few writes are in flight, further writes are merged.
-//! * **Durable before sent.** A message that asserts durability is held until its write is durable. It is dropped if the asserted state was
-//!   overwritten meanwhile. A leader replicates entries without waiting for its own disk.
-//! * **Committed before applied.** An entry is applied once it is durable on a quorum. The state machine may run ahead of this node's own
-//!   disk by [`NodeConfig::apply_ahead_bytes_max`], but a snapshot and a state on disk never do.
-//! * **Every request completes.** A proposal that certainly did not take effect is retried, in its original order, until its deadline. A
-//!   proposal that may have taken effect is never retried, and fails with [`OutcomeUnknown`](consensus_api::Error::OutcomeUnknown).
-//! * **Exactly once in a session.** A command in a client session is applied once, and every retry gets the same response bytes. The cached
-//!   responses are replicated, are part of snapshots, and expire by log time only.
-//! * **First in, first out.** The proposals of a node take effect in the order in which they were made.
-//! * **One store per member.** A cluster is bootstrapped once all initial members know each other's store IDs. A member's message is
-//!   accepted only from the store (disk) that the membership records for the member.
-//! * **One cluster.** A node exchanges data only with nodes that have the same cluster ID, and all replicas start from the same state.
-//! * **Bounded memory.** Requests, cached entries and entries being applied each have a budget in bytes. See [`NodeConfig`].
+//! * **Pipelined log writes.** The log receives the next writes while it syncs the previous write,
+//!   and 1 sync covers all of them. Once a few writes are in flight, further writes are merged.
+//! * **Durable before sent.** A message that asserts durability is held until its write is durable.
+//!   It is dropped if the asserted state was overwritten meanwhile. A leader replicates entries
+//!   without waiting for its own disk.
+//! * **Committed before applied.** An entry is applied once it is durable on a quorum. The state
+//!   machine may run ahead of this node's own disk by [`NodeConfig::apply_ahead_bytes_max`], but a
+//!   snapshot and a state on disk never do.
+//! * **Every request completes.** A proposal that certainly did not take effect is retried, in its
+//!   original order, until its deadline. A proposal that may have taken effect is never retried,
+//!   and fails with [`OutcomeUnknown`](consensus_api::Error::OutcomeUnknown).
+//! * **Exactly once in a session.** A command in a client session is applied once, and every retry
+//!   gets the same response bytes. The cached responses are replicated, are part of snapshots, and
+//!   expire by log time only.
+//! * **First in, first out.** The proposals of a node take effect in the order in which they were
+//!   made.
+//! * **One store per member.** A cluster is bootstrapped once all initial members know each other's
+//!   store IDs. A member's message is accepted only from the store (disk) that the membership
+//!   records for the member.
+//! * **One cluster.** A node exchanges data only with nodes that have the same cluster ID, and all
+//!   replicas start from the same state.
+//! * **Bounded memory.** Requests, cached entries and entries being applied each have a budget in
+//!   bytes. See [`NodeConfig`].
 
 mod any_log;
 mod backup;

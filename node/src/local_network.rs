@@ -10,7 +10,8 @@ use consensus_api::{
     Frame, Identity, Lane, NodeId, SendError, Transport, TransportError, TransportEvent,
 };
 
-/// An in-process network that creates a [`LocalTransport`] for each node. Nodes may join, stop and restart.
+/// An in-process network that creates a [`LocalTransport`] for each node. Nodes may join, stop and
+/// restart.
 #[derive(Clone, Debug, Default)]
 pub struct LocalNetwork {
     mailboxes: Arc<Mutex<BTreeMap<NodeId, Arc<Mailbox>>>>,
@@ -27,7 +28,8 @@ impl LocalNetwork {
         Self::default()
     }
 
-    /// Returns the transport for `node`. Attaching it disconnects any earlier transport of the same node.
+    /// Returns the transport for `node`. Attaching it disconnects any earlier transport of the same
+    /// node.
     pub fn transport(&self, node: impl Into<NodeId>) -> LocalTransport {
         LocalTransport {
             node: node.into(),
@@ -37,8 +39,8 @@ impl LocalNetwork {
         }
     }
 
-    /// Partitions a node from all other nodes, for tests. Frames to and from the node are silently dropped until [`heal`](Self::heal) is
-    /// called, even if the node restarts.
+    /// Partitions a node from all other nodes, for tests. Frames to and from the node are silently
+    /// dropped until [`heal`](Self::heal) is called, even if the node restarts.
     pub fn isolate(&self, node: impl Into<NodeId>) {
         if let Some(mailbox) = lock(&self.mailboxes).get(&node.into()) {
             mailbox.is_isolated.store(true, SeqCst);
@@ -67,7 +69,8 @@ pub struct LocalTransport {
 #[derive(Debug)]
 struct Peer {
     mailbox: Arc<Mailbox>,
-    /// Set if the peer rejects this node's frames. The inner value is the reason, until it has been reported.
+    /// Set if the peer rejects this node's frames. The inner value is the reason, until it has been
+    /// reported.
     refusal: Option<Unreported>,
 }
 

@@ -13,7 +13,8 @@ use consensus_api::{
     SnapshotReader, SnapshotStorage, SnapshotWriter, StorageError, StoreId, WriteSeq,
 };
 
-/// A log and its snapshots in memory. Writes count as durable at once, and are lost when the process ends.
+/// A log and its snapshots in memory. Writes count as durable at once, and are lost when the
+/// process ends.
 #[derive(Debug, Default)]
 pub struct MemoryLog {
     shared: Arc<Mutex<Contents>>,

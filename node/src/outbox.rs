@@ -1,7 +1,8 @@
 //! [`Outbox`]: events in the replicated state, which 1 member delivers to another system.
 //!
-//! The deliverer first commits an acknowledgement, and uses its index as the fencing token. A later deliverer therefore has a higher token,
-//! on every engine. The library keeps no replicated state of its own for the outbox.
+//! The deliverer first commits an acknowledgement, and uses its index as the fencing token. A later
+//! deliverer therefore has a higher token, on every engine. The library keeps no replicated state
+//! of its own for the outbox.
 
 use std::collections::VecDeque;
 use std::fmt::Display;
@@ -25,22 +26,25 @@ const BACKOFF_MAX: Duration = Duration::from_secs(10);
 /// Any error. It is the same type as [`DiskError`](crate::DiskError).
 type ReadError = Box<dyn std::error::Error + Send + Sync>;
 
-/// A state with a queue of events for another system, such as webhooks or mails. `C` is the state machine's command.
+/// A state with a queue of events for another system, such as webhooks or mails. `C` is the state
+/// machine's command.
 ///
-/// A command adds an event to the queue, atomically with its other changes. [`Node::deliver_outbox`] delivers the events. A state in memory
-/// can keep them in an [`OutboxQueue`], and a database in a table.
+/// A command adds an event to the queue, atomically with its other changes.
+/// [`Node::deliver_outbox`] delivers the events. A state in memory can keep them in an
+/// [`OutboxQueue`], and a database in a table.
 pub trait Outbox<C> {
     /// The type of the events.
     type Event: Send + 'static;
 
-    /// Returns up to `count_max` of the oldest events, each with its sequence number. Sequence numbers begin at 1 or above, increase, and are
-    /// never used again.
+    /// Returns up to `count_max` of the oldest events, each with its sequence number. Sequence
+    /// numbers begin at 1 or above, increase, and are never used again.
     ///
     /// # Errors
     /// An error of the database. The deliverer logs it and retries.
     fn pending(&self, count_max: usize) -> Result<Vec<(u64, Self::Event)>, ReadError>;
 
-    /// Returns the command that removes all events up to and including `sequence`. The command may find no such events.
+    /// Returns the command that removes all events up to and including `sequence`. The command may
+    /// find no such events.
     fn acknowledge(sequence: u64) -> C;
 }
 
@@ -52,10 +56,12 @@ pub struct Delivery<E> {
     pub event: E,
     /// The event's sequence number.
     pub sequence: u64,
-    /// The cluster ID and the sequence number as text. Every delivery of the event has the same key, and no other event has this key.
+    /// The cluster ID and the sequence number as text. Every delivery of the event has the same
+    /// key, and no other event has this key.
     pub idempotency_key: String,
-    /// A number that is higher for each new deliverer in this cluster. A receiver that rejects numbers below the highest number that it has
-    /// seen is safe from a former deliverer that was paused or cut off.
+    /// A number that is higher for each new deliverer in this cluster. A receiver that rejects
+    /// numbers below the highest number that it has seen is safe from a former deliverer that was
+    /// paused or cut off.
     pub fencing_token: u64,
 }
 
@@ -82,7 +88,8 @@ impl<E> OutboxQueue<E> {
         self.events.push_back(event);
     }
 
-    /// Returns the number of events. The queue grows while the receiver is unavailable, so reject commands above a limit.
+    /// Returns the number of events. The queue grows while the receiver is unavailable, so reject
+    /// commands above a limit.
     pub fn len(&self) -> usize {
         self.events.len()
     }
@@ -103,7 +110,8 @@ impl<E> OutboxQueue<E> {
             .collect()
     }
 
-    /// Removes all events up to and including `sequence`. Call it for the command of [`Outbox::acknowledge`].
+    /// Removes all events up to and including `sequence`. Call it for the command of
+    /// [`Outbox::acknowledge`].
     pub fn remove_upto(&mut self, sequence: u64) {
         let count = sequence
             .saturating_sub(self.removed)
@@ -123,14 +131,17 @@ struct Progress {
 }
 
 impl<S: StateMachine + Outbox<S::Command>, D> Node<S, D> {
-    /// Passes the events of the [`Outbox`] to `deliver`, at least once and in order, until the node stops. Returns the cause of the stop.
+    /// Passes the events of the [`Outbox`] to `deliver`, at least once and in order, until the node
+    /// stops. Returns the cause of the stop.
     ///
-    /// Run this on every member. Only the leader delivers. With a leaderless engine, the first connected voter delivers, and the next voter
-    /// takes over if the outbox makes no progress. Around a failover, 2 members may deliver the same events, with different
-    /// [fencing tokens](Delivery::fencing_token).
+    /// Run this on every member. Only the leader delivers. With a leaderless engine, the first
+    /// connected voter delivers, and the next voter takes over if the outbox makes no progress.
+    /// Around a failover, 2 members may deliver the same events, with different [fencing
+    /// tokens](Delivery::fencing_token).
     ///
-    /// If `deliver` fails, the same event is retried with a backoff of up to 10 s, and later events wait. Give `deliver` a timeout. Its future
-    /// is dropped if this member stops being the deliverer. This future keeps the node alive, like any handle.
+    /// If `deliver` fails, the same event is retried with a backoff of up to 10 s, and later events
+    /// wait. Give `deliver` a timeout. Its future is dropped if this member stops being the
+    /// deliverer. This future keeps the node alive, like any handle.
     pub async fn deliver_outbox<F, E>(
         &self,
         mut deliver: impl FnMut(Delivery<S::Event>) -> F,
@@ -291,7 +302,8 @@ impl<S: StateMachine + Outbox<S::Command>, D> Node<S, D> {
     }
 }
 
-/// Returns the number of members that deliver in preference to this member. Returns `None` if this member does not deliver.
+/// Returns the number of members that deliver in preference to this member. Returns `None` if this
+/// member does not deliver.
 fn rank(status: &Status) -> Option<u32> {
     let is_disconnected = |voter| {
         status

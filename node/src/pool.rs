@@ -38,7 +38,8 @@ pub(crate) struct Pools {
 /// A FIFO thread pool that starts threads on demand.
 pub(crate) struct Pool {
     name: &'static str,
-    /// The usual maximum number of threads. With 0, each job runs at once on the caller's thread, for a simulator.
+    /// The usual maximum number of threads. With 0, each job runs at once on the caller's thread,
+    /// for a simulator.
     threads_max: usize,
     runtime: Handle,
     state: Mutex<State>,
@@ -98,8 +99,8 @@ impl Pool {
             .unwrap_or_else(|error| Err(error.to_string()))
     }
 
-    /// Adds a thread if no queued job has started since the last call, so that a blocked state machine does not stall the others. Call it
-    /// periodically.
+    /// Adds a thread if no queued job has started since the last call, so that a blocked state
+    /// machine does not stall the others. Call it periodically.
     pub(crate) fn add_thread_if_stuck(self: &Arc<Self>) {
         let mut state = lock(&self.state);
         if state.is_stuck && state.idle == 0 && state.threads < self.threads_max + EXTRA_THREADS_MAX
@@ -115,7 +116,8 @@ impl Pool {
         self.job_queued.notify_all();
     }
 
-    /// Spawns a thread. If that fails, the next job or [`add_thread_if_stuck`](Self::add_thread_if_stuck) tries again.
+    /// Spawns a thread. If that fails, the next job or
+    /// [`add_thread_if_stuck`](Self::add_thread_if_stuck) tries again.
     fn add_thread(self: &Arc<Self>, state: &mut State) {
         let pool = self.clone();
         let started = thread::Builder::new()

@@ -1,7 +1,7 @@
 //! [`Region`]: memory to load into the processor's cache before it is used.
 //!
-//! On a host with many groups, a replica's state has left the cache between 2 polls. A poll would miss its cache lines one after another.
-//! Prefetches overlap these misses.
+//! On a host with many groups, a replica's state has left the cache between 2 polls. A poll would
+//! miss its cache lines one after another. Prefetches overlap these misses.
 
 use std::ptr;
 
@@ -10,7 +10,8 @@ const LINE_BYTES: usize = 64;
 /// The locality argument of [`branches::prefetch_read_data`] that selects all cache levels.
 const ALL_LEVELS: i32 = 0;
 
-/// The address range of a value. It does not borrow the value, because a prefetch of any address has no effect on the program.
+/// The address range of a value. It does not borrow the value, because a prefetch of any address
+/// has no effect on the program.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Region {
     start: usize,

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
-/// The waker of one event source. The source is polled again only after it has used the waker, because polling an idle source is often more
-/// expensive than handling an event.
+/// The waker of one event source. The source is polled again only after it has used the waker,
+/// because polling an idle source is often more expensive than handling an event.
 pub(crate) struct Readiness {
     flag: Arc<WakeFlag>,
     /// The waker that the source is polled with.
@@ -51,7 +51,8 @@ impl Readiness {
         }
     }
 
-    /// Makes the source wake `task`. If the task has changed, the next poll registers the new waker.
+    /// Makes the source wake `task`. If the task has changed, the next poll registers the new
+    /// waker.
     pub(crate) fn set_waker(&mut self, task: &Waker) {
         if !self.flag.task.will_wake(task) {
             *self = Self::of(task);
@@ -63,7 +64,8 @@ impl Readiness {
         self.may_have_more = true;
     }
 
-    /// Polls the source, if it may be ready. After `Pending`, the source wakes the task when it has an event.
+    /// Polls the source, if it may be ready. After `Pending`, the source wakes the task when it has
+    /// an event.
     #[inline]
     pub(crate) fn poll<T>(&mut self, source: impl FnOnce(&mut Context<'_>) -> Poll<T>) -> Poll<T> {
         if self.flag.is_set.load(Ordering::Relaxed) {

@@ -10,7 +10,8 @@ use consensus_api::{
 
 use crate::memory_log::MemoryLog;
 
-/// A [`MemoryLog`] for each group of a host. The logs survive a restart of their group, but not of their host.
+/// A [`MemoryLog`] for each group of a host. The logs survive a restart of their group, but not of
+/// their host.
 #[derive(Debug, Default)]
 pub struct SharedMemoryLog {
     store: StoreId,

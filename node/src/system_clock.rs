@@ -12,15 +12,17 @@ use self::boot_clock::BootTime;
 
 /// The operating system's clocks. Its timers need a tokio runtime.
 ///
-/// The monotonic clock keeps counting while the machine sleeps, so a node that resumes knows that its leases have expired. FreeBSD and
-/// NetBSD have no such clock. Neither has a machine that is paused from outside, such as a suspended or migrated virtual machine. See
+/// The monotonic clock keeps counting while the machine sleeps, so a node that resumes knows that
+/// its leases have expired. FreeBSD and NetBSD have no such clock. Neither has a machine that is
+/// paused from outside, such as a suspended or migrated virtual machine. See
 /// [`ReadLevel::Lease`](crate::ReadLevel::Lease).
 #[derive(Clone, Copy, Debug)]
 pub struct SystemClock {
     origin: BootTime,
 }
 
-/// A monotonic clock that counts sleep. The standard library's `Instant` does not count sleep on Linux or macOS.
+/// A monotonic clock that counts sleep. The standard library's `Instant` does not count sleep on
+/// Linux or macOS.
 #[cfg(unix)]
 mod boot_clock {
     use std::time::Duration;
@@ -90,14 +92,16 @@ impl Clock for SystemClock {
     }
 }
 
-/// A timer on tokio's clock, which may stand still while the machine sleeps. The timer then fires late, by at most the remaining wait. A
-/// task that is woken earlier by another event reads [`Clock::now`].
+/// A timer on tokio's clock, which may stand still while the machine sleeps. The timer then fires
+/// late, by at most the remaining wait. A task that is woken earlier by another event reads
+/// [`Clock::now`].
 struct SystemTimer {
     origin: BootTime,
     sleep: Option<(Time, Pin<Box<Sleep>>)>,
 }
 
-/// Maximum duration of a sleep. A timer without a deadline fires once a day, and the driver sets it again.
+/// Maximum duration of a sleep. A timer without a deadline fires once a day, and the driver sets it
+/// again.
 const SLEEP_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 impl Timer for SystemTimer {
@@ -148,8 +152,8 @@ mod tests {
         );
     }
 
-    /// On a machine that never slept, any monotonic clock passes the uptime test. So run that test in a time namespace with a boot time
-    /// offset.
+    /// On a machine that never slept, any monotonic clock passes the uptime test. So run that test
+    /// in a time namespace with a boot time offset.
     #[cfg(target_os = "linux")]
     #[test]
     fn clock_with_boot_time_offset_counts_sleep() {

@@ -6,7 +6,8 @@ use consensus_api::{Time, Timer};
 
 use crate::readiness::Readiness;
 
-/// A timer that is reset only for an earlier deadline, so a deadline that moves later costs nothing.
+/// A timer that is reset only for an earlier deadline, so a deadline that moves later costs
+/// nothing.
 pub(crate) struct DriverTimer {
     timer: Box<dyn Timer>,
     source: Readiness,

@@ -6,14 +6,16 @@ use consensus_api::{Effects, Generation, NodeId, Op, Time, TrackedLog, Wire, Wri
 
 use crate::quorum_config::QuorumConfig;
 
-/// The acceptor state of a member. The member rejects every ballot below its promised ballot, in every slot (Lamport 2001, "Paxos Made
-/// Simple", section 2.2, P1a).
+/// The acceptor state of a member. The member rejects every ballot below its promised ballot, in
+/// every slot (Lamport 2001, "Paxos Made Simple", section 2.2, P1a).
 ///
-/// Accepting a value also promises its ballot. Otherwise an acceptor could accept at ballot 7 and then at ballot 6.
+/// Accepting a value also promises its ballot. Otherwise an acceptor could accept at ballot 7 and
+/// then at ballot 6.
 #[derive(Clone, Copy, Hash, Debug)]
 pub(crate) struct Acceptor {
     promised: Generation,
-    /// Settings that must be equal on all members. They are persisted with the promise, because they must never change.
+    /// Settings that must be equal on all members. They are persisted with the promise, because
+    /// they must never change.
     quorum_config: QuorumConfig,
     /// The write that persists the promise. `None` once that write is durable.
     unsynced: Option<WriteSeq>,
@@ -21,13 +23,14 @@ pub(crate) struct Acceptor {
     round_seen: u64,
 }
 
-/// Version of the hard state encoding. Version 1 held only the promise, and version 2 added the window. Neither records the quorum sizes,
-/// so both are rejected.
+/// Version of the hard state encoding. Version 1 held only the promise, and version 2 added the
+/// window. Neither records the quorum sizes, so both are rejected.
 const VERSION: u8 = 3;
 
 impl Acceptor {
-    /// Restores the acceptor from its hard state. `accepted_max`, the highest ballot in the log, counts as promised even if the hard state
-    /// is older. Returns `None` if the hard state is not a promise in the current encoding.
+    /// Restores the acceptor from its hard state. `accepted_max`, the highest ballot in the log,
+    /// counts as promised even if the hard state is older. Returns `None` if the hard state is not
+    /// a promise in the current encoding.
     pub(crate) fn recover(
         hard_state: Option<&Bytes>,
         accepted_max: Generation,
@@ -82,7 +85,8 @@ impl Acceptor {
         }
     }
 
-    /// Returns the hard state: the encoding version, the promised ballot and the quorum configuration.
+    /// Returns the hard state: the encoding version, the promised ballot and the quorum
+    /// configuration.
     pub(crate) fn encoded_promise(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(29);
         VERSION.put(&mut out);
@@ -99,7 +103,8 @@ impl Acceptor {
         self.round_seen = self.round_seen.max(ballot.round);
     }
 
-    /// Returns a ballot for this member, `node`, above all observed ballots. Returns `None` on overflow, which only corruption can cause.
+    /// Returns a ballot for this member, `node`, above all observed ballots. Returns `None` on
+    /// overflow, which only corruption can cause.
     pub(crate) fn next_ballot(&self, node: NodeId) -> Option<Generation> {
         self.round_seen
             .checked_add(1)
@@ -109,7 +114,8 @@ impl Acceptor {
     /// Handles a rejection by a member that has promised the ballot `promised`.
     ///
     /// # Errors
-    /// A fatal error message if `promised` belongs to this member, `node`, but this member has no record of starting it.
+    /// A fatal error message if `promised` belongs to this member, `node`, but this member has no
+    /// record of starting it.
     pub(crate) fn on_nack(&mut self, node: NodeId, promised: Generation) -> Result<(), String> {
         if promised.node == node && promised.round > self.round_seen {
             return Err(format!(
@@ -126,7 +132,8 @@ impl Acceptor {
         self.unsynced = self.unsynced.filter(|written| *written > seq);
     }
 
-    /// Returns the write that must be durable before the promise is sent, if that write is still pending.
+    /// Returns the write that must be durable before the promise is sent, if that write is still
+    /// pending.
     pub(crate) const fn unsynced(&self) -> Option<WriteSeq> {
         self.unsynced
     }

@@ -1,8 +1,9 @@
 //! [`BallotBackoff`]: the delay before a member starts its next ballot, where every member may propose. Without a backoff, two proposers
 //! could preempt each other for ever (Lamport 2001, section 2.4).
 //!
-//! The backoff is round-robin. Each ballot gets twice the time that a ballot needs to get a value chosen. Then the next member in the
-//! membership starts its ballot. With exponential backoff, the members that lost most often would wait longest, and could starve.
+//! The backoff is round-robin. Each ballot gets twice the time that a ballot needs to get a value
+//! chosen. Then the next member in the membership starts its ballot. With exponential backoff, the
+//! members that lost most often would wait longest, and could starve.
 
 use std::time::Duration;
 
@@ -20,7 +21,8 @@ pub(crate) struct BallotBackoff {
 }
 
 impl BallotBackoff {
-    /// Creates a backoff whose initial estimate is a few round trips on a local network, for which `retry_after` is the usual timeout.
+    /// Creates a backoff whose initial estimate is a few round trips on a local network, for which
+    /// `retry_after` is the usual timeout.
     pub(crate) fn new(retry_after: Duration, latency_max: Duration) -> Self {
         Self {
             retry_after,
@@ -29,11 +31,14 @@ impl BallotBackoff {
         }
     }
 
-    /// Updates the estimate with the time from the start of this member's ballot until the ballot was given up.
+    /// Updates the estimate with the time from the start of this member's ballot until the ballot
+    /// was given up.
     ///
-    /// The ballot would have needed longer, so the estimate grows until it suffices. Above half the retransmission interval it at most doubles,
-    /// because a ballot may also have waited for a quorum to return. `elapsed` is zero if this member backs off without a ballot of its own.
-    /// The estimate then decays, so that a single slow write does not delay the other members for long.
+    /// The ballot would have needed longer, so the estimate grows until it suffices. Above half the
+    /// retransmission interval it at most doubles, because a ballot may also have waited for a
+    /// quorum to return. `elapsed` is zero if this member backs off without a ballot of its own.
+    /// The estimate then decays, so that a single slow write does not delay the other members for
+    /// long.
     pub(crate) fn record_latency(&mut self, elapsed: Duration) {
         let latency_min = self.retry_after / 512;
         let decayed = self.latency / 16 * 15;
@@ -43,7 +48,8 @@ impl BallotBackoff {
             .min(self.bound_by(self.latency));
     }
 
-    /// Updates the estimate with the time that a ballot of this member needed to get a value chosen.
+    /// Updates the estimate with the time that a ballot of this member needed to get a value
+    /// chosen.
     pub(crate) fn record_success(&mut self, elapsed: Duration) {
         self.record_latency(elapsed);
         self.latency = self.latency.min(self.bound_by(elapsed));
@@ -61,7 +67,8 @@ impl BallotBackoff {
         self.retry_after.max(self.latency)
     }
 
-    /// Returns how long `node` waits after seeing a ballot of `owner`. The wait covers that ballot and the members between `owner` and `node`.
+    /// Returns how long `node` waits after seeing a ballot of `owner`. The wait covers that ballot
+    /// and the members between `owner` and `node`.
     pub(crate) fn wait(
         &self,
         membership: &Membership,

@@ -1,5 +1,6 @@
 //! [`Ballots`]: the log queries of the Paxos engines. A slot holds the value last accepted in it, and the entry's generation is the ballot
-//! of that acceptance. The log may have holes. A *run* is a range of consecutive slots with the same ballot.
+//! of that acceptance. The log may have holes. A *run* is a range of consecutive slots with the
+//! same ballot.
 
 use consensus_api::{
     Effects, Entry, EntryKind, Generation, Index, Membership, Op, Run, Time, TrackedLog, WriteSeq,
@@ -13,10 +14,12 @@ pub(crate) trait Ballots {
     /// Returns the run that contains `from`, or else the next higher run.
     fn run_from(&self, from: Index) -> Option<Run>;
 
-    /// Returns the first and last slot of the lowest range at or above `from` that was accepted at `ballot`.
+    /// Returns the first and last slot of the lowest range at or above `from` that was accepted at
+    /// `ballot`.
     fn range_at_ballot(&self, from: Index, ballot: Generation) -> Option<(Index, Index)>;
 
-    /// Returns true if every uncompacted slot in `first..=last` holds a value of ballot `least` or higher.
+    /// Returns true if every uncompacted slot in `first..=last` holds a value of ballot `least` or
+    /// higher.
     fn holds(&self, first: Index, last: Index, least: Generation) -> bool;
 
     /// Writes an entry into its slot, replacing a value that was accepted at a lower ballot.
@@ -74,7 +77,8 @@ impl Ballots for TrackedLog {
     }
 }
 
-/// Returns the runs that end at or above `from`. Most queries concern the newest run or the slots after it, and need no search.
+/// Returns the runs that end at or above `from`. Most queries concern the newest run or the slots
+/// after it, and need no search.
 fn runs_from(log: &TrackedLog, from: Index) -> &[Run] {
     match log.runs() {
         [.., newest] if newest.last < from => &[],
@@ -83,7 +87,8 @@ fn runs_from(log: &TrackedLog, from: Index) -> &[Run] {
     }
 }
 
-/// Returns true if a correct member could have sent `entries`: the indices are valid and consecutive, and all memberships decode.
+/// Returns true if a correct member could have sent `entries`: the indices are valid and
+/// consecutive, and all memberships decode.
 pub(crate) fn is_well_formed(entries: &[Entry]) -> bool {
     let in_order = entries
         .windows(2)
@@ -97,7 +102,8 @@ pub(crate) fn is_well_formed(entries: &[Entry]) -> bool {
     in_order && within && entries.iter().all(readable)
 }
 
-/// Returns true if a correct member could have sent `entries` as chosen at `ballot`, with the commit index `commit`.
+/// Returns true if a correct member could have sent `entries` as chosen at `ballot`, with the
+/// commit index `commit`.
 pub(crate) fn are_chosen(entries: &[Entry], ballot: Generation, commit: Index) -> bool {
     is_well_formed(entries)
         && entries

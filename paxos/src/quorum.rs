@@ -9,7 +9,8 @@ use consensus_api::{Membership, MessageError, NodeId, OptionError, Wire, quorum}
 
 /// The quorum sizes of the two phases. `None` means a majority.
 ///
-/// Only quorums of different phases need to intersect (Howard, Malkhi, Spiegelman 2016, "Flexible Paxos", section 3).
+/// Only quorums of different phases need to intersect (Howard, Malkhi, Spiegelman 2016, "Flexible
+/// Paxos", section 3).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 pub struct Quorums {
     /// Number of voters that must promise a ballot.
@@ -77,8 +78,8 @@ impl Quorums {
             .max(self.size(Phase::Two, members))
     }
 
-    /// Returns the largest value that a quorum has reached. If the membership has outgoing voters, as in a log of a later version, a majority
-    /// of them must have reached the value too.
+    /// Returns the largest value that a quorum has reached. If the membership has outgoing voters,
+    /// as in a log of a later version, a majority of them must have reached the value too.
     pub(crate) fn reached<V: Ord + Copy>(
         self,
         phase: Phase,

@@ -10,19 +10,23 @@ use crate::quorum::Quorums;
 
 /// Settings that are equal on all members and never change during the life of a cluster.
 ///
-/// The settings are persisted with the first promise, and every request for a promise contains them. A member with different settings
-/// neither gets nor gives promises, even after a restart. So two groups with different quorum sizes never both decide: of any two quorums
-/// that must intersect, at least one is a majority, and there are no two disjoint majorities.
+/// The settings are persisted with the first promise, and every request for a promise contains
+/// them. A member with different settings neither gets nor gives promises, even after a restart. So
+/// two groups with different quorum sizes never both decide: of any two quorums that must
+/// intersect, at least one is a majority, and there are no two disjoint majorities.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 pub struct QuorumConfig {
-    /// Maximum number of open slots ([`window_entries_max`](crate::MultiPaxosConfig::window_entries_max)). 0 in leaderless Paxos.
+    /// Maximum number of open slots
+    /// ([`window_entries_max`](crate::MultiPaxosConfig::window_entries_max)). 0 in leaderless
+    /// Paxos.
     pub window: u64,
     /// The quorum sizes.
     pub quorums: Quorums,
 }
 
 impl QuorumConfig {
-    /// Returns true if members with these settings and with `others` may belong to the same cluster.
+    /// Returns true if members with these settings and with `others` may belong to the same
+    /// cluster.
     pub(crate) fn matches(self, others: Self) -> bool {
         let mut matches = self == others;
         matches |= mutated("paxos/any-quorum-sizes") && self.window == others.window;
@@ -50,7 +54,8 @@ impl Mismatched {
     /// Records that member `from` uses `remote`, and returns true if that matches `local`.
     ///
     /// # Errors
-    /// A fatal error message once no majority of the voters can have this member's settings, because this member could never make progress.
+    /// A fatal error message once no majority of the voters can have this member's settings,
+    /// because this member could never make progress.
     pub(crate) fn check(
         &mut self,
         from: NodeId,
@@ -72,7 +77,8 @@ impl Mismatched {
         Err(mismatch_error(from, remote, local))
     }
 
-    /// Clears the list. Called when a leader with matching settings is active, which proves that a quorum has those settings.
+    /// Clears the list. Called when a leader with matching settings is active, which proves that a
+    /// quorum has those settings.
     pub(crate) fn clear(&mut self) {
         self.0.clear();
     }

@@ -5,8 +5,8 @@ use consensus_api::{Index, LogSummary, NodeId, StartError};
 use crate::acceptor::Acceptor;
 use crate::quorum_config::QuorumConfig;
 
-/// Restores the acceptor from the log summary. Fails if the promise cannot be decoded, if the quorum configuration has changed, or if the log
-/// is compacted beyond its snapshot.
+/// Restores the acceptor from the log summary. Fails if the promise cannot be decoded, if the
+/// quorum configuration has changed, or if the log is compacted beyond its snapshot.
 pub(crate) fn recover_acceptor(
     node: NodeId,
     summary: &LogSummary,
@@ -37,8 +37,8 @@ pub(crate) fn recover_acceptor(
     Ok(acceptor)
 }
 
-/// Returns the commit index that is certain after a restart. It follows from the snapshot and the watermark, which only ever covers slots
-/// that were written too.
+/// Returns the commit index that is certain after a restart. It follows from the snapshot and the
+/// watermark, which only ever covers slots that were written too.
 pub(crate) fn recover_commit(summary: &LogSummary) -> Index {
     let start = summary.snapshot_index().max(summary.compacted);
     let contiguous = summary.first_hole(start.next()).prev();

@@ -6,12 +6,14 @@
 //!               if there are any)         as they have caught up)                joint one is committed)
 //! ```
 //!
-//! Each step is an entry, which the leader appends only after the previous step is committed, so no log holds 2 uncommitted memberships.
-//! The log determines the next step, so a new leader resumes the change of its predecessor. Only the catch-up progress of the new voters
-//! is lost with the leader.
+//! Each step is an entry, which the leader appends only after the previous step is committed, so no
+//! log holds 2 uncommitted memberships. The log determines the next step, so a new leader resumes
+//! the change of its predecessor. Only the catch-up progress of the new voters is lost with the
+//! leader.
 //!
-//! Every change of voters uses a joint membership, even if a single voter changes, because the shortcut of section 4.1 has a known
-//! pitfall (raft-dev, "bug in single-server membership changes", 2015).
+//! Every change of voters uses a joint membership, even if a single voter changes, because the
+//! shortcut of section 4.1 has a known pitfall (raft-dev, "bug in single-server membership
+//! changes", 2015).
 
 use consensus_api::mutation::mutated;
 use consensus_api::{
@@ -50,8 +52,9 @@ impl Raft {
             return Err(Refusal::NotLeader);
         };
         MembershipChange::check_target(target)?;
-        // Until the first entry of this term is committed, a membership of an earlier leader may still replace this leader's membership, or
-        // be replaced by it (hashicorp/raft, raft.go, citing raft-dev 2015).
+        // Until the first entry of this term is committed, a membership of an earlier leader may
+        // still replace this leader's membership, or be replaced by it (hashicorp/raft, raft.go,
+        // citing raft-dev 2015).
         if self.commit < leading.start {
             return Err(Refusal::NotYet(FIRST_ENTRY_UNCOMMITTED));
         }
@@ -77,8 +80,9 @@ impl Raft {
         self.membership_at.0 > self.commit
     }
 
-    /// Records the store of a member that has none in the membership yet, by appending a membership entry. The leader does so before a
-    /// change promotes the member, but never between the steps that change the voters.
+    /// Records the store of a member that has none in the membership yet, by appending a membership
+    /// entry. The leader does so before a change promotes the member, but never between the steps
+    /// that change the voters.
     pub(crate) fn record_store(
         &mut self,
         member: NodeId,
@@ -103,7 +107,8 @@ impl Raft {
         }
     }
 
-    /// Takes the next step of a membership change if the previous step is committed. Called at the end of every step.
+    /// Takes the next step of a membership change if the previous step is committed. Called at the
+    /// end of every step.
     pub(crate) fn drive_change(&mut self, effects: &mut Effects<Message>) {
         let State::Leader(leading) = &self.state else {
             return;
@@ -136,7 +141,8 @@ impl Raft {
         }
     }
 
-    /// Updates the catch-up progress of the new voters, and returns a voter that has timed out, if any.
+    /// Updates the catch-up progress of the new voters, and returns a voter that has timed out, if
+    /// any.
     fn find_late(&mut self) -> Option<NodeId> {
         let Self {
             node,
@@ -161,8 +167,8 @@ impl Raft {
         )
     }
 
-    /// Appends the final membership after the joint membership is committed. The entry carries the ID of the original request, even if an
-    /// earlier leader accepted the request.
+    /// Appends the final membership after the joint membership is committed. The entry carries the
+    /// ID of the original request, even if an earlier leader accepted the request.
     fn leave_joint(&mut self, effects: &mut Effects<Message>) {
         let target = self.membership.clone().without_outgoing();
         let proposal = self
@@ -176,7 +182,8 @@ impl Raft {
     }
 }
 
-/// Returns the membership to append for a change from `old` to `new`: the joint membership if the voters differ, otherwise `new`.
+/// Returns the membership to append for a change from `old` to `new`: the joint membership if the
+/// voters differ, otherwise `new`.
 fn next_membership(old: &Membership, new: Membership) -> Result<Membership, MembershipError> {
     let mut is_joint = old.voters() != new.voters();
     is_joint &= !mutated("raft/change-without-joint");

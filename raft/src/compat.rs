@@ -1,4 +1,5 @@
-//! The former names of renamed items, kept so that programs written against earlier releases still compile.
+//! The former names of renamed items, kept so that programs written against earlier releases still
+//! compile.
 
 #[doc(hidden)]
 #[deprecated(note = "use `RaftConfig`")]

@@ -1,4 +1,5 @@
-//! Leader election: timeouts, pre-vote, voting, and becoming leader (thesis, sections 3.4, 3.6.1, 4.2.3, 9.6).
+//! Leader election: timeouts, pre-vote, voting, and becoming leader (thesis, sections 3.4, 3.6.1,
+//! 4.2.3, 9.6).
 
 use consensus_api::mutation::mutated;
 use consensus_api::{
@@ -14,9 +15,11 @@ use crate::{Body, Message, Term};
 #[derive(Clone, Hash, Debug)]
 pub(crate) struct Tally {
     pub(crate) granted: Vec<NodeId>,
-    /// The pending write of the candidate's own vote. The vote counts only once the write is durable.
+    /// The pending write of the candidate's own vote. The vote counts only once the write is
+    /// durable.
     pub(crate) own_vote: Option<WriteSeq>,
-    /// Whether all voters must grant their vote, instead of a quorum. Set for the pre-vote of an early election.
+    /// Whether all voters must grant their vote, instead of a quorum. Set for the pre-vote of an
+    /// early election.
     pub(crate) needs_all: bool,
 }
 
@@ -24,11 +27,13 @@ pub(crate) struct Tally {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[repr(u8)]
 pub enum Candidacy {
-    /// A pre-vote: the sender only asks whether it *would* be elected. No member changes its term or vote.
+    /// A pre-vote: the sender only asks whether it *would* be elected. No member changes its term
+    /// or vote.
     Pre = 1,
     /// A regular election after an election timeout.
     Open = 2,
-    /// An election for a leadership transfer. Voters consider the request even though they have a live leader.
+    /// An election for a leadership transfer. Voters consider the request even though they have a
+    /// live leader.
     Handed = 3,
 }
 
@@ -49,7 +54,8 @@ impl Raft {
         }
     }
 
-    /// Schedules an early election if this voter has no leader, staggered by its position among the voters.
+    /// Schedules an early election if this voter has no leader, staggered by its position among the
+    /// voters.
     pub(crate) fn schedule_early_election(&mut self) {
         let position = self
             .membership
@@ -66,9 +72,9 @@ impl Raft {
         }
     }
 
-    /// Starts a pre-vote, which tests whether an election could be won before a new term disrupts the cluster (thesis, section 9.6). The
-    /// member stops following its old leader first, so that 2 simultaneous pre-candidates do not reject each other because of that leader
-    /// (etcd#8334).
+    /// Starts a pre-vote, which tests whether an election could be won before a new term disrupts
+    /// the cluster (thesis, section 9.6). The member stops following its old leader first, so that
+    /// 2 simultaneous pre-candidates do not reject each other because of that leader (etcd#8334).
     fn pre_campaign(&mut self, needs_all: bool, effects: &mut Effects<Message>) {
         let Some(term) = self.term.next() else {
             effects.fatal = Some("terms are exhausted; the log's term is damaged".to_owned());
@@ -83,7 +89,8 @@ impl Raft {
         self.count_votes(effects); // a sole voter wins without any response
     }
 
-    /// Starts an election. Term and vote are written as one record, and the requests are sent once it is durable (jraft#1245).
+    /// Starts an election. Term and vote are written as one record, and the requests are sent once
+    /// it is durable (jraft#1245).
     pub(crate) fn campaign(
         &mut self,
         term: Term,
@@ -132,8 +139,9 @@ impl Raft {
         }
     }
 
-    /// Handles a vote or pre-vote request. The candidate need not be a known member, and this member need not be a voter, because either
-    /// side may have the newer membership (thesis, section 4.1; etcd#10998).
+    /// Handles a vote or pre-vote request. The candidate need not be a known member, and this
+    /// member need not be a voter, because either side may have the newer membership (thesis,
+    /// section 4.1; etcd#10998).
     pub(crate) fn on_request_vote(
         &mut self,
         from: NodeId,
@@ -142,7 +150,8 @@ impl Raft {
         candidate_last: (Term, Index),
         effects: &mut Effects<Message>,
     ) {
-        // Leader stickiness: while the leader is live, ignore even requests of a later term, except for a transfer (thesis, section 4.2.3).
+        // Leader stickiness: while the leader is live, ignore even requests of a later term, except
+        // for a transfer (thesis, section 4.2.3).
         let mut disturbs = candidacy != Candidacy::Handed;
         disturbs &= !mutated("raft/vote-under-a-live-leader");
         if term > self.term && disturbs && self.has_live_leader() {
@@ -155,14 +164,16 @@ impl Raft {
         let mut up_to_date = candidate_last >= (self.log.last_term(), self.log.last());
         up_to_date |= mutated("raft/vote-for-a-shorter-log");
         if pre {
-            // A grant carries the term of the request. A rejection carries this member's term, so that the candidate can catch up
-            // (etcd#8243, etcd#8501). Neither response changes term or vote, nor resets the election timer (hashicorp/raft#609).
+            // A grant carries the term of the request. A rejection carries this member's term, so
+            // that the candidate can catch up (etcd#8243, etcd#8501). Neither response changes term
+            // or vote, nor resets the election timer (hashicorp/raft#609).
             let granted = term > self.term && up_to_date;
             let is_behind = term > self.term && !up_to_date;
             let term = if granted { term } else { self.term };
             let body = Body::Vote { pre, granted };
             effects.send(from, After::Now, Message { term, body });
-            // The candidate may have ignored this member's own pre-vote, which arrived before the candidate had lost its leader.
+            // The candidate may have ignored this member's own pre-vote, which arrived before the
+            // candidate had lost its leader.
             let has_asked = matches!(&self.state, State::PreCandidate(tally) if !tally.needs_all && !tally.has(from));
             if is_behind && (has_asked || self.is_last_candidate(from)) {
                 self.on_election_due(effects);
@@ -201,8 +212,9 @@ impl Raft {
         );
     }
 
-    /// Returns whether this follower is the only voter besides its unresponsive leader and `candidate`. If the candidate's log is behind,
-    /// only this follower can win, so it need not wait for the rest of its election timeout.
+    /// Returns whether this follower is the only voter besides its unresponsive leader and
+    /// `candidate`. If the candidate's log is behind, only this follower can win, so it need not
+    /// wait for the rest of its election timeout.
     fn is_last_candidate(&self, candidate: NodeId) -> bool {
         let is_known = |voter: &NodeId| {
             [Some(self.node), Some(candidate), self.leader].contains(&Some(*voter))
@@ -213,8 +225,8 @@ impl Raft {
             && self.membership.voters().iter().all(is_known)
     }
 
-    /// Returns whether the leader has sent a message within the minimum election timeout. On the leader itself, returns whether a quorum has
-    /// responded within that timeout.
+    /// Returns whether the leader has sent a message within the minimum election timeout. On the
+    /// leader itself, returns whether a quorum has responded within that timeout.
     fn has_live_leader(&mut self) -> bool {
         match self.state {
             State::Follower { following } => following && self.timers.is_leader_live(),
@@ -223,8 +235,9 @@ impl Raft {
         }
     }
 
-    /// Enters the later `term` seen in a response, unless this member follows a leader. A follower keeps its leader, as it does for a vote
-    /// request: that leader's lease may depend on the follower, and a new leader will send its own messages.
+    /// Enters the later `term` seen in a response, unless this member follows a leader. A follower
+    /// keeps its leader, as it does for a vote request: that leader's lease may depend on the
+    /// follower, and a new leader will send its own messages.
     pub(crate) fn learn_term(&mut self, term: Term, effects: &mut Effects<Message>) {
         if !matches!(self.state, State::Follower { following: true }) {
             self.enter_term(term, None, effects);
@@ -301,8 +314,8 @@ impl Raft {
         }
     }
 
-    /// Becomes leader and appends a no-op entry. Until that entry is committed, the leader commits no older entry by counting replicas, and
-    /// serves no read (thesis, sections 3.6.2 and 6.4).
+    /// Becomes leader and appends a no-op entry. Until that entry is committed, the leader commits
+    /// no older entry by counting replicas, and serves no read (thesis, sections 3.6.2 and 6.4).
     fn become_leader(&mut self, effects: &mut Effects<Message>) {
         let now = self.timers.now;
         let start = self.log.last().next();
@@ -344,7 +357,8 @@ impl Raft {
         self.state = State::Follower { following: false };
     }
 
-    /// Ends the pending reads, membership change and leadership transfer, if this member is the leader.
+    /// Ends the pending reads, membership change and leadership transfer, if this member is the
+    /// leader.
     pub(crate) fn stop_leading(&mut self, effects: &mut Effects<Message>) {
         if let State::Leader(leading) = &mut self.state {
             leading.reads.refuse_all(effects);
@@ -354,7 +368,8 @@ impl Raft {
         }
     }
 
-    /// Checks the term of a message from a leader, and follows that leader. Returns `false` if the caller must ignore the message.
+    /// Checks the term of a message from a leader, and follows that leader. Returns `false` if the
+    /// caller must ignore the message.
     pub(crate) fn accept_leader(
         &mut self,
         from: NodeId,
@@ -362,7 +377,8 @@ impl Raft {
         effects: &mut Effects<Message>,
     ) -> bool {
         if term < self.term {
-            // The response informs the stale leader of the later term, even if only this member has reached that term.
+            // The response informs the stale leader of the later term, even if only this member has
+            // reached that term.
             let priority = self.options.priority;
             self.send(
                 from,

@@ -1,4 +1,5 @@
-//! The follower's side of replication: the consistency check, conflicts, acknowledgements (thesis, section 3.5).
+//! The follower's side of replication: the consistency check, conflicts, acknowledgements (thesis,
+//! section 3.5).
 
 use consensus_api::mutation::mutated;
 use consensus_api::{
@@ -10,7 +11,8 @@ use crate::raft::Raft;
 use crate::{Body, Message};
 
 impl Raft {
-    /// Handles `AppendEntries` from the leader of the current term. Without entries, the message probes whether the logs match at `prev`.
+    /// Handles `AppendEntries` from the leader of the current term. Without entries, the message
+    /// probes whether the logs match at `prev`.
     #[allow(clippy::too_many_arguments, reason = "the fields of the message")]
     pub(crate) fn on_append(
         &mut self,
@@ -32,7 +34,8 @@ impl Raft {
             self.fail_on_committed_conflict(prev, effects);
             return;
         }
-        // Up to the commit index, this log matches every leader's log (leader completeness), even where it is compacted.
+        // Up to the commit index, this log matches every leader's log (leader completeness), even
+        // where it is compacted.
         if prev > self.commit && local_generation != Some(prev_generation) {
             let (hint, hint_term) = self.log.find_conflict_hint(
                 prev.min(self.log.last()),
@@ -53,7 +56,8 @@ impl Raft {
         if !self.append_new_entries(entries, effects) {
             return;
         }
-        // Acknowledge only the entries that this message covers, never later entries that happen to be in the local log.
+        // Acknowledge only the entries that this message covers, never later entries that happen to
+        // be in the local log.
         let covered = prev.plus(entries.len() as u64);
         let mut matched = covered.max(self.commit);
         if mutated("raft/ack-of-the-own-tail") {
@@ -74,7 +78,8 @@ impl Raft {
         self.commit_upto(commit.min(matched), effects);
     }
 
-    /// Appends the entries that the log lacks, after truncating any conflict. Returns `false` if the leader contradicts a committed entry.
+    /// Appends the entries that the log lacks, after truncating any conflict. Returns `false` if
+    /// the leader contradicts a committed entry.
     fn append_new_entries(
         &mut self,
         entries: &mut [Entry],
@@ -96,7 +101,8 @@ impl Raft {
             self.fail_on_committed_conflict(first.index, effects);
             return false;
         }
-        // Truncate only on a conflict, so that a delayed message cannot remove the entries of newer messages.
+        // Truncate only on a conflict, so that a delayed message cannot remove the entries of newer
+        // messages.
         let mut may_change_members = first.index <= self.log.last();
         if may_change_members {
             self.log.write(now, Op::TruncateFrom(first.index), effects);
@@ -112,7 +118,8 @@ impl Raft {
         true
     }
 
-    /// Advances the commit index to the leader's `commit`, but only if the local entry at that index has `generation`.
+    /// Advances the commit index to the leader's `commit`, but only if the local entry at that
+    /// index has `generation`.
     pub(crate) fn learn_commit(
         &mut self,
         commit: Index,
@@ -124,8 +131,8 @@ impl Raft {
         }
     }
 
-    /// Returns whether a correct leader could have sent `entries`: they have no gap, and their terms neither decrease nor exceed the
-    /// current term.
+    /// Returns whether a correct leader could have sent `entries`: they have no gap, and their
+    /// terms neither decrease nor exceed the current term.
     fn is_well_formed(&self, prev: Index, prev_generation: Generation, entries: &[Entry]) -> bool {
         let mut index = prev;
         let mut generation = prev_generation;

@@ -5,8 +5,8 @@ use consensus_api::NodeId;
 
 use crate::Term;
 
-/// The current term and the vote cast in it. Both are written atomically, because a member that persisted the term without the vote could
-/// vote twice (hashicorp/raft#661).
+/// The current term and the vote cast in it. Both are written atomically, because a member that
+/// persisted the term without the vote could vote twice (hashicorp/raft#661).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 pub(crate) struct HardState {
     pub(crate) term: Term,

@@ -1,5 +1,5 @@
-//! Raft's invariants as assertions: on a single state, on a step, and on a whole cluster. They include the 5 safety properties of the
-//! thesis' figure 3.2.
+//! Raft's invariants as assertions: on a single state, on a step, and on a whole cluster. They
+//! include the 5 safety properties of the thesis' figure 3.2.
 
 use consensus_api::{
     Engine, Generation, Index, Invariants, Membership, NodeId, ReadQueue, TrackedLog,
@@ -100,7 +100,8 @@ fn check_log(log: &TrackedLog, invariants: &mut Invariants) {
     }
 }
 
-/// Asserts that every change of voters in the log passes through a joint membership of the old and new voters (thesis, section 4.3).
+/// Asserts that every change of voters in the log passes through a joint membership of the old and
+/// new voters (thesis, section 4.3).
 fn check_memberships(log: &TrackedLog, invariants: &mut Invariants) {
     let snapshot = log
         .snapshot()
@@ -207,7 +208,8 @@ fn check_peer(raft: &Raft, peer: &Peer, invariants: &mut Invariants) {
     );
 }
 
-/// Asserts the invariants of the step from `before` to `after`, and returns the number of invariants checked.
+/// Asserts the invariants of the step from `before` to `after`, and returns the number of
+/// invariants checked.
 pub(crate) fn check_step(before: &Raft, after: &Raft) -> u64 {
     let mut invariants = Invariants::default();
     invariants.hold(before.node == after.node, "a member keeps its id");
@@ -307,7 +309,8 @@ fn check_leading_step(
     }
 }
 
-/// Asserts the invariants between simultaneous states of a cluster's members, and returns the number of invariants checked.
+/// Asserts the invariants between simultaneous states of a cluster's members, and returns the
+/// number of invariants checked.
 pub(crate) fn check_cluster(members: &[&Raft]) -> u64 {
     let mut invariants = Invariants::default();
     for (at, one) in members.iter().enumerate() {
@@ -343,7 +346,8 @@ fn check_leader_among(
     invariants: &mut Invariants,
 ) {
     for member in members.iter().filter(|member| member.node != leader.node) {
-        // An entry that a member knows to be committed was committed no later than in the member's current term.
+        // An entry that a member knows to be committed was committed no later than in the member's
+        // current term.
         if member.term <= leader.term {
             invariants.hold(
                 leader.log.last() >= member.commit
@@ -378,7 +382,8 @@ fn check_leader_among(
                     && agree_up_to(&leader.log, &member.log, leader.commit)
             })
         };
-        // An uncommitted membership may have become active after the commit, so the quorum of either membership counts.
+        // An uncommitted membership may have become active after the commit, so the quorum of
+        // either membership counts.
         let has_quorum = leader.membership().quorum_holds(holds)
             || (leader
                 .log
@@ -388,14 +393,16 @@ fn check_leader_among(
     }
 }
 
-/// Returns whether 2 logs have the same entries up to `upto`, ignoring entries that either log has compacted or lacks.
+/// Returns whether 2 logs have the same entries up to `upto`, ignoring entries that either log has
+/// compacted or lacks.
 fn agree_up_to(one: &TrackedLog, other: &TrackedLog, upto: Index) -> bool {
     let from = one.compacted().max(other.compacted());
     let upto = upto.min(one.last()).min(other.last());
     generation_changes(one, other, from, upto).all(|(_, one, other)| one == other)
 }
 
-/// Returns whether 2 logs satisfy log matching: they are equal everywhere below the highest index at which they match.
+/// Returns whether 2 logs satisfy log matching: they are equal everywhere below the highest index
+/// at which they match.
 fn match_below_agreement(one: &TrackedLog, other: &TrackedLog) -> bool {
     let from = one.compacted().max(other.compacted());
     let upto = one.last().min(other.last());
@@ -406,7 +413,8 @@ fn match_below_agreement(one: &TrackedLog, other: &TrackedLog) -> bool {
     })
 }
 
-/// Returns the generations of both logs at `from`, and at each index up to `upto` where the generation of either log changes.
+/// Returns the generations of both logs at `from`, and at each index up to `upto` where the
+/// generation of either log changes.
 fn generation_changes<'a>(
     one: &'a TrackedLog,
     other: &'a TrackedLog,

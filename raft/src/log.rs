@@ -8,12 +8,13 @@ use crate::{Message, Term};
 pub(crate) trait RaftLog {
     fn last_term(&self) -> Term;
 
-    /// Returns whether the entry at `index` has `generation`. If so, the log matches every other such log up to `index` (log matching;
-    /// thesis, section 3.5).
+    /// Returns whether the entry at `index` has `generation`. If so, the log matches every other
+    /// such log up to `index` (log matching; thesis, section 3.5).
     fn agrees_at(&self, index: Index, generation: Generation) -> bool;
 
-    /// Returns the index and term of the last entry at or below `index` whose term is at most `term`. If the search reaches the compacted
-    /// prefix, the result is an upper bound at or below the last compacted index.
+    /// Returns the index and term of the last entry at or below `index` whose term is at most
+    /// `term`. If the search reaches the compacted prefix, the result is an upper bound at or below
+    /// the last compacted index.
     fn find_conflict_hint(&self, index: Index, term: Term) -> (Index, Term);
 
     /// Appends an entry after the last entry.

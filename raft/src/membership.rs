@@ -11,13 +11,15 @@ use crate::log::RaftLog as _;
 use crate::progress::Peer;
 use crate::raft::{Raft, State};
 
-/// Returns the active membership: the newest membership in the log, committed or not, else the snapshot's membership, else
-/// `initial_members`. Truncating an uncommitted membership entry therefore rolls the membership back.
+/// Returns the active membership: the newest membership in the log, committed or not, else the
+/// snapshot's membership, else `initial_members`. Truncating an uncommitted membership entry
+/// therefore rolls the membership back.
 pub(crate) fn active(log: &TrackedLog, initial_members: &Membership) -> Result<Membership, String> {
     log.membership_as_of(log.last(), initial_members)
 }
 
-/// Returns the position of the active membership's entry, or of the snapshot's last entry, or 0 for the initial membership.
+/// Returns the position of the active membership's entry, or of the snapshot's last entry, or 0 for
+/// the initial membership.
 pub(crate) fn recorded_at(log: &TrackedLog) -> (Index, Generation) {
     match (log.memberships().last(), log.snapshot()) {
         (Some(entry), _) => (entry.index, entry.generation),
@@ -32,10 +34,11 @@ impl Raft {
         self.membership.quorum_holds(|member| member == self.node)
     }
 
-    /// Returns whether this member may campaign: it is a voter, or an uncommitted membership removed it from the voters.
+    /// Returns whether this member may campaign: it is a voter, or an uncommitted membership
+    /// removed it from the voters.
     ///
-    /// The removed voters may be the only members that hold the uncommitted membership, and then no other member could be elected (thesis,
-    /// section 4.2.2).
+    /// The removed voters may be the only members that hold the uncommitted membership, and then no
+    /// other member could be elected (thesis, section 4.2.2).
     pub(crate) fn may_campaign(&self) -> bool {
         self.membership.is_voter(self.node)
             || self.is_membership_uncommitted()
@@ -45,8 +48,9 @@ impl Raft {
                     .is_ok_and(|before| before.is_voter(self.node))
     }
 
-    /// Returns whether a membership is committed but not yet applied. Until it is applied, this member does not campaign, because it could
-    /// lead under a different membership than the application uses (tikv/raft-rs#226).
+    /// Returns whether a membership is committed but not yet applied. Until it is applied, this
+    /// member does not campaign, because it could lead under a different membership than the
+    /// application uses (tikv/raft-rs#226).
     pub(crate) fn has_unapplied_membership(&self) -> bool {
         let newest_committed = self
             .log
@@ -57,8 +61,8 @@ impl Raft {
         newest_committed.is_some_and(|entry| entry.index > self.applied)
     }
 
-    /// Updates the active membership after a change of the log. A membership is active as soon as it is appended, and is rolled back if its
-    /// entry is truncated (thesis, section 4.1).
+    /// Updates the active membership after a change of the log. A membership is active as soon as
+    /// it is appended, and is rolled back if its entry is truncated (thesis, section 4.1).
     pub(crate) fn refresh_membership(&mut self, effects: &mut Effects<Message>) {
         let at = recorded_at(&self.log);
         if at == self.membership_at {
@@ -70,7 +74,8 @@ impl Raft {
         }
         self.membership_at = at;
         self.refresh_peers();
-        // A smaller quorum may already have the entries and confirmations that the old quorum lacked (raft-rs#363).
+        // A smaller quorum may already have the entries and confirmations that the old quorum
+        // lacked (raft-rs#363).
         self.advance_leader_commit(effects);
         self.complete_reads(effects);
     }
@@ -94,8 +99,8 @@ impl Raft {
         self.refresh_membership(effects);
     }
 
-    /// Updates the leader's peers to the active membership. Removed members remain peers for a while, so that they learn of their removal
-    /// and do not campaign.
+    /// Updates the leader's peers to the active membership. Removed members remain peers for a
+    /// while, so that they learn of their removal and do not campaign.
     fn refresh_peers(&mut self) {
         let Self {
             node,
@@ -116,7 +121,8 @@ impl Raft {
                 Ok(at) => {
                     let mut is_replaced = peers[at].has_other_store(store);
                     is_replaced &= !mutated("raft/peer-outlives-its-disk");
-                    // A member that was added again may also have a different store, so its old progress is invalid.
+                    // A member that was added again may also have a different store, so its old
+                    // progress is invalid.
                     if is_replaced || peers[at].removed_at.is_some() {
                         peers[at] = fresh;
                     }
@@ -133,7 +139,8 @@ impl Raft {
         }
     }
 
-    /// Drops the removed peers that have learned of their removal, or were removed at least the maximum election timeout ago.
+    /// Drops the removed peers that have learned of their removal, or were removed at least the
+    /// maximum election timeout ago.
     pub(crate) fn drop_removed_peers(&mut self) {
         let Self {
             membership_at,
@@ -154,7 +161,8 @@ impl Raft {
         });
     }
 
-    /// Returns the best target for a leadership transfer among the voters that responded recently, by priority and then by match index.
+    /// Returns the best target for a leadership transfer among the voters that responded recently,
+    /// by priority and then by match index.
     pub(crate) fn transfer_target(&self) -> Option<NodeId> {
         let State::Leader(leading) = &self.state else {
             return None;

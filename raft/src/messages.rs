@@ -19,7 +19,8 @@ impl Term {
         self.0.checked_add(1).map(Self)
     }
 
-    /// Returns the durable state of a member in this term whose log reaches `index`. The node is 0, because the leader is not persisted.
+    /// Returns the durable state of a member in this term whose log reaches `index`. The node is 0,
+    /// because the leader is not persisted.
     pub(crate) const fn durable_at(self, index: Index) -> DurableState {
         DurableState::new(Generation::new(self.0, NodeId(0)), index)
     }
@@ -34,7 +35,8 @@ impl fmt::Debug for Term {
 /// A Raft message.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Message {
-    /// The sender's term. A pre-vote request and its grant instead carry the term that the candidate would start.
+    /// The sender's term. A pre-vote request and its grant instead carry the term that the
+    /// candidate would start.
     pub term: Term,
     /// The kind of the message, with its fields.
     pub body: Body,
@@ -59,8 +61,8 @@ pub enum Body {
         /// Whether the vote is granted.
         granted: bool,
     },
-    /// Raft's `AppendEntries`: the entries sent with this message follow `prev`. Without entries, the message probes whether the logs match
-    /// at `prev`.
+    /// Raft's `AppendEntries`: the entries sent with this message follow `prev`. Without entries,
+    /// the message probes whether the logs match at `prev`.
     Append {
         /// The index that precedes the sent entries.
         prev: Index,
@@ -71,7 +73,8 @@ pub enum Body {
         /// The number of the leader's newest read.
         round: ReadRound,
     },
-    /// The positive response to [`Append`](Self::Append): the follower has durably stored the leader's log up to `matched`.
+    /// The positive response to [`Append`](Self::Append): the follower has durably stored the
+    /// leader's log up to `matched`.
     Accepted {
         /// The follower's match index.
         matched: Index,
@@ -93,12 +96,14 @@ pub enum Body {
     Heartbeat {
         /// The leader's commit index, capped at the receiver's match index.
         commit: Index,
-        /// The generation of the entry at `commit`. A log with the same entry matches the leader's log up to `commit`.
+        /// The generation of the entry at `commit`. A log with the same entry matches the leader's
+        /// log up to `commit`.
         commit_generation: Generation,
         /// The number of the leader's newest read.
         round: ReadRound,
     },
-    /// The response to [`Heartbeat`](Self::Heartbeat). Also sent for any message from a stale leader, to inform it of the later term.
+    /// The response to [`Heartbeat`](Self::Heartbeat). Also sent for any message from a stale
+    /// leader, to inform it of the later term.
     Heard {
         /// The `round` of the request.
         round: ReadRound,
@@ -112,7 +117,8 @@ pub enum Body {
         /// The generation of the entry at `commit`.
         commit_generation: Generation,
     },
-    /// The leader's request that the target of a leadership transfer campaign immediately. Has no response.
+    /// The leader's request that the target of a leadership transfer campaign immediately. Has no
+    /// response.
     TimeoutNow,
 }
 

@@ -4,7 +4,8 @@ use consensus_api::{
     FlowLimits, Index, NodeId, PeerProgress, ReadRound, StoreId, Time, UnhashedTime, Window,
 };
 
-/// The leader's replication progress for another member, like `Progress` in etcd. The [`ProgressState`] changes as follows:
+/// The leader's replication progress for another member, like `Progress` in etcd. The
+/// [`ProgressState`] changes as follows:
 ///
 /// ```text
 ///            accepted                         next entry compacted
@@ -23,7 +24,8 @@ pub(crate) struct Peer {
     /// The index of the next entry to send.
     pub(crate) next: Index,
     pub(crate) state: ProgressState,
-    /// Whether the engine has asked the node to send entries, and still awaits `Event::Sent` or `Event::Loaded`. Prevents a second request.
+    /// Whether the engine has asked the node to send entries, and still awaits `Event::Sent` or
+    /// `Event::Loaded`. Prevents a second request.
     pub(crate) is_send_pending: bool,
     /// Whether an acknowledgement was outstanding at the last heartbeat and has not arrived since.
     pub(crate) stalled: bool,
@@ -37,14 +39,16 @@ pub(crate) struct Peer {
     pub(crate) last_response: UnhashedTime,
     /// The leadership priority that the peer reported.
     pub(crate) priority: u8,
-    /// The time at which the peer was removed from the membership. The peer receives messages until it learns of its removal.
+    /// The time at which the peer was removed from the membership. The peer receives messages until
+    /// it learns of its removal.
     pub(crate) removed_at: Option<UnhashedTime>,
 }
 
 /// The replication mode of a peer.
 #[derive(Clone, Hash, Debug)]
 pub(crate) enum ProgressState {
-    /// The match index is unknown. The leader sends 1 append at a time until the peer accepts an append.
+    /// The match index is unknown. The leader sends 1 append at a time until the peer accepts an
+    /// append.
     Probe {
         /// Whether a probe is in flight.
         waiting: bool,
@@ -93,7 +97,8 @@ impl Peer {
     /// Records that the entries up to `last` were sent.
     pub(crate) fn record_sent(&mut self, last: Index, bytes: usize) {
         match &mut self.state {
-            // `next` advances only when the probe is accepted, so that the entries of a rejected probe are sent again.
+            // `next` advances only when the probe is accepted, so that the entries of a rejected
+            // probe are sent again.
             ProgressState::Probe { waiting } => *waiting = true,
             ProgressState::Replicate(window) => {
                 window.push(self.next, last, bytes);
@@ -103,7 +108,8 @@ impl Peer {
         }
     }
 
-    /// Records an acknowledgement up to `matched`. Acknowledgements are cumulative, so earlier acknowledgements may have been lost.
+    /// Records an acknowledgement up to `matched`. Acknowledgements are cumulative, so earlier
+    /// acknowledgements may have been lost.
     pub(crate) fn record_accepted(&mut self, matched: Index, compacted: Index) {
         if matched > self.matched {
             self.matched = matched;
@@ -113,13 +119,15 @@ impl Peer {
         match &mut self.state {
             ProgressState::Probe { .. } => self.become_replicate(),
             ProgressState::Replicate(window) => window.free_upto(matched),
-            // The peer caught up in another way, for example from a snapshot that was reported as failed but arrived.
+            // The peer caught up in another way, for example from a snapshot that was reported as
+            // failed but arrived.
             ProgressState::Snapshot if self.matched >= compacted => self.become_replicate(),
             ProgressState::Snapshot => {}
         }
     }
 
-    /// Switches to probing at `next`. Frames in flight count as lost. If `waiting`, no probe is sent until the peer responds or reconnects.
+    /// Switches to probing at `next`. Frames in flight count as lost. If `waiting`, no probe is
+    /// sent until the peer responds or reconnects.
     pub(crate) fn become_probe(&mut self, next: Index, waiting: bool) {
         self.next = next.max(self.matched.next());
         self.state = ProgressState::Probe { waiting };
@@ -149,7 +157,8 @@ impl Peer {
         }
     }
 
-    /// Converts the progress to the type that [`Engine::progress`](consensus_api::Engine::progress) reports.
+    /// Converts the progress to the type that [`Engine::progress`](consensus_api::Engine::progress)
+    /// reports.
     pub(crate) fn report(&self) -> PeerProgress {
         PeerProgress {
             peer: self.id,

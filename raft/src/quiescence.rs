@@ -1,7 +1,7 @@
 //! Quiescence: while a group is idle, host heartbeats replace the group's own heartbeats.
 //!
-//! A host heartbeat only renews contact, which delays elections and check-quorum. A lease still depends only on the responses to the
-//! group's own heartbeats.
+//! A host heartbeat only renews contact, which delays elections and check-quorum. A lease still
+//! depends only on the responses to the group's own heartbeats.
 
 use consensus_api::mutation::mutated;
 use consensus_api::{NodeId, Time, UnhashedTime};
@@ -12,7 +12,8 @@ use crate::raft::{Raft, State};
 use crate::replication::heartbeat_message;
 
 impl Raft {
-    /// Returns whether this replica may quiesce, because heartbeats would do nothing but renew contact.
+    /// Returns whether this replica may quiesce, because heartbeats would do nothing but renew
+    /// contact.
     pub(crate) fn is_idle(&self) -> bool {
         let last = self.log.last();
         let is_settled =
@@ -69,7 +70,8 @@ impl Raft {
                         .into_iter()
                         .for_each(|peer| peer.round = round);
                 }
-                // The host of a lagging member may have no replica of this group. Counting the contact would prevent quiescence forever.
+                // The host of a lagging member may have no replica of this group. Counting the
+                // contact would prevent quiescence forever.
                 if let Some(peer) = leading
                     .peer_mut(member)
                     .filter(|peer| peer.matched == self.log.last())

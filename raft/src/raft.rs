@@ -27,12 +27,15 @@ pub struct Raft {
     pub(crate) term: Term,
     /// The candidate that this member voted for in this term.
     pub(crate) vote: Option<NodeId>,
-    /// The leader of this term, once known. Kept after the leader stops responding, so that a second leader of the term is detected.
+    /// The leader of this term, once known. Kept after the leader stops responding, so that a
+    /// second leader of the term is detected.
     pub(crate) leader: Option<NodeId>,
     pub(crate) log: TrackedLog,
-    /// The active membership: the newest membership in the log, committed or not (thesis, section 4.1).
+    /// The active membership: the newest membership in the log, committed or not (thesis, section
+    /// 4.1).
     pub(crate) membership: Membership,
-    /// The position of the active membership's entry, or of the snapshot's last entry, or 0 for the initial membership.
+    /// The position of the active membership's entry, or of the snapshot's last entry, or 0 for the
+    /// initial membership.
     pub(crate) membership_at: (Index, Generation),
 
     pub(crate) commit: Index,
@@ -70,7 +73,8 @@ pub(crate) enum State {
 pub(crate) struct Leadership {
     /// The progress of the other members, sorted by ID.
     pub(crate) peers: Vec<Peer>,
-    /// The index of the term's first entry. Earlier entries are never committed by counting replicas (thesis, section 3.6.2).
+    /// The index of the term's first entry. Earlier entries are never committed by counting
+    /// replicas (thesis, section 3.6.2).
     pub(crate) start: Index,
     pub(crate) reads: ReadQueue,
     /// The time at which the next heartbeat is due.
@@ -162,7 +166,8 @@ impl Engine for Raft {
     }
 
     fn still_true(&self, message: &Message) -> bool {
-        // Within a term, a vote never changes and entries accepted from the leader are never replaced, so comparing the term suffices.
+        // Within a term, a vote never changes and entries accepted from the leader are never
+        // replaced, so comparing the term suffices.
         let candidate = matches!(self.state, State::Candidate(_));
         message.term == self.term
             && (candidate || !matches!(message.body, Body::RequestVote { .. }))
@@ -206,7 +211,8 @@ impl Engine for Raft {
     }
 
     fn recovered_state(&self) -> Option<DurableState> {
-        // Within a term, only a snapshot from a later leader can remove acknowledged entries, and such a snapshot leaves the log empty.
+        // Within a term, only a snapshot from a later leader can remove acknowledged entries, and
+        // such a snapshot leaves the log empty.
         let last = self.log.last();
         let may_be_truncated = last > Index::ZERO
             && last == self.log.compacted()
@@ -393,7 +399,8 @@ impl Raft {
         self.applied = self.applied.max(index);
     }
 
-    /// Sends a message in the current term without waiting for a write. The message must not assert durable state.
+    /// Sends a message in the current term without waiting for a write. The message must not assert
+    /// durable state.
     pub(crate) fn send(&self, to: NodeId, body: Body, effects: &mut Effects<Message>) {
         effects.send(
             to,
@@ -446,7 +453,8 @@ impl Raft {
         );
         self.commit = index;
         effects.commit(index);
-        // Generations never decrease along the log, so no entry of a lower generation can be committed after this entry.
+        // Generations never decrease along the log, so no entry of a lower generation can be
+        // committed after this entry.
         if let Some(generation) = self.log.generation_at(index)
             && generation > self.aborted_below
         {

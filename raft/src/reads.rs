@@ -13,7 +13,8 @@ impl Raft {
             effects.reads.push((id, Err(Refusal::NotLeader)));
             return;
         };
-        // A new leader does not know the commit index until its first entry is committed, so the read waits for that entry (etcd#7331).
+        // A new leader does not know the commit index until its first entry is committed, so the
+        // read waits for that entry (etcd#7331).
         let mut start = leading.start;
         if mutated("raft/read-before-an-own-entry") {
             start = Index::ZERO;
@@ -22,7 +23,8 @@ impl Raft {
         self.complete_reads(effects);
     }
 
-    /// Serves a read from the lease if the lease is valid, and otherwise falls back to [`on_read`](Self::on_read).
+    /// Serves a read from the lease if the lease is valid, and otherwise falls back to
+    /// [`on_read`](Self::on_read).
     pub(crate) fn on_lease_read(&mut self, id: ReadId, effects: &mut Effects<Message>) {
         if self.has_lease() {
             effects.reads.push((id, Ok(self.commit)));
@@ -31,10 +33,11 @@ impl Raft {
         }
     }
 
-    /// Returns whether this leader holds a lease: a quorum has responded to a recent round of heartbeats (thesis, section 6.4.1).
+    /// Returns whether this leader holds a lease: a quorum has responded to a recent round of
+    /// heartbeats (thesis, section 6.4.1).
     ///
-    /// After starting a transfer, the leader has no lease for the rest of the term, because its `TimeoutNow` may arrive at any later time
-    /// (raft-rs#234).
+    /// After starting a transfer, the leader has no lease for the rest of the term, because its
+    /// `TimeoutNow` may arrive at any later time (raft-rs#234).
     fn has_lease(&mut self) -> bool {
         let Self {
             node,

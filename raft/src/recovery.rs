@@ -12,8 +12,8 @@ use crate::{Term, membership};
 
 /// Creates an engine from its recovered log, as a follower without a leader.
 ///
-/// The commit index starts at a safe lower bound: the snapshot, or the watermark, which is written only for entries that are already in the
-/// log. The next leader supplies the actual commit index.
+/// The commit index starts at a safe lower bound: the snapshot, or the watermark, which is written
+/// only for entries that are already in the log. The next leader supplies the actual commit index.
 pub(crate) fn recover(setup: Setup<RaftConfig>, summary: &LogSummary) -> Result<Raft, StartError> {
     let Setup {
         node,
@@ -65,7 +65,8 @@ pub(crate) fn recover(setup: Setup<RaftConfig>, summary: &LogSummary) -> Result<
     Ok(raft)
 }
 
-/// Returns the hard state. Rejects a log that Raft cannot have written: with holes, decreasing terms, or terms beyond the current term.
+/// Returns the hard state. Rejects a log that Raft cannot have written: with holes, decreasing
+/// terms, or terms beyond the current term.
 fn check_log(node: NodeId, summary: &LogSummary) -> Result<HardState, StartError> {
     let hard_state = match &summary.hard_state {
         None => HardState::default(),
@@ -81,7 +82,8 @@ fn check_log(node: NodeId, summary: &LogSummary) -> Result<HardState, StartError
                 format!("entry {next} is missing, and Raft's log has no holes"),
             ));
         }
-        // Adjacent runs have different generations, so only the first run may continue the generation of the compacted prefix.
+        // Adjacent runs have different generations, so only the first run may continue the
+        // generation of the compacted prefix.
         let continues = run.generation == generation && run.first == summary.compacted.next();
         if run.generation.round <= generation.round && !continues {
             return Err(refuse(node, format!("the term falls at entry {next}")));

@@ -1,5 +1,5 @@
-//! The leader's side of replication: proposals, appends, heartbeats, acknowledgements and the commit rule (thesis, sections 3.5, 3.6.2
-//! and 10.2).
+//! The leader's side of replication: proposals, appends, heartbeats, acknowledgements and the
+//! commit rule (thesis, sections 3.5, 3.6.2 and 10.2).
 
 use consensus_api::mutation::mutated;
 use consensus_api::{
@@ -21,7 +21,8 @@ impl Leadership {
         self.peers.iter_mut().find(|peer| peer.id == id)
     }
 
-    /// Returns the newest read round that `member` has confirmed. The leader itself, `node`, confirms every round.
+    /// Returns the newest read round that `member` has confirmed. The leader itself, `node`,
+    /// confirms every round.
     pub(crate) fn round_of(&self, node: NodeId, member: NodeId) -> u64 {
         if member == node {
             return self.reads.newest().0;
@@ -39,10 +40,12 @@ impl Raft {
         }
     }
 
-    /// Appends a proposed entry. The leader replicates the entry in parallel with its own disk write (thesis, section 10.2.1).
+    /// Appends a proposed entry. The leader replicates the entry in parallel with its own disk
+    /// write (thesis, section 10.2.1).
     pub(crate) fn on_propose(&mut self, mut entry: Entry, effects: &mut Effects<Message>) {
         let proposal = entry.proposal;
-        // Reject proposals during a leadership transfer, or the target might never catch up (thesis, section 3.10).
+        // Reject proposals during a leadership transfer, or the target might never catch up
+        // (thesis, section 3.10).
         let accepts_proposals =
             matches!(self.state, State::Leader(_)) && !self.handover.is_in_progress();
         let outcome = if !accepts_proposals {
@@ -60,8 +63,8 @@ impl Raft {
         effects.proposals.push((proposal, outcome));
     }
 
-    /// Sends each peer the entries that its window allows, and a read round if needed. Called at the end of every step. While a window is
-    /// full, entries accumulate for the next frame.
+    /// Sends each peer the entries that its window allows, and a read round if needed. Called at
+    /// the end of every step. While a window is full, entries accumulate for the next frame.
     pub(crate) fn send_pending(&mut self, effects: &mut Effects<Message>) {
         self.send_entries(effects);
         if matches!(&self.state, State::Leader(leading) if leading.reads.is_round_due()) {
@@ -69,7 +72,8 @@ impl Raft {
         }
     }
 
-    /// Sends an append to each peer whose flow control allows it, or requests a snapshot for the peer.
+    /// Sends an append to each peer whose flow control allows it, or requests a snapshot for the
+    /// peer.
     fn send_entries(&mut self, effects: &mut Effects<Message>) {
         let Self {
             term,
@@ -147,15 +151,16 @@ impl Raft {
         }
     }
 
-    /// Handles entries that the node has read from disk for the peer `to`. The end of this step requests them again.
+    /// Handles entries that the node has read from disk for the peer `to`. The end of this step
+    /// requests them again.
     pub(crate) fn on_loaded(&mut self, to: NodeId) {
         if let Some(peer) = self.peer_mut(to) {
             peer.is_send_pending = false;
         }
     }
 
-    /// Switches an unreachable peer to probing, because frames in flight may be lost. The leader sends no entries until the peer responds to
-    /// a heartbeat.
+    /// Switches an unreachable peer to probing, because frames in flight may be lost. The leader
+    /// sends no entries until the peer responds to a heartbeat.
     pub(crate) fn on_unreachable(&mut self, id: NodeId) {
         if let Some(peer) = self.peer_mut(id)
             && !matches!(peer.state, ProgressState::Snapshot)
@@ -170,7 +175,8 @@ impl Raft {
         }
     }
 
-    /// Handles a new connection: a leader contacts the peer immediately, and a voter without a leader schedules an early election.
+    /// Handles a new connection: a leader contacts the peer immediately, and a voter without a
+    /// leader schedules an early election.
     pub(crate) fn on_connected(&mut self, id: NodeId, effects: &mut Effects<Message>) {
         self.schedule_early_election();
         if let Some(peer) = self.peer_mut(id)
@@ -198,8 +204,8 @@ impl Raft {
         }
     }
 
-    /// Checks the term of a peer's response, and records the contact and the echoed read round. Returns `false` if the caller must ignore
-    /// the response.
+    /// Checks the term of a peer's response, and records the contact and the echoed read round.
+    /// Returns `false` if the caller must ignore the response.
     pub(crate) fn accept_response(
         &mut self,
         from: NodeId,
@@ -253,9 +259,10 @@ impl Raft {
 
     /// Handles a peer's rejection of the append at `prev`, and probes further back.
     ///
-    /// The hint skips a whole conflicting term at a time. After `hint`, the peer has no entry with a term at or below the term of `prev`.
-    /// After the new probe position, this log has no entry with a term at or below `hint_term`. The logs therefore cannot match in between
-    /// (thesis, end of section 3.5).
+    /// The hint skips a whole conflicting term at a time. After `hint`, the peer has no entry with
+    /// a term at or below the term of `prev`. After the new probe position, this log has no entry
+    /// with a term at or below `hint_term`. The logs therefore cannot match in between (thesis, end
+    /// of section 3.5).
     pub(crate) fn on_rejected(&mut self, from: NodeId, prev: Index, hint: Index, hint_term: Term) {
         let (found, _) = self.log.find_conflict_hint(hint, hint_term);
         let Some(peer) = self.peer_mut(from) else {
@@ -271,8 +278,9 @@ impl Raft {
         }
     }
 
-    /// Handles a heartbeat response, which proves that the peer is reachable. If the entries in flight were not acknowledged since the last
-    /// heartbeat, sends a single probe, which queues behind those entries.
+    /// Handles a heartbeat response, which proves that the peer is reachable. If the entries in
+    /// flight were not acknowledged since the last heartbeat, sends a single probe, which queues
+    /// behind those entries.
     pub(crate) fn on_heartbeat_response(
         &mut self,
         from: NodeId,
@@ -307,8 +315,9 @@ impl Raft {
         }
     }
 
-    /// Sends the periodic heartbeats, or steps down. The leader steps down if no quorum has responded within an election timeout
-    /// (check-quorum; thesis, section 6.2), or if its own disk is stalled, which would stop all commits (hashicorp/raft#503).
+    /// Sends the periodic heartbeats, or steps down. The leader steps down if no quorum has
+    /// responded within an election timeout (check-quorum; thesis, section 6.2), or if its own disk
+    /// is stalled, which would stop all commits (hashicorp/raft#503).
     pub(crate) fn on_heartbeat_due(&mut self, effects: &mut Effects<Message>) {
         let mut has_quorum = self.has_quorum_contact();
         has_quorum |= mutated("raft/leader-without-a-quorum");
@@ -357,7 +366,8 @@ impl Raft {
         }
     }
 
-    /// Returns whether this member is the leader and has had contact with a quorum within the minimum election timeout.
+    /// Returns whether this member is the leader and has had contact with a quorum within the
+    /// minimum election timeout.
     pub(crate) fn has_quorum_contact(&mut self) -> bool {
         let Self {
             node,
@@ -380,8 +390,8 @@ impl Raft {
         reached.is_some_and(|contact| !timers.is_long_ago(Time(contact)))
     }
 
-    /// Returns whether the followers have uncommitted entries that need only the leader's own write to reach a quorum. That is rare, because
-    /// the leader's write usually completes first.
+    /// Returns whether the followers have uncommitted entries that need only the leader's own write
+    /// to reach a quorum. That is rare, because the leader's write usually completes first.
     pub(crate) fn may_commit_more(&self) -> bool {
         let Self {
             node,
@@ -405,10 +415,11 @@ impl Raft {
         membership.quorum_holds(|member| member == *node || has_more(member))
     }
 
-    /// Applies the commit rule: commits the highest entry of the current term that a quorum has stored durably, and all earlier entries.
+    /// Applies the commit rule: commits the highest entry of the current term that a quorum has
+    /// stored durably, and all earlier entries.
     ///
-    /// Entries of earlier terms are never committed by counting replicas (thesis, section 3.6.2 and figure 3.7). The leader counts itself
-    /// only up to its own durable index.
+    /// Entries of earlier terms are never committed by counting replicas (thesis, section 3.6.2 and
+    /// figure 3.7). The leader counts itself only up to its own durable index.
     pub(crate) fn advance_leader_commit(&mut self, effects: &mut Effects<Message>) {
         let Self {
             node,
@@ -443,7 +454,8 @@ impl Raft {
     }
 }
 
-/// Returns the next append for `peer`, without its entries. Returns `None` if the entry before `peer.next` is compacted.
+/// Returns the next append for `peer`, without its entries. Returns `None` if the entry before
+/// `peer.next` is compacted.
 fn append_message(
     term: Term,
     log: &TrackedLog,
@@ -491,7 +503,8 @@ pub(crate) fn heartbeat_message(
     }
 }
 
-/// Returns the commit index to send to `peer`, unless the peer already has it or a pending append will carry it.
+/// Returns the commit index to send to `peer`, unless the peer already has it or a pending append
+/// will carry it.
 pub(crate) fn unsent_commit(
     log: &TrackedLog,
     commit: Index,

@@ -1,4 +1,5 @@
-//! Installing a snapshot from the leader (thesis, chapter 5). The engine decides which member needs a snapshot, and the node transfers it.
+//! Installing a snapshot from the leader (thesis, chapter 5). The engine decides which member needs
+//! a snapshot, and the node transfers it.
 
 use consensus_api::mutation::mutated;
 use consensus_api::{After, Effects, Index, NodeId, Op, ReadRound, SnapshotMark};
@@ -9,8 +10,8 @@ use crate::raft::{Raft, State};
 use crate::{Body, Message, Term};
 
 impl Raft {
-    /// Installs a received, durable snapshot. Ignores a snapshot at or below the commit index, which must not remove later entries
-    /// (camunda#6092).
+    /// Installs a received, durable snapshot. Ignores a snapshot at or below the commit index,
+    /// which must not remove later entries (camunda#6092).
     pub(crate) fn on_snapshot_received(
         &mut self,
         from: NodeId,
@@ -22,8 +23,8 @@ impl Raft {
         if is_newer {
             self.install(mark, effects);
         }
-        // Acknowledge now, so that the leader need not wait for the sender's report. Committed entries match every leader's log (leader
-        // completeness).
+        // Acknowledge now, so that the leader need not wait for the sender's report. Committed
+        // entries match every leader's log (leader completeness).
         if self.leader == Some(from) && matches!(self.state, State::Follower { .. }) {
             let body = Body::Accepted {
                 matched: self.commit,
@@ -37,7 +38,8 @@ impl Raft {
         }
     }
 
-    /// Replaces the covered prefix of the log with the snapshot `mark`, and has the node restore the state machine.
+    /// Replaces the covered prefix of the log with the snapshot `mark`, and has the node restore
+    /// the state machine.
     fn install(&mut self, mark: SnapshotMark, effects: &mut Effects<Message>) {
         let now = self.timers.now;
         let index = mark.index;
@@ -45,8 +47,9 @@ impl Raft {
         if generation.round > self.term.0 {
             self.enter_term(Term(generation.round), None, effects); // the term must not be lower than the term of the last entry
         }
-        // Later entries stay if the log holds the snapshot's last entry. Otherwise every uncommitted entry may conflict with the snapshot,
-        // including the entry at the snapshot's index (thesis, section 5.3; hashicorp/raft#697).
+        // Later entries stay if the log holds the snapshot's last entry. Otherwise every
+        // uncommitted entry may conflict with the snapshot, including the entry at the snapshot's
+        // index (thesis, section 5.3; hashicorp/raft#697).
         let mut agrees = self.log.agrees_at(index, generation);
         agrees |= mutated("raft/snapshot-keeps-a-conflict");
         if !agrees {
@@ -63,8 +66,8 @@ impl Raft {
         self.complete_reads(effects);
     }
 
-    /// Handles the end of a snapshot transfer, which failed if `upto` is `None`. Success is not an acknowledgement, so the leader probes
-    /// the peer.
+    /// Handles the end of a snapshot transfer, which failed if `upto` is `None`. Success is not an
+    /// acknowledgement, so the leader probes the peer.
     pub(crate) fn on_snapshot_sent(&mut self, to: NodeId, upto: Option<Index>) {
         let Some(peer) = self.peer_mut(to) else {
             return;

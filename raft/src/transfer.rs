@@ -1,7 +1,8 @@
 //! Leadership transfer (thesis, section 3.10).
 //!
-//! The leader stops accepting proposals, brings the target's log up to date, and sends `TimeoutNow`. The target marks its vote requests as
-//! a transfer, so voters consider them despite having a live leader. If the target is not elected within the minimum election timeout, the
+//! The leader stops accepting proposals, brings the target's log up to date, and sends
+//! `TimeoutNow`. The target marks its vote requests as a transfer, so voters consider them despite
+//! having a live leader. If the target is not elected within the minimum election timeout, the
 //! leader resumes normal operation.
 
 use consensus_api::mutation::mutated;
@@ -44,7 +45,8 @@ impl Raft {
         )
     }
 
-    /// Sends `TimeoutNow` once the target's log is up to date, or aborts a failed transfer. Called at the end of every step.
+    /// Sends `TimeoutNow` once the target's log is up to date, or aborts a failed transfer. Called
+    /// at the end of every step.
     pub(crate) fn drive_transfer(&mut self, effects: &mut Effects<Message>) {
         let Self {
             handover,
@@ -91,8 +93,8 @@ impl Raft {
         }
     }
 
-    /// Schedules a resend of a possibly lost `TimeoutNow`, or starts a transfer to a higher-priority voter that has caught up. Called with
-    /// each heartbeat.
+    /// Schedules a resend of a possibly lost `TimeoutNow`, or starts a transfer to a
+    /// higher-priority voter that has caught up. Called with each heartbeat.
     pub(crate) fn retry_or_start_transfer(&mut self) {
         let State::Leader(leading) = &self.state else {
             return;
@@ -125,9 +127,11 @@ impl Raft {
         }
     }
 
-    /// Campaigns immediately, without a pre-vote, because the leader is transferring leadership to this member.
+    /// Campaigns immediately, without a pre-vote, because the leader is transferring leadership to
+    /// this member.
     pub(crate) fn on_timeout_now(&mut self, effects: &mut Effects<Message>) {
-        // An unapplied membership does not block this campaign: a membership is active as soon as it is appended.
+        // An unapplied membership does not block this campaign: a membership is active as soon as
+        // it is appended.
         let is_disk_hung = self.log.is_disk_hung(self.timers.now, &self.timers.timing);
         if !self.membership.is_voter(self.node) || is_disk_hung {
             return;

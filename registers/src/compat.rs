@@ -5,7 +5,8 @@ use consensus_api::NodeId;
 
 use crate::{Answer, Change, ChangeId, RegisterError, Registers, RegistersConfig, Timeouts};
 
-/// The predecessor of [`RegistersConfig`]. Programs construct it with a struct literal, so no field can be added.
+/// The predecessor of [`RegistersConfig`]. Programs construct it with a struct literal, so no field
+/// can be added.
 #[doc(hidden)]
 #[deprecated(note = "use `RegistersConfig`")]
 #[derive(Clone, Debug)]

@@ -5,8 +5,8 @@ use std::time::Duration;
 use consensus_api::{NodeId, options};
 
 options! {
-    /// Configuration of a register node: its cluster, the members and the timeouts. Start from [`new`](Self::new), because the defaults of
-    /// `cluster`, `node` and `members` are not valid:
+    /// Configuration of a register node: its cluster, the members and the timeouts. Start from
+    /// [`new`](Self::new), because the defaults of `cluster`, `node` and `members` are not valid:
     ///
     /// ```
     /// # use std::time::Duration;
@@ -19,9 +19,11 @@ options! {
         cluster: String = [String::new()] in [any],
         /// The id of this node.
         node: NodeId = [NodeId(0)] in [any],
-        /// All members, including this node. The list must be the same on every node, and cannot change.
+        /// All members, including this node. The list must be the same on every node, and cannot
+        /// change.
         members: Vec<NodeId> = [Vec::new()] in [any],
-        // Shorter durations would make the node retry in a busy loop, and longer durations could overflow when added to a time.
+        // Shorter durations would make the node retry in a busy loop, and longer durations could
+        // overflow when added to a time.
         /// Interval after which a message without a response is retransmitted.
         retry_after: Duration = [100 ms] in [1 ms ..= 1_000_000 days],
         /// The timeout of a request.

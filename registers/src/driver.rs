@@ -120,7 +120,8 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
         self.status.clone()
     }
 
-    /// Runs until every handle is dropped, or a component fails or panics. Requests in progress then fail with [`RegisterError::Stopped`].
+    /// Runs until every handle is dropped, or a component fails or panics. Requests in progress
+    /// then fail with [`RegisterError::Stopped`].
     pub(crate) async fn run(mut self) {
         let stop = poll_fn(|cx| {
             let polled = caught(|| self.poll(cx));
@@ -164,7 +165,8 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
         *lock(&self.status.connections) = self.transport.peers();
     }
 
-    /// Feeds all pending inputs to the state machine, and returns true if there were any. An error stops the node.
+    /// Feeds all pending inputs to the state machine, and returns true if there were any. An error
+    /// stops the node.
     fn receive_inputs(&mut self, cx: &mut Context<'_>) -> Result<bool, Stop> {
         let now = self.clock.now();
         let mut progressed = false;
@@ -255,7 +257,8 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
 
     fn on_frame(&mut self, now: Time, from: NodeId, frame: Frame) {
         match decode_frame(frame.head) {
-            // Drop the message. There is no space for its journal entry, and every later write would wait behind that entry.
+            // Drop the message. There is no space for its journal entry, and every later write
+            // would wait behind that entry.
             Ok((_, message))
                 if self.disk_space == DiskSpace::Spent && may_write_entry(&message.body) => {}
             Ok((store, message)) => {
@@ -284,7 +287,8 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
                 self.send(released);
             }
         }
-        // Keep one write in flight. A request needs several dependent writes, and this way each goes into the very next sync.
+        // Keep one write in flight. A request needs several dependent writes, and this way each
+        // goes into the very next sync.
         if !self.writes.is_writing()
             && let Some((seq, batch)) = self.writes.next_write()
         {
@@ -310,7 +314,8 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
         Ok(())
     }
 
-    /// Sends a message. A dropped message is retransmitted later, but an oversized frame never arrives, so that causes a warning.
+    /// Sends a message. A dropped message is retransmitted later, but an oversized frame never
+    /// arrives, so that causes a warning.
     fn send(&mut self, Outgoing { to, message, .. }: Outgoing<Message>) {
         self.scratch.put_u128_le(self.store.0);
         message.encode(&mut self.scratch);

@@ -1,8 +1,10 @@
 //! A value per key, agreed on by several nodes, without a leader and without a log.
 //!
-//! [`Registers`] is the handle to a node. Every node accepts any request, proposes it, and is an acceptor for the other nodes. Every
-//! acknowledged change is on a majority of the disks. [`paxos::register`], a pure state machine, makes the decisions; this crate gives it a
-//! journal, a transport, a clock and a task. The crate is separate from `node`, which depends on no particular protocol.
+//! [`Registers`] is the handle to a node. Every node accepts any request, proposes it, and is an
+//! acceptor for the other nodes. Every acknowledged change is on a majority of the disks.
+//! [`paxos::register`], a pure state machine, makes the decisions; this crate gives it a journal, a
+//! transport, a clock and a task. The crate is separate from `node`, which depends on no particular
+//! protocol.
 //!
 //! ```text
 //!   propose, change, read ──► Registers ──► task: requests, frames, durable writes, time
@@ -13,31 +15,39 @@
 //!
 //! # Guarantees
 //!
-//! * [`propose`](Registers::propose) writes once: all clients that propose for a key get the same chosen value.
+//! * [`propose`](Registers::propose) writes once: all clients that propose for a key get the same
+//!   chosen value.
 //! * [`change`](Registers::change) and [`read`](Registers::read) are linearizable, key by key.
-//! * A request that fails with [`RegisterError::NotDone`] did not take effect. A request that fails with [`RegisterError::Unknown`] may
-//!   have taken effect, or may do so later. [`retry_change`](Registers::retry_change) with the same [`ChangeId`] resolves that: the change
-//!   takes effect at most once, however often it is retried, and the response reports whether it did.
+//! * A request that fails with [`RegisterError::NotDone`] did not take effect. A request that fails
+//!   with [`RegisterError::Unknown`] may have taken effect, or may do so later.
+//!   [`retry_change`](Registers::retry_change) with the same [`ChangeId`] resolves that: the change
+//!   takes effect at most once, however often it is retried, and the response reports whether it
+//!   did.
 //!
 //! # Limits
 //!
-//! There is no order across keys, and there are no transactions; for those, use a replicated state machine. The membership is fixed. A
-//! deleted key leaves a tombstone. All keys are kept in memory.
+//! There is no order across keys, and there are no transactions; for those, use a replicated state
+//! machine. The membership is fixed. A deleted key leaves a tombstone. All keys are kept in memory.
 //!
 //! # When a disk is lost
 //!
-//! The members identify each other by their disks, and ignore messages from any other disk. So **all nodes must have connected once**
-//! before the first request is executed. After that, a majority is enough.
+//! The members identify each other by their disks, and ignore messages from any other disk. So
+//! **all nodes must have connected once** before the first request is executed. After that, a
+//! majority is enough.
 //!
-//! Restart a node that has lost its disk with an empty disk. The node logs that its disk is new, requests the registers of every other node,
-//! and votes again once all of them have responded. The other nodes continue without it until then. Its own requests fail with
-//! [`RegisterError::TakesNoPart`], which names the nodes that have not responded. **Stop the old process first**, if it still runs: if
-//! another node lost its disk too, that node could not determine which of the two processes is current.
+//! Restart a node that has lost its disk with an empty disk. The node logs that its disk is new,
+//! requests the registers of every other node, and votes again once all of them have responded. The
+//! other nodes continue without it until then. Its own requests fail with
+//! [`RegisterError::TakesNoPart`], which names the nodes that have not responded. **Stop the old
+//! process first**, if it still runs: if another node lost its disk too, that node could not
+//! determine which of the two processes is current.
 //!
-//! Only one node at a time can be replaced in this way. If a second node loses its disk before the first has restored its registers, neither
-//! can rejoin. The other nodes continue as long as they are a majority, and their values can be copied to a cluster with another name. Nodes
-//! that have all lost their disks, one after the other, start an empty cluster. **An older copy of a disk** cannot be distinguished from the
-//! disk itself, and must never be used: start with an empty disk instead.
+//! Only one node at a time can be replaced in this way. If a second node loses its disk before the
+//! first has restored its registers, neither can rejoin. The other nodes continue as long as they
+//! are a majority, and their values can be copied to a cluster with another name. Nodes that have
+//! all lost their disks, one after the other, start an empty cluster. **An older copy of a disk**
+//! cannot be distinguished from the disk itself, and must never be used: start with an empty disk
+//! instead.
 
 #[allow(deprecated, reason = "defines the deprecated names")]
 mod compat;
@@ -74,36 +84,41 @@ pub const KEY_BYTES_MAX: usize = 1024;
 /// Maximum value length, in bytes.
 pub const VALUE_BYTES_MAX: usize = 1 << 20;
 
-/// Maximum number of requests in progress on a node, and the capacity of the queue in front of them. Further callers wait.
+/// Maximum number of requests in progress on a node, and the capacity of the queue in front of
+/// them. Further callers wait.
 const REQUESTS_MAX: usize = 256;
 
 /// The error of a request that was not executed, or whose outcome is unknown.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum RegisterError {
-    /// No majority responded in time. **The request did not take effect.** The node keeps running; retry the request.
+    /// No majority responded in time. **The request did not take effect.** The node keeps running;
+    /// retry the request.
     #[error("no majority of the members responded in time; it did not happen, try again")]
     NotDone,
-    /// This node is not a voter yet, or no longer. **The request did not take effect.** The node keeps running, and other nodes may be able
-    /// to execute the request.
+    /// This node is not a voter yet, or no longer. **The request did not take effect.** The node
+    /// keeps running, and other nodes may be able to execute the request.
     #[error("it did not happen, because this node does not vote: {problem}")]
     TakesNoPart {
         /// The reason and the remedy.
         problem: String,
     },
-    /// **The request may have taken effect, or may do so later.** The node keeps running. Retry under the same [`ChangeId`].
+    /// **The request may have taken effect, or may do so later.** The node keeps running. Retry
+    /// under the same [`ChangeId`].
     #[error(
         "the outcome is unknown: no majority responded in time; it may have happened, retry under the same id"
     )]
     Unknown,
-    /// The retry came too late: **the outcome of the first attempt is no longer recorded**, because other changes of the key followed. The
-    /// retry had no effect. The node keeps running; read the key.
+    /// The retry came too late: **the outcome of the first attempt is no longer recorded**, because
+    /// other changes of the key followed. The retry had no effect. The node keeps running; read the
+    /// key.
     #[error(
         "the change was retried after many other changes of the key: the outcome of the first attempt is no longer \
          recorded, and the retry had no effect; read the key"
     )]
     Forgotten,
-    /// The key or the value is too long. **The request did not take effect.** The node keeps running.
+    /// The key or the value is too long. **The request did not take effect.** The node keeps
+    /// running.
     #[error("{what} takes {bytes} bytes, over the limit of {bytes_max}; it did not happen")]
     TooLarge {
         /// The part that is too long: `"the key"` or `"the value"`.
@@ -113,13 +128,15 @@ pub enum RegisterError {
         /// The limit, in bytes.
         bytes_max: usize,
     },
-    /// This node's disk is full. **The request did not take effect.** The node keeps running, and accepts requests again once there is free
-    /// space. Other nodes may be able to execute the request.
+    /// This node's disk is full. **The request did not take effect.** The node keeps running, and
+    /// accepts requests again once there is free space. Other nodes may be able to execute the
+    /// request.
     #[error(
         "the disk of this node is full; it did not happen, free disk space or use another node"
     )]
     StorageFull,
-    /// The node has stopped, and a request in progress **may have taken effect**. [`Registers::stopped`] returns the cause. Restart the node.
+    /// The node has stopped, and a request in progress **may have taken effect**.
+    /// [`Registers::stopped`] returns the cause. Restart the node.
     #[error("the node has stopped; requests in progress may have taken effect")]
     Stopped,
 }
@@ -225,17 +242,20 @@ impl Registers {
         Ok(Self { requests, status })
     }
 
-    /// Returns the reason why the node has stopped, such as a disk failure or a panic. Returns `None` while the node runs.
+    /// Returns the reason why the node has stopped, such as a disk failure or a panic. Returns
+    /// `None` while the node runs.
     pub fn stopped(&self) -> Option<Arc<str>> {
         self.status.stopped.get().cloned()
     }
 
-    /// Returns the state of the connection to each other member: whether the member is reachable, and why either side rejects the other.
+    /// Returns the state of the connection to each other member: whether the member is reachable,
+    /// and why either side rejects the other.
     pub fn connections(&self) -> Vec<PeerConnection> {
         self.status.connections()
     }
 
-    /// Proposes a value for a write-once key, and returns the chosen value, which may be another client's.
+    /// Proposes a value for a write-once key, and returns the chosen value, which may be another
+    /// client's.
     ///
     /// # Errors
     /// [`RegisterError`]. Proposing again is harmless.
@@ -252,7 +272,8 @@ impl Registers {
     /// Changes a register under a new random [`ChangeId`].
     ///
     /// # Errors
-    /// [`RegisterError`]. To be able to retry the change after [`RegisterError::Unknown`], use [`change_with_id`](Self::change_with_id).
+    /// [`RegisterError`]. To be able to retry the change after [`RegisterError::Unknown`], use
+    /// [`change_with_id`](Self::change_with_id).
     pub async fn change(
         &self,
         key: impl Into<Bytes>,
@@ -262,11 +283,12 @@ impl Registers {
             .await
     }
 
-    /// Changes a register, with an idempotency key: an id that the caller drew with [`new_change_id`](Self::new_change_id) and has used
-    /// for no other change.
+    /// Changes a register, with an idempotency key: an id that the caller drew with
+    /// [`new_change_id`](Self::new_change_id) and has used for no other change.
     ///
     /// # Errors
-    /// [`RegisterError`]. After [`RegisterError::Unknown`], retry the change with [`retry_change`](Self::retry_change) and the same id.
+    /// [`RegisterError`]. After [`RegisterError::Unknown`], retry the change with
+    /// [`retry_change`](Self::retry_change) and the same id.
     #[doc(alias = "idempotency key")]
     pub async fn change_with_id(
         &self,
@@ -279,9 +301,11 @@ impl Registers {
 
     /// Retries a change under its original id, at any node.
     ///
-    /// The change takes effect at most once, as long as the node that first received it has executed no other change of this key, or at most
-    /// [`RECENT_CHANGES_MAX`](paxos::register::RECENT_CHANGES_MAX) other changes have taken effect since. After that, a compare-and-set or a
-    /// first write whose outcome is no longer recorded fails with [`RegisterError::Forgotten`]. Any other change would take effect again.
+    /// The change takes effect at most once, as long as the node that first received it has
+    /// executed no other change of this key, or at most
+    /// [`RECENT_CHANGES_MAX`](paxos::register::RECENT_CHANGES_MAX) other changes have taken effect
+    /// since. After that, a compare-and-set or a first write whose outcome is no longer recorded
+    /// fails with [`RegisterError::Forgotten`]. Any other change would take effect again.
     ///
     /// # Errors
     /// [`RegisterError`].

@@ -11,13 +11,15 @@ use durable::Access;
 use crate::offline::destination::{check_empty, names_in};
 use crate::offline::error::OfflineError;
 
-/// Prefixes of the subdirectories that hold a database, and a received copy that is not installed yet.
+/// Prefixes of the subdirectories that hold a database, and a received copy that is not installed
+/// yet.
 const DATABASE: &str = "db-";
 const RECEIVED: &str = "received-";
 /// The name of an incomplete copy. A node removes such a directory at its start.
 const INCOMPLETE: &str = "tmp-recovered";
 
-/// The directory of a survivor's [state on disk](crate::disk::OnDisk), and the directory for the new member's copy of it.
+/// The directory of a survivor's [state on disk](crate::disk::OnDisk), and the directory for the
+/// new member's copy of it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DatabaseCopy {
     pub(super) from: PathBuf,
@@ -25,7 +27,8 @@ pub struct DatabaseCopy {
 }
 
 impl DatabaseCopy {
-    /// Describes a copy of the state directory `from`, which is only read. The directory `to` must be missing or empty.
+    /// Describes a copy of the state directory `from`, which is only read. The directory `to` must
+    /// be missing or empty.
     pub fn new(from: impl Into<PathBuf>, to: impl Into<PathBuf>) -> Self {
         Self {
             from: from.into(),

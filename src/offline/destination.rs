@@ -11,7 +11,8 @@ use storage_file::{FileLog, StoppedLog};
 use crate::offline::error::OfflineError;
 use crate::offline::new_member::NewMember;
 
-/// Checks that `directory` is missing or empty. Hidden files and the `lost+found` of a mounted volume do not count.
+/// Checks that `directory` is missing or empty. Hidden files and the `lost+found` of a mounted
+/// volume do not count.
 ///
 /// # Errors
 /// [`OfflineError`] with the name of a file in the directory.
@@ -40,7 +41,8 @@ pub(super) fn names_in(directory: &Path) -> Result<Vec<OsString>, StorageError> 
     }
 }
 
-/// A directory that is being filled. Dropping this value removes everything that was created since, unless it is [kept](Self::keep).
+/// A directory that is being filled. Dropping this value removes everything that was created since,
+/// unless it is [kept](Self::keep).
 pub(super) struct Destination {
     path: PathBuf,
     /// The names that were in the directory before. `None` if nothing is to be removed.
@@ -64,7 +66,8 @@ impl Destination {
         })
     }
 
-    /// Opens the log of `member`. An empty log of the same member, which an interrupted attempt leaves, is accepted.
+    /// Opens the log of `member`. An empty log of the same member, which an interrupted attempt
+    /// leaves, is accepted.
     pub(super) fn open(
         member: &NewMember,
         engine: EngineKind,

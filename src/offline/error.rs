@@ -7,7 +7,8 @@ use consensus_api::internal::{Explain, Explanation};
 use consensus_api::{StartError, StorageError};
 use node::BackupError;
 
-/// The reason why a restore or a recovery failed. Its `Display` output names the cause and the remedy.
+/// The reason why a restore or a recovery failed. Its `Display` output names the cause and the
+/// remedy.
 #[derive(Clone)]
 #[non_exhaustive]
 pub enum OfflineError {

@@ -55,8 +55,8 @@ impl NamedBackup {
         restored.map_err(|error| describe(&self.name, error))
     }
 
-    /// Creates the log of `member` with [`restore_unchecked`](super::restore_unchecked), and returns
-    /// the complete description of the backup.
+    /// Creates the log of `member` with [`restore_unchecked`](super::restore_unchecked), and
+    /// returns the complete description of the backup.
     pub async fn restore_unchecked(
         self,
         engine: EngineKind,

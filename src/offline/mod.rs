@@ -1,8 +1,10 @@
-//! Recovery on the data directories of stopped nodes: [`restore`] a backup, or bootstrap a new cluster from a [`Survivor`].
+//! Recovery on the data directories of stopped nodes: [`restore`] a backup, or bootstrap a new
+//! cluster from a [`Survivor`].
 //!
-//! `quorate restore --into` and `quorate recover` are built on this module, and work for any service. Use it to give a service its own
-//! commands, which can check the state with the state machine. The engine is selected at run time. The functions block the thread for file
-//! operations, so they are meant for a command-line program, and not for the runtime of a node.
+//! `quorate restore --into` and `quorate recover` are built on this module, and work for any
+//! service. Use it to give a service its own commands, which can check the state with the state
+//! machine. The engine is selected at run time. The functions block the thread for file operations,
+//! so they are meant for a command-line program, and not for the runtime of a node.
 //!
 //! ```no_run
 //! use quorate::offline::{NewMember, OfflineError, Survivor};
@@ -51,10 +53,12 @@ pub fn engine_named(name: &str) -> Option<EngineKind> {
         .find(|engine| engine.name.0.eq_ignore_ascii_case(name))
 }
 
-/// Creates the log of `member` from a backup, which `machine` must be able to restore. Returns `machine` with the state of the backup.
+/// Creates the log of `member` from a backup, which `machine` must be able to restore. Returns
+/// `machine` with the state of the backup.
 ///
 /// # Errors
-/// [`OfflineError`] with the fault of the backup or of the directory. The files that were created are removed again.
+/// [`OfflineError`] with the fault of the backup or of the directory. The files that were created
+/// are removed again.
 pub async fn restore<S: StateMachine>(
     backup: OpenBackup,
     engine: EngineKind,
@@ -69,7 +73,8 @@ pub async fn restore<S: StateMachine>(
     Ok(machine)
 }
 
-/// Creates the log of `member` from a backup, without the state machine. See [`OpenBackup::restore_unchecked`].
+/// Creates the log of `member` from a backup, without the state machine. See
+/// [`OpenBackup::restore_unchecked`].
 ///
 /// # Errors
 /// As for [`restore`].

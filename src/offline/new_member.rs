@@ -22,7 +22,8 @@ pub struct NewMember {
 }
 
 impl NewMember {
-    /// Describes the member `node` of the new `cluster`. If `initial_members` is empty, `node` is the only initial member.
+    /// Describes the member `node` of the new `cluster`. If `initial_members` is empty, `node` is
+    /// the only initial member.
     pub fn new(
         cluster: impl Into<String>,
         node: NodeId,
@@ -43,8 +44,8 @@ impl NewMember {
         }
     }
 
-    /// Returns the operator's next steps, as numbered lines. `start` says how to start this member, and `join` how to start a node that
-    /// waits to be added.
+    /// Returns the operator's next steps, as numbered lines. `start` says how to start this member,
+    /// and `join` how to start a node that waits to be added.
     pub fn next_steps(&self, engine: EngineKind, start: &str, join: &str) -> String {
         let others = self
             .cluster

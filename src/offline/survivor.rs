@@ -12,8 +12,9 @@ use crate::offline::destination::{Destination, names_in};
 use crate::offline::error::OfflineError;
 use crate::offline::new_member::NewMember;
 
-/// The log of a stopped member. No file of it is changed, so it may be a copy, or on a read-only disk. Its `Display` output says what the
-/// log holds, and what may be lost. [`UnsafeRecovery`] explains the risk.
+/// The log of a stopped member. No file of it is changed, so it may be a copy, or on a read-only
+/// disk. Its `Display` output says what the log holds, and what may be lost. [`UnsafeRecovery`]
+/// explains the risk.
 #[derive(Debug)]
 pub struct Survivor {
     log: UnsafeRecovery<EngineKind, StoppedLog>,
@@ -28,7 +29,8 @@ impl Survivor {
     /// Opens and inspects the log in `directory`, or in its subdirectory `log`.
     ///
     /// # Errors
-    /// [`OfflineError`] if there is no log, if a node uses it, if it is damaged, or if this build lacks its engine.
+    /// [`OfflineError`] if there is no log, if a node uses it, if it is damaged, or if this build
+    /// lacks its engine.
     pub async fn open(directory: impl AsRef<Path>) -> Result<Self, OfflineError> {
         let directory = directory.as_ref();
         names_in(directory)?;
@@ -90,8 +92,9 @@ impl Survivor {
         self.is_copy
     }
 
-    /// Creates the log of `member` with [`UnsafeRecovery::unsafe_bootstrap`]. **This can lose data.** `loss_accepted_of` is the operator's
-    /// confirmation: the survivor's store ID, as the `Display` output shows it.
+    /// Creates the log of `member` with [`UnsafeRecovery::unsafe_bootstrap`]. **This can lose
+    /// data.** `loss_accepted_of` is the operator's confirmation: the survivor's store ID, as the
+    /// `Display` output shows it.
     ///
     /// # Errors
     /// [`OfflineError`] with the cause. The files of the log that were created are removed again.
@@ -112,8 +115,9 @@ impl Survivor {
         Ok(machine)
     }
 
-    /// Creates the log of `member` like [`unsafe_bootstrap`](Self::unsafe_bootstrap), but without the state machine: the member applies the
-    /// survivor's entries at its first start. A state on disk needs `database`.
+    /// Creates the log of `member` like [`unsafe_bootstrap`](Self::unsafe_bootstrap), but without
+    /// the state machine: the member applies the survivor's entries at its first start. A state on
+    /// disk needs `database`.
     ///
     /// # Errors
     /// [`OfflineError`] with the cause. The files that were created are removed again.

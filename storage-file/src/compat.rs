@@ -41,7 +41,8 @@ impl RecoveryMode {
     pub const Moved: Self = Self::AcceptMoved;
 }
 
-/// Former configuration of a [`FileLog`]. Programs set every field, so no field can be added. [`FileLogConfig`] has all options.
+/// Former configuration of a [`FileLog`]. Programs set every field, so no field can be added.
+/// [`FileLogConfig`] has all options.
 #[doc(hidden)]
 #[deprecated(note = "use `FileLogConfig`")]
 #[derive(Clone, Copy, Debug)]

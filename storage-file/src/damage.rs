@@ -40,8 +40,8 @@ pub(crate) struct Fault {
 }
 
 impl Fault {
-    /// Returns the fault that `error` proves. Returns `None` for an error that says nothing about the data, such as too many open files.
-    /// `offset` is the position of the failed read.
+    /// Returns the fault that `error` proves. Returns `None` for an error that says nothing about
+    /// the data, such as too many open files. `offset` is the position of the failed read.
     pub(crate) fn of(error: &StorageError, offset: u64) -> Option<Self> {
         match error {
             StorageError::Corrupt {
@@ -81,7 +81,8 @@ impl Fault {
 pub(crate) struct Damage {
     state: Mutex<State>,
     has_faults: AtomicBool,
-    /// Whether a monitor follows the repairs. Without a monitor, damage in a segment would never be cleared.
+    /// Whether a monitor follows the repairs. Without a monitor, damage in a segment would never be
+    /// cleared.
     is_monitored: AtomicBool,
     /// Number of the newest damaged segment, or 0.
     newest_segment: AtomicU64,
@@ -90,7 +91,8 @@ pub(crate) struct Damage {
 #[derive(Default)]
 struct State {
     faults: BTreeMap<Subject, Fault>,
-    /// The highest live index that each log has in the damaged segments and the segments before them.
+    /// The highest live index that each log has in the damaged segments and the segments before
+    /// them.
     compactions: BTreeMap<LogId, Index>,
     /// The groups whose repair has changed. A quiescent group must be woken to notice that.
     to_wake: Vec<GroupId>,
@@ -149,7 +151,8 @@ impl Damage {
         }
     }
 
-    /// Sets the index up to which each log must be compacted before the damaged segments can be removed.
+    /// Sets the index up to which each log must be compacted before the damaged segments can be
+    /// removed.
     pub(crate) fn set_compactions(&self, compactions: BTreeMap<LogId, Index>) {
         self.update(|state| {
             let changed = compactions
@@ -214,7 +217,8 @@ impl Damage {
         }
     }
 
-    /// Returns the conditions that concern `log`. Group 0 also reports the snapshots of the other groups, which have no periodic checks.
+    /// Returns the conditions that concern `log`. Group 0 also reports the snapshots of the other
+    /// groups, which have no periodic checks.
     pub(crate) fn conditions(&self, log: LogId) -> Vec<Condition> {
         let concerns_log = |subject: &Subject| match subject {
             Subject::Snapshot(owner, _) => log == *owner || log == LogId::FIRST,

@@ -1,4 +1,5 @@
-//! Fault injection on top of any [`Folder`]: the [simulated disk](crate::simulated) or a real directory.
+//! Fault injection on top of any [`Folder`]: the [simulated disk](crate::simulated) or a real
+//! directory.
 //!
 //! * The n-th operation of a kind fails with a chosen error. A write may be partial.
 //! * Free space is limited: a write beyond the limit is partial and fails as on a full disk.
@@ -92,7 +93,8 @@ impl FaultPlan {
         plan.failures.insert((operation, number), failure);
     }
 
-    /// Limits the free disk space to `bytes`, or removes the limit with `None`. Removing or truncating a file frees its space.
+    /// Limits the free disk space to `bytes`, or removes the limit with `None`. Removing or
+    /// truncating a file frees its space.
     pub fn set_room(&self, bytes: Option<u64>) {
         let mut plan = lock(&self.plan);
         (plan.free_bytes, plan.refusals_left) = (bytes, None);
@@ -119,8 +121,9 @@ impl FaultPlan {
             .unwrap_or_default()
     }
 
-    /// Calls `listener` with a file's name before the file is read, written, synced or removed, on the thread that does the I/O. A
-    /// removal is an [`Operation::Name`]. Only the first listener is installed.
+    /// Calls `listener` with a file's name before the file is read, written, synced or removed, on
+    /// the thread that does the I/O. A removal is an [`Operation::Name`]. Only the first listener
+    /// is installed.
     pub fn listen(&self, listener: impl Fn(Operation, &str) + Send + Sync + 'static) {
         self.listener.get_or_init(|| Box::new(listener));
     }
@@ -307,8 +310,9 @@ impl File for FaultyFile {
         }
         failure.map_or(Ok(()), Failure::check)?;
         if !self.plan.limits_space() {
-            // Do not query the file's size. Linux keeps finer timestamps for a file that was queried since its last change, and a sync
-            // must then write the timestamps too. Each sync would be a third slower, and the benchmarks count syncs through this layer.
+            // Do not query the file's size. Linux keeps finer timestamps for a file that was
+            // queried since its last change, and a sync must then write the timestamps too. Each
+            // sync would be a third slower, and the benchmarks count syncs through this layer.
             return self.inner.write_at(bytes, offset);
         }
         let end = offset + bytes.len() as u64;

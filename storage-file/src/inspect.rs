@@ -1,6 +1,7 @@
 //! Read-only inspection of a log without starting a node, as used by the tool `quorate-log`.
 //!
-//! No file is changed or opened for writing. If a node has ever run in the directory, no node can start there during the inspection.
+//! No file is changed or opened for writing. If a node has ever run in the directory, no node can
+//! start there during the inspection.
 
 use std::fs;
 use std::path::Path;
@@ -74,14 +75,15 @@ pub struct BatchSummary {
 pub struct Verdict {
     /// Store ID of the directory.
     pub store: StoreId,
-    /// The error that a node would report if the directory was copied or moved. The content is intact regardless.
+    /// The error that a node would report if the directory was copied or moved. The content is
+    /// intact regardless.
     pub copied: Option<StorageError>,
     /// Log summary. In the directory of a host, the summary of group 0.
     pub outline: LogSummary,
     /// Warnings that the next start will report.
     pub notes: Vec<String>,
-    /// True if the log ends with a torn batch, which the next start will truncate. The batch was never acknowledged, so the log is intact
-    /// without it.
+    /// True if the log ends with a torn batch, which the next start will truncate. The batch was
+    /// never acknowledged, so the log is intact without it.
     pub is_torn: bool,
     /// Number of segments read.
     pub segments: usize,
@@ -112,7 +114,8 @@ impl Inspection {
     /// Opens the log in the directory `path` for inspection.
     ///
     /// # Errors
-    /// [`StorageError::Locked`] while a node uses the directory; [`StorageError::Unsupported`] if the directory holds no log.
+    /// [`StorageError::Locked`] while a node uses the directory; [`StorageError::Unsupported`] if
+    /// the directory holds no log.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, StorageError> {
         let path = path.as_ref();
         let mut names = fs::read_dir(path)
@@ -150,8 +153,9 @@ impl Inspection {
         recovery::list(&*self.directory)?.iter().map(size).sum()
     }
 
-    /// Calls `each` for every segment in use and, if `with_batches` is set, for every readable batch of group 0. Only
-    /// [`verify`](Self::verify) checks whether the last segment ends correctly.
+    /// Calls `each` for every segment in use and, if `with_batches` is set, for every readable
+    /// batch of group 0. Only [`verify`](Self::verify) checks whether the last segment ends
+    /// correctly.
     ///
     /// # Errors
     /// [`StorageError`] if the directory cannot be read, or if `each` fails.
@@ -163,7 +167,8 @@ impl Inspection {
         self.walk_group(GroupId::ZERO, with_batches, each)
     }
 
-    /// Walks the log like [`walk`](Self::walk), with the operations of `group`. Batches of other groups are skipped.
+    /// Walks the log like [`walk`](Self::walk), with the operations of `group`. Batches of other
+    /// groups are skipped.
     ///
     /// # Errors
     /// See [`walk`](Self::walk).
@@ -208,11 +213,12 @@ impl Inspection {
         Ok(())
     }
 
-    /// Reads the whole log, and accepts or rejects it with the same messages as a starting node. The engine and the state machine are not
-    /// consulted. `progress` is called with the number of bytes read.
+    /// Reads the whole log, and accepts or rejects it with the same messages as a starting node.
+    /// The engine and the state machine are not consulted. `progress` is called with the number of
+    /// bytes read.
     ///
-    /// Like a starting node, this method skips the individual checksums of small entries that are stored together.
-    /// [`entries`](Self::entries) verifies those checksums.
+    /// Like a starting node, this method skips the individual checksums of small entries that are
+    /// stored together. [`entries`](Self::entries) verifies those checksums.
     ///
     /// # Errors
     /// The error that a starting node would report.
@@ -332,8 +338,8 @@ fn recover_read_only(
     })
 }
 
-/// Calls `each` for the batches of `group` in `segment`. `end` is the offset at which the valid batches end, or `None` for the last
-/// segment.
+/// Calls `each` for the batches of `group` in `segment`. `end` is the offset at which the valid
+/// batches end, or `None` for the last segment.
 fn walk_batches(
     directory: &dyn Folder,
     segment: &Segment,

@@ -1,9 +1,10 @@
 //! A thread for blocking file I/O, so that no async runtime waits for the disk.
 //!
-//! The thread is dedicated rather than taken from a runtime's blocking pool. The storage therefore runs under any executor, and an
-//! exhausted pool never delays the log.
+//! The thread is dedicated rather than taken from a runtime's blocking pool. The storage therefore
+//! runs under any executor, and an exhausted pool never delays the log.
 //!
-//! A panic in a job becomes an error with the panic's message. The thread keeps running, and no caller is left waiting.
+//! A panic in a job becomes an error with the panic's message. The thread keeps running, and no
+//! caller is left waiting.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -19,17 +20,20 @@ use crate::shared::Shared;
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// Runs jobs sequentially in submission order. Clones share the thread, which exits when the last clone is dropped.
+/// Runs jobs sequentially in submission order. Clones share the thread, which exits when the last
+/// clone is dropped.
 #[derive(Clone)]
 pub(crate) struct IoThread {
-    /// Job queue of the thread. `None` runs each job immediately on the calling thread, for deterministic simulation.
+    /// Job queue of the thread. `None` runs each job immediately on the calling thread, for
+    /// deterministic simulation.
     thread: Option<mpsc::Sender<Job>>,
     directory: Arc<Path>,
     shared: Arc<Shared>,
 }
 
 impl IoThread {
-    /// Creates an instance that runs jobs on the calling thread. `directory` is only used in error messages.
+    /// Creates an instance that runs jobs on the calling thread. `directory` is only used in error
+    /// messages.
     pub(crate) fn inline(directory: &Path, shared: &Arc<Shared>) -> Self {
         Self {
             thread: None,

@@ -1,4 +1,5 @@
-//! The typed cause behind a released error that can carry only strings, converted in both directions.
+//! The typed cause behind a released error that can carry only strings, converted in both
+//! directions.
 
 use std::path::PathBuf;
 

@@ -1,6 +1,7 @@
-//! A durable log in a directory: a segmented write-ahead log that also holds the hard state, with snapshots beside it. [`FileLog`]
-//! implements [`LogStorage`](consensus_api::LogStorage). [`SharedFileLog`] keeps the logs of many groups in the same files.
-//! [`FileLogConfig`] configures both.
+//! A durable log in a directory: a segmented write-ahead log that also holds the hard state, with
+//! snapshots beside it. [`FileLog`] implements [`LogStorage`](consensus_api::LogStorage).
+//! [`SharedFileLog`] keeps the logs of many groups in the same files. [`FileLogConfig`] configures
+//! both.
 //!
 //! ```
 //! use consensus_api::{
@@ -48,73 +49,85 @@
 //!                                                                                      ─► wake the polling task once
 //! ```
 //!
-//! A batch is encoded on submission, while its entries are in the CPU cache. Batches that queue up during a sync are written together:
-//! group commit without a timer. A background thread preallocates the next segment (the *spare*) by filling it with zeros. A sync
-//! therefore writes no file metadata, and rotating to a new segment costs only a header. Preallocation proceeds in small chunks at the
-//! log's write rate, so it never occupies the disk for long. Segment files freed by a compaction are recycled.
+//! A batch is encoded on submission, while its entries are in the CPU cache. Batches that queue up
+//! during a sync are written together: group commit without a timer. A background thread
+//! preallocates the next segment (the *spare*) by filling it with zeros. A sync therefore writes no
+//! file metadata, and rotating to a new segment costs only a header. Preallocation proceeds in
+//! small chunks at the log's write rate, so it never occupies the disk for long. Segment files
+//! freed by a compaction are recycled.
 //!
-//! A program without an async runtime can write a batch on its own thread with [`FileLog::submit_and_wait`], which saves 2 wake-ups.
+//! A program without an async runtime can write a batch on its own thread with
+//! [`FileLog::submit_and_wait`], which saves 2 wake-ups.
 //!
 //! # Recovery after a crash
 //!
-//! A crash may leave a torn tail: any mixture of written and unwritten sectors of the last writes. Those writes were never reported
-//! durable, so recovery truncates them. Damage to *acknowledged* data looks the same, but truncating it would lose votes and committed
-//! entries.
+//! A crash may leave a torn tail: any mixture of written and unwritten sectors of the last writes.
+//! Those writes were never reported durable, so recovery truncates them. Damage to *acknowledged*
+//! data looks the same, but truncating it would lose votes and committed entries.
 //!
-//! Recovery distinguishes the two cases by evidence in the log. Each batch records the last batch that was durable when it was written,
-//! and an idle log writes an end marker with the same information. An invalid batch is damage if a later batch records it as durable, or
-//! if it is not in the last segment. [`StorageError::Corrupt`](consensus_api::StorageError::Corrupt) then names the file, the offset and
-//! the entries, and nothing on disk is changed. One case remains ambiguous: if the power fails within the 20 ms before the end marker is
-//! written, damage to the very last write is treated as a torn write.
+//! Recovery distinguishes the two cases by evidence in the log. Each batch records the last batch
+//! that was durable when it was written, and an idle log writes an end marker with the same
+//! information. An invalid batch is damage if a later batch records it as durable, or if it is not
+//! in the last segment. [`StorageError::Corrupt`](consensus_api::StorageError::Corrupt) then names
+//! the file, the offset and the entries, and nothing on disk is changed. One case remains
+//! ambiguous: if the power fails within the 20 ms before the end marker is written, damage to the
+//! very last write is treated as a torn write.
 //!
-//! A node whose log is damaged can rejoin its cluster without the log: see [`RecoveryMode::Quarantine`].
+//! A node whose log is damaged can rejoin its cluster without the log: see
+//! [`RecoveryMode::Quarantine`].
 //!
-//! `docs/storage-errors.md` explains each message and its remedy. The operator selects a remedy with a [`RecoveryMode`].
+//! `docs/storage-errors.md` explains each message and its remedy. The operator selects a remedy
+//! with a [`RecoveryMode`].
 //!
-//! Nothing is ever written after a torn tail, because the log continues in a new file after a start. The new file either follows the last
-//! segment and records where that segment ends, or replaces a small last segment with a copy of its content. Some file systems, such as
-//! FAT, cannot replace a file safely. On those, the log continues in the last segment unless the tail is torn. Frequent restarts
-//! therefore do not accumulate files.
+//! Nothing is ever written after a torn tail, because the log continues in a new file after a
+//! start. The new file either follows the last segment and records where that segment ends, or
+//! replaces a small last segment with a copy of its content. Some file systems, such as FAT, cannot
+//! replace a file safely. On those, the log continues in the last segment unless the tail is torn.
+//! Frequent restarts therefore do not accumulate files.
 //!
 //! # When the disk fails
 //!
-//! After a failed write or sync the state of the disk is unknown, and another sync may report success for lost data. The log is therefore
-//! *poisoned*: it reports the error once, and then fails every call with [`Poisoned`](consensus_api::StorageError::Poisoned) until it is
-//! reopened. Reopening rewrites and syncs the end of the log before the node relies on it.
+//! After a failed write or sync the state of the disk is unknown, and another sync may report
+//! success for lost data. The log is therefore *poisoned*: it reports the error once, and then
+//! fails every call with [`Poisoned`](consensus_api::StorageError::Poisoned) until it is reopened.
+//! Reopening rewrites and syncs the end of the log before the node relies on it.
 //!
-//! A **full disk** is not a failure, because space is allocated before it is written to. [`room`](consensus_api::LogStorage::room)
-//! reports when there is no space for the segment after next, and again when the last segment is nearly full. Batches that do not fit
-//! wait in order. A compaction needs no new file, and the files that it frees are recycled. Up to 4 such files are kept, until a snapshot
-//! or a batch larger than a segment needs their space. Copy-on-write file systems such as btrfs may run out of space even for an
-//! overwrite; the write is then retried until it succeeds. The end of each segment is reserved for hard state and compactions. These
+//! A **full disk** is not a failure, because space is allocated before it is written to.
+//! [`room`](consensus_api::LogStorage::room) reports when there is no space for the segment after
+//! next, and again when the last segment is nearly full. Batches that do not fit wait in order. A
+//! compaction needs no new file, and the files that it frees are recycled. Up to 4 such files are
+//! kept, until a snapshot or a batch larger than a segment needs their space. Copy-on-write file
+//! systems such as btrfs may run out of space even for an overwrite; the write is then retried
+//! until it succeeds. The end of each segment is reserved for hard state and compactions. These
 //! still queue behind a waiting entry, because the log is written in order.
 //!
 //! # Damage in a running log
 //!
-//! A rate-limited *scrub* reads the segments and the snapshots in the background. The log reports damage in
-//! [`check_health`](consensus_api::LogStorage::check_health), and asks its node for the snapshot that makes the damaged file obsolete.
-//! `docs/scrub.md` has the details.
+//! A rate-limited *scrub* reads the segments and the snapshots in the background. The log reports
+//! damage in [`check_health`](consensus_api::LogStorage::check_health), and asks its node for the
+//! snapshot that makes the damaged file obsolete. `docs/scrub.md` has the details.
 //!
 //! # Assumptions
 //!
-//! A sector of 512 bytes is written atomically, and data is durable once a sync reports success. The crate needs Unix, for positional
-//! reads and writes.
+//! A sector of 512 bytes is written atomically, and data is durable once a sync reports success.
+//! The crate needs Unix, for positional reads and writes.
 //!
 //! # The tool
 //!
-//! The feature `tool` adds `quorate-log`, which verifies, inspects, exports and repairs the log of a stopped node:
-//! `cargo run -p quorate-storage-file --features tool --bin quorate-log -- --help`. Only a repair writes, so the rest also works
-//! on a disk that was remounted read-only.
+//! The feature `tool` adds `quorate-log`, which verifies, inspects, exports and repairs the log of
+//! a stopped node: `cargo run -p quorate-storage-file --features tool --bin quorate-log -- --help`.
+//! Only a repair writes, so the rest also works on a disk that was remounted read-only.
 //!
 //! # Source layout
 //!
 //! Each layer uses only the layers listed before it.
 //!
-//! * `disk`: the file system abstraction. The feature `test-disks` adds `simulated`, which loses unsynced data, and `faulty`, which
-//!   injects faults.
+//! * `disk`: the file system abstraction. The feature `test-disks` adds `simulated`, which loses
+//!   unsynced data, and `faulty`, which injects faults.
 //! * `format`: the encoding of operations, batches, segments, `IDENTITY` and `PLACE`.
 //! * `index`: the in-memory summary and entry index of each log.
-//! * `damage`, `shared`, `io_thread`, `reader`: known damage, state shared between threads, background I/O, and reads.
+//! * `damage`, `shared`, `io_thread`, `reader`: known damage, state shared between threads,
+//!   background I/O, and reads.
 //! * `recovery`: reads the segments, and distinguishes a torn tail from damage.
 //! * `write`: the queue, group commit, segment rotation, preallocation and recycling.
 //! * `snapshots`: snapshot files.

@@ -30,9 +30,11 @@ use crate::write::writer_thread::WriterThread;
 /// Maximum total size of the entries in one batch, in bytes.
 const BATCH_BYTES_MAX: usize = 1 << 30;
 
-/// A durable write-ahead log in a directory. The [crate documentation](crate) describes its guarantees.
+/// A durable write-ahead log in a directory. The [crate documentation](crate) describes its
+/// guarantees.
 ///
-/// Dropping the log writes the queued batches and an end marker, and unlocks the directory. The drop may block for a sync.
+/// Dropping the log writes the queued batches and an end marker, and unlocks the directory. The
+/// drop may block for a sync.
 pub struct FileLog {
     pub(crate) resources: Resources,
     config: FileLogConfig,
@@ -49,15 +51,18 @@ pub struct FileLog {
 }
 
 impl FileLog {
-    /// Opens and locks the log in the directory `path`, with the default configuration. Creates the directory if it is missing.
+    /// Opens and locks the log in the directory `path`, with the default configuration. Creates the
+    /// directory if it is missing.
     ///
     /// # Errors
-    /// [`StorageError::Locked`] if another process has the log open; [`StorageError::Io`] if the directory cannot be created.
+    /// [`StorageError::Locked`] if another process has the log open; [`StorageError::Io`] if the
+    /// directory cannot be created.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, StorageError> {
         Self::open_with_config(path, FileLogConfig::default())
     }
 
-    /// Opens and locks the log in the directory `path`, with `config`. Creates the directory if it is missing.
+    /// Opens and locks the log in the directory `path`, with `config`. Creates the directory if it
+    /// is missing.
     ///
     /// # Errors
     /// The errors of [`open`](Self::open); [`StorageError::Io`] if an option is out of range.
@@ -71,7 +76,8 @@ impl FileLog {
         Self::open_in_with_config(Arc::new(directory), config)
     }
 
-    /// Opens and locks the log in any [`Folder`] implementation, such as a simulated disk, with `config`.
+    /// Opens and locks the log in any [`Folder`] implementation, such as a simulated disk, with
+    /// `config`.
     ///
     /// # Errors
     /// See [`open_with_config`](Self::open_with_config).
@@ -116,10 +122,11 @@ impl FileLog {
         })
     }
 
-    /// Submits a batch and blocks until the batch and all earlier batches are durable. Do not call this method in an async task.
+    /// Submits a batch and blocks until the batch and all earlier batches are durable. Do not call
+    /// this method in an async task.
     ///
-    /// The calling thread writes and syncs, which saves 2 wake-ups per batch. While the disk is full the call waits; check
-    /// [`room`](LogStorage::room) beforehand to avoid that.
+    /// The calling thread writes and syncs, which saves 2 wake-ups per batch. While the disk is
+    /// full the call waits; check [`room`](LogStorage::room) beforehand to avoid that.
     ///
     /// # Errors
     /// The errors of [`submit`](LogStorage::submit) and [`poll_durable`](LogStorage::poll_durable).
@@ -138,7 +145,8 @@ impl FileLog {
         }
     }
 
-    /// Recovers the log and starts the writer. A directory with several groups is rejected unless `allows_groups` is set.
+    /// Recovers the log and starts the writer. A directory with several groups is rejected unless
+    /// `allows_groups` is set.
     pub(crate) fn attach_logs(
         &mut self,
         identity: &Identity,
@@ -245,8 +253,8 @@ impl LogStorage for FileLog {
     fn room(&self) -> DiskSpace {
         let space = self.resources.shared.disk_space();
         if space != DiskSpace::Ample {
-            // The writer thread may have gone to sleep before the disk was found full, and no batch wakes it while the node rejects
-            // requests.
+            // The writer thread may have gone to sleep before the disk was found full, and no batch
+            // wakes it while the node rejects requests.
             self.queue.wake_for_deadline();
         }
         space

@@ -7,8 +7,8 @@ use consensus_api::{NodeId, StorageError};
 use crate::disk::RealFolder;
 use crate::format::identity;
 
-/// Returns the cluster name and the node ID of the log in `directory`, or `None` if the directory holds no log. Changes nothing, and takes
-/// no lock.
+/// Returns the cluster name and the node ID of the log in `directory`, or `None` if the directory
+/// holds no log. Changes nothing, and takes no lock.
 ///
 /// # Errors
 /// [`StorageError`] if the file `IDENTITY` cannot be read, is damaged, or has a newer format.

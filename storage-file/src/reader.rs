@@ -1,7 +1,8 @@
 //! [`FileReader`]: reads entries concurrently with the writer.
 //!
-//! Reads use the in-memory index and run on a separate thread, so that they block neither the runtime nor the writer thread. One thread
-//! serves all readers of a log: a node normally reads from its entry cache, and reads the log only after a restart or for a lagging peer.
+//! Reads use the in-memory index and run on a separate thread, so that they block neither the
+//! runtime nor the writer thread. One thread serves all readers of a log: a node normally reads
+//! from its entry cache, and reads the log only after a restart or for a lagging peer.
 
 use std::fmt;
 use std::io;
@@ -51,7 +52,8 @@ impl LogReader for FileReader {
         range: Range<Index>,
         bytes_max: usize,
     ) -> Result<Vec<Entry>, StorageError> {
-        // Look up all extents under one lock, for a consistent view. A segment that is removed meanwhile stays open for this read.
+        // Look up all extents under one lock, for a consistent view. A segment that is removed
+        // meanwhile stays open for this read.
         let extents = self
             .shared
             .logs()
@@ -68,7 +70,8 @@ impl LogReader for FileReader {
     }
 }
 
-/// Records the damage that `error` proves in `extent`, so that the node knows of the repair when it gets the error.
+/// Records the damage that `error` proves in `extent`, so that the node knows of the repair when it
+/// gets the error.
 fn report(shared: &Shared, extent: &Extent, error: &StorageError) {
     let seq = extent.segment.header.seq;
     let is_needed = shared.damage.is_monitored() && seq >= shared.oldest_needed_segment();
@@ -179,7 +182,8 @@ pub(crate) fn read_extent(
     ))
 }
 
-/// Returns the length of the batch header or padding at the front of `at`, or `None` if `at` begins with neither.
+/// Returns the length of the batch header or padding at the front of `at`, or `None` if `at` begins
+/// with neither.
 fn gap_len(at: &[u8], seed: Seed, offset: u64) -> Option<usize> {
     if at.iter().take(ALIGNMENT as usize).all(|byte| *byte == 0) {
         return Some(ALIGNMENT as usize);

@@ -1,4 +1,5 @@
-//! State shared by the writer, the readers and the task that polls the log: the index, and the durability progress.
+//! State shared by the writer, the readers and the task that polls the log: the index, and the
+//! durability progress.
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
@@ -37,7 +38,8 @@ struct Progress {
     is_full: bool,
     /// True if the current segment is nearly full.
     is_nearly_full: bool,
-    /// Groups that keep old segments from being freed and should take a snapshot. Drained by `take_overdue`.
+    /// Groups that keep old segments from being freed and should take a snapshot. Drained by
+    /// `take_overdue`.
     overdue: Vec<GroupId>,
     waker: Option<Waker>,
 }
@@ -51,7 +53,8 @@ impl Progress {
         }
     }
 
-    /// Returns the recorded failure on the first call, and [`StorageError::Poisoned`] on later calls.
+    /// Returns the recorded failure on the first call, and [`StorageError::Poisoned`] on later
+    /// calls.
     fn take_failure(&mut self) -> Result<(), StorageError> {
         match std::mem::replace(&mut self.failure, Failure::Reported) {
             Failure::None => {
@@ -78,7 +81,8 @@ impl Shared {
         lock(&self.logs)
     }
 
-    /// Returns the checksum seed of the current segment. The writer may rotate to another segment before the seed is used.
+    /// Returns the checksum seed of the current segment. The writer may rotate to another segment
+    /// before the seed is used.
     pub(crate) fn seed(&self) -> Seed {
         Seed(self.seed.load(Ordering::Relaxed))
     }
@@ -96,7 +100,8 @@ impl Shared {
         *lock(&self.synced_position) = (segment, end);
     }
 
-    /// Returns the number of the oldest segment that is not being removed. The files of older segments may be overwritten.
+    /// Returns the number of the oldest segment that is not being removed. The files of older
+    /// segments may be overwritten.
     pub(crate) fn oldest_needed_segment(&self) -> u64 {
         self.oldest_needed_segment.load(Ordering::SeqCst)
     }
@@ -110,12 +115,14 @@ impl Shared {
         *lock(&self.disk_usage) = usage;
     }
 
-    /// Updates the index up to which each log must be compacted before the damaged segments can be removed.
+    /// Updates the index up to which each log must be compacted before the damaged segments can be
+    /// removed.
     pub(crate) fn plan_compactions(&self) {
         let Some(damaged) = self.damage.newest_segment() else {
             return;
         };
-        // The lock orders concurrent plans. Segments are removed oldest first, so the entries in earlier segments must go too.
+        // The lock orders concurrent plans. Segments are removed oldest first, so the entries in
+        // earlier segments must go too.
         let logs = self.logs();
         let live = logs
             .iter()
@@ -203,15 +210,16 @@ impl Shared {
         self.update_progress(|_| true);
     }
 
-    /// Returns whether all batches up to `seq` are durable. Consumes a failure like [`take_failure`](Progress::take_failure).
+    /// Returns whether all batches up to `seq` are durable. Consumes a failure like
+    /// [`take_failure`](Progress::take_failure).
     pub(crate) fn is_durable(&self, seq: WriteSeq) -> Result<bool, StorageError> {
         let mut progress = lock(&self.progress);
         progress.take_failure()?;
         Ok(progress.durable >= Some(seq))
     }
 
-    /// Returns whether all batches up to `seq` are durable. Unlike [`is_durable`](Self::is_durable), leaves a failure for the polling
-    /// task.
+    /// Returns whether all batches up to `seq` are durable. Unlike
+    /// [`is_durable`](Self::is_durable), leaves a failure for the polling task.
     pub(crate) fn has_written(&self, seq: WriteSeq) -> Result<bool, StorageError> {
         let progress = lock(&self.progress);
         match &progress.failure {
@@ -221,8 +229,8 @@ impl Shared {
         }
     }
 
-    /// Returns the durable sequence number if it has advanced since the last call. Consumes a failure like
-    /// [`take_failure`](Progress::take_failure).
+    /// Returns the durable sequence number if it has advanced since the last call. Consumes a
+    /// failure like [`take_failure`](Progress::take_failure).
     pub(crate) fn poll(&self, cx: &mut Context<'_>) -> Poll<Result<WriteSeq, StorageError>> {
         let mut progress = lock(&self.progress);
         progress.take_failure()?;

@@ -26,8 +26,9 @@ const READ_ONLY: StorageError = StorageError::Unsupported {
     what: "this log is open only for reading",
 };
 
-/// The log of a stopped node, as a [`LogStorage`] that rejects writes. No file is changed, so the directory may be on a read-only disk,
-/// and a copy stays a copy that no node starts from. No node can start in the directory while this value exists.
+/// The log of a stopped node, as a [`LogStorage`] that rejects writes. No file is changed, so the
+/// directory may be on a read-only disk, and a copy stays a copy that no node starts from. No node
+/// can start in the directory while this value exists.
 #[derive(Debug)]
 pub struct StoppedLog {
     log: FileLog,
@@ -36,8 +37,8 @@ pub struct StoppedLog {
 }
 
 impl StoppedLog {
-    /// Returns the directory of the log that belongs to `path`: `path` itself or, if only that holds a log, its subdirectory `log`.
-    /// Returns `None` if neither holds a log.
+    /// Returns the directory of the log that belongs to `path`: `path` itself or, if only that
+    /// holds a log, its subdirectory `log`. Returns `None` if neither holds a log.
     pub fn locate(path: &Path) -> Option<PathBuf> {
         let is_log_file = |name: &str| name == identity::FILE || segment::seq_of(name).is_some();
         let holds_log = |path: &&PathBuf| {
@@ -60,7 +61,8 @@ impl StoppedLog {
     /// Opens the log in the directory `path`, and reads its owner.
     ///
     /// # Errors
-    /// [`StorageError::Locked`] while a node uses the directory; another [`StorageError`] if it holds no log, or if the owner is unreadable.
+    /// [`StorageError::Locked`] while a node uses the directory; another [`StorageError`] if it
+    /// holds no log, or if the owner is unreadable.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, StorageError> {
         let path = path.as_ref();
         let directory = Arc::new(ReadOnlyFolder::new(path.to_owned()));

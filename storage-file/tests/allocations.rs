@@ -1,4 +1,5 @@
-//! Tests the log's memory use: no allocation per appended entry, and very little memory per retained entry.
+//! Tests the log's memory use: no allocation per appended entry, and very little memory per
+//! retained entry.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
@@ -53,7 +54,8 @@ fn append_allocates_per_batch_not_per_entry() {
         write(&mut log, &mut seq, batches(first, count, entries));
         first += count * entries;
     }
-    // Each batch may allocate a few times (queue, wake-up, index), regardless of its number of entries.
+    // Each batch may allocate a few times (queue, wake-up, index), regardless of its number of
+    // entries.
     for (count, entries) in [(40, 1024), (40, 256), (1000, 1)] {
         let batches = batches(first, count, entries);
         let stats = write(&mut log, &mut seq, batches);

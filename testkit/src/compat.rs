@@ -1,4 +1,5 @@
-//! Deprecated names of released methods, constants and macros. Renamed types and functions keep a hidden re-export in their own modules.
+//! Deprecated names of released methods, constants and macros. Renamed types and functions keep a
+//! hidden re-export in their own modules.
 
 use std::fmt::Display;
 use std::time::Duration;

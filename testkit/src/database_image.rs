@@ -3,10 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-/// The prefix of a database's directory within the directory of an `OnDisk`. The directory with the highest number is the current database.
+/// The prefix of a database's directory within the directory of an `OnDisk`. The directory with the
+/// highest number is the current database.
 const DATABASE: &str = "db-";
 
-/// The files of a database, as they remain if its process is killed. Data that the database buffers in memory is missing.
+/// The files of a database, as they remain if its process is killed. Data that the database buffers
+/// in memory is missing.
 #[derive(Default)]
 pub(crate) struct DatabaseImage {
     /// The paths below the directory of the `OnDisk`, parents first. A directory has no content.
@@ -14,7 +16,8 @@ pub(crate) struct DatabaseImage {
 }
 
 impl DatabaseImage {
-    /// Copies the current database of the `OnDisk` in `root`. The image is empty if there is no database.
+    /// Copies the current database of the `OnDisk` in `root`. The image is empty if there is no
+    /// database.
     pub(crate) fn of(root: &Path) -> io::Result<Self> {
         let mut newest = None;
         for entry in fs::read_dir(root)? {
@@ -41,7 +44,8 @@ impl DatabaseImage {
         fs::read_dir(source)?.try_for_each(|entry| self.add(root, path.join(entry?.file_name())))
     }
 
-    /// Writes the image into `root`, and replaces the database that it was copied from. That database must be closed.
+    /// Writes the image into `root`, and replaces the database that it was copied from. That
+    /// database must be closed.
     pub(crate) fn write_to(&self, root: &Path) -> io::Result<()> {
         if let Some(existing) = self
             .files

@@ -1,9 +1,10 @@
-//! A linearizability checker for one register (Herlihy and Wing 1990): is there a total order of all calls that is consistent with real time
-//! and explains every read?
+//! A linearizability checker for one register (Herlihy and Wing 1990): is there a total order of
+//! all calls that is consistent with real time and explains every read?
 //!
-//! In general this needs a search. If all writes write different values, each read identifies its write, and sorting is enough (Gibbons and
-//! Korach 1997, "Testing shared memories", section 4). All calls with one value are adjacent in any valid order, so it is enough to compare
-//! the values pairwise. Linearizability is local, so a history of many keys is checked key by key.
+//! In general this needs a search. If all writes write different values, each read identifies its
+//! write, and sorting is enough (Gibbons and Korach 1997, "Testing shared memories", section 4).
+//! All calls with one value are adjacent in any valid order, so it is enough to compare the values
+//! pairwise. Linearizability is local, so a history of many keys is checked key by key.
 //!
 //! ```
 //! use quorate_testkit::linearizability::{Call, check};
@@ -16,7 +17,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// A call to a register, with the times of its invocation and its response. Events with equal times are concurrent.
+/// A call to a register, with the times of its invocation and its response. Events with equal times
+/// are concurrent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Call {
     invoked: u64,
@@ -32,7 +34,8 @@ enum Action {
 }
 
 impl Call {
-    /// Returns a write. A write without a response may take effect at any time after its invocation, or never.
+    /// Returns a write. A write without a response may take effect at any time after its
+    /// invocation, or never.
     pub const fn write(invoked: u64, answered: Option<u64>, value: u64) -> Self {
         Self {
             invoked,
@@ -57,7 +60,8 @@ impl Call {
         }
     }
 
-    /// Returns the times of invocation and response, plus 1. Time 0 is reserved for the initial value.
+    /// Returns the times of invocation and response, plus 1. Time 0 is reserved for the initial
+    /// value.
     fn span(&self) -> (u64, u64) {
         (
             self.invoked.saturating_add(1),
@@ -66,7 +70,8 @@ impl Call {
     }
 }
 
-/// The reason why a history is not linearizable. The value `None` is the register's value before the first write.
+/// The reason why a history is not linearizable. The value `None` is the register's value before
+/// the first write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum NotLinearizable {
     /// A value was read before it was written, or was never written.
@@ -79,7 +84,8 @@ pub enum NotLinearizable {
         /// The value of both writes.
         value: u64,
     },
-    /// Each of 2 values must precede the other: a call with each value completed before a call with the other value began.
+    /// Each of 2 values must precede the other: a call with each value completed before a call with
+    /// the other value began.
     BothFirst {
         /// The first of the 2 values.
         one: Option<u64>,
@@ -103,7 +109,8 @@ impl fmt::Display for NotLinearizable {
     }
 }
 
-/// The zone of one value: the earliest response and the latest invocation among all calls with that value.
+/// The zone of one value: the earliest response and the latest invocation among all calls with that
+/// value.
 #[derive(Clone, Copy, Debug)]
 struct Zone {
     value: Option<u64>,
@@ -120,7 +127,8 @@ struct Zone {
 /// The reason why no valid order exists.
 pub fn check(calls: &[Call]) -> Result<(), NotLinearizable> {
     let zones = zones(calls)?;
-    // Forward zones: the register must hold the value from the earliest response to the latest invocation, so they must not overlap.
+    // Forward zones: the register must hold the value from the earliest response to the latest
+    // invocation, so they must not overlap.
     let (mut forward, backward): (Vec<Zone>, Vec<Zone>) = zones
         .into_values()
         .partition(|zone| zone.earliest_response < zone.latest_invocation);
@@ -133,7 +141,8 @@ pub fn check(calls: &[Call]) -> Result<(), NotLinearizable> {
             });
         }
     }
-    // Backward zones: the register must hold the value at some instant in the zone, so no forward zone may contain the zone.
+    // Backward zones: the register must hold the value at some instant in the zone, so no forward
+    // zone may contain the zone.
     for zone in backward {
         let before =
             forward.partition_point(|other| other.earliest_response < zone.latest_invocation);

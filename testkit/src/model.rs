@@ -66,7 +66,8 @@ impl Model {
             .unwrap_or(self.compacted)
     }
 
-    /// Describes the first difference between the model and the summary and entries of a storage. Returns `None` if they agree.
+    /// Describes the first difference between the model and the summary and entries of a storage.
+    /// Returns `None` if they agree.
     pub fn difference(&self, summary: &LogSummary, entries: &[Entry]) -> Option<String> {
         self.difference_of_summary(summary)
             .or_else(|| self.difference_of_entries(entries))
@@ -97,7 +98,8 @@ impl Model {
             .runs()
             .iter()
             .flat_map(|run| (run.first.0..=run.last.0).map(|index| (Index(index), run.generation)));
-        // Takes 1 more than expected, so that a corrupt run with a huge range is detected without iterating it.
+        // Takes 1 more than expected, so that a corrupt run with a huge range is detected without
+        // iterating it.
         let runs: Vec<_> = runs.take(self.entries.len() + 1).collect();
         let expected: Vec<_> = self
             .entries

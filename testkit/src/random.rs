@@ -12,7 +12,8 @@ impl Random {
         Self(Prng(seed))
     }
 
-    /// Derives an independent stream from the current state, `name` and `number`. Does not advance this stream.
+    /// Derives an independent stream from the current state, `name` and `number`. Does not advance
+    /// this stream.
     #[must_use]
     pub fn stream(&self, name: &str, number: u64) -> Self {
         let mut state = self.0.0 ^ number.wrapping_mul(0x9e37_79b9_7f4a_7c15);

@@ -4,7 +4,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use consensus_api::internal::lock;
 
-/// A value that the simulator shares with the tasks of its processes. All tasks run in one thread, but they must be `Send`.
+/// A value that the simulator shares with the tasks of its processes. All tasks run in one thread,
+/// but they must be `Send`.
 #[derive(Default, Debug)]
 pub(crate) struct Shared<T>(Arc<Mutex<T>>);
 

@@ -1,4 +1,5 @@
-//! Transcripts: golden files that contain a scripted scenario, with the effects of each line below that line.
+//! Transcripts: golden files that contain a scripted scenario, with the effects of each line below
+//! that line.
 //!
 //! ```text
 //! # Two of three continue without the third.
@@ -8,9 +9,10 @@
 //!   node 1 is leader of round 1, log [1], commit 1
 //! ```
 //!
-//! Lines that begin with `>` are the script, and lines that begin with `#` are comments. [`play`] writes all other lines.
-//! [`check_directory`] compares the files with new output, or rewrites them if `QUORATE_BLESS=1` is set. A script that prepares disks needs
-//! the engine's encoding of a round: [`HardState`].
+//! Lines that begin with `>` are the script, and lines that begin with `#` are comments. [`play`]
+//! writes all other lines. [`check_directory`] compares the files with new output, or rewrites them
+//! if `QUORATE_BLESS=1` is set. A script that prepares disks needs the engine's encoding of a
+//! round: [`HardState`].
 //!
 //! | line | effect |
 //! |---|---|
@@ -60,7 +62,8 @@ pub struct Wrong {
     pub what: String,
 }
 
-/// A function that returns the engine's encoded hard state for a member that is in `round` and has not voted or promised in that round.
+/// A function that returns the engine's encoded hard state for a member that is in `round` and has
+/// not voted or promised in that round.
 pub type HardState = fn(round: u64) -> Bytes;
 
 /// An upper bound on the packets that `settle` delivers.
@@ -105,7 +108,8 @@ pub fn play<E: Engine>(
     Ok(out)
 }
 
-/// Runs every `.txt` script in a directory, and compares the output with the file. With `QUORATE_BLESS=1`, rewrites the files instead.
+/// Runs every `.txt` script in a directory, and compares the output with the file. With
+/// `QUORATE_BLESS=1`, rewrites the files instead.
 ///
 /// # Panics
 /// If a script fails, or its output differs from the file.
@@ -324,7 +328,8 @@ impl<E: Engine> Player<E> {
         Some((report.matched.0, report.next.0))
     }
 
-    /// Delivers or drops the packets that are in flight now: all of them, or those from one node to another.
+    /// Delivers or drops the packets that are in flight now: all of them, or those from one node to
+    /// another.
     fn move_packets(&mut self, link: Option<(NodeId, NodeId)>, arrive: bool) {
         let groups = self.groups.clone();
         self.bench

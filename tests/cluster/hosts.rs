@@ -1,4 +1,5 @@
-//! Hosts with many groups, on real runtimes, sockets and files. `tests/groups` tests hosts under faults in a simulator.
+//! Hosts with many groups, on real runtimes, sockets and files. `tests/groups` tests hosts under
+//! faults in a simulator.
 
 use std::fs;
 use std::io::Write;
@@ -321,7 +322,8 @@ pub(crate) async fn standalone_node_is_member_of_group_0<E: Engine>() {
     );
 }
 
-/// Blocks the state machine until the sender of `until` is dropped. Returns once the state machine is blocked.
+/// Blocks the state machine until the sender of `until` is dropped. Returns once the state machine
+/// is blocked.
 async fn hang(node: &Node<Sum>, until: Arc<Mutex<Receiver<()>>>) {
     let (hangs, hung) = tokio::sync::oneshot::channel();
     read_sum(node).await;

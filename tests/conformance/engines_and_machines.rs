@@ -1,4 +1,5 @@
-//! The conformance suites for engines and state machines, on the built-in engines and on state machines that each violate a single promise.
+//! The conformance suites for engines and state machines, on the built-in engines and on state
+//! machines that each violate a single promise.
 
 use std::cell::Cell;
 
@@ -31,7 +32,8 @@ fn sum_conforms() {
     conformance::state_machine(Sum::default, commands);
 }
 
-/// A sum with a bug that `how` selects: 1 is nondeterministic, 2 panics, and 3 omits state from its snapshot.
+/// A sum with a bug that `how` selects: 1 is nondeterministic, 2 panics, and 3 omits state from its
+/// snapshot.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Wrong {
     how: u8,
@@ -84,7 +86,8 @@ fn flawed_state_machines_are_rejected_with_promise() {
     }
 }
 
-/// A command whose 2 fields are swapped by an encoding round trip. The fields have the same type, so only a comparison detects the swap.
+/// A command whose 2 fields are swapped by an encoding round trip. The fields have the same type,
+/// so only a comparison detects the swap.
 #[derive(Serialize, Deserialize)]
 struct Swapped(
     #[serde(skip_serializing)] u8,

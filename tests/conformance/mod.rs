@@ -1,4 +1,5 @@
-//! The testkit's conformance suites, run on every built-in backend, and on deliberately broken backends that the suites must reject.
+//! The testkit's conformance suites, run on every built-in backend, and on deliberately broken
+//! backends that the suites must reject.
 
 mod broken;
 #[path = "../groups/services/counters.rs"]

@@ -19,7 +19,8 @@ pub(crate) struct Files {
 }
 
 impl Files {
-    /// Creates an empty disk. The log has few and small segments, so that a run frees many segments and copies their live entries.
+    /// Creates an empty disk. The log has few and small segments, so that a run frees many segments
+    /// and copies their live entries.
     pub(crate) fn new(seed: u64) -> Self {
         let config = FileLogConfig::default()
             .inline(true)

@@ -1,5 +1,5 @@
-//! A group that is deleted and bootstrapped again, on every engine. `QUORATE_SEEDS=0..1000` runs those seeds, and `QUORATE_TELL=1` prints
-//! their journals.
+//! A group that is deleted and bootstrapped again, on every engine. `QUORATE_SEEDS=0..1000` runs
+//! those seeds, and `QUORATE_TELL=1` prints their journals.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -42,7 +42,8 @@ fn run_seed<E: Engine>(seed: u64) -> Result<Report, Failed> {
     run::<E, _>(plan, Files::new)
 }
 
-/// Runs the seeds in `sample`, unless `QUORATE_SEEDS` is set. Returns the coverage marks that were hit.
+/// Runs the seeds in `sample`, unless `QUORATE_SEEDS` is set. Returns the coverage marks that were
+/// hit.
 fn sample<E: Engine>(sample: Range<u64>) -> BTreeSet<&'static str> {
     let mut events = BTreeSet::new();
     let mut failed = Vec::new();

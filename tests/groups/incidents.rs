@@ -1,4 +1,5 @@
-//! Scripted reproductions of incidents in other multi-group systems, with all checkers enabled. `docs/dev/incidents.md` lists the reports.
+//! Scripted reproductions of incidents in other multi-group systems, with all checkers enabled.
+//! `docs/dev/incidents.md` lists the reports.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,7 +27,8 @@ pub(crate) fn start<E: Engine>(plan: Plan) -> Cluster<E> {
     Cluster::start(plan, Files::new, options)
 }
 
-/// Starts a cluster whose logs have large segments, so that the storage seldom requests a compaction.
+/// Starts a cluster whose logs have large segments, so that the storage seldom requests a
+/// compaction.
 pub(crate) fn start_with_large_segments<E: Engine>(plan: Plan) -> Cluster<E> {
     let options = options::of::<E>(&plan);
     let groups = plan.groups.len() as u64;
@@ -121,7 +123,8 @@ fn quiescent_leader_gradually_partitioned_is_replaced_by_newest_log<E: Engine>()
         );
         let committed = cluster.replicas(1)[&newest].commit;
         cluster.simulation.sever(leader, newest);
-        // In Multi-Paxos either follower may be elected, because a new leader fetches the entries that it lacks.
+        // In Multi-Paxos either follower may be elected, because a new leader fetches the entries
+        // that it lacks.
         let successors = if E::CAPABILITIES.holes {
             vec![newest, behind]
         } else {
@@ -304,7 +307,8 @@ fn busy_groups_during_mass_wake_keep_leader_and_latency<E: Engine>() {
             }
         }
     };
-    // Wakes the groups first by a read on each group, then by the crash of a host that leads a third of them.
+    // Wakes the groups first by a read on each group, then by the crash of a host that leads a
+    // third of them.
     let reads: Vec<_> = (1..=60)
         .map(|group| cluster.read(2, group, ReadLevel::Linearizable))
         .collect();
@@ -357,8 +361,9 @@ fn heartbeat_bytes<E: Engine>() -> usize {
     traffic(&mut cluster).1 as usize
 }
 
-/// Restarts `hosts`, and checks the cost. Only the groups that these hosts lead may wake, with about 1 election each. Their traffic must stay
-/// below that of their heartbeats in 2 election timeouts. Each other group may cost one record in the full resync.
+/// Restarts `hosts`, and checks the cost. Only the groups that these hosts lead may wake, with
+/// about 1 election each. Their traffic must stay below that of their heartbeats in 2 election
+/// timeouts. Each other group may cost one record in the full resync.
 fn restart<E: Engine>(cluster: &mut Cluster<E>, hosts: &[u64], heartbeat_bytes: usize) {
     let before = generations(cluster);
     let sent = cluster.simulation.traffic();
@@ -486,7 +491,8 @@ fn quiescent_leader_after_pause_has_no_lease<E: Engine>() {
     cluster.finish();
 }
 
-/// One group's log stalls on every host, and a channel without a reader is flooded beyond its limit.
+/// One group's log stalls on every host, and a channel without a reader is flooded beyond its
+/// limit.
 fn stalled_group_delays_no_other_group<E: Engine>() {
     const UNREAD_CHANNEL: u32 = u32::MAX - 1;
     let mut cluster = quiescent_cluster::<E>(10, 2);
@@ -548,8 +554,9 @@ fn restart_with_10_000_groups_causes_no_election_storm() {
     check_restarts::<quorate::Raft>(10_000);
 }
 
-/// Shows that `Property::Deadlines` can fail. No seeded bug leaves a request without a response and does not also keep its replica busy.
-/// The test uses requests that wait for the request budget instead: their timeout has not started yet.
+/// Shows that `Property::Deadlines` can fail. No seeded bug leaves a request without a response and
+/// does not also keep its replica busy. The test uses requests that wait for the request budget
+/// instead: their timeout has not started yet.
 #[cfg(feature = "raft")]
 #[test]
 #[should_panic(expected = "every request is answered")]

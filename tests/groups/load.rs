@@ -1,4 +1,5 @@
-//! Tests of hosts whose groups all write continuously. The random runs in `seeds.rs` have a lower request rate.
+//! Tests of hosts whose groups all write continuously. The random runs in `seeds.rs` have a lower
+//! request rate.
 
 use std::time::Duration;
 
@@ -18,7 +19,8 @@ const GAP: Duration = Duration::from_millis(5);
 
 type Write = Task<Result<Duration, Error>>;
 
-/// Writes on the leader of each of `groups` every `GAP`, for `duration`. Skips groups without a leader.
+/// Writes on the leader of each of `groups` every `GAP`, for `duration`. Skips groups without a
+/// leader.
 fn load<E: Engine>(cluster: &mut Cluster<E>, groups: &[u32], duration: Duration) -> Vec<Write> {
     let end = cluster.simulation.now() + duration;
     let mut writes = Vec::new();
@@ -49,7 +51,8 @@ fn all() -> Vec<u32> {
     (1..=GROUPS).collect()
 }
 
-/// Writes to `groups` for 2 heartbeat intervals, and returns the followers that were ever more than 12 commands behind.
+/// Writes to `groups` for 2 heartbeat intervals, and returns the followers that were ever more than
+/// 12 commands behind.
 fn laggards<E: Engine>(cluster: &mut Cluster<E>, groups: &[u32]) -> Vec<(u32, NodeId)> {
     let mut found = Vec::new();
     let mut writes = Vec::new();

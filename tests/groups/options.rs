@@ -1,5 +1,5 @@
-//! The engine options for simulations of many groups: leases, and small Multi-Paxos windows, so that membership changes take effect soon.
-//! The tests of seeded bugs include this file.
+//! The engine options for simulations of many groups: leases, and small Multi-Paxos windows, so
+//! that membership changes take effect soon. The tests of seeded bugs include this file.
 
 use std::any::Any;
 

@@ -70,7 +70,8 @@ impl<E: Engine> Cluster<E> {
         }
     }
 
-    /// Starts 3 members that place by latency, with the round trips 1-2, 1-3 and 2-3 in milliseconds. Node 1 leads.
+    /// Starts 3 members that place by latency, with the round trips 1-2, 1-3 and 2-3 in
+    /// milliseconds. Node 1 leads.
     fn at_distances(config: impl Fn(u64) -> NodeConfig, round_trips_ms: [u64; 3]) -> Self {
         let mut cluster =
             Self::start(&[1, 2, 3].map(|id| config(id).leader_placement(LeaderPlacement::Latency)));
@@ -130,7 +131,8 @@ impl<E: Engine> Cluster<E> {
         assert_eq!(self.leader(), Some(before));
     }
 
-    /// Starts a client on each of `nodes`, which begins a write every 100 ms for `duration`. A failed write has the latency `Duration::MAX`.
+    /// Starts a client on each of `nodes`, which begins a write every 100 ms for `duration`. A
+    /// failed write has the latency `Duration::MAX`.
     fn write_at(&mut self, nodes: &[u64], duration: Duration) {
         for &id in nodes {
             let latencies = self.latencies.clone();
@@ -294,7 +296,8 @@ fn distant_leader_moves_to_writers_within_10_seconds<E: Engine>() {
     let before = cluster.median_latency();
     let leader = cluster.await_leader(&[2, 3], 8 * SECOND);
     cluster.simulation.run_for(SECOND);
-    // Multi-Paxos cannot tell the outcome of the writes that were on their way to the former leader.
+    // Multi-Paxos cannot tell the outcome of the writes that were on their way to the former
+    // leader.
     let during = std::mem::take(&mut *cluster.latencies.lock().unwrap());
     let failed = during
         .iter()

@@ -73,7 +73,8 @@ fn large_sample_covers_replica_replacement<E: Engine>() {
     sample::<E>(3..20, true);
 }
 
-/// Runs `default_seeds`, unless `QUORATE_SEEDS` is set. The default seeds must hit all coverage marks.
+/// Runs `default_seeds`, unless `QUORATE_SEEDS` is set. The default seeds must hit all coverage
+/// marks.
 fn sample<E: Engine>(default_seeds: Range<u64>, is_large: bool) {
     let (mut counts, mut simulated, mut failures) =
         (BTreeMap::<_, u64>::new(), Duration::ZERO, Vec::new());

@@ -1,4 +1,5 @@
-//! Tests of the simulator's own clocks, network, disks and faults. The program is a probe without a host.
+//! Tests of the simulator's own clocks, network, disks and faults. The program is a probe without a
+//! host.
 
 use std::future::{pending, poll_fn};
 use std::sync::{Arc, Mutex};

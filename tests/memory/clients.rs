@@ -34,7 +34,8 @@ const CLIENTS: usize = 16;
 const LISTENER_BUDGET_BYTES: usize = 4 * MIB;
 const REQUEST_BYTES: usize = 256 * KIB;
 const RESPONSE_BYTES: usize = MIB;
-/// The allowance per connection outside the budgets: the start of its next request, and the tasks of its requests in flight.
+/// The allowance per connection outside the budgets: the start of its next request, and the tasks
+/// of its requests in flight.
 const CONNECTION_BYTES: usize = 128 * KIB;
 const LIMIT_BYTES: usize =
     BUDGETS_BYTES + CONSTANT_BYTES + 2 * LISTENER_BUDGET_BYTES + CLIENTS * CONNECTION_BYTES;
@@ -45,7 +46,8 @@ const HANDSHAKE: &[u8] = b"qrclnt01\x07weights";
 
 /// The number of executed queries. Only a single test runs at a time.
 static ANSWERED: AtomicUsize = AtomicUsize::new(0);
-/// The peak heap use, sampled at each query. A node executes many queries in a row, and no other task can sample meanwhile.
+/// The peak heap use, sampled at each query. A node executes many queries in a row, and no other
+/// task can sample meanwhile.
 static PEAK_ALLOCATED: AtomicUsize = AtomicUsize::new(0);
 
 impl Queryable for Weight {
@@ -120,7 +122,8 @@ impl<S: Queryable + Default> Member<S> {
 }
 
 impl Member {
-    /// Sends a large query with a large response, which fails if an earlier request has leaked its share of a budget.
+    /// Sends a large query with a large response, which fails if an earlier request has leaked its
+    /// share of a budget.
     async fn serves_a_new_client(&self) {
         let members = Remote::members("weights", [(1_u64, self.port.local_addr().to_string())]);
         let config = ClientConfig::default().deadline(Duration::from_secs(120));
@@ -130,7 +133,8 @@ impl Member {
     }
 }
 
-/// Encodes a request as in `docs/wire-format.md`. The tests resend the same buffer, so that their own memory does not count.
+/// Encodes a request as in `docs/wire-format.md`. The tests resend the same buffer, so that their
+/// own memory does not count.
 fn frame(kind: u8, head: &[u8], bytes: usize) -> Vec<u8> {
     let contents = [&[0; 8], &[kind][..], head, &vec![7; bytes]].concat();
     let bit = |crc: u32, _| (crc >> 1) ^ (0x82f6_3b78 & (crc & 1).wrapping_neg());
@@ -151,7 +155,8 @@ fn query(bytes: usize) -> Vec<u8> {
     frame(2, &[1, 0, 0, 0, 0, 0, 0, 0, 0], bytes)
 }
 
-/// Opens a session, and encodes its first command. Each repetition of the command goes through the log.
+/// Opens a session, and encodes its first command. Each repetition of the command goes through the
+/// log.
 async fn command<S: StateMachine>(node: &Node<S>, bytes: usize) -> Vec<u8> {
     let opened = node
         .propose_in_session(
@@ -174,7 +179,8 @@ async fn command<S: StateMachine>(node: &Node<S>, bytes: usize) -> Vec<u8> {
     frame(1, &head, bytes)
 }
 
-/// Sends `requests` repeatedly from many clients that read nothing, until `enough` completes. Returns the peak heap use in bytes.
+/// Sends `requests` repeatedly from many clients that read nothing, until `enough` completes.
+/// Returns the peak heap use in bytes.
 async fn flood(
     address: SocketAddr,
     requests: &[u8],
@@ -182,7 +188,8 @@ async fn flood(
     enough: impl Future,
 ) -> usize {
     let send = async || {
-        // On a loaded machine a client may pause within a request, and the listener then disconnects the client.
+        // On a loaded machine a client may pause within a request, and the listener then
+        // disconnects the client.
         loop {
             let mut stream = TcpStream::connect(address).await.unwrap();
             let _ = stream.write_all(HANDSHAKE).await;
@@ -201,7 +208,8 @@ async fn flood(
     peak.await.max(PEAK_ALLOCATED.load(Relaxed))
 }
 
-/// The allowance for queues and tables of the node and the runtime, which keep their grown capacity.
+/// The allowance for queues and tables of the node and the runtime, which keep their grown
+/// capacity.
 const KEPT_BYTES: usize = 256 * KIB;
 
 async fn assert_memory_is_released(before: usize) {
@@ -306,7 +314,8 @@ async fn large_responses_of_one_entry_stay_within_budget<E: Engine>() {
     member.node.shutdown().await;
 }
 
-/// Opens connections that stall before the handshake, after the handshake, within a request, or with unread responses.
+/// Opens connections that stall before the handshake, after the handshake, within a request, or
+/// with unread responses.
 async fn halted_clients(address: SocketAddr) -> Vec<TcpStream> {
     let partial_request = [HANDSHAKE, &query(REQUEST_BYTES)[..32 * KIB]].concat();
     let unread = [HANDSHAKE, &query(1).repeat(QUERIES / CLIENTS)].concat();

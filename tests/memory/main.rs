@@ -1,4 +1,5 @@
-//! Memory use of a cluster: under any load, the heap stays within the configured budgets plus a constant.
+//! Memory use of a cluster: under any load, the heap stays within the configured budgets plus a
+//! constant.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
@@ -29,9 +30,11 @@ use tokio::time::timeout;
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 const MIB: usize = 1 << 20;
-/// The sum of a node's budgets: the entry cache, the apply queue, requests, and entries in flight to each of 2 peers.
+/// The sum of a node's budgets: the entry cache, the apply queue, requests, and entries in flight
+/// to each of 2 peers.
 const BUDGETS_BYTES: usize = (1 + 1 + 2 + 2) * MIB;
-/// A node's allowance outside its budgets: socket and file buffers, received frames that are not processed yet, and tasks.
+/// A node's allowance outside its budgets: socket and file buffers, received frames that are not
+/// processed yet, and tasks.
 const CONSTANT_BYTES: usize = 8 * MIB;
 
 /// A state machine that sums the sizes of its commands, and stores no command.
@@ -180,7 +183,8 @@ impl Snapshot for BlobStore {
 }
 
 const STATE_BYTES: usize = 192 * MIB;
-/// The allowance for a backup: a snapshot writer, a snapshot reader, a chunk of the backup, and the node's normal memory.
+/// The allowance for a backup: a snapshot writer, a snapshot reader, a chunk of the backup, and the
+/// node's normal memory.
 const BACKUP_BYTES: usize = 16 * MIB;
 
 /// Copies a backup to a file, and completes a write after each MiB.

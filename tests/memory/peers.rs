@@ -84,9 +84,11 @@ impl SlowMember {
         }
     }
 
-    /// Writes large values on nodes 1 and 2, and asserts that the heap grows by less than `limit_bytes`.
+    /// Writes large values on nodes 1 and 2, and asserts that the heap grows by less than
+    /// `limit_bytes`.
     async fn write_within(&self, what: &str, limit_bytes: usize) {
-        // A node that buffered everything for the slow member would exceed the limit of the whole cluster.
+        // A node that buffered everything for the slow member would exceed the limit of the whole
+        // cluster.
         let written_bytes = limit_bytes + 8 * MIB;
         let before = allocated_bytes();
         let peak = peak_allocated(async {

@@ -1,8 +1,9 @@
-//! Bounded breadth-first model checking of the real engines. After every choice, the search checks all invariants of the engine, and that
-//! committed entries never change.
+//! Bounded breadth-first model checking of the real engines. After every choice, the search checks
+//! all invariants of the engine, and that committed entries never change.
 //!
 //! The default bounds take seconds. For a deeper search, run
-//! `QUORATE_STATES=5000000 cargo test --profile proof --all-features --test model -- --nocapture`. Each test prints the depth that it reached.
+//! `QUORATE_STATES=5000000 cargo test --profile proof --all-features --test model -- --nocapture`.
+//! Each test prints the depth that it reached.
 
 #[cfg(any(feature = "raft", feature = "multi-paxos"))]
 mod quiescence;
@@ -15,7 +16,8 @@ use quorate::NodeId;
 use quorate::engine::Engine;
 use testkit::workbench::{Bounds, Choice, Search, Workbench, search};
 
-/// Returns the maximum number of states in a search. The default is small enough for an ordinary test run.
+/// Returns the maximum number of states in a search. The default is small enough for an ordinary
+/// test run.
 fn states_max() -> usize {
     let configured = std::env::var("QUORATE_STATES")
         .ok()

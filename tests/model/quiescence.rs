@@ -1,6 +1,8 @@
-//! Quiescence weakens neither leases nor votes: an exhaustive search over bounded sequences of actions, with real engines, leases and time.
+//! Quiescence weakens neither leases nor votes: an exhaustive search over bounded sequences of
+//! actions, with real engines, leases and time.
 //!
-//! The host heartbeats here are as misleading as possible: each reports that a host is alive now, even if that host is partitioned.
+//! The host heartbeats here are as misleading as possible: each reports that a host is alive now,
+//! even if that host is partitioned.
 
 use std::time::Duration;
 
@@ -15,7 +17,8 @@ enum Move {
     Idle,
     /// This member receives host heartbeats from all other members.
     HostHeartbeats(u64),
-    /// Time advances to the deadline of the first member, and only that member gets a tick. The second member is partitioned.
+    /// Time advances to the deadline of the first member, and only that member gets a tick. The
+    /// second member is partitioned.
     Wake(u64, Option<u64>),
     /// Node 3 restarts, and gets the heartbeat with which node 1 quiesced, as in a full resync.
     FullResync,
@@ -58,7 +61,8 @@ fn execute_move<E: Engine>(cluster: &mut Cluster<E>, heartbeat: &Packet<E::Messa
     cluster.drop_all();
 }
 
-/// Asserts that only the newest leader serves lease reads. Returns the number of members that serve them.
+/// Asserts that only the newest leader serves lease reads. Returns the number of members that serve
+/// them.
 fn check_leases<E: Engine>(cluster: &Cluster<E>, moves: &[Move]) -> usize {
     let leaders = (1..=3).filter(|id| cluster.role(*id) == Role::Leader);
     let leased: Vec<u64> = leaders
@@ -76,7 +80,8 @@ fn check_leases<E: Engine>(cluster: &Cluster<E>, moves: &[Move]) -> usize {
     leased.len()
 }
 
-/// Explores all sequences of up to `left` further actions. Returns the numbers of all states, of states with a lease, and of states with 2 leaders.
+/// Explores all sequences of up to `left` further actions. Returns the numbers of all states, of
+/// states with a lease, and of states with 2 leaders.
 fn visit<E: Engine>(
     cluster: &Cluster<E>,
     heartbeat: &Packet<E::Message>,

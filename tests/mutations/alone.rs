@@ -1,4 +1,5 @@
-//! Tests that each checker of the single-cluster simulator detects a seeded bug while all other checkers are disabled.
+//! Tests that each checker of the single-cluster simulator detects a seeded bug while all other
+//! checkers are disabled.
 
 use consensus_api::mutation::mutate;
 use quorate::engine::Engine;
@@ -38,7 +39,8 @@ const ROWS: &[Row] = &[
 
 /// Number of events in the fault phase of each seed.
 const STEPS: u64 = 3000;
-/// Maximum number of seeds per bug. The rarest bugs need hundreds of seeds, and any change of timing changes which seeds detect them.
+/// Maximum number of seeds per bug. The rarest bugs need hundreds of seeds, and any change of
+/// timing changes which seeds detect them.
 const SEEDS: u64 = 2000;
 
 /// Returns the property that the row's checker reports for this seed.
@@ -57,7 +59,8 @@ fn reported<E: Engine>((checker, bug, _): Row, seed: u64) -> Option<&'static str
     ran.err().map(|failed| failed.0.property)
 }
 
-/// Returns whether the row's checker reports the row's property for this seed, on an engine that has the bug.
+/// Returns whether the row's checker reports the row's property for this seed, on an engine that
+/// has the bug.
 fn shows(row: Row, seed: u64) -> bool {
     let (_, bug, property) = row;
     (!bug.starts_with("paxos/") && reported::<Raft>(row, seed) == Some(property))

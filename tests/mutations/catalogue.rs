@@ -1,4 +1,5 @@
-//! The catalogue of seeded bugs: each name as in the code, and the defect. A name begins with the affected component.
+//! The catalogue of seeded bugs: each name as in the code, and the defect. A name begins with the
+//! affected component.
 
 /// A seeded bug.
 #[derive(Clone, Copy, Debug)]
@@ -47,7 +48,8 @@ impl Mutation {
         OF_INCARNATIONS.contains(&self.name)
     }
 
-    /// Returns whether the simulator of hosts searches for this bug, instead of the single-cluster simulator.
+    /// Returns whether the simulator of hosts searches for this bug, instead of the single-cluster
+    /// simulator.
     pub(crate) fn is_of_groups(self) -> bool {
         self.name.starts_with("host/") || OF_GROUPS.contains(&self.name)
     }

@@ -1,4 +1,5 @@
-//! Tests that each property of the simulator of hosts detects a seeded bug while all other properties are disabled.
+//! Tests that each property of the simulator of hosts detects a seeded bug while all other
+//! properties are disabled.
 
 #[path = "../groups/files.rs"]
 pub(crate) mod files;
@@ -9,7 +10,8 @@ use consensus_api::mutation::mutate;
 use quorate::Raft;
 use testkit::groups::{Failed, Plan, Property, run};
 
-/// Each property, with a seeded bug that violates it. No seeded bug violates only `Deadlines`; `tests/groups/incidents.rs` tests that property.
+/// Each property, with a seeded bug that violates it. No seeded bug violates only `Deadlines`;
+/// `tests/groups/incidents.rs` tests that property.
 const ROWS: [(Property, &str); Property::ALL.len() - 1] = [
     (Property::Agreement, "node/log-time-not-restored"),
     (Property::Isolation, "file/extent-over-another-group"),

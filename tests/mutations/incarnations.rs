@@ -1,4 +1,5 @@
-//! Tests that each property of the simulation of incarnations detects a seeded bug while all other properties are disabled.
+//! Tests that each property of the simulation of incarnations detects a seeded bug while all other
+//! properties are disabled.
 
 use consensus_api::mutation::mutate;
 use quorate::Raft;

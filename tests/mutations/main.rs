@@ -1,6 +1,8 @@
-//! Mutation tests: each seeded bug in the catalogue is enabled in turn, and some layer of tests must detect it.
+//! Mutation tests: each seeded bug in the catalogue is enabled in turn, and some layer of tests
+//! must detect it.
 //!
-//! By default only a sample runs. This command regenerates the whole table in `docs/dev/seeded-bugs.md`:
+//! By default only a sample runs. This command regenerates the whole table in
+//! `docs/dev/seeded-bugs.md`:
 //!
 //! ```sh
 //! QUORATE_BLESS=1 cargo test --profile proof --all-features --test mutations full_table -- --ignored
@@ -28,7 +30,8 @@ use std::path::Path;
 
 use catalogue::{ALL, named};
 
-/// Bugs that are detected quickly, from every area: elections, replication, durability, reads, snapshots and requests.
+/// Bugs that are detected quickly, from every area: elections, replication, durability, reads,
+/// snapshots and requests.
 const SAMPLE: &[&str] = &[
     "raft/vote-before-sync",
     "raft/candidacy-before-sync",

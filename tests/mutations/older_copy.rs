@@ -1,4 +1,5 @@
-//! Tests that the simulator, running on real files, detects a storage that accepts an older copy of its files.
+//! Tests that the simulator, running on real files, detects a storage that accepts an older copy of
+//! its files.
 
 use consensus_api::mutation::mutate;
 use quorate::Raft;

@@ -1,4 +1,5 @@
-//! Tests that the simulation of a service detects the seeded bugs of states on disk, timers and change streams.
+//! Tests that the simulation of a service detects the seeded bugs of states on disk, timers and
+//! change streams.
 
 use consensus_api::mutation::mutate;
 use quorate::Raft;

@@ -48,7 +48,8 @@ pub(crate) fn search_seeds(mutation: Mutation, least: u64, most: u64) -> SearchR
     result
 }
 
-/// Runs `seed` in the single-cluster simulator. Returns the engine and the violated property, if the run fails.
+/// Runs `seed` in the single-cluster simulator. Returns the engine and the violated property, if
+/// the run fails.
 fn shows<E: Engine>(mutation: Mutation, seed: u64) -> Option<(&'static str, String)> {
     mutate(Some(mutation.name));
     let plan = Plan {
@@ -71,7 +72,8 @@ fn shows<E: Engine>(mutation: Mutation, seed: u64) -> Option<(&'static str, Stri
     ))
 }
 
-/// Runs `seed` in the simulator of hosts. Returns the engine and the violated property, if the run fails.
+/// Runs `seed` in the simulator of hosts. Returns the engine and the violated property, if the run
+/// fails.
 fn shows_on_hosts(mutation: Mutation, seed: u64) -> Option<(&'static str, String)> {
     let failed = hosted::failure(mutation.name, seed, None)?;
     Some((
@@ -82,7 +84,8 @@ fn shows_on_hosts(mutation: Mutation, seed: u64) -> Option<(&'static str, String
     ))
 }
 
-/// Runs `seed` in the simulation of incarnations. Returns the engine and the violated property, if the run fails.
+/// Runs `seed` in the simulation of incarnations. Returns the engine and the violated property, if
+/// the run fails.
 fn shows_in_incarnations(mutation: Mutation, seed: u64) -> Option<(&'static str, String)> {
     let failed = incarnations::failure(mutation.name, seed, None)?;
     Some((

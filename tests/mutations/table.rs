@@ -1,4 +1,5 @@
-//! Generates `docs/dev/seeded-bugs.md`, which shows the layers of tests that detect each seeded bug.
+//! Generates `docs/dev/seeded-bugs.md`, which shows the layers of tests that detect each seeded
+//! bug.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -13,7 +14,8 @@ use crate::tested;
 
 pub(crate) const PAGE: &str = "docs/dev/seeded-bugs.md";
 
-/// Number of seeds for every bug. A bug that these seeds do not detect gets up to `SEEDS_MAX` seeds.
+/// Number of seeds for every bug. A bug that these seeds do not detect gets up to `SEEDS_MAX`
+/// seeds.
 const SEEDS: u64 = 20;
 const SEEDS_MAX: u64 = 200;
 
@@ -106,7 +108,8 @@ pub(crate) fn undetected() -> Vec<&'static str> {
         .collect()
 }
 
-/// Describes the first seed or test that detects `bug`. The simulator runs only if the page says that it can detect the bug.
+/// Describes the first seed or test that detects `bug`. The simulator runs only if the page says
+/// that it can detect the bug.
 fn first_detection(bug: Mutation, uses_simulator: bool) -> Option<String> {
     if uses_simulator && let Some((seed, engine, property)) = search_seeds(bug, 0, SEEDS_MAX).first
     {

@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 /// Timeout of a suite. A suite that hangs counts as having detected the bug.
 const TIME_MAX: Duration = Duration::from_secs(240);
 
-/// Returns the suites that run against a bug in `part`: the name of each layer, and its arguments for `cargo test`.
+/// Returns the suites that run against a bug in `part`: the name of each layer, and its arguments
+/// for `cargo test`.
 pub(crate) fn suites(part: &str) -> &'static [(&'static str, &'static [&'static str])] {
     const ON: &str = "--features=consensus-api/mutations";
     const ROOT_ON: &str = "--features=__mutations";
@@ -98,7 +99,8 @@ pub(crate) fn suites(part: &str) -> &'static [(&'static str, &'static [&'static 
     }
 }
 
-/// Builds `suite`, so that the build does not count towards the timeout. Returns the command that runs the suite with `mutation` enabled.
+/// Builds `suite`, so that the build does not count towards the timeout. Returns the command that
+/// runs the suite with `mutation` enabled.
 fn cargo_test(suite: &[&str], mutation: Option<&str>) -> Command {
     let cargo = || {
         let mut command = Command::new(env!("CARGO"));
@@ -136,7 +138,8 @@ fn kill(mut cargo: Child) {
     cargo.wait().expect("cargo can be waited for");
 }
 
-/// Runs `suite` until a test fails, and returns the name of that test. `arguments` go to the test binaries.
+/// Runs `suite` until a test fails, and returns the name of that test. `arguments` go to the test
+/// binaries.
 pub(crate) fn first_failure(
     suite: &[&str],
     mutation: Option<&str>,
@@ -166,7 +169,8 @@ pub(crate) fn first_failure(
     failure
 }
 
-/// Returns the number of tests in `suite` that fail with `mutation` enabled, or `None` if the suite times out.
+/// Returns the number of tests in `suite` that fail with `mutation` enabled, or `None` if the suite
+/// times out.
 pub(crate) fn failing(suite: &[&str], mutation: Option<&str>) -> Option<u64> {
     let mut command = cargo_test(suite, mutation);
     command.arg("--no-fail-fast");

@@ -1,4 +1,5 @@
-//! Members with wrong wall clocks: requests are not delayed, nothing expires early, and the member warns.
+//! Members with wrong wall clocks: requests are not delayed, nothing expires early, and the member
+//! warns.
 
 use std::time::Duration;
 
@@ -79,7 +80,8 @@ impl Skewed {
     }
 }
 
-/// A leader whose clock is behind refuses no write, and a leader whose clock is ahead expires nothing early.
+/// A leader whose clock is behind refuses no write, and a leader whose clock is ahead expires
+/// nothing early.
 #[tokio::test]
 async fn leader_with_wrong_clock_keeps_log_time_correct() {
     if !selected::can_take(
@@ -141,7 +143,8 @@ async fn leader_with_wrong_clock_warns_and_transfers_leadership() {
     }
 }
 
-/// A clock was ahead and is corrected. Log time keeps advancing, although only a snapshot contains its latest value.
+/// A clock was ahead and is corrected. Log time keeps advancing, although only a snapshot contains
+/// its latest value.
 #[cfg(feature = "file")]
 #[tokio::test]
 async fn log_time_advances_after_a_snapshot_that_is_ahead_of_it() {

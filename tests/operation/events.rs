@@ -1,4 +1,5 @@
-//! Log output: 1 line per event such as an election, no line per entry, and every line names its node.
+//! Log output: 1 line per event such as an election, no line per entry, and every line names its
+//! node.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -44,7 +45,8 @@ impl Capture {
     /// Captures the events of this thread until the guard is dropped.
     fn of_this_thread() -> (Self, DefaultGuard) {
         let capture = Self::default();
-        // With only a single subscriber, another test's thread could disable a callsite for all threads.
+        // With only a single subscriber, another test's thread could disable a callsite for all
+        // threads.
         std::mem::forget(tracing::Dispatch::new(
             tracing::subscriber::NoSubscriber::new(),
         ));
@@ -297,7 +299,8 @@ impl StateMachine for Talkative {
     quorate::snapshot_with_serde!();
 }
 
-/// Returns the global capture, which receives the events of all threads without a thread-local capture, from all tests.
+/// Returns the global capture, which receives the events of all threads without a thread-local
+/// capture, from all tests.
 fn global_capture() -> Capture {
     static CAPTURE: LazyLock<Capture> = LazyLock::new(|| {
         let capture = Capture::default();
@@ -325,7 +328,8 @@ async fn lines_from_other_threads_name_their_node() {
         let joined = setup.start_node(2, Talkative { applied: 0 });
         initial_member.add_learner(2, "").await.unwrap();
         initial_member.propose(()).await.unwrap();
-        // The snapshot may cover the first command, so propose another after the snapshot is installed.
+        // The snapshot may cover the first command, so propose another after the snapshot is
+        // installed.
         assert_eq!(joined.read(|machine| machine.applied).await, Ok(2));
         initial_member.propose(()).await.unwrap();
         for node in [&initial_member, &joined] {

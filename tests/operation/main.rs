@@ -1,4 +1,5 @@
-//! Running nodes as an operator sees them: under network faults, with wrong clocks, in logs and in metrics.
+//! Running nodes as an operator sees them: under network faults, with wrong clocks, in logs and in
+//! metrics.
 //!
 //! These tests run on the engine that `QUORATE_ENGINE` names.
 

@@ -1,4 +1,5 @@
-//! Nodes report their metrics through the `metrics` crate, and `docs/monitoring.md` lists exactly those metrics.
+//! Nodes report their metrics through the `metrics` crate, and `docs/monitoring.md` lists exactly
+//! those metrics.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -17,7 +18,8 @@ use tests::{ClusterSetup, lone_node, selected};
 use tests::{stop, sum::Sum, virtual_clock::VirtualClock};
 use tokio::time::sleep;
 
-/// Returns the metric names in `docs/monitoring.md`: those that an exporter always has, and those that depend on the node's parts.
+/// Returns the metric names in `docs/monitoring.md`: those that an exporter always has, and those
+/// that depend on the node's parts.
 fn documented() -> [BTreeSet<String>; 2] {
     let page = fs::read_to_string(tests::root().join("docs/monitoring.md")).unwrap();
     let section = page
@@ -111,7 +113,8 @@ async fn reported_metrics_match_documentation() {
     assert_eq!(leaders.count(), 0, "a stopped node is no leader");
 }
 
-/// A recorder that counts the increments by 0 of each counter. Some exporters drop counters that are not updated.
+/// A recorder that counts the increments by 0 of each counter. Some exporters drop counters that
+/// are not updated.
 #[derive(Default)]
 struct RefreshRecorder(Mutex<Vec<(Key, Arc<RefreshCount>)>>);
 

@@ -1,4 +1,5 @@
-//! Partial connectivity: the topologies of `docs/engines.md`, with the members that still serve and the problems that they report.
+//! Partial connectivity: the topologies of `docs/engines.md`, with the members that still serve and
+//! the problems that they report.
 
 use std::time::Duration;
 
@@ -49,7 +50,8 @@ impl Topology {
         self.nodes[member].id().0
     }
 
-    /// Cuts every link for which `is_cut` returns true, given the lower and the higher number of its members.
+    /// Cuts every link for which `is_cut` returns true, given the lower and the higher number of
+    /// its members.
     fn cut(&self, is_cut: impl Fn(usize, usize) -> bool) {
         let pairs = (0..self.nodes.len()).flat_map(|high| (0..high).map(move |low| (low, high)));
         pairs

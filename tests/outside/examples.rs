@@ -20,7 +20,8 @@ fn stdout_of(example: &str) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// Runs an example, asserts that its first line names the default engine, and returns its last line.
+/// Runs an example, asserts that its first line names the default engine, and returns its last
+/// line.
 fn last_line(example: &str) -> String {
     let stdout = stdout_of(example);
     let engine = format!("engine {}", DefaultEngine::NAME);

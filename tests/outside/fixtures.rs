@@ -1,5 +1,5 @@
-//! Packages outside the workspace that depend on quorate by path. They build and run as for a user, and common mistakes produce clear
-//! compiler messages.
+//! Packages outside the workspace that depend on quorate by path. They build and run as for a user,
+//! and common mistakes produce clear compiler messages.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -53,7 +53,8 @@ ada 700, grace 300, total 1000
     assert_eq!(String::from_utf8_lossy(&output.stdout), expected);
 }
 
-/// Each program in `mistakes` omits something. Its `says:` comment lines list the expected compiler messages.
+/// Each program in `mistakes` omits something. Its `says:` comment lines list the expected compiler
+/// messages.
 #[test]
 #[ignore = "builds quorate again"]
 fn mistakes_produce_clear_compiler_messages() {
@@ -115,7 +116,8 @@ fn library_of_mistakes_compiles() {
     }
 }
 
-/// The conformance suite needs 1 dev-dependency and 1 call, and names the promise that a custom storage breaks.
+/// The conformance suite needs 1 dev-dependency and 1 call, and names the promise that a custom
+/// storage breaks.
 #[test]
 #[ignore = "builds quorate again"]
 fn external_broken_storage_fails_with_promise_name() {

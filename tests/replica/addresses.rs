@@ -1,4 +1,5 @@
-//! Address discovery by a new node that knows only a single member, and the recording of member addresses in the log.
+//! Address discovery by a new node that knows only a single member, and the recording of member
+//! addresses in the log.
 
 use std::time::Duration;
 
@@ -18,7 +19,8 @@ const VERSION: u8 = 11;
 const MEMBERS_WANTED: u8 = 16;
 const MEMBERS: u8 = 17;
 
-/// Advances node 4, which waits to be added, to the time `second`. Returns the kinds of its outgoing frames, and its actions.
+/// Advances node 4, which waits to be added, to the time `second`. Returns the kinds of its
+/// outgoing frames, and its actions.
 fn advance_fourth<E: Engine>(trio: &mut Trio<E>, second: u64) -> (Vec<u8>, Vec<Action>) {
     let replica = trio.replica_mut(4);
     replica.advance(Time::ZERO + Duration::from_secs(second), LogTime::ZERO);
@@ -39,8 +41,9 @@ fn receive_from_node_2<E: Engine>(trio: &mut Trio<E>, second: u64, kind: u8, con
         .receive(Time::ZERO + Duration::from_secs(second), NodeId(2), frame);
 }
 
-/// The new node first waits for the member's version, because a member of the first release cannot decode the address request. Such a
-/// member drops the version message, like any message to an unknown store.
+/// The new node first waits for the member's version, because a member of the first release cannot
+/// decode the address request. Such a member drops the version message, like any message to an
+/// unknown store.
 pub(crate) fn new_node_requests_addresses_after_version_exchange<E: Engine>() {
     let mut trio = Trio::<E>::new(2100);
     trio.start_fourth(false);
@@ -96,7 +99,8 @@ pub(crate) fn new_node_requests_addresses_after_version_exchange<E: Engine>() {
 
 type Addresses = [&'static str; 3];
 
-/// Reports to all 3 nodes that they were started with the addresses `addresses`, and are connected to each other there.
+/// Reports to all 3 nodes that they were started with the addresses `addresses`, and are connected
+/// to each other there.
 fn connect_at<E: Engine>(trio: &mut Trio<E>, addresses: Addresses) {
     for id in 1..=3 {
         let others = (1..=3)
@@ -119,7 +123,8 @@ fn connect_at<E: Engine>(trio: &mut Trio<E>, addresses: Addresses) {
     }
 }
 
-/// Waits until the cluster is idle. Returns the member addresses on which all logs agree, and the index of the last membership entry.
+/// Waits until the cluster is idle. Returns the member addresses on which all logs agree, and the
+/// index of the last membership entry.
 fn logged_addresses<E: Engine>(trio: &mut Trio<E>) -> (Vec<String>, Option<Index>) {
     let written = |trio: &Trio<E>| {
         let entries = trio.disk(1).entries(Index(u64::MAX));
@@ -245,7 +250,8 @@ pub(crate) fn addresses_are_not_logged_while_a_version_is_unknown<E: Engine>() {
     );
 }
 
-/// A proxy or NAT shows 2 members under the same address. Connections to one of these members would reach the other.
+/// A proxy or NAT shows 2 members under the same address. Connections to one of these members would
+/// reach the other.
 pub(crate) fn shared_address_is_logged_for_one_member_only<E: Engine>() {
     let mut trio = Trio::<E>::new(2400);
     connect_at(&mut trio, ["one:7000", "one:7000", "three:7000"]);

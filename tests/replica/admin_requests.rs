@@ -11,7 +11,8 @@ use crate::replica::trio::{FOLLOWER, LEADER, STEP, Trio};
 // Frame kinds; see `docs/wire-format.md`.
 const ADMIN_REQUEST: u8 = 8;
 const ADMIN_RESPONSE: u8 = 9;
-/// The time for a retry: 1 election timeout to detect the lost frame, plus a margin to complete the request.
+/// The time for a retry: 1 election timeout to detect the lost frame, plus a margin to complete the
+/// request.
 const RETRY_TIME: Duration = Duration::from_secs(3);
 
 fn add(node: u64) -> AdminRequest {
@@ -43,7 +44,8 @@ pub(crate) fn lost_admin_request_is_retried<E: Engine>() {
     );
 }
 
-/// The change is applied but the response is lost. The leader resends the response, and does not repeat the change.
+/// The change is applied but the response is lost. The leader resends the response, and does not
+/// repeat the change.
 pub(crate) fn lost_admin_response_is_resent<E: Engine>() {
     let mut pair = ask_and_lose::<E>(2, ADMIN_RESPONSE);
     let last = pair.members[LEADER].standing().last;
@@ -63,7 +65,8 @@ pub(crate) fn lost_admin_response_is_resent<E: Engine>() {
     );
 }
 
-/// A later request arrives although an earlier request was lost. The retry of the earlier request is not mistaken for a duplicate.
+/// A later request arrives although an earlier request was lost. The retry of the earlier request
+/// is not mistaken for a duplicate.
 pub(crate) fn overtaken_admin_request_is_still_executed<E: Engine>() {
     let mut pair = ask_and_lose::<E>(1, ADMIN_REQUEST);
     pair.members[FOLLOWER].administer(pair.now, add(5), 2);
@@ -90,7 +93,8 @@ pub(crate) fn lost_admin_refusal_is_resent<E: Engine>() {
     assert!(reason.contains("add it first"), "{reason}");
 }
 
-/// No leader is reachable, so the request ends after the request timeout and not after the membership timeout.
+/// No leader is reachable, so the request ends after the request timeout and not after the
+/// membership timeout.
 pub(crate) fn admin_request_on_partitioned_member_times_out_early<E: Engine>() {
     let mut pair = ask_and_lose::<E>(2, ADMIN_RESPONSE);
     let committed = pair.members[FOLLOWER].standing().commit;
@@ -106,7 +110,8 @@ pub(crate) fn admin_request_on_partitioned_member_times_out_early<E: Engine>() {
     );
 }
 
-/// One of 3 members is down, and the operator removes another by mistake. The removal would leave the cluster without a quorum.
+/// One of 3 members is down, and the operator removes another by mistake. The removal would leave
+/// the cluster without a quorum.
 pub(crate) fn removal_of_voter_needed_for_quorum_is_refused<E: Engine>() {
     for is_leader_gone in [false, true] {
         let mut trio = Trio::<E>::new(1000);
@@ -139,7 +144,8 @@ pub(crate) fn removal_of_voter_needed_for_quorum_is_refused<E: Engine>() {
             "{reason}"
         );
         trio.decide(remaining, 2);
-        // A forced removal completes once the missing node is back, unless the leader has changed by then.
+        // A forced removal completes once the missing node is back, unless the leader has changed
+        // by then.
         trio.force(remaining, remove(other));
         trio.advance(STEP);
         trio.connect(&[1, 2, 3]);
@@ -192,7 +198,8 @@ pub(crate) fn removal_just_after_a_follower_failed_is_refused<E: Engine>() {
     }
 }
 
-/// The response to the first request's probe arrives after the second request, and after its sender has failed.
+/// The response to the first request's probe arrives after the second request, and after its sender
+/// has failed.
 pub(crate) fn response_to_an_earlier_probe_confirms_no_quorum<E: Engine>() {
     let (mut trio, leader) = Trio::<E>::with_leader();
     let [failed, healthy] = [leader % 3 + 1, (leader + 1) % 3 + 1];

@@ -1,4 +1,5 @@
-//! Applying committed entries before they are durable locally (`apply_ahead_bytes_max`), on a node with a stalled disk.
+//! Applying committed entries before they are durable locally (`apply_ahead_bytes_max`), on a node
+//! with a stalled disk.
 
 use std::time::Duration;
 
@@ -10,7 +11,8 @@ use super::trio::Trio;
 /// Enough time for a write, and too little to replace a leader with a stalled disk.
 const MOMENT: Duration = Duration::from_millis(60);
 
-/// Starts 3 members, stalls the disk of the leader (node 1 without a leader), and proposes command 2 there. Also returns that node's ID.
+/// Starts 3 members, stalls the disk of the leader (node 1 without a leader), and proposes command
+/// 2 there. Also returns that node's ID.
 fn stalled<E: Engine>(config: NodeConfig) -> (Trio<E>, u64) {
     let mut trio = Trio::<E>::with_config(0, config);
     trio.decide(1, 1);

@@ -17,7 +17,8 @@ use crate::replica::trio::{FOLLOWER, LEADER, Trio};
 const READ_RESPONSE: u8 = 5;
 const FORWARD: u8 = 2;
 
-/// The node stopped after it stored a snapshot from the leader, and before its log recorded the snapshot.
+/// The node stopped after it stored a snapshot from the leader, and before its log recorded the
+/// snapshot.
 pub(crate) fn snapshot_newer_than_log_is_installed_at_start<E: Engine>() {
     let replica = member::<E>(2, 3, Some(mark(100)), Time::ZERO);
     assert_eq!(
@@ -26,7 +27,8 @@ pub(crate) fn snapshot_newer_than_log_is_installed_at_start<E: Engine>() {
     );
 }
 
-/// The state machine was restored from a newer snapshot than the engine knows, and reports that first.
+/// The state machine was restored from a newer snapshot than the engine knows, and reports that
+/// first.
 pub(crate) fn applied_index_ahead_of_engine_is_tolerated<E: Engine>() {
     let mut pair = Trio::<E>::pair();
     pair.members[LEADER].applied(Index(200));
@@ -34,7 +36,8 @@ pub(crate) fn applied_index_ahead_of_engine_is_tolerated<E: Engine>() {
     assert!(pair.members[LEADER].stopped().is_none());
 }
 
-/// The leader's response to a read is delayed. The follower restarts, and sends another read with the same ID.
+/// The leader's response to a read is delayed. The follower restarts, and sends another read with
+/// the same ID.
 pub(crate) fn response_to_earlier_incarnation_confirms_no_read<E: Engine>() {
     let mut pair = Trio::<E>::pair();
     pair.members[FOLLOWER].read(pair.now, 7);
@@ -114,7 +117,8 @@ pub(crate) fn received_entries_are_written_without_copy<E: Engine>() {
     }
 }
 
-/// A leader that has stepped down in its own term refuses forwarded commands, while its follower still considers it the leader.
+/// A leader that has stepped down in its own term refuses forwarded commands, while its follower
+/// still considers it the leader.
 pub(crate) fn refused_proposal_is_retried_with_backoff<E: Engine>() {
     let mut pair = Trio::<E>::pair();
     pair.drop_incoming(1);
@@ -168,7 +172,8 @@ pub(crate) fn expired_proposal_is_not_appended<E: Engine>() {
     assert_eq!(pair.members[LEADER].standing().last, before);
 }
 
-/// Durable entries are evicted from memory even if they are not applied yet. They are loaded from disk later.
+/// Durable entries are evicted from memory even if they are not applied yet. They are loaded from
+/// disk later.
 pub(crate) fn hung_state_machine_keeps_memory_within_budgets<E: Engine>() {
     let mut pair = Trio::<E>::pair();
     for ticket in 0..100 {
@@ -191,8 +196,8 @@ pub(crate) fn hung_state_machine_keeps_memory_within_budgets<E: Engine>() {
     assert!(pair.now > Time::ZERO);
 }
 
-/// A full disk is reported before a write fails, so commands that are not in the log yet are refused without effect, on any node.
-/// The test drops the leadership transfer request.
+/// A full disk is reported before a write fails, so commands that are not in the log yet are
+/// refused without effect, on any node. The test drops the leadership transfer request.
 pub(crate) fn leader_with_full_disk_refuses_all_proposals<E: Engine>() {
     const ENGINE_MESSAGE: u8 = 1;
     let mut pair = Trio::<E>::pair();
@@ -249,7 +254,8 @@ pub(crate) fn leader_with_full_disk_transfers_leadership<E: Engine>() {
     assert_eq!(pair.members[FOLLOWER].standing().last, before.next().next());
 }
 
-/// While the leader defers the commit notice, the commit index goes with the next entry. Afterwards it goes in its own message.
+/// While the leader defers the commit notice, the commit index goes with the next entry. Afterwards
+/// it goes in its own message.
 pub(crate) fn deferred_commit_index_is_piggybacked_or_flushed<E: Engine>() {
     let mut pair = Trio::<E>::pair();
     let commits = |pair: &Trio<E>| {

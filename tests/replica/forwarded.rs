@@ -1,4 +1,5 @@
-//! Proposals that a follower forwards to its leader, when the request or the response is lost or duplicated.
+//! Proposals that a follower forwards to its leader, when the request or the response is lost or
+//! duplicated.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -37,7 +38,8 @@ impl StateMachine for Occurrences {
     snapshot_with_serde!();
 }
 
-/// Replays each node's log. Returns how often each node applied `command`, and the last opened session.
+/// Replays each node's log. Returns how often each node applied `command`, and the last opened
+/// session.
 fn replay_logs<E: Engine>(trio: &Trio<E>, command: u8) -> ([usize; 3], Option<SessionId>) {
     let mut session = None;
     let counts = [1, 2, 3].map(|id| {
@@ -60,7 +62,8 @@ fn replay_logs<E: Engine>(trio: &Trio<E>, command: u8) -> ([usize; 3], Option<Se
     (counts, session)
 }
 
-/// Starts a cluster with an open session. Also returns the IDs of the leader, a follower and the session.
+/// Starts a cluster with an open session. Also returns the IDs of the leader, a follower and the
+/// session.
 fn with_leader<E: Engine>() -> (Trio<E>, u64, u64, SessionId) {
     let (mut trio, leader) = Trio::<E>::with_leader();
     assert_eq!(trio.replica(leader).standing().role, Role::Leader);
@@ -92,7 +95,8 @@ pub(crate) fn duplicated_forward_is_applied_once<E: Engine>() {
     assert_eq!(replay_logs(&trio, 7).0, [1; 3], "{}", E::NAME);
 }
 
-/// Asserts that command 7 ended with an unknown outcome, and that retries with the same sequence number on 2 nodes apply it once.
+/// Asserts that command 7 ended with an unknown outcome, and that retries with the same sequence
+/// number on 2 nodes apply it once.
 fn assert_retry_applies_once<E: Engine>(
     mut trio: Trio<E>,
     follower: u64,
@@ -190,7 +194,8 @@ pub(crate) fn refused_forward_is_applied_at_most_once<E: Engine>() {
     }
 }
 
-/// The transport reports that the connection to the leader is lost: a proposal that was never sent waits for the next leader.
+/// The transport reports that the connection to the leader is lost: a proposal that was never sent
+/// waits for the next leader.
 pub(crate) fn unsent_proposal_waits_for_next_leader<E: Engine>() {
     let (mut trio, leader, follower, _) = with_leader::<E>();
     trio.connect(&[follower, follower % 3 + 1]);
@@ -224,7 +229,8 @@ pub(crate) fn forwarding_resumes_on_message_from_leader<E: Engine>() {
     assert!(trio.is_answered(7), "{}: {:?}", E::NAME, trio.failure(7));
 }
 
-/// Clients keep writing on a member during its removal. Each write ends promptly with a known outcome.
+/// Clients keep writing on a member during its removal. Each write ends promptly with a known
+/// outcome.
 pub(crate) fn writes_during_removal_end_with_known_outcome<E: Engine>() {
     for leads in [false, true] {
         let (mut trio, leader, follower, _) = with_leader::<E>();

@@ -28,8 +28,8 @@ pub(crate) fn follower_with_full_disk_refuses_entries_and_keeps_following<E: Eng
     assert_eq!(pair.members[FOLLOWER].standing().last, before.next());
 }
 
-/// Multi-Paxos can elect a member that lacks entries. A member with a full disk cannot store them, so it never reaches the point where it
-/// would transfer leadership.
+/// Multi-Paxos can elect a member that lacks entries. A member with a full disk cannot store them,
+/// so it never reaches the point where it would transfer leadership.
 pub(crate) fn member_with_full_disk_does_not_block_elections<E: Engine>() {
     let (mut trio, leader) = Trio::<E>::with_leader();
     let full = leader % 3 + 1;

@@ -49,7 +49,8 @@ pub(crate) fn leadership_transfer_delays_writes_by_few_round_trips<E: Engine>() 
     }
 }
 
-/// Applies `inject_fault` to the leader of 3 nodes, waits until the leader steps down, and returns the cause that it reports.
+/// Applies `inject_fault` to the leader of 3 nodes, waits until the leader steps down, and returns
+/// the cause that it reports.
 fn step_down_cause<E: Engine>(inject_fault: impl FnOnce(&mut Trio<E>, u64)) -> &'static str {
     let (mut trio, leader) = Trio::<E>::with_leader();
     let generation = trio.replica(leader).standing().generation;

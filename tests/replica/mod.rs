@@ -1,4 +1,5 @@
-//! Regression tests with replicas that are driven step by step, without a runtime. Each test listed here runs once per engine.
+//! Regression tests with replicas that are driven step by step, without a runtime. Each test listed
+//! here runs once per engine.
 
 mod addresses;
 mod admin_requests;

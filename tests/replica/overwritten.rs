@@ -13,7 +13,8 @@ fn with_leader() -> (Trio<Raft>, u64, [u64; 2]) {
     (trio, leader, [leader % 3 + 1, (leader + 1) % 3 + 1])
 }
 
-/// Starts a cluster in which both followers have received an entry, and the disk of the first follower is stalled.
+/// Starts a cluster in which both followers have received an entry, and the disk of the first
+/// follower is stalled.
 fn with_write_in_flight() -> (Trio<Raft>, u64, [u64; 2]) {
     let (mut trio, leader, followers) = with_leader();
     trio.stall(followers[0]);
@@ -28,8 +29,8 @@ fn with_write_in_flight() -> (Trio<Raft>, u64, [u64; 2]) {
     (trio, leader, followers)
 }
 
-/// An acknowledgement waits for its write while a new term begins. The entry may be replaced before it is durable, so the
-/// acknowledgement is never sent.
+/// An acknowledgement waits for its write while a new term begins. The entry may be replaced before
+/// it is durable, so the acknowledgement is never sent.
 #[test]
 fn pending_acknowledgement_is_dropped_in_new_term() {
     let (mut trio, leader, followers) = with_write_in_flight();
@@ -55,7 +56,8 @@ fn pending_acknowledgement_is_sent_once_durable() {
     );
 }
 
-/// A partitioned leader keeps appending entries. The next leader's log replaces them, and they are freed from the cache.
+/// A partitioned leader keeps appending entries. The next leader's log replaces them, and they are
+/// freed from the cache.
 #[test]
 fn truncated_entries_leave_cache() {
     let (mut trio, leader, followers) = with_leader();

@@ -1,4 +1,5 @@
-//! Nodes that restart on an older image of their disk. A witness is a peer that has seen a newer durable state of that disk.
+//! Nodes that restart on an older image of their disk. A witness is a peer that has seen a newer
+//! durable state of that disk.
 
 use std::time::Duration;
 
@@ -77,7 +78,8 @@ pub(crate) fn leader_that_lost_committed_entries_stops<E: Engine>() {
     assert_detected(&trio, leader, follower);
 }
 
-/// The old image and the node that was away commit without the witness, so the image is in a later term when the witness returns.
+/// The old image and the node that was away commit without the witness, so the image is in a later
+/// term when the witness returns.
 pub(crate) fn witness_that_returns_late_still_detects_the_rollback<E: Engine>() {
     let (mut trio, [leader, follower, away]) = cluster::<E>();
     let image = trio.disk(follower).clone();

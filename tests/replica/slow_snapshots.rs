@@ -1,4 +1,5 @@
-//! Snapshot transfer over a slow link: the receiver catches up, and the sender retains its log only as long as necessary.
+//! Snapshot transfer over a slow link: the receiver catches up, and the sender retains its log only
+//! as long as necessary.
 
 use std::time::Duration;
 
@@ -9,8 +10,9 @@ use quorate::storage::DiskSpace;
 
 use super::trio::{STEP, Trio};
 
-/// Starts 3 members, one of which lags and is receiving a snapshot. The transfer outlasts the next 2 snapshots of the other members.
-/// Also returns the IDs of the leader (node 1 without a leader) and of the lagging member.
+/// Starts 3 members, one of which lags and is receiving a snapshot. The transfer outlasts the next
+/// 2 snapshots of the other members. Also returns the IDs of the leader (node 1 without a leader)
+/// and of the lagging member.
 fn with_one_behind<E: Engine>() -> (Trio<E>, u64, u64) {
     let mut trio = Trio::<E>::with_config(
         0,

@@ -42,7 +42,8 @@ pub(crate) fn snapshot_request_completes_when_earlier_entries_are_covered<E: Eng
         (1, &[][..]),
         "the snapshot is in progress"
     );
-    // Request snapshots again after another write. Only a single snapshot runs at a time, and the first does not cover that write.
+    // Request snapshots again after another write. Only a single snapshot runs at a time, and the
+    // first does not cover that write.
     pair.write(0);
     let second = last_entry_passed(&pair);
     assert!(second > first);

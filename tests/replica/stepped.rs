@@ -54,8 +54,9 @@ impl Store {
     }
 }
 
-/// A replica whose outputs are executed immediately, and only when the test asks for it. In contrast, the simulator's
-/// [`Member`](testkit::simulator::Member) executes all outputs after random delays.
+/// A replica whose outputs are executed immediately, and only when the test asks for it. In
+/// contrast, the simulator's [`Member`](testkit::simulator::Member) executes all outputs after
+/// random delays.
 pub(crate) struct SteppedReplica<E: Engine> {
     replica: Replica<E, u8, u8>,
     pub(crate) store: Store,
@@ -119,7 +120,8 @@ impl<E: Engine> SteppedReplica<E> {
         }
     }
 
-    /// Advances the replica, and returns its outputs. Its writes are durable on return, unless `is_stalled`.
+    /// Advances the replica, and returns its outputs. Its writes are durable on return, unless
+    /// `is_stalled`.
     pub(crate) fn poll(&mut self, now: Time, wall: LogTime, is_stalled: bool) -> Outputs<u8, u8> {
         self.replica.advance(now, wall);
         let out = std::mem::take(self.replica.outputs());
@@ -137,7 +139,8 @@ impl<E: Engine> SteppedReplica<E> {
             .arrival(now, LogTime::ZERO, TransportEvent::Frame { from, frame });
     }
 
-    /// Executes `work` on the state machine, and adds the tickets of the applied commands to `answered`.
+    /// Executes `work` on the state machine, and adds the tickets of the applied commands to
+    /// `answered`.
     pub(crate) fn apply(&mut self, now: Time, work: ApplyWork<u8>, answered: &mut impl Extend<u8>) {
         match work {
             ApplyWork::Entry { entry, tickets } => {
@@ -285,7 +288,8 @@ pub(crate) fn member<E: Engine>(
     )
 }
 
-/// Returns a frame's message kind: the first byte of its head, without the highest bit, which only marks the encoding of an entry.
+/// Returns a frame's message kind: the first byte of its head, without the highest bit, which only
+/// marks the encoding of an entry.
 pub(crate) fn kind(frame: &Frame) -> u8 {
     frame.head.first().copied().unwrap_or_default() & 0x7f
 }

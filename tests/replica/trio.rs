@@ -39,7 +39,8 @@ pub(crate) struct Trio<E: Engine> {
     pub(crate) suspended: Option<u64>,
     /// The network delay of a snapshot chunk.
     chunk_delay: Duration,
-    /// Snapshot chunks in flight, and frames for the suspended node: arrival time, sender, receiver, frame.
+    /// Snapshot chunks in flight, and frames for the suspended node: arrival time, sender,
+    /// receiver, frame.
     delayed: Vec<(Time, u64, u64, Frame)>,
     /// The configuration of the nodes that start from now on.
     pub(crate) config: NodeConfig,
@@ -78,7 +79,8 @@ const KNOWN_BY: u8 = 2;
 pub(crate) const STEP: Duration = Duration::from_millis(20);
 
 impl<E: Engine> Trio<E> {
-    /// Starts nodes 1, 2 and 3 on new disks. Store IDs start after `store_base`, which distinguishes the disks of different trios.
+    /// Starts nodes 1, 2 and 3 on new disks. Store IDs start after `store_base`, which
+    /// distinguishes the disks of different trios.
     pub(crate) fn new(store_base: u128) -> Self {
         Self::with_config(store_base, NodeConfig::default())
     }
@@ -90,7 +92,8 @@ impl<E: Engine> Trio<E> {
         trio
     }
 
-    /// Starts only nodes 1 and 2, and the test plays their state machines. Node 1 leads, if the engine has a leader.
+    /// Starts only nodes 1 and 2, and the test plays their state machines. Node 1 leads, if the
+    /// engine has a leader.
     pub(crate) fn pair() -> Self {
         let mut pair = Self::unstarted(0, NodeConfig::default());
         pair.applies_by_hand = true;
@@ -158,7 +161,8 @@ impl<E: Engine> Trio<E> {
         self.start_with_members(id, disk, voters(1..=3));
     }
 
-    /// Starts node 4, which is not an initial member, on a new disk. The node waits to be added or readmitted.
+    /// Starts node 4, which is not an initial member, on a new disk. The node waits to be added or
+    /// readmitted.
     pub(crate) fn start_fourth(&mut self, is_substitute: bool) {
         let disk = self.new_disk(is_substitute);
         self.start_with_members(4, disk, Membership::default());
@@ -239,7 +243,8 @@ impl<E: Engine> Trio<E> {
         self.stalled = None;
     }
 
-    /// Completes the writes of the stalled disk. Returns the receivers of the messages that its node sends as a result.
+    /// Completes the writes of the stalled disk. Returns the receivers of the messages that its
+    /// node sends as a result.
     #[cfg(feature = "raft")]
     pub(crate) fn end_stall(&mut self) -> Vec<u64> {
         let id = self.stalled.take().expect("a disk is stalled");
@@ -258,7 +263,8 @@ impl<E: Engine> Trio<E> {
         self.drops_incoming.insert(id);
     }
 
-    /// Runs `during`, and delivers each frame of `kind` `copies` times. Returns the number of such frames.
+    /// Runs `during`, and delivers each frame of `kind` `copies` times. Returns the number of such
+    /// frames.
     pub(crate) fn with_copies(
         &mut self,
         kind: u8,
@@ -283,7 +289,8 @@ impl<E: Engine> Trio<E> {
         self.held_back.take().unwrap().2
     }
 
-    /// Delivers a message from node 4, which is not an initial member, confirming that the store of node `id` is the one on record.
+    /// Delivers a message from node 4, which is not an initial member, confirming that the store of
+    /// node `id` is the one on record.
     pub(crate) fn connect_to_node_4(&mut self, id: u64) {
         let store_id = self.disk(id).id.0.to_le_bytes();
         let head = [
@@ -315,7 +322,8 @@ impl<E: Engine> Trio<E> {
         );
     }
 
-    /// Proposes a 1-byte command at node `id`. The byte is also the ticket under which the outcome is recorded.
+    /// Proposes a 1-byte command at node `id`. The byte is also the ticket under which the outcome
+    /// is recorded.
     pub(crate) fn propose(&mut self, id: u64, command: u8) {
         self.members[id as usize - 1].propose(
             self.now,

@@ -1,4 +1,5 @@
-//! Nodes that restart with their old ID on an empty disk, and the bootstrap rules that make this safe.
+//! Nodes that restart with their old ID on an empty disk, and the bootstrap rules that make this
+//! safe.
 
 use std::time::Duration;
 
@@ -11,8 +12,8 @@ use crate::replica::trio::{STEP, Trio};
 
 const LONG: Duration = Duration::from_secs(60);
 
-/// Returns a cluster in which command 1 is acknowledged and stored only on nodes 1 and 2. The callers then replace the disk of node 1, and
-/// connect it only to node 3.
+/// Returns a cluster in which command 1 is acknowledged and stored only on nodes 1 and 2. The
+/// callers then replace the disk of node 1, and connect it only to node 3.
 fn one_disk_of_two_is_lost<E: Engine>() -> Trio<E> {
     let mut trio = Trio::<E>::new(0);
     trio.decide(1, 100);
@@ -21,7 +22,8 @@ fn one_disk_of_two_is_lost<E: Engine>() -> Trio<E> {
     trio
 }
 
-/// Asserts that nodes 1 and 3 commit nothing without node 2, and that command 1 survives once node 2 is back.
+/// Asserts that nodes 1 and 3 commit nothing without node 2, and that command 1 survives once node
+/// 2 is back.
 fn assert_nothing_is_lost<E: Engine>(trio: &mut Trio<E>) {
     for id in [1, 3] {
         trio.propose(id, 2);
@@ -89,8 +91,9 @@ pub(crate) fn disk_of_another_bootstrap_is_refused<E: Engine>() {
     );
 }
 
-/// Node 3 has responded to the others, so that they could bootstrap, and stopped before its first write. To node 3 and the wiped node 1,
-/// this looks like a new cluster whose node 2 has not started yet.
+/// Node 3 has responded to the others, so that they could bootstrap, and stopped before its first
+/// write. To node 3 and the wiped node 1, this looks like a new cluster whose node 2 has not
+/// started yet.
 pub(crate) fn initial_member_does_not_bootstrap_with_wiped_peer<E: Engine>() {
     let mut trio = Trio::<E>::new(0);
     trio.stall(3);
@@ -118,7 +121,8 @@ pub(crate) fn bootstrap_waits_for_all_initial_members<E: Engine>() {
     trio.decide(1, 2);
 }
 
-/// The initial members were started with different member lists. A node that waits for a member unknown to the others must report that.
+/// The initial members were started with different member lists. A node that waits for a member
+/// unknown to the others must report that.
 pub(crate) fn initial_member_with_different_list_warns<E: Engine>() {
     let mut trio = Trio::<E>::new(0);
     trio.start_among(1, &[1, 2, 3, 4]);
@@ -140,8 +144,8 @@ pub(crate) fn initial_member_with_different_list_warns<E: Engine>() {
     assert!(causes.iter().any(|cause| notes.contains(cause)), "{notes}");
 }
 
-/// The cluster has bootstrapped and grown, while an initial member still waits for the response of another. A response from a member that
-/// was added later must not count.
+/// The cluster has bootstrapped and grown, while an initial member still waits for the response of
+/// another. A response from a member that was added later must not count.
 pub(crate) fn message_from_new_node_does_not_affect_bootstrap<E: Engine>() {
     let mut trio = Trio::<E>::new(0);
     trio.connect(&[1, 2]);
@@ -158,8 +162,9 @@ pub(crate) fn message_from_new_node_does_not_affect_bootstrap<E: Engine>() {
     assert!(trio.disk(1).is_bootstrapped());
 }
 
-/// The learner node 3 is away while node 1 gets a new disk, is added again and becomes leader. Node 3 still has the old disk on record, and
-/// must follow node 1 to reach the entry that records the new disk.
+/// The learner node 3 is away while node 1 gets a new disk, is added again and becomes leader. Node
+/// 3 still has the old disk on record, and must follow node 1 to reach the entry that records the
+/// new disk.
 pub(crate) fn lagging_learner_follows_leader_with_new_disk<E: Engine>() {
     let mut trio = Trio::<E>::new(0);
     trio.decide(1, 1);
@@ -200,8 +205,8 @@ pub(crate) fn lagging_learner_follows_leader_with_new_disk<E: Engine>() {
     assert_eq!(trio.replica(3).refused_stores(), []);
 }
 
-/// Of the quorum that stored command 1, one disk is damaged and the other is unreachable. The damaged node is readmitted only after the
-/// other node is back, so nothing is lost.
+/// Of the quorum that stored command 1, one disk is damaged and the other is unreachable. The
+/// damaged node is readmitted only after the other node is back, so nothing is lost.
 pub(crate) fn quarantined_node_is_readmitted_before_it_votes<E: Engine>() {
     let mut trio = one_disk_of_two_is_lost::<E>();
     trio.start_in_quarantine(1);
@@ -219,7 +224,8 @@ pub(crate) fn quarantined_node_is_readmitted_before_it_votes<E: Engine>() {
     trio.decide(2, 4);
 }
 
-/// A leader without a quorum has a full queue of admin requests. The quarantined node retries, and is readmitted once the queue has space.
+/// A leader without a quorum has a full queue of admin requests. The quarantined node retries, and
+/// is readmitted once the queue has space.
 pub(crate) fn quarantined_node_retries_while_admin_queue_is_full<E: Engine>() {
     let mut trio = Trio::<E>::new(0);
     trio.decide(1, 1);
@@ -258,7 +264,8 @@ pub(crate) fn quarantined_node_retries_while_admin_queue_is_full<E: Engine>() {
     );
 }
 
-/// Only node 4 and a partitioned leader have recorded the new disk of node 4. The next leader lacks that entry, so node 4 must ask again.
+/// Only node 4 and a partitioned leader have recorded the new disk of node 4. The next leader lacks
+/// that entry, so node 4 must ask again.
 pub(crate) fn node_readmitted_by_deposed_leader_asks_next_leader<E: Engine>() {
     let mut trio = Trio::<E>::new(0);
     trio.start_fourth(false);
@@ -297,7 +304,8 @@ pub(crate) fn node_readmitted_by_deposed_leader_asks_next_leader<E: Engine>() {
     );
 }
 
-/// All disks were damaged at once. Their data may still be recoverable, and a new cluster of the same name would hide the loss.
+/// All disks were damaged at once. Their data may still be recoverable, and a new cluster of the
+/// same name would hide the loss.
 pub(crate) fn replacement_disks_do_not_bootstrap<E: Engine>() {
     let mut trio = Trio::<E>::new(0);
     trio.decide(1, 1);
@@ -326,7 +334,8 @@ fn joining_node_refuses_no_initial_member() {
     );
 }
 
-/// Node 3 starts last, and the transport reports no connections. The other nodes have queried node 3 in vain, and retry at different times.
+/// Node 3 starts last, and the transport reports no connections. The other nodes have queried node
+/// 3 in vain, and retry at different times.
 pub(crate) fn two_nodes_commit_if_third_stops_right_after_bootstrap<E: Engine>() {
     let mut trio = Trio::<E>::new(0);
     trio.connect(&[1, 2]);

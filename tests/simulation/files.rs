@@ -101,7 +101,8 @@ impl Medium for Files {
     type Log = FileLog;
 
     fn open(&mut self) -> Result<FileLog, StorageError> {
-        // A copy can be detected only once the log has written its `PLACE` file, by which it detects copies of its directory.
+        // A copy can be detected only once the log has written its `PLACE` file, by which it
+        // detects copies of its directory.
         if self
             .disk
             .names(DIRECTORY)

@@ -1,8 +1,9 @@
-//! A sample of single-cluster simulations for each engine, with faults of the network, the disks and the clocks. Half of the runs use the
-//! real file log, on a simulated disk that loses unsynced data.
+//! A sample of single-cluster simulations for each engine, with faults of the network, the disks
+//! and the clocks. Half of the runs use the real file log, on a simulated disk that loses unsynced
+//! data.
 //!
-//! `cargo run --release --example simulate` runs any number of seeds. Add a seed that fails there to `regressions`. `docs/dev/testing.md`
-//! describes how to debug a seed.
+//! `cargo run --release --example simulate` runs any number of seeds. Add a seed that fails there
+//! to `regressions`. `docs/dev/testing.md` describes how to debug a seed.
 
 mod files;
 mod options;
@@ -18,7 +19,8 @@ use testkit::simulator::{Faults, Plan, Report, Run, absent, run};
 
 /// Minimum number of seeds. More seeds run while time is left.
 const SEEDS_MIN: u64 = 100;
-/// Maximum number of seeds while a coverage mark has no hit. Some marks are rare in runs this short.
+/// Maximum number of seeds while a coverage mark has no hit. Some marks are rare in runs this
+/// short.
 const SEEDS_MAX: u64 = 500;
 
 /// Returns the time budget for one engine's sample: `QUORATE_SECONDS`, or 20 s by default.
@@ -59,7 +61,8 @@ fn plan(seed: u64, steps: u64) -> Plan {
     }
 }
 
-/// Runs at least `SEEDS_MIN` seeds, and checks coverage. Samples share the processors, so only that number of seeds is guaranteed.
+/// Runs at least `SEEDS_MIN` seeds, and checks coverage. Samples share the processors, so only that
+/// number of seeds is guaranteed.
 fn sample<E: Engine>() {
     let begin = Instant::now();
     let mut seeds = 0;
@@ -170,7 +173,8 @@ fn node_after_long_downtime_restores_snapshot<E: Engine>() {
     );
 }
 
-/// Corruption after a clean shutdown must be detected, even if an I/O error was pending at the shutdown.
+/// Corruption after a clean shutdown must be detected, even if an I/O error was pending at the
+/// shutdown.
 fn corruption_after_clean_shutdown_is_refused<E: Engine>() {
     let faults = Faults {
         disk_error_every_ms: 300,

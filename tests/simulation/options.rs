@@ -1,5 +1,6 @@
-//! The engine options for simulations: leases, election priorities, and small Multi-Paxos windows, so that membership changes take effect
-//! soon. The simulation tests and the example `simulate` include this file.
+//! The engine options for simulations: leases, election priorities, and small Multi-Paxos windows,
+//! so that membership changes take effect soon. The simulation tests and the example `simulate`
+//! include this file.
 
 use std::any::Any;
 

@@ -5,12 +5,14 @@ use testkit::simulator::{Faults, Plan, Report, Run};
 
 use super::plan;
 
-/// Returns the plan of a seed that failed before the kinds of faults in `LATER_FAULT_KINDS` existed. These kinds would change its run.
+/// Returns the plan of a seed that failed before the kinds of faults in `LATER_FAULT_KINDS`
+/// existed. These kinds would change its run.
 fn with_original_faults(seed: u64, steps: u64) -> Plan {
     without(seed, steps, &LATER_FAULT_KINDS)
 }
 
-/// Returns the plan of a seed that failed before the kinds `retirements`, `rare-disk-errors` and `kept-logs` existed.
+/// Returns the plan of a seed that failed before the kinds `retirements`, `rare-disk-errors` and
+/// `kept-logs` existed.
 fn before_retirements(seed: u64, steps: u64) -> Plan {
     without(
         seed,

@@ -40,7 +40,8 @@ impl Authority {
         self.issue_with(names, |_| ())
     }
 
-    /// Returns a certificate for `names`, and its private key. `adjust` changes the parameters before signing.
+    /// Returns a certificate for `names`, and its private key. `adjust` changes the parameters
+    /// before signing.
     pub fn issue_with(
         &self,
         names: &[&str],

@@ -15,7 +15,8 @@ use super::Failure;
 
 /// The first argument of a child process.
 const CHILD_FLAG: &str = "--process";
-/// The prefix of each response. It distinguishes an empty response from the end of the child's output.
+/// The prefix of each response. It distinguishes an empty response from the end of the child's
+/// output.
 const RESPONSE_PREFIX: &str = "ok ";
 
 /// The parent's handle of a child process. Dropping the handle kills the child.
@@ -81,7 +82,8 @@ impl Process {
             .collect()
     }
 
-    /// Resets the kernel's record of the peak resident memory, `VmHWM:`. See "clear_refs" in proc(5).
+    /// Resets the kernel's record of the peak resident memory, `VmHWM:`. See "clear_refs" in
+    /// proc(5).
     pub fn reset_peak(&self) -> Result<(), Failure> {
         Ok(fs::write(format!("/proc/{}/clear_refs", self.id()), "5")?)
     }
@@ -104,7 +106,8 @@ impl Drop for Process {
     }
 }
 
-/// Returns the arguments that were passed to [`Process::start`], or `None` if this process is not a child.
+/// Returns the arguments that were passed to [`Process::start`], or `None` if this process is not a
+/// child.
 pub fn arguments() -> Option<Vec<String>> {
     let mut arguments = env::args().skip_while(|argument| argument != CHILD_FLAG);
     arguments.next().map(|_| arguments.collect())
@@ -138,7 +141,8 @@ pub fn peers<'a>(arguments: &[&'a str]) -> Result<Vec<(u64, &'a str)>, Failure> 
     arguments.iter().map(peer).collect()
 }
 
-/// Returns the number after the option `name` on the command line, or `default` if the option is absent.
+/// Returns the number after the option `name` on the command line, or `default` if the option is
+/// absent.
 pub fn number(name: &str, default: u64) -> Result<u64, Failure> {
     env::args()
         .skip_while(|argument| argument != name)

@@ -45,14 +45,16 @@ fn find() -> Option<PathBuf> {
 }
 
 impl Browser {
-    /// Starts the browser. If Chromium is not installed, prints that `test` is skipped and returns `None`.
+    /// Starts the browser. If Chromium is not installed, prints that `test` is skipped and returns
+    /// `None`.
     pub fn start(test: &str) -> Option<Self> {
         let Some(program) = find() else {
             println!("skipped: {test}: no Chromium is installed");
             return None;
         };
         let profile = tempfile::tempdir().unwrap();
-        // Chromium reads commands from file descriptor 3 and responds on 4. `timeout` ends it if the test hangs.
+        // Chromium reads commands from file descriptor 3 and responds on 4. `timeout` ends it if
+        // the test hangs.
         let mut command = Command::new("sh");
         command
             .args(["-c", r#"exec timeout 300 "$0" "$@" 3<&0 4>&1 1>&2"#])
@@ -153,7 +155,8 @@ impl Browser {
         self.value(&format!("(() => {{ {script} }})()"))
     }
 
-    /// Sets the window's width in pixels and the color scheme (`light` or `dark`). Requests reduced motion, so that colors change at once.
+    /// Sets the window's width in pixels and the color scheme (`light` or `dark`). Requests reduced
+    /// motion, so that colors change at once.
     pub fn resize(&mut self, width: u32, scheme: &str) {
         let size =
             json!({ "width": width, "height": 900, "deviceScaleFactor": 1, "mobile": width < 500 });
@@ -169,7 +172,8 @@ impl Browser {
         );
     }
 
-    /// Saves a screenshot of the whole page in the directory `QUORATE_SCREENSHOTS`, if that variable is set.
+    /// Saves a screenshot of the whole page in the directory `QUORATE_SCREENSHOTS`, if that
+    /// variable is set.
     pub fn screenshot(&mut self, name: &str) {
         let Some(directory) = env::var_os("QUORATE_SCREENSHOTS") else {
             return;

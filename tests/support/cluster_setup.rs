@@ -71,7 +71,8 @@ impl<E, L, T> ClusterSetup<E, L, T> {
         Self { config, ..self }
     }
 
-    /// Keeps the log of each node in its [`directory`](Self::directory), so that it survives a restart.
+    /// Keeps the log of each node in its [`directory`](Self::directory), so that it survives a
+    /// restart.
     #[cfg(feature = "file")]
     pub fn on_files(self) -> ClusterSetup<E, FileLog, T> {
         self.logs(|path| {
@@ -167,7 +168,8 @@ impl<E, L, T> ClusterSetup<E, L, T> {
         }
     }
 
-    /// Returns a temporary directory, which lasts as long as this setup or a cluster that it started.
+    /// Returns a temporary directory, which lasts as long as this setup or a cluster that it
+    /// started.
     pub fn root(&self) -> &Path {
         self.root.path()
     }
@@ -219,7 +221,8 @@ impl<E: EngineChoice + 'static, L: LogStorage, T: Transport> ClusterSetup<E, L, 
             .expect("the nodes start")
     }
 
-    /// Starts the initial members. Each start of a node calls `builder` with this setup and the node's ID.
+    /// Starts the initial members. Each start of a node calls `builder` with this setup and the
+    /// node's ID.
     pub fn start_with<S: StateMachine, L2: LogStorage, T2: Transport>(
         &self,
         builder: impl Fn(&Self, u64) -> NodeBuilder<S, E, L2, T2> + 'static,
@@ -261,8 +264,8 @@ pub fn lone_node<S: StateMachine>(cluster: &'static str, machine: S) -> NodeBuil
     ClusterSetup::new(cluster, [1]).builder(1, machine)
 }
 
-/// Returns a log configuration with 1 MiB segments. Zero-filling a default segment takes long enough
-/// for a leader to lose its quorum.
+/// Returns a log configuration with 1 MiB segments. Zero-filling a default segment takes long
+/// enough for a leader to lose its quorum.
 #[cfg(feature = "file")]
 pub fn short_segments() -> FileLogConfig {
     FileLogConfig::default().segment_bytes(1 << 20)

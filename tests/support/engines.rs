@@ -1,6 +1,8 @@
-//! Macros that instantiate generic tests for every engine, and the capabilities that a test may require.
+//! Macros that instantiate generic tests for every engine, and the capabilities that a test may
+//! require.
 //!
-//! Suites that start many programs or sockets do not use these macros. They run on the [`selected`](crate::selected) engine.
+//! Suites that start many programs or sockets do not use these macros. They run on the
+//! [`selected`](crate::selected) engine.
 
 use std::ffi::OsStr;
 use std::panic::Location;
@@ -8,7 +10,8 @@ use std::path::Path;
 
 use quorate::engine::{Capabilities, Engine, EngineName};
 
-/// Calls a macro once per compiled-in engine. The arguments are a module name, the engine's type, and the tokens after the colon.
+/// Calls a macro once per compiled-in engine. The arguments are a module name, the engine's type,
+/// and the tokens after the colon.
 #[macro_export]
 macro_rules! on_every_engine {
     ($($mount:ident)::+ $(: $($rest:tt)+)?) => {
@@ -21,7 +24,8 @@ macro_rules! on_every_engine {
     };
 }
 
-/// Defines a `#[test]` on one engine for each listed function. The list may begin with `async`. Pass this macro to [`on_every_engine`].
+/// Defines a `#[test]` on one engine for each listed function. The list may begin with `async`.
+/// Pass this macro to [`on_every_engine`].
 #[macro_export]
 macro_rules! each {
     ($name:ident, $engine:ty, async $($test:ident),+ $(,)?) => {
@@ -43,10 +47,11 @@ macro_rules! each {
     };
 }
 
-/// Defines a `#[test]` on one engine for each listed function of each listed module. Pass this macro to [`on_every_engine`].
+/// Defines a `#[test]` on one engine for each listed function of each listed module. Pass this
+/// macro to [`on_every_engine`].
 ///
-/// A test is skipped if the engine lacks the capability after `needs`. The listed modules, and a function `run` that calls a test, must be
-/// in scope.
+/// A test is skipped if the engine lacks the capability after `needs`. The listed modules, and a
+/// function `run` that calls a test, must be in scope.
 #[macro_export]
 macro_rules! mount {
     ($name:ident, $engine:ty, $($module:ident { $($test:ident $(needs $needs:ident)?),+ $(,)? })+) => {

@@ -4,7 +4,8 @@ use std::fs;
 use std::io::{Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
-/// Copies a directory recursively. Ignores files that disappear meanwhile, as files of an open log may.
+/// Copies a directory recursively. Ignores files that disappear meanwhile, as files of an open log
+/// may.
 pub fn copy_directory(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("the directory can be created");
     for entry in fs::read_dir(from).expect("the directory exists").flatten() {

@@ -1,4 +1,5 @@
-//! A service with timers, an outbox, members and two versions: [`Jobs`] in memory, and [`DiskJobs`] on disk.
+//! A service with timers, an outbox, members and two versions: [`Jobs`] in memory, and [`DiskJobs`]
+//! on disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
@@ -18,7 +19,8 @@ use serde::{Deserialize, Serialize};
 /// A command of [`Jobs`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Command {
-    /// Adds a number. The response has as many bytes of padding, so that the cached responses of sessions grow.
+    /// Adds a number. The response has as many bytes of padding, so that the cached responses of
+    /// sessions grow.
     Add(u64),
     /// Adds the second number after the first number of milliseconds.
     Schedule(u64, u64),
@@ -48,7 +50,8 @@ impl Command {
 /// The length of the list after a command, and padding.
 pub type Response = (usize, String);
 
-/// A list of numbers with timers, an outbox and the history of the members. `WANTS_MEMBERS` enables that history.
+/// A list of numbers with timers, an outbox and the history of the members. `WANTS_MEMBERS` enables
+/// that history.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Jobs<const WANTS_MEMBERS: bool = false> {
     /// The list.
@@ -181,8 +184,8 @@ pub struct Probe {
     pub blocks: AtomicBool,
     /// Set once a command waits.
     pub is_blocked: AtomicBool,
-    /// The file is written after this many commits, and when the database is closed. With 0, only a flush writes the file, so a restart
-    /// acts as a power failure.
+    /// The file is written after this many commits, and when the database is closed. With 0, only a
+    /// flush writes the file, so a restart acts as a power failure.
     pub commits_per_write: AtomicUsize,
     pub fails_commands: AtomicBool,
     pub fails_opens: AtomicBool,

@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 /// The timer code in `/proc/net/tcp` for a socket whose only timer is the keepalive timer.
 const KEEPALIVE: &str = "02";
 
-/// Returns true if the server's socket of this connection has a keepalive timer. Both ends must have a local IPv4 address.
+/// Returns true if the server's socket of this connection has a keepalive timer. Both ends must
+/// have a local IPv4 address.
 pub fn is_probed(server: SocketAddr, client: SocketAddr) -> bool {
     let sockets = std::fs::read_to_string("/proc/net/tcp").expect("Linux has /proc/net/tcp");
     sockets.lines().skip(1).any(|line| {

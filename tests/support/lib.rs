@@ -1,5 +1,5 @@
-//! Shared support code for tests of whole clusters. The test suites are the other directories of `tests/`.
-//! `tests/Cargo.toml` lists the suites and the features that each requires.
+//! Shared support code for tests of whole clusters. The test suites are the other directories of
+//! `tests/`. `tests/Cargo.toml` lists the suites and the features that each requires.
 
 pub mod authority;
 pub mod browser;

@@ -30,7 +30,8 @@ struct State {
     cut: BTreeSet<(u64, u64)>,
     /// The nodes whose transports are attached.
     running: BTreeSet<u64>,
-    /// The nodes that receive no frames larger than this number of bytes, although their connections are open.
+    /// The nodes that receive no frames larger than this number of bytes, although their
+    /// connections are open.
     filtered: Vec<(u64, usize)>,
     ports: BTreeMap<u64, Port>,
 }

@@ -1,6 +1,7 @@
 //! The median of measurements. Benchmarks include this file by `#[path]`.
 
-/// Returns the median of `values`: the lower middle value for an even count, and NaN for an empty slice.
+/// Returns the median of `values`: the lower middle value for an even count, and NaN for an empty
+/// slice.
 pub fn median(values: &[f64]) -> f64 {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);

@@ -1,7 +1,7 @@
 //! Ports for servers that tests start, stop and start again.
 //!
-//! Tests run in many processes at once. Each process reserves blocks of ports, so that no other test takes a port while
-//! its server is down.
+//! Tests run in many processes at once. Each process reserves blocks of ports, so that no other
+//! test takes a port while its server is down.
 
 use std::net::TcpListener;
 use std::ops::Range;

@@ -70,7 +70,8 @@ impl Process {
         self.child().id()
     }
 
-    /// Returns a number from `/proc/PID/status`, such as the KiB of `VmRSS:`, or `None` on a system without that file.
+    /// Returns a number from `/proc/PID/status`, such as the KiB of `VmRSS:`, or `None` on a system
+    /// without that file.
     pub fn status_field(&self, field: &str) -> Option<u64> {
         let status = fs::read_to_string(format!("/proc/{}/status", self.id())).ok()?;
         status
@@ -159,7 +160,8 @@ impl Process {
         }
     }
 
-    /// Sends a signal and waits for the process to exit. Returns true if the exit status is success.
+    /// Sends a signal and waits for the process to exit. Returns true if the exit status is
+    /// success.
     pub fn end_by(&self, signal: &str) -> bool {
         self.signal(signal);
         self.wait().success()

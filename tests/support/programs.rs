@@ -18,7 +18,8 @@ pub fn operator_tool() -> PathBuf {
     prebuilt("quorate").unwrap_or_else(|| build(&["--package", "quorate-cli", "--bin", "quorate"]))
 }
 
-/// `cargo xtask` builds all programs before the tests, and names their directory in `QUORATE_PROGRAMS`.
+/// `cargo xtask` builds all programs before the tests, and names their directory in
+/// `QUORATE_PROGRAMS`.
 fn prebuilt(path: &str) -> Option<PathBuf> {
     env::var_os("QUORATE_PROGRAMS").map(|directory| PathBuf::from(directory).join(path))
 }

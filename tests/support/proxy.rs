@@ -28,8 +28,8 @@ pub enum Fault {
         /// The number of bytes since the start of the connection.
         bytes: usize,
     },
-    /// Closes each connection for the dialing node after a number of bytes. The bytes in flight arrive late, when the next connection
-    /// already carries frames.
+    /// Closes each connection for the dialing node after a number of bytes. The bytes in flight
+    /// arrive late, when the next connection already carries frames.
     LateAfter {
         /// The number of bytes since the start of the connection.
         bytes: usize,
@@ -42,7 +42,8 @@ pub enum Fault {
     Silent,
 }
 
-/// A TCP proxy for the connections from one node to another. The first node dials the proxy, and the proxy dials the second.
+/// A TCP proxy for the connections from one node to another. The first node dials the proxy, and
+/// the proxy dials the second.
 pub struct Wire {
     fault: watch::Sender<Fault>,
     address: SocketAddr,
@@ -119,7 +120,8 @@ impl Wire {
         [&self.counts.connections, &self.counts.bytes].map(|count| count.load(Ordering::Relaxed))
     }
 
-    /// Returns how often delayed bytes of a connection were delivered after a newer connection had been accepted.
+    /// Returns how often delayed bytes of a connection were delivered after a newer connection had
+    /// been accepted.
     pub fn overtaken(&self) -> u64 {
         self.counts.overtaken.load(Ordering::Relaxed)
     }
@@ -136,8 +138,8 @@ impl Drop for Wire {
     }
 }
 
-/// Forwards bytes in both directions until one direction ends. Faults also affect responses (handshakes and pongs).
-/// Returns the bytes that are still in flight, and their delay.
+/// Forwards bytes in both directions until one direction ends. Faults also affect responses
+/// (handshakes and pongs). Returns the bytes that are still in flight, and their delay.
 async fn forward_both_ways(
     mut dialer: TcpStream,
     target: &mut TcpStream,

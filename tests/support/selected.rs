@@ -1,6 +1,7 @@
 //! The engine that a test selects at run time, so that one build tests every engine.
 //!
-//! The variable `QUORATE_ENGINE` names the engine. Without the variable, the engine is [`DefaultEngine`].
+//! The variable `QUORATE_ENGINE` names the engine. Without the variable, the engine is
+//! [`DefaultEngine`].
 
 use std::env;
 
@@ -57,7 +58,8 @@ pub fn capabilities() -> Capabilities {
     with_engine!(E => E::CAPABILITIES)
 }
 
-/// Returns true if the selected engine can run `test`. See [`engines::can_take`](crate::engines::can_take).
+/// Returns true if the selected engine can run `test`. See
+/// [`engines::can_take`](crate::engines::can_take).
 #[track_caller]
 pub fn can_take(test: &str, needs: Needs) -> bool {
     is_capable(name(), capabilities(), test, needs)

@@ -44,8 +44,9 @@ pub fn check_directory_creation<E: Display>(create: impl FnOnce(&Path) -> Result
     );
 }
 
-/// Calls `create` with the directory `a/x/y/state`, of which only `a` exists. Returns the paths from
-/// `a` on that it has synced, in order. Returns `None` in the child process, and without `strace`.
+/// Calls `create` with the directory `a/x/y/state`, of which only `a` exists. Returns the paths
+/// from `a` on that it has synced, in order. Returns `None` in the child process, and without
+/// `strace`.
 pub fn synced_paths<E: Display>(
     create: impl FnOnce(&Path) -> Result<(), E>,
 ) -> Option<Vec<String>> {

@@ -39,7 +39,8 @@ pub async fn read_sum(node: &Node<Sum>) -> u64 {
     eventually("a read of the sum", async || node.read(|sum| sum.0).await).await
 }
 
-/// Increments until the sum is at least `sum`. On a loaded machine, the outcome of a write may be unknown.
+/// Increments until the sum is at least `sum`. On a loaded machine, the outcome of a write may be
+/// unknown.
 pub async fn count_to(node: &Node<Sum>, sum: u64) {
     while read_sum(node).await < sum {
         let _ = node.propose(1).await;

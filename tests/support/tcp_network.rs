@@ -36,7 +36,8 @@ impl TcpNetwork {
         self.listen(id).with_peers(id, self.peers())
     }
 
-    /// Listens at the address of node `id`, for a transport that knows other peers or dials proxies.
+    /// Listens at the address of node `id`, for a transport that knows other peers or dials
+    /// proxies.
     pub fn listen(&self, id: u64) -> TcpListener {
         // A numeric address needs no lookup, so the first poll completes.
         match pin!(Tcp::listen(self.address(id))).poll(&mut Context::from_waker(Waker::noop())) {

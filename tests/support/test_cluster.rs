@@ -75,7 +75,8 @@ impl<S: StateMachine> TestCluster<S> {
             .insert(position, (self.launch)(id).expect("the node starts"));
     }
 
-    /// Starts node `id` on the local network, and makes it a voter by requests to the member `through`.
+    /// Starts node `id` on the local network, and makes it a voter by requests to the member
+    /// `through`.
     pub async fn add_voter(&mut self, id: u64, through: u64) {
         self.start(id);
         self.node(through)

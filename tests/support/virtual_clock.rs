@@ -1,6 +1,7 @@
 //! [`VirtualClock`]: a node's clock on tokio's paused time.
 //!
-//! The clock panics after too many reads. Without that limit, a node that is never idle would stop virtual time and hang the test.
+//! The clock panics after too many reads. Without that limit, a node that is never idle would stop
+//! virtual time and hang the test.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -14,7 +15,8 @@ use quorate::machine::LogTime;
 use quorate::transport::{Clock, Timer};
 use tokio::time::{Instant, Sleep, sleep_until};
 
-/// The limit on clock reads. The busiest tested cluster needs fewer: it has a heartbeat of 1 ms while another option makes it wait.
+/// The limit on clock reads. The busiest tested cluster needs fewer: it has a heartbeat of 1 ms
+/// while another option makes it wait.
 const READS_MAX: u64 = 20_000_000;
 
 /// A [`Clock`] that reads the runtime's time. Paused time jumps ahead whenever all tasks are idle.

@@ -57,7 +57,8 @@ impl Wait {
         interval: Duration::from_millis(10),
     };
 
-    /// Polls `attempt` until it succeeds, and returns its value. Follows tokio's clock, which may be paused.
+    /// Polls `attempt` until it succeeds, and returns its value. Follows tokio's clock, which may
+    /// be paused.
     pub async fn until<A: Attempt>(
         self,
         what: &str,
@@ -99,7 +100,8 @@ impl Wait {
     }
 }
 
-/// Polls `attempt` until it succeeds, and returns its value. Panics with `what` after [`Wait::DEFAULT`].
+/// Polls `attempt` until it succeeds, and returns its value. Panics with `what` after
+/// [`Wait::DEFAULT`].
 pub async fn eventually<A: Attempt>(what: &str, attempt: impl AsyncFnMut() -> A) -> A::Value {
     Wait::DEFAULT.until(what, attempt).await
 }

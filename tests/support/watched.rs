@@ -7,7 +7,8 @@ use quorate::engine::{Batch, WriteSeq};
 use quorate::storage::{DiskSpace, Identity, LogStorage, Recovered, SnapshotStorage, StorageError};
 use quorate::transport::{Frame, Lane, SendError, Transport, TransportError, TransportEvent};
 
-/// A log or a transport with a callback that runs before each write or send. An error from the callback fails the write.
+/// A log or a transport with a callback that runs before each write or send. An error from the
+/// callback fails the write.
 pub struct Watched<T, F>(pub T, pub F);
 
 impl<L, F> LogStorage for Watched<L, F>

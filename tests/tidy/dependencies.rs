@@ -1,4 +1,5 @@
-//! The allowed dependencies between crates. Engines, storage and transports interact only through the traits of `consensus-api`.
+//! The allowed dependencies between crates. Engines, storage and transports interact only through
+//! the traits of `consensus-api`.
 
 use std::path::{Path, PathBuf};
 
@@ -9,7 +10,8 @@ use crate::assert_none;
 use crate::tokens::{contains, inside, is, sequences, string};
 use crate::tree::{Source, files, packages, root};
 
-/// For each package: its name, its allowed workspace dependencies, and its additional allowed dev-dependencies.
+/// For each package: its name, its allowed workspace dependencies, and its additional allowed
+/// dev-dependencies.
 const ALLOWED: [(&str, &[&str], &[&str]); 20] = [
     ("quorate-consensus-api", &[], &["quorate-testkit"]),
     (
@@ -146,7 +148,8 @@ const ALLOWED: [(&str, &[&str], &[&str]); 20] = [
     ),
 ];
 
-/// Programs, tests and benchmarks. No crate builds on them, so they may depend on any workspace crate.
+/// Programs, tests and benchmarks. No crate builds on them, so they may depend on any workspace
+/// crate.
 const LEAVES: [&str; 16] = [
     "quorate-tests",
     "tidy",
@@ -166,8 +169,8 @@ const LEAVES: [&str; 16] = [
     "replicated-sqlite",
 ];
 
-/// The pure crates, and the third-party crates for I/O and randomness that they must not use. `clippy.toml` has the
-/// corresponding items of the standard library.
+/// The pure crates, and the third-party crates for I/O and randomness that they must not use.
+/// `clippy.toml` has the corresponding items of the standard library.
 const PURE: [&str; 4] = [
     "quorate-consensus-api",
     "quorate-raft",
@@ -199,14 +202,16 @@ fn dependency_violation(
     if !(uses.contains(&dependency) || (in_tests && tests_use.contains(&dependency))) {
         return Some(forbidden);
     }
-    // A published package needs versions for its dependencies. Dev-dependencies without a version are not published.
+    // A published package needs versions for its dependencies. Dev-dependencies without a version
+    // are not published.
     (has_version == in_tests).then(|| {
         let how = if in_tests { "without" } else { "with" };
         format!("{package} must name {dependency} {how} a version")
     })
 }
 
-/// Rejects the testkit in `src` of `consensus-api` and `node`. The testkit depends on both, so unit tests would see 2 copies of their types.
+/// Rejects the testkit in `src` of `consensus-api` and `node`. The testkit depends on both, so unit
+/// tests would see 2 copies of their types.
 fn testkit_violation(source: &Source) -> Option<String> {
     let below =
         source.path.starts_with("consensus-api/src/") || source.path.starts_with("node/src/");
@@ -272,7 +277,8 @@ fn included_benches(source: &Source) -> Vec<String> {
     violations
 }
 
-/// Returns a violation for each `options!` struct in `source` that the facade does not export. Users of `quorate` could not set it.
+/// Returns a violation for each `options!` struct in `source` that the facade does not export.
+/// Users of `quorate` could not set it.
 fn facade_violations(source: &Source, facade: &[TokenTree]) -> Vec<String> {
     let sequences = sequences(&source.tokens());
     let calls = sequences.iter().flat_map(|tokens| tokens.windows(3));

@@ -1,7 +1,7 @@
 //! Two rules against circles of imports:
 //!
-//! * No two directories of a crate import from each other, directly or through sibling modules. Uses of
-//!   a re-export in the crate's root are ignored.
+//! * No two directories of a crate import from each other, directly or through sibling modules.
+//!   Uses of a re-export in the crate's root are ignored.
 //! * In an extension, at most four files import from each other. A use of a re-export counts as an
 //!   import from the file that defines the item.
 //!
@@ -31,8 +31,8 @@ const ALLOWED_CIRCLES: [AllowedCircle; 3] = [
         module: "extensions/coordination/src/coordination",
         files_max: 6,
     },
-    // The host's context holds the erased type of the partitions, whose methods call the router and the
-    // context with the user's types.
+    // The host's context holds the erased type of the partitions, whose methods call the router and
+    // the context with the user's types.
     AllowedCircle {
         module: "extensions/partitions/src/erased",
         files_max: 5,

@@ -1,10 +1,12 @@
-//! Checks `raft/incidents.md` and `paxos/src/pitfalls.rs`, which list bugs of other implementations. Each row must name existing tests or
-//! give a reason why it needs none. Each seeded bug in a row must be listed as caught.
+//! Checks `raft/incidents.md` and `paxos/src/pitfalls.rs`, which list bugs of other
+//! implementations. Each row must name existing tests or give a reason why it needs none. Each
+//! seeded bug in a row must be listed as caught.
 
 use crate::assert_none;
 use crate::tree::{Source, files, in_backticks, page, root};
 
-/// A table row: its number, the tests or the reason that rule out the incident, and the names of seeded bugs.
+/// A table row: its number, the tests or the reason that rule out the incident, and the names of
+/// seeded bugs.
 struct Row<'a> {
     number: &'a str,
     proof: &'a str,
@@ -28,7 +30,8 @@ fn rows(table: &str) -> impl Iterator<Item = Row<'_>> {
     rows.filter(|row| row.number.ends_with(|last: char| last.is_ascii_digit()))
 }
 
-/// Returns true if `name` exists. It may be `module::test` in Raft's protocol tests, `path/file.rs::test`, a path, or a function name.
+/// Returns true if `name` exists. It may be `module::test` in Raft's protocol tests,
+/// `path/file.rs::test`, a path, or a function name.
 fn exists(name: &str, sources: &[Source]) -> bool {
     let Some((place, test)) = name.split_once("::") else {
         return root().join(name).exists()
@@ -76,7 +79,8 @@ fn raft_incidents_are_complete_and_name_existing_tests() {
     assert_sound(&table);
 }
 
-/// The numbers of the pitfalls that must have a seeded bug, because they were seeded as one-line bugs in the protocol's model.
+/// The numbers of the pitfalls that must have a seeded bug, because they were seeded as one-line
+/// bugs in the protocol's model.
 const SEEDED: [usize; 17] = [1, 2, 3, 4, 6, 8, 9, 10, 11, 13, 14, 15, 16, 18, 19, 20, 21];
 
 #[test]

@@ -1,5 +1,6 @@
-//! The conventions of this project that no standard tool checks. Each rule is a function that returns its violations,
-//! and has a test with an input that violates it. `clippy.toml` and `deny.toml` have the other rules.
+//! The conventions of this project that no standard tool checks. Each rule is a function that
+//! returns its violations, and has a test with an input that violates it. `clippy.toml` and
+//! `deny.toml` have the other rules.
 
 mod dependencies;
 mod import_cycles;

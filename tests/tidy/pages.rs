@@ -1,4 +1,5 @@
-//! Checks that the documentation matches the code: crate-level docs, features, dependencies, and links.
+//! Checks that the documentation matches the code: crate-level docs, features, dependencies, and
+//! links.
 
 use crate::assert_none;
 use crate::tree::{Source, files, packages, page, root};
@@ -64,7 +65,8 @@ fn unjustified(manifest: &str, contributing: &str) -> Vec<String> {
         .collect()
 }
 
-/// Returns a violation for each workspace dependency that no member uses, and for each used dependency that the workspace does not list.
+/// Returns a violation for each workspace dependency that no member uses, and for each used
+/// dependency that the workspace does not list.
 fn stray_dependencies(manifest: &str, used: &[String]) -> Vec<String> {
     let listed = third_parties(manifest);
     let unused = listed
@@ -78,7 +80,8 @@ fn stray_dependencies(manifest: &str, used: &[String]) -> Vec<String> {
     unused.chain(unlisted).collect()
 }
 
-/// Returns a violation for each page of `docs/` that the index does not list. The book contains only the listed pages.
+/// Returns a violation for each page of `docs/` that the index does not list. The book contains
+/// only the listed pages.
 fn unlisted_pages(paths: &[String], index: &str) -> Vec<String> {
     let pages = paths
         .iter()
@@ -135,7 +138,8 @@ fn anchors(text: &str) -> impl Iterator<Item = String> {
         })
 }
 
-/// Returns a violation for each link in `page` to a local file or a heading that does not exist. `read` returns the text of a file.
+/// Returns a violation for each link in `page` to a local file or a heading that does not exist.
+/// `read` returns the text of a file.
 fn broken_links(page: &Source, read: impl Fn(&str) -> Option<String>) -> Vec<String> {
     let directory = page
         .path
@@ -161,7 +165,8 @@ fn broken_links(page: &Source, read: impl Fn(&str) -> Option<String>) -> Vec<Str
         .collect()
 }
 
-/// Returns a violation if `page` is in `docs/`, and has Rust code that no doctest of `sources` compiles.
+/// Returns a violation if `page` is in `docs/`, and has Rust code that no doctest of `sources`
+/// compiles.
 fn uncompiled_code(page: &Source, sources: &[Source]) -> Option<String> {
     let name = page.path.strip_prefix("docs/")?.strip_suffix(".md")?;
     let blocks: Vec<&str> = page

@@ -1,11 +1,13 @@
-//! Checks that `docs/dev/patterns.md` lists each of the 30 patterns once, and that every type, file and test that it names exists.
+//! Checks that `docs/dev/patterns.md` lists each of the 30 patterns once, and that every type, file
+//! and test that it names exists.
 
 use crate::assert_none;
 use crate::tree::{Source, files, in_backticks, page, root};
 
 const PATTERNS: u64 = 30;
 
-/// A table row: the pattern's number, the implementing types and files, the guarantee, and the tests.
+/// A table row: the pattern's number, the implementing types and files, the guarantee, and the
+/// tests.
 struct Row<'a> {
     number: u64,
     built: bool,

@@ -1,9 +1,11 @@
-//! Checks that each line of `tests/skips.txt` names an existing test. The tests themselves check that every skip is listed.
+//! Checks that each line of `tests/skips.txt` names an existing test. The tests themselves check
+//! that every skip is listed.
 
 use crate::assert_none;
 use crate::tree::{Source, files, page};
 
-/// Returns a violation if `line` names no existing test. The format is `suite, engine: module::test[, part]: reason`.
+/// Returns a violation if `line` names no existing test. The format is
+/// `suite, engine: module::test[, part]: reason`.
 fn violation(line: &str, sources: &[Source]) -> Option<String> {
     let named = line.split_once(", ").and_then(|(suite, rest)| {
         let test = rest.split(": ").nth(1)?.split(", ").next()?;

@@ -1,4 +1,5 @@
-//! Rules for source files: a length limit, a module comment, a meaningful name, and seeded bugs on their own lines.
+//! Rules for source files: a length limit, a module comment, a meaningful name, and seeded bugs on
+//! their own lines.
 
 use crate::assert_none;
 use crate::tree::{Source, files};
@@ -44,7 +45,8 @@ fn name_violation(source: &Source) -> Option<String> {
     })
 }
 
-/// Returns true if a reader can skip any seeded bug in `line`: the bug is a whole `if` condition, or modifies an existing condition.
+/// Returns true if a reader can skip any seeded bug in `line`: the bug is a whole `if` condition,
+/// or modifies an existing condition.
 fn bug_is_alone(line: &str) -> bool {
     let Some((before, bug)) = line.split_once("mutated(\"") else {
         return true;

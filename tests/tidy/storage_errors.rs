@@ -1,4 +1,5 @@
-//! Checks that `docs/storage-errors.md` lists every storage message for operators, and every reason why a node refuses a log.
+//! Checks that `docs/storage-errors.md` lists every storage message for operators, and every reason
+//! why a node refuses a log.
 
 use proc_macro2::{TokenStream, TokenTree};
 
@@ -34,7 +35,8 @@ fn storage_messages(source: &Source) -> Vec<String> {
         .unwrap_or_default()
 }
 
-/// Returns the string literals in `tokens`, except those of assertions and attributes, which are for programmers.
+/// Returns the string literals in `tokens`, except those of assertions and attributes, which are
+/// for programmers.
 fn messages(tokens: &[TokenTree]) -> Vec<String> {
     let mut found = Vec::new();
     for (at, token) in tokens.iter().enumerate() {

@@ -1,4 +1,5 @@
-//! Rust source as the tokens of `proc_macro2`. Unlike a syntax tree, tokens also show the arguments of macros.
+//! Rust source as the tokens of `proc_macro2`. Unlike a syntax tree, tokens also show the arguments
+//! of macros.
 
 use proc_macro2::{Delimiter, TokenStream, TokenTree};
 

@@ -56,7 +56,8 @@ pub(crate) fn in_backticks(text: &str) -> Vec<&str> {
     text.split('`').skip(1).step_by(2).collect()
 }
 
-/// Reads a file by its path from the workspace root. Returns an empty string if the file is missing.
+/// Reads a file by its path from the workspace root. Returns an empty string if the file is
+/// missing.
 pub(crate) fn page(path: &str) -> String {
     fs::read_to_string(root().join(path)).unwrap_or_default()
 }

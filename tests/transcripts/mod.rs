@@ -1,4 +1,5 @@
-//! Golden transcripts of engine scenarios: each file holds a script and the result of each line. After an intended change,
+//! Golden transcripts of engine scenarios: each file holds a script and the result of each line.
+//! After an intended change,
 //! `QUORATE_BLESS=1 cargo test --all-features --test components transcripts::` rewrites the files.
 
 use std::path::Path;

@@ -73,7 +73,8 @@ impl Acceptor {
         }
     }
 
-    /// Spawns the reader of a connection, and aborts the peer's previous reader for the same purpose.
+    /// Spawns the reader of a connection, and aborts the peer's previous reader for the same
+    /// purpose.
     fn start_reading(&mut self, (socket, handshake, process): InboundConnection) {
         let key = (handshake.peer, handshake.purpose);
         if !self.registry.knows(handshake.peer) {
@@ -110,7 +111,8 @@ async fn admit_peer(stream: ByteStream, registry: Arc<Registry>) -> Option<Inbou
     }
 }
 
-/// Runs the TLS handshake, if any, and the protocol handshake on an accepted connection, within the handshake timeout.
+/// Runs the TLS handshake, if any, and the protocol handshake on an accepted connection, within the
+/// handshake timeout.
 async fn accept_handshake(
     stream: ByteStream,
     source: Caller,

@@ -5,8 +5,9 @@ use std::time::Duration;
 use consensus_api::Prng;
 use consensus_api::internal::Backoff;
 
-/// Exponential backoff with full jitter: each delay is uniform between zero and a bound that doubles. The jitter keeps nodes that were
-/// disconnected at the same time from reconnecting at the same time.
+/// Exponential backoff with full jitter: each delay is uniform between zero and a bound that
+/// doubles. The jitter keeps nodes that were disconnected at the same time from reconnecting at the
+/// same time.
 #[derive(Clone, Debug)]
 pub(crate) struct JitteredBackoff {
     bounds: Backoff,

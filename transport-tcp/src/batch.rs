@@ -13,14 +13,15 @@ use crate::frame::{FrameEncoder, HEADER_BYTES, Kind};
 use crate::idle_timer::IdleTimer;
 use crate::rate_limit::RateLimit;
 
-/// Size up to which a head or body is copied into the shared buffer; larger parts are written without a copy. Copying 16 KiB costs about
-/// as much as an additional slice in the system call.
+/// Size up to which a head or body is copied into the shared buffer; larger parts are written
+/// without a copy. Copying 16 KiB costs about as much as an additional slice in the system call.
 const COPY_BYTES_MAX: usize = 16 << 10;
 /// Maximum number of slices per system call.
 const SLICES_MAX: usize = 64;
 
-/// Encoded frames to be written to a socket. Small frames share a buffer; large parts are referenced without a copy. The batch is sent in a
-/// single vectored write if the socket accepts that much.
+/// Encoded frames to be written to a socket. Small frames share a buffer; large parts are
+/// referenced without a copy. The batch is sent in a single vectored write if the socket accepts
+/// that much.
 #[derive(Debug)]
 pub(crate) struct Batch {
     encoder: FrameEncoder,
@@ -59,7 +60,8 @@ impl Batch {
         }
     }
 
-    /// Writes all frames, within `rate` if given. Progress on a full socket resets `idle`, because the peer's OS must have acknowledged data.
+    /// Writes all frames, within `rate` if given. Progress on a full socket resets `idle`, because
+    /// the peer's OS must have acknowledged data.
     pub(crate) async fn write_to(
         &mut self,
         to: &mut (impl AsyncWrite + Unpin),

@@ -9,7 +9,8 @@ use thiserror::Error;
 use crate::frame::FrameError;
 use crate::refusal::{Refusal, kind_of};
 
-/// The reason why a connection ended or could not be established. In all cases the socket is closed.
+/// The reason why a connection ended or could not be established. In all cases the socket is
+/// closed.
 #[derive(Debug, Error)]
 pub(crate) enum CloseReason {
     #[error("the address {address:?} cannot be resolved: {source}")]
@@ -43,7 +44,8 @@ pub(crate) enum CloseReason {
 
 impl From<io::Error> for CloseReason {
     fn from(error: io::Error) -> Self {
-        // TLS reports a closed TCP connection as `UnexpectedEof`; a plaintext stream returns 0 bytes instead.
+        // TLS reports a closed TCP connection as `UnexpectedEof`; a plaintext stream returns 0
+        // bytes instead.
         if error.kind() == io::ErrorKind::UnexpectedEof {
             Self::Closed
         } else {
@@ -53,7 +55,8 @@ impl From<io::Error> for CloseReason {
 }
 
 impl CloseReason {
-    /// Chooses which of 2 failed attempts to report. A refusal, which the operator must fix, takes precedence over an unreachable address.
+    /// Chooses which of 2 failed attempts to report. A refusal, which the operator must fix, takes
+    /// precedence over an unreachable address.
     pub(crate) fn or(self, next: Self) -> Self {
         if matches!(self, Self::Refused(_) | Self::RefusedByPeer { .. }) {
             self

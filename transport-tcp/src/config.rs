@@ -5,7 +5,8 @@ use std::time::Duration;
 use consensus_api::{OptionError, options};
 
 options! {
-    /// Limits and timeouts of the [`Tcp`](crate::Tcp) transport. Start from the default and change what you need:
+    /// Limits and timeouts of the [`Tcp`](crate::Tcp) transport. Start from the default and change
+    /// what you need:
     ///
     /// ```
     /// use quorate_transport_tcp::TcpConfig;
@@ -13,36 +14,45 @@ options! {
     /// ```
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct TcpConfig {
-        /// Maximum size in bytes of a frame that this node creates, head and body together. The node accepts and forwards frames of other
-        /// members up to 64 MiB. Members of earlier versions accept no more than their own option allows.
+        /// Maximum size in bytes of a frame that this node creates, head and body together. The
+        /// node accepts and forwards frames of other members up to 64 MiB. Members of earlier
+        /// versions accept no more than their own option allows.
         frame_bytes_max: usize = [16 MiB] in [1 ..= 64 MiB],
-        /// Capacity in bytes of the control lane's queue per peer. A single frame is always accepted, and so are 64 KiB.
+        /// Capacity in bytes of the control lane's queue per peer. A single frame is always
+        /// accepted, and so are 64 KiB.
         control_queue_bytes_max: usize = [4 MiB] in [0 ..],
         /// Capacity in bytes of the data lane's queue per peer. A single frame is always accepted.
         data_queue_bytes_max: usize = [64 MiB] in [0 ..],
         /// Capacity in bytes of the bulk lane's queue per peer. A single frame is always accepted.
         bulk_queue_bytes_max: usize = [64 MiB] in [0 ..],
-        /// Rate limit of the bulk lane per peer, so that a snapshot leaves bandwidth for the other lanes. Unlimited if not set.
+        /// Rate limit of the bulk lane per peer, so that a snapshot leaves bandwidth for the other
+        /// lanes. Unlimited if not set.
         bulk_bytes_per_second_max: Option<u64> = [None] in [64 KiB ..],
-        /// Maximum number of received bytes that this node has not processed yet, for each of a peer's 2 connections, across reconnects.
-        /// At the limit the node stops reading from the socket. A single frame may exceed the limit.
+        /// Maximum number of received bytes that this node has not processed yet, for each of a
+        /// peer's 2 connections, across reconnects. At the limit the node stops reading from the
+        /// socket. A single frame may exceed the limit.
         inbox_bytes_max: usize = [32 MiB] in [1 ..],
-        /// Maximum number of bytes per write, which bounds the wait of a control frame. A single frame may exceed the limit.
+        /// Maximum number of bytes per write, which bounds the wait of a control frame. A single
+        /// frame may exceed the limit.
         write_bytes_max: usize = [256 KiB] in [1 ..],
-        /// Connect timeout, which covers name resolution, connecting and the handshake. The addresses of a name share this time. Set by
-        /// [`connect_timeout`](Self::connect_timeout).
+        /// Connect timeout, which covers name resolution, connecting and the handshake. The
+        /// addresses of a name share this time. Set by [`connect_timeout`](Self::connect_timeout).
         dial_wait_max: Duration = [5 s] in [1 ms ..= 24 h],
-        /// Timeout of the handshake on an accepted connection. Set by [`handshake_timeout`](Self::handshake_timeout).
+        /// Timeout of the handshake on an accepted connection. Set by
+        /// [`handshake_timeout`](Self::handshake_timeout).
         handshake_wait_max: Duration = [5 s] in [1 ms ..= 24 h],
-        /// Maximum number of accepted connections with an unfinished handshake. Beyond the limit, the oldest connection is closed.
+        /// Maximum number of accepted connections with an unfinished handshake. Beyond the limit,
+        /// the oldest connection is closed.
         handshakes_max: usize = [64] in [1 ..],
-        /// Initial bound of the reconnect backoff. Each delay is random up to the bound, which doubles after each attempt. Set by
-        /// [`backoff_min`](Self::backoff_min).
+        /// Initial bound of the reconnect backoff. Each delay is random up to the bound, which
+        /// doubles after each attempt. Set by [`backoff_min`](Self::backoff_min).
         reconnect_wait_min: Duration = [10 ms] in [1 ms ..= 24 h],
-        /// Maximum reconnect backoff; at least `reconnect_wait_min`. Set by [`backoff_max`](Self::backoff_max).
+        /// Maximum reconnect backoff; at least `reconnect_wait_min`. Set by
+        /// [`backoff_max`](Self::backoff_max).
         reconnect_wait_max: Duration = [1 s] in [1 ms ..= 24 h],
-        /// Idle timeout: a connection without activity from the peer for this duration is closed. 4 pings are sent per timeout. A node
-        /// whose inbox stays full for this duration appears dead to its peers. Use the same value on all nodes. Set by
+        /// Idle timeout: a connection without activity from the peer for this duration is closed. 4
+        /// pings are sent per timeout. A node whose inbox stays full for this duration appears dead
+        /// to its peers. Use the same value on all nodes. Set by
         /// [`idle_timeout`](Self::idle_timeout).
         silence_max: Duration = [10 s] in [1 ms ..= 24 h],
     }
@@ -50,31 +60,36 @@ options! {
 }
 
 impl TcpConfig {
-    /// Sets [`dial_wait_max`](Self#structfield.dial_wait_max), the timeout of an attempt to connect.
+    /// Sets [`dial_wait_max`](Self#structfield.dial_wait_max), the timeout of an attempt to
+    /// connect.
     #[must_use]
     pub fn connect_timeout(self, timeout: Duration) -> Self {
         self.dial_wait_max(timeout)
     }
 
-    /// Sets [`handshake_wait_max`](Self#structfield.handshake_wait_max), the timeout of the handshake on an accepted connection.
+    /// Sets [`handshake_wait_max`](Self#structfield.handshake_wait_max), the timeout of the
+    /// handshake on an accepted connection.
     #[must_use]
     pub fn handshake_timeout(self, timeout: Duration) -> Self {
         self.handshake_wait_max(timeout)
     }
 
-    /// Sets [`reconnect_wait_min`](Self#structfield.reconnect_wait_min), the initial bound of the reconnect backoff.
+    /// Sets [`reconnect_wait_min`](Self#structfield.reconnect_wait_min), the initial bound of the
+    /// reconnect backoff.
     #[must_use]
     pub fn backoff_min(self, backoff: Duration) -> Self {
         self.reconnect_wait_min(backoff)
     }
 
-    /// Sets [`reconnect_wait_max`](Self#structfield.reconnect_wait_max), the maximum reconnect backoff.
+    /// Sets [`reconnect_wait_max`](Self#structfield.reconnect_wait_max), the maximum reconnect
+    /// backoff.
     #[must_use]
     pub fn backoff_max(self, backoff: Duration) -> Self {
         self.reconnect_wait_max(backoff)
     }
 
-    /// Sets [`silence_max`](Self#structfield.silence_max), the time after which a connection without activity is closed.
+    /// Sets [`silence_max`](Self#structfield.silence_max), the time after which a connection
+    /// without activity is closed.
     #[must_use]
     pub fn idle_timeout(self, timeout: Duration) -> Self {
         self.silence_max(timeout)

@@ -8,17 +8,21 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 
 use crate::frame::{FrameError, GROUP, HEADER_BYTES, Header, Kind, MAGIC, VERSION_UNAGREED};
 
-/// Read size during the handshake; small, so that an unauthenticated connection costs little memory.
+/// Read size during the handshake; small, so that an unauthenticated connection costs little
+/// memory.
 const HANDSHAKE_READ_BYTES: usize = 1 << 10;
 /// Read size after the handshake.
 const READ_BYTES: usize = 64 << 10;
-/// Size up to which a payload is copied into its own allocation. A larger payload keeps the read buffer, which is at most twice its size.
+/// Size up to which a payload is copied into its own allocation. A larger payload keeps the read
+/// buffer, which is at most twice its size.
 const COPIED_BYTES_MAX: usize = READ_BYTES / 2;
 
-/// Splits a byte stream into frames. No payload is allocated or awaited before its header has passed every check.
+/// Splits a byte stream into frames. No payload is allocated or awaited before its header has
+/// passed every check.
 ///
-/// The node may keep a frame for a long time and accounts only for the frame's own bytes. A frame must therefore not keep a shared buffer
-/// alive: a large frame takes over the read buffer, and a small frame is copied.
+/// The node may keep a frame for a long time and accounts only for the frame's own bytes. A frame
+/// must therefore not keep a shared buffer alive: a large frame takes over the read buffer, and a
+/// small frame is copied.
 #[derive(Debug)]
 pub(crate) struct Decoder {
     bytes: BytesMut,
@@ -50,7 +54,8 @@ impl Decoder {
         self.read_bytes = READ_BYTES;
     }
 
-    /// Returns the next complete frame, or `None` if more bytes are needed. After an error the stream is unusable.
+    /// Returns the next complete frame, or `None` if more bytes are needed. After an error the
+    /// stream is unusable.
     pub(crate) fn next(&mut self) -> Result<Option<(Kind, Frame)>, FrameError> {
         loop {
             let Some(header) = self.header()? else {
@@ -135,7 +140,8 @@ impl Decoder {
         Ok(self.header)
     }
 
-    /// Reads once from the socket. Returns the number of bytes; 0 if the peer has closed the connection.
+    /// Reads once from the socket. Returns the number of bytes; 0 if the peer has closed the
+    /// connection.
     pub(crate) async fn fill(&mut self, from: &mut (impl AsyncRead + Unpin)) -> io::Result<usize> {
         self.reserve();
         from.read_buf(&mut self.bytes).await
@@ -154,7 +160,8 @@ impl Decoder {
         self.bytes.capacity()
     }
 
-    /// Reserves capacity for the remainder of the current payload, or else for a read of useful size.
+    /// Reserves capacity for the remainder of the current payload, or else for a read of useful
+    /// size.
     fn reserve(&mut self) {
         let free_bytes = self.bytes.capacity() - self.bytes.len();
         let (missing, read_bytes_min) = match &self.header {
@@ -167,7 +174,8 @@ impl Decoder {
         if free_bytes >= missing.max(read_bytes_min) {
             return;
         }
-        // Allocate as little as possible, because a payload may keep the buffer. The space of consumed payloads is reused.
+        // Allocate as little as possible, because a payload may keep the buffer. The space of
+        // consumed payloads is reused.
         let needed = (self.bytes.len() + missing).max(self.read_bytes);
         if !self.bytes.try_reclaim(needed - self.bytes.len()) {
             let mut buffer = BytesMut::with_capacity(needed);

@@ -27,7 +27,8 @@ use crate::rate_limit::RateLimit;
 use crate::registry::Registry;
 use crate::security::refusal_from_tls_alert;
 
-/// Maintains an outbound connection to a peer: connects, runs the handshake, writes frames, and reconnects with backoff.
+/// Maintains an outbound connection to a peer: connects, runs the handshake, writes frames, and
+/// reconnects with backoff.
 #[derive(Debug)]
 pub(crate) struct Dialer {
     pub(crate) registry: Arc<Registry>,
@@ -39,7 +40,8 @@ pub(crate) struct Dialer {
     pub(crate) purpose: Purpose,
     /// The frames to send on this connection.
     pub(crate) outbox: Arc<Outbox>,
-    /// Whether the next attempt uses the secret's alternative key, if any. Toggled whenever the proof of the secret fails.
+    /// Whether the next attempt uses the secret's alternative key, if any. Toggled whenever the
+    /// proof of the secret fails.
     pub(crate) secret_refused: AtomicBool,
     /// Whether an attempt has recorded a refusal since this dialer last found no listener.
     pub(crate) has_recorded_refusal: AtomicBool,
@@ -48,8 +50,9 @@ pub(crate) struct Dialer {
 /// The dialled address, and the connection after its handshake.
 type Dialled = (Arc<str>, Socket<ByteStream>, Handshake);
 
-/// Initial timeout per resolved address; doubles after every failed attempt. A dead address thus costs little time while the peer restarts
-/// at another address, and a slow address is still reached eventually.
+/// Initial timeout per resolved address; doubles after every failed attempt. A dead address thus
+/// costs little time while the peer restarts at another address, and a slow address is still
+/// reached eventually.
 const ADDRESS_TIMEOUT_MIN: Duration = Duration::from_millis(250);
 /// Growth of the timeout per resolved address. Only `dial_wait_max` limits an attempt.
 const ADDRESS_TIMEOUTS: Backoff = Backoff::new(ADDRESS_TIMEOUT_MIN, Duration::MAX);
@@ -80,7 +83,8 @@ impl Dialer {
                     tokio::select! {
                         () = sleep(backoff.next_delay()) => continue,
                         Ok(()) = address_changes.changed() => {}
-                        // The peer has just started and can do little until this node connects, so skip the backoff.
+                        // The peer has just started and can do little until this node connects, so
+                        // skip the backoff.
                         Ok(()) = peer_starts.changed() => {}
                     }
                 }
@@ -90,8 +94,9 @@ impl Dialer {
         }
     }
 
-    /// Connects, and uses the connection until it ends. Returns the connection's lifetime; zero if connecting failed. `was_connected` says
-    /// whether there was a connection since the peer was last reported as down.
+    /// Connects, and uses the connection until it ends. Returns the connection's lifetime; zero if
+    /// connecting failed. `was_connected` says whether there was a connection since the peer was
+    /// last reported as down.
     async fn attempt(
         &self,
         sources: &Sources,
@@ -129,7 +134,8 @@ impl Dialer {
                 ) {
                     self.has_recorded_refusal.store(true, Ordering::Relaxed);
                 } else if is_refused && self.has_recorded_refusal.swap(false, Ordering::Relaxed) {
-                    // The process of that handshake has ended. Its end during a TLS handshake also looks like a refusal.
+                    // The process of that handshake has ended. Its end during a TLS handshake also
+                    // looks like a refusal.
                     self.registry.clear_refusal(self.peer);
                 }
                 if is_refused && std::mem::take(was_connected) {
@@ -187,8 +193,9 @@ impl Dialer {
         Err(close_reason)
     }
 
-    /// Redials the addresses that failed before `found` succeeded, because the peer may merely have been restarting. Only if they fail
-    /// again does the peer count as moved, which is then reported to all members.
+    /// Redials the addresses that failed before `found` succeeded, because the peer may merely have
+    /// been restarting. Only if they fail again does the peer count as moved, which is then
+    /// reported to all members.
     async fn redial_earlier_candidates(&self, mut found: Dialled, before: &[Arc<str>]) -> Dialled {
         for address in before {
             if let Ok(redialled) = self
@@ -207,8 +214,8 @@ impl Dialer {
         found
     }
 
-    /// Resolves `name` and dials the resolved addresses in order. With several addresses, each gets at most `address_timeout` and at most an equal
-    /// share of the remaining time.
+    /// Resolves `name` and dials the resolved addresses in order. With several addresses, each gets
+    /// at most `address_timeout` and at most an equal share of the remaining time.
     async fn dial(
         &self,
         name: &Arc<str>,
@@ -331,7 +338,8 @@ impl Dialer {
         } else {
             debug!(%peer, address, reason = %close_reason, "still unreachable");
         }
-        // A refusal was reported already, and an address change is no fault. `record_outage` filters out short outages, such as restarts.
+        // A refusal was reported already, and an address change is no fault. `record_outage`
+        // filters out short outages, such as restarts.
         let is_problem = !matches!(
             close_reason,
             CloseReason::Refused(_) | CloseReason::RefusedByPeer { .. } | CloseReason::Moved

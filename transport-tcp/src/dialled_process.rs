@@ -50,7 +50,8 @@ impl DialledProcess {
         self.pings.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Returns whether the process responds to a new ping within `wait_max`. A pong for an earlier ping does not prove that it still runs.
+    /// Returns whether the process responds to a new ping within `wait_max`. A pong for an earlier
+    /// ping does not prove that it still runs.
     pub(crate) async fn is_running(&self, wait_max: Duration) -> bool {
         let earlier = self.pings.load(Ordering::Relaxed);
         let mut pongs = self.pongs.clone();

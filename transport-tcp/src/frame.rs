@@ -1,4 +1,5 @@
-//! The frame format: a fixed header, then the head and the body of the payload. `docs/wire-format.md` is the specification.
+//! The frame format: a fixed header, then the head and the body of the payload.
+//! `docs/wire-format.md` is the specification.
 //!
 //! ```text
 //!  0  u16  magic, the bytes "qF"
@@ -20,8 +21,8 @@ use consensus_api::{Frame, Lane};
 use thiserror::Error;
 
 pub(crate) const HEADER_BYTES: usize = 32;
-/// Maximum payload size that a node accepts, regardless of its own `frame_bytes_max`: members may have different options, and the log holds
-/// entries of all members.
+/// Maximum payload size that a node accepts, regardless of its own `frame_bytes_max`: members may
+/// have different options, and the log holds entries of all members.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 64 << 20;
 pub(crate) const MAGIC: [u8; 2] = *b"qF";
 /// The version in the header of handshake frames, whose layout never changes.
@@ -44,7 +45,8 @@ pub(crate) enum Kind {
     Message = 3,
     Ping = 4,
     Pong = 5,
-    /// A proof that the sender knows the shared secret. Follows the hello if both sides have a secret.
+    /// A proof that the sender knows the shared secret. Follows the hello if both sides have a
+    /// secret.
     Proof = 6,
 }
 
@@ -62,7 +64,8 @@ impl Kind {
         .find(|known| *known as u8 == kind)
     }
 
-    /// Returns the header flags. A receiver may skip a ping or pong that it does not know, but no other kind.
+    /// Returns the header flags. A receiver may skip a ping or pong that it does not know, but no
+    /// other kind.
     fn flags(self) -> u16 {
         if matches!(self, Self::Ping | Self::Pong) {
             0
@@ -72,7 +75,8 @@ impl Kind {
     }
 }
 
-/// A corrupt or invalid frame. The connection is closed, because the start of the next frame is unknown.
+/// A corrupt or invalid frame. The connection is closed, because the start of the next frame is
+/// unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub(crate) enum FrameError {
     #[error("it does not speak this protocol{}", likely_protocol(*first))]
@@ -226,7 +230,8 @@ impl FrameEncoder {
         self.version = version;
     }
 
-    /// Returns the header of the next frame, and advances the sequence number. The caller has checked that the lengths are below 2^32.
+    /// Returns the header of the next frame, and advances the sequence number. The caller has
+    /// checked that the lengths are below 2^32.
     pub(crate) fn next_header(
         &mut self,
         kind: Kind,

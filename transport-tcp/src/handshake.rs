@@ -1,5 +1,5 @@
-//! The handshake: a hello in each direction, or a hello and a refusal, in one round trip. With a shared secret a proof in each direction
-//! follows, in a second round trip.
+//! The handshake: a hello in each direction, or a hello and a refusal, in one round trip. With a
+//! shared secret a proof in each direction follows, in a second round trip.
 
 use std::sync::Arc;
 
@@ -30,7 +30,8 @@ pub(crate) struct Handshake {
 }
 
 impl Handshake {
-    /// Runs the dialling side of the handshake. `key` proves the shared secret, if a secret is configured.
+    /// Runs the dialling side of the handshake. `key` proves the shared secret, if a secret is
+    /// configured.
     pub(crate) async fn connect(
         socket: &mut Socket<ByteStream>,
         registry: &Registry,
@@ -67,7 +68,8 @@ impl Handshake {
         Ok(peer_io.finish(&peer_hello, agreement))
     }
 
-    /// Runs the accepting side of the handshake, and also returns the peer's process. A refusal is sent to the peer and reported to the node.
+    /// Runs the accepting side of the handshake, and also returns the peer's process. A refusal is
+    /// sent to the peer and reported to the node.
     pub(crate) async fn accept(
         socket: &mut Socket<ByteStream>,
         source: Caller,
@@ -95,7 +97,8 @@ impl Handshake {
         }
     }
 
-    /// Checks the peer's hello, responds with this node's hello, and exchanges proofs if a secret is configured.
+    /// Checks the peer's hello, responds with this node's hello, and exchanges proofs if a secret
+    /// is configured.
     async fn accept_hello(
         peer_io: &mut HandshakeIo<'_>,
         registry: &Registry,

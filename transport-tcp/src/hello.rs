@@ -36,7 +36,8 @@ const ENGINE_BYTES_MAX: usize = 32;
 
 /// Features of the protocol, one bit each.
 pub(crate) mod feature {
-    /// The sender accepts frames of any group, and skips the frames of groups that it does not have.
+    /// The sender accepts frames of any group, and skips the frames of groups that it does not
+    /// have.
     pub(crate) const GROUPS: u32 = 1;
     /// The sender proves a shared secret in the handshake, and requires the same of the receiver.
     pub(crate) const SECRET: u32 = 2;
@@ -47,11 +48,13 @@ pub(crate) mod feature {
 pub(crate) enum Purpose {
     /// The connection carries the control and data lanes.
     Consensus = 0,
-    /// The connection carries the bulk lane, which is separate so that it does not delay the other lanes.
+    /// The connection carries the bulk lane, which is separate so that it does not delay the other
+    /// lanes.
     Bulk = 1,
 }
 
-/// The handshake message: the sender's identity and capabilities, the intended receiver, and the purpose of the connection.
+/// The handshake message: the sender's identity and capabilities, the intended receiver, and the
+/// purpose of the connection.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Hello {
     pub(crate) versions: RangeInclusive<u8>,
@@ -190,7 +193,8 @@ impl Hello {
         })
     }
 
-    /// Negotiates the connection parameters from the peer's hello (`self`) and `local_hello`, or refuses. Both sides reach the same result.
+    /// Negotiates the connection parameters from the peer's hello (`self`) and `local_hello`, or
+    /// refuses. Both sides reach the same result.
     pub(crate) fn agree(&self, local_hello: &Self) -> Result<Agreement, Refusal> {
         let me = local_hello.from;
         let peer = self.from;

@@ -8,7 +8,8 @@ use tokio::time::{MissedTickBehavior, interval};
 /// Number of checks per idle timeout. A ping is due at each check.
 const STEPS: u32 = 4;
 
-/// An idle timer that needs no clock on the hot path: activity sets a flag, and a periodic tick checks the flag.
+/// An idle timer that needs no clock on the hot path: activity sets a flag, and a periodic tick
+/// checks the flag.
 #[derive(Debug, Default)]
 pub(crate) struct IdleTimer {
     is_active: AtomicBool,
@@ -20,7 +21,8 @@ impl IdleTimer {
         self.is_active.store(true, Ordering::Relaxed);
     }
 
-    /// Returns once there was no activity for 1 to 1.25 times `idle_timeout`. Calls `step` every quarter of `idle_timeout`.
+    /// Returns once there was no activity for 1 to 1.25 times `idle_timeout`. Calls `step` every
+    /// quarter of `idle_timeout`.
     pub(crate) async fn wait_for_timeout(&self, idle_timeout: Duration, mut step: impl FnMut()) {
         let mut ticks = interval(idle_timeout / STEPS);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -14,8 +14,8 @@ use crate::hello::Purpose;
 /// Memory overhead of a queued frame besides its head and body.
 const ITEM_COST_BYTES: usize = size_of::<Item>();
 
-/// The queue of transport events, filled by all readers and drained by the node. Each peer has its own memory budget per purpose, so that
-/// no peer can starve another peer.
+/// The queue of transport events, filled by all readers and drained by the node. Each peer has its
+/// own memory budget per purpose, so that no peer can starve another peer.
 #[derive(Debug, Default)]
 pub(crate) struct Inbox {
     state: Mutex<State>,
@@ -26,9 +26,11 @@ pub(crate) struct Inbox {
 struct State {
     items: VecDeque<Item>,
     waker: Option<Waker>,
-    /// The ID of the newest connection per peer and purpose. Only that connection may deliver frames.
+    /// The ID of the newest connection per peer and purpose. Only that connection may deliver
+    /// frames.
     current: HashMap<(NodeId, Purpose), u64>,
-    /// Memory budget per peer and purpose. A budget outlasts its connection, whose frames may still be queued.
+    /// Memory budget per peer and purpose. A budget outlasts its connection, whose frames may still
+    /// be queued.
     budgets: HashMap<(NodeId, Purpose), Arc<Budget>>,
     connections: u64,
 }
@@ -62,7 +64,8 @@ impl Inbox {
         );
     }
 
-    /// Returns the sender for a new connection, and revokes the previous connection of that peer and purpose.
+    /// Returns the sender for a new connection, and revokes the previous connection of that peer
+    /// and purpose.
     pub(crate) fn inbox_sender(
         self: &Arc<Self>,
         from: NodeId,
@@ -105,7 +108,8 @@ impl Inbox {
         state.budgets.retain(|(from, _), _| *from != peer);
     }
 
-    /// Moves all queued events to `items`, which must be empty. If nothing is queued, registers the task's waker.
+    /// Moves all queued events to `items`, which must be empty. If nothing is queued, registers the
+    /// task's waker.
     pub(crate) fn take(&self, items: &mut VecDeque<Item>, cx: &Context<'_>) {
         let mut state = self.state();
         if state.items.is_empty() {

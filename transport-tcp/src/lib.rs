@@ -1,9 +1,10 @@
-//! TCP transport for the members of a quorate cluster, with checksummed frames and bounded memory. [`Tcp`] implements
-//! [`Transport`](consensus_api::Transport).
+//! TCP transport for the members of a quorate cluster, with checksummed frames and bounded memory.
+//! [`Tcp`] implements [`Transport`](consensus_api::Transport).
 //!
-//! TLS (feature `tls`) adds encryption and mutual authentication by certificates. With a [`Secret`], only nodes that know the secret can
-//! connect. Without either, the handshake only prevents accidental connections between clusters and does not stop an attacker: use a
-//! trusted network.
+//! TLS (feature `tls`) adds encryption and mutual authentication by certificates. With a
+//! [`Secret`], only nodes that know the secret can connect. Without either, the handshake only
+//! prevents accidental connections between clusters and does not stop an attacker: use a trusted
+//! network.
 //!
 //! # Overview
 //!
@@ -22,12 +23,13 @@
 //! # Ok(()) }
 //! ```
 //!
-//! **Other streams.** [`Tcp::from_incoming`] and [`Tcp::with_dialer`] run the same protocol on any byte stream, such as a Unix socket or
-//! an upgraded connection of the service's HTTP server.
+//! **Other streams.** [`Tcp::from_incoming`] and [`Tcp::with_dialer`] run the same protocol on any
+//! byte stream, such as a Unix socket or an upgraded connection of the service's HTTP server.
 //!
-//! **Connections.** Each node dials every other node and sends on the connection that it dialled. Only the handshake response and pongs
-//! come back on that connection. So there is 1 connection per direction for the control and data lanes, with priority for control. A second
-//! connection, dialled on demand, carries the bulk lane, so that snapshots do not delay the other lanes.
+//! **Connections.** Each node dials every other node and sends on the connection that it dialled.
+//! Only the handshake response and pongs come back on that connection. So there is 1 connection per
+//! direction for the control and data lanes, with priority for control. A second connection,
+//! dialled on demand, carries the bulk lane, so that snapshots do not delay the other lanes.
 //!
 //! ```text
 //!             ┌───────────── node 1 ─────────────┐                 ┌──── node 2 ────┐
@@ -36,32 +38,40 @@
 //!  poll_arrival ◄── inbox ◄────────────── reader ◄─── frames ───── dialer ◄── outbox 1
 //! ```
 //!
-//! **Frames** have a header of 32 bytes with its own checksum, and a checksum over the payload. A length is checked before anything is
-//! allocated, and a large payload reaches the node in the buffer it was read into. The first invalid frame closes the connection, and the
-//! reason is logged. `docs/wire-format.md` specifies every byte.
+//! **Frames** have a header of 32 bytes with its own checksum, and a checksum over the payload. A
+//! length is checked before anything is allocated, and a large payload reaches the node in the
+//! buffer it was read into. The first invalid frame closes the connection, and the reason is
+//! logged. `docs/wire-format.md` specifies every byte.
 //!
-//! **Handshake.** Both sides send their cluster, node, engine, store, incarnation and protocol versions. On a mismatch the accepting node
-//! refuses with a reason. Both nodes report [`TransportEvent::Refused`](consensus_api::TransportEvent::Refused) at once, and then at growing
-//! intervals while the mismatch lasts. The dialling node retries with backoff. [`Transport::peers`](consensus_api::Transport::peers) shows
-//! the state of each connection.
+//! **Handshake.** Both sides send their cluster, node, engine, store, incarnation and protocol
+//! versions. On a mismatch the accepting node refuses with a reason. Both nodes report
+//! [`TransportEvent::Refused`](consensus_api::TransportEvent::Refused) at once, and then at growing
+//! intervals while the mismatch lasts. The dialling node retries with backoff.
+//! [`Transport::peers`](consensus_api::Transport::peers) shows the state of each connection.
 //!
-//! **Loss.** When a connection breaks, its queued and unacknowledged frames are lost, and the node gets
-//! [`TransportEvent::Unreachable`](consensus_api::TransportEvent::Unreachable). Until
-//! [`TransportEvent::Connected`](consensus_api::TransportEvent::Connected), frames to that peer are refused, because they would be stale when
-//! delivered. The loss of a bulk connection is not reported: the node requests the lost data again. A new connection delivers nothing before
-//! its predecessor is revoked. A connection whose pings get no response is closed. If the peer's machine then refuses a new connection, the
-//! node also gets [`TransportEvent::Down`](consensus_api::TransportEvent::Down).
+//! **Loss.** When a connection breaks, its queued and unacknowledged frames are lost, and the node
+//! gets [`TransportEvent::Unreachable`](consensus_api::TransportEvent::Unreachable). Until
+//! [`TransportEvent::Connected`](consensus_api::TransportEvent::Connected), frames to that peer are
+//! refused, because they would be stale when delivered. The loss of a bulk connection is not
+//! reported: the node requests the lost data again. A new connection delivers nothing before its
+//! predecessor is revoked. A connection whose pings get no response is closed. If the peer's
+//! machine then refuses a new connection, the node also gets
+//! [`TransportEvent::Down`](consensus_api::TransportEvent::Down).
 //!
-//! **Bounds.** Each outbox is bounded in bytes per lane; a full outbox refuses frames. The inbox is bounded in bytes per peer and purpose; a
-//! full inbox stops the reader, and the backpressure eventually fills the sender's outbox. Connections without a finished handshake are
-//! bounded in number, time and bytes.
+//! **Bounds.** Each outbox is bounded in bytes per lane; a full outbox refuses frames. The inbox is
+//! bounded in bytes per peer and purpose; a full inbox stops the reader, and the backpressure
+//! eventually fills the sender's outbox. Connections without a finished handshake are bounded in
+//! number, time and bytes.
 //!
 //! # Modules
 //!
 //! * Encodings: `frame`, `hello`; reading: `decoder`; writing: `batch`.
-//! * Tasks: `dialer` (1 per outbound connection), `acceptor` (1), `reader` (1 per inbound connection).
-//! * Between node and tasks: `outbox`, `inbox`. Shared state: `registry`. Peers and their addresses: `links`, `peer_addresses`.
-//! * Admission: `handshake`, `peer_processes`, `refusal`, `security`, `tls`. Rate limiting of log lines: `registry`, `caller`.
+//! * Tasks: `dialer` (1 per outbound connection), `acceptor` (1), `reader` (1 per inbound
+//!   connection).
+//! * Between node and tasks: `outbox`, `inbox`. Shared state: `registry`. Peers and their
+//!   addresses: `links`, `peer_addresses`.
+//! * Admission: `handshake`, `peer_processes`, `refusal`, `security`, `tls`. Rate limiting of log
+//!   lines: `registry`, `caller`.
 
 mod acceptor;
 mod backoff;

@@ -40,7 +40,8 @@ struct Link {
     addresses: Arc<PeerAddresses>,
     /// The outbox for the control and data lanes.
     consensus: Arc<Outbox>,
-    /// The outbox for the bulk lane, whose separate connection keeps large transfers from delaying consensus messages.
+    /// The outbox for the bulk lane, whose separate connection keeps large transfers from delaying
+    /// consensus messages.
     bulk: Arc<Outbox>,
     dialers: [AbortHandle; 2],
 }

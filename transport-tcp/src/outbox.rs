@@ -10,10 +10,12 @@ use tokio::sync::Notify;
 use crate::config::TcpConfig;
 use crate::frame::{HEADER_BYTES, MESSAGE_BYTES_MAX};
 
-/// Memory overhead of a queued frame besides its head and body, so that empty frames are bounded too.
+/// Memory overhead of a queued frame besides its head and body, so that empty frames are bounded
+/// too.
 const FRAME_COST_BYTES: usize = HEADER_BYTES + size_of::<Frame>();
 const LANES: usize = 3;
-/// Minimum capacity of the control lane, so that a large message does not displace the other messages of the same engine step.
+/// Minimum capacity of the control lane, so that a large message does not displace the other
+/// messages of the same engine step.
 const CONTROL_QUEUE_BYTES_MIN: usize = 64 << 10;
 const LANES_BY_PRIORITY: [Lane; LANES] = [Lane::Control, Lane::Data, Lane::Bulk];
 
@@ -31,8 +33,8 @@ pub(crate) struct Outbox {
 struct State {
     lanes: [Queue; LANES],
     is_ping_due: bool,
-    /// The connection state. Frames are queued until the first attempt to connect has ended. While the peer is unreachable, frames are
-    /// refused, because they would arrive stale.
+    /// The connection state. Frames are queued until the first attempt to connect has ended. While
+    /// the peer is unreachable, frames are refused, because they would arrive stale.
     connection: ConnectionState,
     /// The largest frame that the peer accepts.
     frame_bytes_max: usize,
@@ -69,8 +71,9 @@ impl Outbox {
         }
     }
 
-    /// Queues a frame. A frame for an unreachable peer is refused, so that the node does not wait for a response. The node may still consider
-    /// the peer reachable, because a frame arrived after [`TransportEvent::Unreachable`](consensus_api::TransportEvent::Unreachable).
+    /// Queues a frame. A frame for an unreachable peer is refused, so that the node does not wait
+    /// for a response. The node may still consider the peer reachable, because a frame arrived
+    /// after [`TransportEvent::Unreachable`](consensus_api::TransportEvent::Unreachable).
     pub(crate) fn try_push(&self, lane: Lane, frame: Frame) -> Result<(), SendError> {
         let mut state = self.state();
         if frame.len() > state.frame_bytes_max {
@@ -81,7 +84,8 @@ impl Outbox {
         }
         let queue = &mut state.lanes[lane as usize];
         let bytes = queue.bytes + FRAME_COST_BYTES + frame.len();
-        // An empty queue accepts any frame of valid size; otherwise a large frame could never be sent.
+        // An empty queue accepts any frame of valid size; otherwise a large frame could never be
+        // sent.
         if bytes > self.bytes_max[lane as usize] && !queue.frames.is_empty() {
             return Err(SendError::Full);
         }
@@ -107,7 +111,8 @@ impl Outbox {
         }
     }
 
-    /// Waits until the outbox is not empty, and takes frames in priority order until `bytes_max` is reached. Returns whether a ping is due.
+    /// Waits until the outbox is not empty, and takes frames in priority order until `bytes_max` is
+    /// reached. Returns whether a ping is due.
     pub(crate) async fn take(&self, frames: &mut Vec<(Lane, Frame)>, bytes_max: usize) -> bool {
         self.wait_until_nonempty().await;
         let mut state = self.state();
@@ -126,7 +131,8 @@ impl Outbox {
         std::mem::take(&mut state.is_ping_due)
     }
 
-    /// Marks the peer as reachable, with its frame size limit. Drops the queued frames that exceed the limit.
+    /// Marks the peer as reachable, with its frame size limit. Drops the queued frames that exceed
+    /// the limit.
     pub(crate) fn open(&self, frame_bytes_max: usize) {
         let mut state = self.state();
         state.connection = ConnectionState::Open;
@@ -147,7 +153,8 @@ impl Outbox {
         state.lanes = Default::default();
     }
 
-    /// Drops all queued frames and refuses new frames until [`open`](Self::open). Returns `false` if the outbox was already closed.
+    /// Drops all queued frames and refuses new frames until [`open`](Self::open). Returns `false`
+    /// if the outbox was already closed.
     pub(crate) fn close(&self) -> bool {
         let before = std::mem::replace(&mut self.state().connection, ConnectionState::Closed);
         self.clear();

@@ -7,8 +7,9 @@ use consensus_api::internal::lock;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// The candidate addresses of a peer: from the membership in the log, from this node's configuration, and from the last hint, such as by
-/// discovery. Any candidate may be the newest; the configured address is, for example, after all machines have moved.
+/// The candidate addresses of a peer: from the membership in the log, from this node's
+/// configuration, and from the last hint, such as by discovery. Any candidate may be the newest;
+/// the configured address is, for example, after all machines have moved.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Sources {
     log: Option<Arc<str>>,
@@ -65,7 +66,8 @@ impl PeerAddresses {
         })
     }
 
-    /// Creates the addresses of a peer that is known from the log, and possibly from the configuration too.
+    /// Creates the addresses of a peer that is known from the log, and possibly from the
+    /// configuration too.
     pub(crate) fn from_log(address: &str, configured: Option<&str>) -> Self {
         Self::new(Sources {
             log: Some(address.into()),
@@ -97,7 +99,8 @@ impl PeerAddresses {
         });
     }
 
-    /// Stores a hint for the next attempt to connect. The dialers are not notified, so a wrong hint closes no connection.
+    /// Stores a hint for the next attempt to connect. The dialers are not notified, so a wrong hint
+    /// closes no connection.
     pub(crate) fn suggest(&self, address: &str) {
         self.sources.send_if_modified(|sources| {
             sources.suggested = Some(address.into());
@@ -136,7 +139,8 @@ impl PeerAddresses {
         self.contact().address = Some(Arc::clone(address));
     }
 
-    /// Records that the peer is reachable. Returns the duration of the outage, if the outage was reported.
+    /// Records that the peer is reachable. Returns the duration of the outage, if the outage was
+    /// reported.
     pub(crate) fn end_outage(&self) -> Option<Duration> {
         self.contact()
             .outage
@@ -145,7 +149,8 @@ impl PeerAddresses {
             .map(|outage| outage.since.elapsed())
     }
 
-    /// Records that the peer is unreachable. Returns `true` once per outage, when the outage has lasted for `report_after`.
+    /// Records that the peer is unreachable. Returns `true` once per outage, when the outage has
+    /// lasted for `report_after`.
     pub(crate) fn record_outage(&self, reason: String, report_after: Duration) -> bool {
         let mut contact = self.contact();
         let new = || Outage {

@@ -35,7 +35,8 @@ impl PeerProcess {
         })
     }
 
-    /// Records data received after the handshake, which proves that the process was alive when this node responded to its hello.
+    /// Records data received after the handshake, which proves that the process was alive when this
+    /// node responded to its hello.
     pub(crate) fn record_frame(&self) {
         self.has_sent.store(true, Ordering::Relaxed);
     }
@@ -64,12 +65,14 @@ impl PeerProcesses {
         self.current.incarnation == process
     }
 
-    /// Clears the record that `process` was replaced, because `process` still responds at the peer's address.
+    /// Clears the record that `process` was replaced, because `process` still responds at the
+    /// peer's address.
     pub(crate) fn reinstate(&mut self, process: Incarnation) {
         self.past.retain(|past| *past != process);
     }
 
-    /// Admits `process` if it is the current incarnation or may replace the current incarnation. Returns `None` to refuse.
+    /// Admits `process` if it is the current incarnation or may replace the current incarnation.
+    /// Returns `None` to refuse.
     pub(crate) fn admit(
         &mut self,
         process: Incarnation,
@@ -100,8 +103,8 @@ impl PeerProcesses {
         if store != self.current.store {
             return !is_connected || self.recorded_store == Some(store);
         }
-        // The current incarnation may have died right after sending its hello, which then arrived after the hello of its successor. Such a
-        // connection ends without another frame.
+        // The current incarnation may have died right after sending its hello, which then arrived
+        // after the hello of its successor. Such a connection ends without another frame.
         let was_dead = !is_connected && !self.current.has_sent.load(Ordering::Relaxed);
         !self.have_replaced(process) || was_dead
     }

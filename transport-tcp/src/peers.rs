@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, HashMap};
 
 use consensus_api::NodeId;
 
-/// The address of every member, as `host:port` or in the format of a [custom dialer](crate::Tcp::with_dialer). Names are resolved
-/// again for each connection.
+/// The address of every member, as `host:port` or in the format of a [custom
+/// dialer](crate::Tcp::with_dialer). Names are resolved again for each connection.
 ///
 /// Any list of node IDs and addresses converts into `Peers`:
 ///

@@ -88,7 +88,8 @@ impl Reader {
             if let Err(close_reason) = self.deliver().await {
                 return close_reason;
             }
-            // The idle timeout runs only while this node reads, so that local backpressure does not count against the peer.
+            // The idle timeout runs only while this node reads, so that local backpressure does not
+            // count against the peer.
             tokio::select! {
                 biased;
                 read = self.decoder.fill(&mut self.socket) => match read {
@@ -104,7 +105,8 @@ impl Reader {
         }
     }
 
-    /// Delivers all complete frames and responds to pings, and then waits until the inbox has capacity.
+    /// Delivers all complete frames and responds to pings, and then waits until the inbox has
+    /// capacity.
     async fn deliver(&mut self) -> Result<(), CloseReason> {
         let decoded = loop {
             match self.decoder.next() {

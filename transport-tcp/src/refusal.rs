@@ -14,7 +14,8 @@ use thiserror::Error;
 use crate::caller::Caller;
 use crate::frame::FrameError;
 
-/// The reason why two nodes cannot connect. The messages name both nodes, so that they read the same on either side.
+/// The reason why two nodes cannot connect. The messages name both nodes, so that they read the
+/// same on either side.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub(crate) enum Refusal {
     #[error(
@@ -177,7 +178,8 @@ pub(crate) const fn kind_of(code: u8) -> PeerRefusalKind {
     }
 }
 
-/// Decodes a refusal into its code and text. The text is untrusted, so control characters, which could garble a log or a terminal, are removed.
+/// Decodes a refusal into its code and text. The text is untrusted, so control characters, which
+/// could garble a log or a terminal, are removed.
 pub(crate) fn decode_refusal(bytes: &[u8]) -> Result<(u8, String), FrameError> {
     let (&code, text) = bytes
         .split_first()

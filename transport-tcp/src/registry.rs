@@ -24,15 +24,18 @@ use crate::peer_processes::{PeerProcess, PeerProcesses};
 use crate::refusal::{Refusal, kind_of};
 use crate::security::Security;
 
-/// Maximum number of throttled subjects for peers. Unknown nodes have a separate limit, because anyone can forge node IDs.
+/// Maximum number of throttled subjects for peers. Unknown nodes have a separate limit, because
+/// anyone can forge node IDs.
 const REPORTS_OF_PEERS_MAX: usize = 4096;
 const REPORTS_OF_OTHERS_MAX: usize = 256;
-/// Timeout of the liveness probe of a peer's old process. A member that has moved from a dead machine is delayed by this duration.
+/// Timeout of the liveness probe of a peer's old process. A member that has moved from a dead
+/// machine is delayed by this duration.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Minimum interval between 2 events about unknown peers. It applies to all peers together.
 const UNKNOWN_PEER_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The node's identity, configuration and knowledge of its peers, shared by all tasks of a transport.
+/// The node's identity, configuration and knowledge of its peers, shared by all tasks of a
+/// transport.
 #[derive(Debug)]
 pub(crate) struct Registry {
     pub(crate) identity: Identity,
@@ -116,7 +119,8 @@ impl Registry {
         })
     }
 
-    /// Refuses an authenticated node that is not a peer, and reports the address at which that node listens.
+    /// Refuses an authenticated node that is not a peer, and reports the address at which that node
+    /// listens.
     fn check_is_peer(&self, peer_hello: &Hello, source: Caller) -> Result<(), Refusal> {
         let peer = peer_hello.from;
         let now = Instant::now();
@@ -145,8 +149,8 @@ impl Registry {
         })
     }
 
-    /// Admits the process behind an inbound connection that has passed all other checks. Refuses unknown nodes, clones and duplicate
-    /// node IDs.
+    /// Admits the process behind an inbound connection that has passed all other checks. Refuses
+    /// unknown nodes, clones and duplicate node IDs.
     pub(crate) async fn admit_process(
         &self,
         peer_hello: &Hello,
@@ -169,8 +173,9 @@ impl Registry {
         }
     }
 
-    /// Returns the live process at the peer's address that has the same store as `peer_hello`, if any. A restart and a clone send the same hello,
-    /// so only a probe of that process distinguishes them. Returns `None` without a probe if the probe cannot affect the admission.
+    /// Returns the live process at the peer's address that has the same store as `peer_hello`, if
+    /// any. A restart and a clone send the same hello, so only a probe of that process
+    /// distinguishes them. Returns `None` without a probe if the probe cannot affect the admission.
     async fn running_original(&self, peer_hello: &Hello) -> Option<Arc<DialledProcess>> {
         let dialled = {
             let state = self.state();
@@ -190,7 +195,8 @@ impl Registry {
         dialled.is_running(wait_max).await.then_some(dialled)
     }
 
-    /// Makes the sender of `peer_hello` the peer's current process, or refuses the sender. `is_original` means that a probe found it alive.
+    /// Makes the sender of `peer_hello` the peer's current process, or refuses the sender.
+    /// `is_original` means that a probe found it alive.
     fn replace_process(
         &self,
         peer_hello: &Hello,
@@ -228,7 +234,8 @@ impl Registry {
         if let Some(known) = state.incarnations.get(&peer).filter(|_| !is_readmitted) {
             known.send_if_modified(|known| known.replace(incarnation) != Some(incarnation));
         }
-        // A single return may be a delayed hello. Two processes that keep replacing each other must be reported.
+        // A single return may be a delayed hello. Two processes that keep replacing each other must
+        // be reported.
         let report = if is_readmitted {
             state.readmissions.may_log(peer)
         } else {
@@ -242,8 +249,8 @@ impl Registry {
         Ok(process)
     }
 
-    /// Records a refusal in either direction between this node and `peer`. The refusal shows in the status, and is reported to the node at
-    /// growing intervals.
+    /// Records a refusal in either direction between this node and `peer`. The refusal shows in the
+    /// status, and is reported to the node at growing intervals.
     pub(crate) fn record_refusal(&self, peer: NodeId, code: u8, reason: &str) {
         if let Some(refusal) = self.state().peers.get_mut(&peer) {
             *refusal = Some(PeerRefusal {
@@ -254,7 +261,8 @@ impl Registry {
         self.report_refusal(peer, code, reason);
     }
 
-    /// Reports a refusal to the node at growing intervals, without changing the status of the connection to `peer`.
+    /// Reports a refusal to the node at growing intervals, without changing the status of the
+    /// connection to `peer`.
     pub(crate) fn report_refusal(&self, peer: NodeId, code: u8, reason: &str) {
         let reason = printable(reason);
         let mut state = self.state();
@@ -276,7 +284,8 @@ impl Registry {
         });
     }
 
-    /// Logs an inbound connection that was closed before a hello. Throttled per source address and cause.
+    /// Logs an inbound connection that was closed before a hello. Throttled per source address and
+    /// cause.
     pub(crate) fn log_dropped_connection(
         &self,
         address: Caller,
@@ -291,7 +300,8 @@ impl Registry {
         }
     }
 
-    /// Reports the refusal of an unidentified connection to the node. Throttled per source address and cause.
+    /// Reports the refusal of an unidentified connection to the node. Throttled per source address
+    /// and cause.
     pub(crate) fn report_unidentified_refusal(
         &self,
         address: Caller,

@@ -63,7 +63,8 @@ impl Security {
         Ok(Some(nonce))
     }
 
-    /// Runs the TLS handshake on an outbound connection to `peer`, if TLS is configured. `host` is the host in the peer's address.
+    /// Runs the TLS handshake on an outbound connection to `peer`, if TLS is configured. `host` is
+    /// the host in the peer's address.
     pub(crate) async fn connect(
         &self,
         stream: ByteStream,
@@ -82,8 +83,9 @@ impl Security {
         Ok(Socket::Plain(stream))
     }
 
-    /// Runs the TLS handshake on an accepted connection, if TLS is configured. A plaintext connection is returned unchanged, so that the
-    /// protocol handshake can refuse the peer with a reason.
+    /// Runs the TLS handshake on an accepted connection, if TLS is configured. A plaintext
+    /// connection is returned unchanged, so that the protocol handshake can refuse the peer with a
+    /// reason.
     pub(crate) async fn accept(
         &self,
         stream: ByteStream,
@@ -126,8 +128,8 @@ impl Security {
     }
 }
 
-/// Converts an I/O error during the handshake into a refusal if the error is a TLS alert. A peer's rejection of this node's certificate
-/// surfaces only at that point.
+/// Converts an I/O error during the handshake into a refusal if the error is a TLS alert. A peer's
+/// rejection of this node's certificate surfaces only at that point.
 pub(crate) fn refusal_from_tls_alert(
     close_reason: CloseReason,
     me: NodeId,

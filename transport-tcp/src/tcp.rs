@@ -29,9 +29,11 @@ use crate::security::Security;
 #[cfg(feature = "tls")]
 use crate::tls::Tls;
 
-/// The TCP implementation of [`Transport`]. Dropping the transport aborts all its tasks and closes all its sockets.
+/// The TCP implementation of [`Transport`]. Dropping the transport aborts all its tasks and closes
+/// all its sockets.
 ///
-/// [`from_incoming`](Self::from_incoming) and [`with_dialer`](Self::with_dialer) replace TCP by any other byte stream.
+/// [`from_incoming`](Self::from_incoming) and [`with_dialer`](Self::with_dialer) replace TCP by any
+/// other byte stream.
 #[derive(Debug)]
 pub struct Tcp {
     me: NodeId,
@@ -40,7 +42,8 @@ pub struct Tcp {
     /// `None` once the transport is attached.
     source: Option<Source>,
     security: Security,
-    /// A custom dialer, whose addresses may have any syntax. `None` for TCP with the system resolver.
+    /// A custom dialer, whose addresses may have any syntax. `None` for TCP with the system
+    /// resolver.
     dialer: Option<SharedDialer>,
     stage: Mutex<Stage>,
     inbox: Arc<Inbox>,
@@ -93,8 +96,8 @@ impl Tcp {
         Ok(Listener::new(listener, address)?.with_peers(me, peers))
     }
 
-    /// Listens on an address other than the address that peers dial, such as `0.0.0.0:7000`, or on a port that the system chooses, such as
-    /// `127.0.0.1:0`.
+    /// Listens on an address other than the address that peers dial, such as `0.0.0.0:7000`, or on
+    /// a port that the system chooses, such as `127.0.0.1:0`.
     ///
     /// # Errors
     /// If the address cannot be listened on.
@@ -111,8 +114,9 @@ impl Tcp {
         Listener::new(listener, &name)
     }
 
-    /// Creates the transport of node `me` on connections that the service supplies: a bound `TcpListener` or `UnixListener` of tokio, or
-    /// any other [`Incoming`]. If `peers` includes `me`, that entry is the address at which the other nodes dial this node.
+    /// Creates the transport of node `me` on connections that the service supplies: a bound
+    /// `TcpListener` or `UnixListener` of tokio, or any other [`Incoming`]. If `peers` includes
+    /// `me`, that entry is the address at which the other nodes dial this node.
     ///
     /// Peers are dialled over TCP, unless [`with_dialer`](Self::with_dialer) is called.
     pub fn from_incoming(
@@ -149,7 +153,8 @@ impl Tcp {
         Self { config, ..self }
     }
 
-    /// Accepts only nodes that know `secret`. Keep a clone to [reload](Secret::reload) the secret. Without effect once attached.
+    /// Accepts only nodes that know `secret`. Keep a clone to [reload](Secret::reload) the secret.
+    /// Without effect once attached.
     #[must_use]
     pub fn with_secret(mut self, secret: Secret) -> Self {
         self.security.secret = Some(secret);
@@ -164,14 +169,15 @@ impl Tcp {
         self
     }
 
-    /// Resolves the addresses of peers with this resolver instead of the system's. Replaces a custom dialer. Without effect once attached.
+    /// Resolves the addresses of peers with this resolver instead of the system's. Replaces a
+    /// custom dialer. Without effect once attached.
     #[must_use]
     pub fn with_resolver(self, resolver: impl Resolver) -> Self {
         self.with_dialer(TcpDialer::with_resolver(resolver))
     }
 
-    /// Opens connections to peers with `dialer`, which alone interprets their addresses. Replaces a custom resolver. Without effect once
-    /// attached.
+    /// Opens connections to peers with `dialer`, which alone interprets their addresses. Replaces a
+    /// custom resolver. Without effect once attached.
     #[must_use]
     pub fn with_dialer(self, dialer: impl Dialer) -> Self {
         Self {
@@ -180,7 +186,8 @@ impl Tcp {
         }
     }
 
-    /// Returns the address that the transport listens on, or `0.0.0.0:0` if its connections do not come from a TCP listener.
+    /// Returns the address that the transport listens on, or `0.0.0.0:0` if its connections do not
+    /// come from a TCP listener.
     pub fn local_addr(&self) -> SocketAddr {
         self.local_addr
     }
@@ -311,7 +318,8 @@ impl Transport for Tcp {
         }
     }
 
-    /// Validates and normalises an address. An empty address is valid: each member then uses its configured address for that node.
+    /// Validates and normalises an address. An empty address is valid: each member then uses its
+    /// configured address for that node.
     fn check_address(&self, address: &str) -> Result<String, TransportError> {
         if address.is_empty() {
             return Ok(String::new());
@@ -403,7 +411,8 @@ impl Listener {
         self.local_addr
     }
 
-    /// Creates the transport of node `me`. If `peers` includes `me`, that entry is the address at which the other nodes dial this node.
+    /// Creates the transport of node `me`. If `peers` includes `me`, that entry is the address at
+    /// which the other nodes dial this node.
     pub fn with_peers(self, me: impl Into<NodeId>, peers: impl Into<Peers>) -> Tcp {
         Tcp::new(
             me.into(),

@@ -22,12 +22,14 @@ use crate::refusal::Refusal;
 /// The ALPN protocol name, so that a certificate of this service is useless with another service.
 const APPLICATION: &[u8] = b"quorate";
 
-/// Mutual TLS 1.3 between the members. Each member presents a certificate that names the node and is signed by a CA of the cluster.
+/// Mutual TLS 1.3 between the members. Each member presents a certificate that names the node and
+/// is signed by a CA of the cluster.
 ///
-/// The certificate of node 2 of the cluster `orchard` has the subject alternative name `node-2.orchard.quorate` ([`Tls::name_of`]). That DNS
-/// name is never resolved; it only binds the certificate to the node. The cluster's name may therefore contain only letters, digits, hyphens
-/// and dots. The certificate must be valid for server and client authentication, because every node has both roles. Do not issue a wildcard
-/// certificate, which would be valid for every node.
+/// The certificate of node 2 of the cluster `orchard` has the subject alternative name
+/// `node-2.orchard.quorate` ([`Tls::name_of`]). That DNS name is never resolved; it only binds the
+/// certificate to the node. The cluster's name may therefore contain only letters, digits, hyphens
+/// and dots. The certificate must be valid for server and client authentication, because every node
+/// has both roles. Do not issue a wildcard certificate, which would be valid for every node.
 ///
 /// With openssl, once per cluster, then once per node:
 ///
@@ -73,8 +75,9 @@ struct TlsConfigs {
 }
 
 impl Tls {
-    /// Loads PEM or DER files: the node's certificate (with intermediates, if any), its private key, and the cluster's CA certificates.
-    /// Indentation, line ends and text encoding do not matter. An expired or untrusted certificate causes only a warning when the node starts.
+    /// Loads PEM or DER files: the node's certificate (with intermediates, if any), its private
+    /// key, and the cluster's CA certificates. Indentation, line ends and text encoding do not
+    /// matter. An expired or untrusted certificate causes only a warning when the node starts.
     ///
     /// # Errors
     /// If a file cannot be read or has the wrong content.
@@ -114,9 +117,11 @@ impl Tls {
         }
     }
 
-    /// Switches to certificates that name hosts instead of nodes, as with web servers. A node checks that a peer's certificate matches the
-    /// dialled host name or IP address, and admits every inbound connection whose certificate the CAs have signed. The holder of such a
-    /// certificate can impersonate any member: use a CA that signs only the members' certificates, or add a shared secret.
+    /// Switches to certificates that name hosts instead of nodes, as with web servers. A node
+    /// checks that a peer's certificate matches the dialled host name or IP address, and admits
+    /// every inbound connection whose certificate the CAs have signed. The holder of such a
+    /// certificate can impersonate any member: use a CA that signs only the members' certificates,
+    /// or add a shared secret.
     #[must_use]
     pub fn naming_hosts(self) -> Self {
         Self {
@@ -125,11 +130,13 @@ impl Tls {
         }
     }
 
-    /// Reloads the files. New connections use the new certificates; existing connections are not affected.
+    /// Reloads the files. New connections use the new certificates; existing connections are not
+    /// affected.
     ///
     /// # Errors
-    /// If a file is invalid; if the certificate has expired, is not valid yet, or is not signed by one of the CAs for server and client
-    /// authentication; or if the certificates came from memory. Nothing changes then.
+    /// If a file is invalid; if the certificate has expired, is not valid yet, or is not signed by
+    /// one of the CAs for server and client authentication; or if the certificates came from
+    /// memory. Nothing changes then.
     pub fn reload(&self) -> Result<(), TransportError> {
         let files = self.shared().files.clone();
         let files = files.ok_or_else(|| {
@@ -138,10 +145,12 @@ impl Tls {
         self.install(files.load()?)
     }
 
-    /// Replaces the certificates from memory. New connections use the new certificates; existing connections are not affected.
+    /// Replaces the certificates from memory. New connections use the new certificates; existing
+    /// connections are not affected.
     ///
     /// # Errors
-    /// If a certificate or the key is invalid, as for [`reload`](Self::reload); nothing changes then.
+    /// If a certificate or the key is invalid, as for [`reload`](Self::reload); nothing changes
+    /// then.
     pub fn replace(
         &self,
         certificate: &[u8],
@@ -183,7 +192,8 @@ impl Tls {
         self.shared().configs.audit.report(findings);
     }
 
-    /// Runs the TLS handshake on an outbound connection. The peer's certificate must name the dialled node or host.
+    /// Runs the TLS handshake on an outbound connection. The peer's certificate must name the
+    /// dialled node or host.
     pub(crate) async fn connect(
         &self,
         stream: ByteStream,
@@ -218,8 +228,8 @@ impl Tls {
         }
     }
 
-    /// Runs the TLS handshake on an accepted connection. The peer must present a certificate of the cluster. [`check_peer`] checks the name
-    /// once the hello has identified the node.
+    /// Runs the TLS handshake on an accepted connection. The peer must present a certificate of the
+    /// cluster. [`check_peer`] checks the name once the hello has identified the node.
     pub(crate) async fn accept(
         &self,
         stream: ByteStream,
@@ -240,7 +250,8 @@ fn uses_our_protocol(stream: &TlsStream<ByteStream>) -> bool {
     stream.get_ref().1.alpn_protocol() == Some(APPLICATION)
 }
 
-/// Checks the ALPN protocol and, if certificates name nodes, that the peer's certificate names `peer`.
+/// Checks the ALPN protocol and, if certificates name nodes, that the peer's certificate names
+/// `peer`.
 pub(crate) fn check_peer(
     tls: &Tls,
     stream: &TlsStream<ByteStream>,
@@ -286,7 +297,8 @@ pub(crate) fn refusal_in(error: &io::Error, me: NodeId, peer: NodeId) -> Option<
     }
 }
 
-/// Returns the operator message for a failed inbound TLS handshake, or `None` if the error is not about certificates.
+/// Returns the operator message for a failed inbound TLS handshake, or `None` if the error is not
+/// about certificates.
 pub(crate) fn failure_message(error: &io::Error, me: NodeId, address: Caller) -> Option<String> {
     let refused = |remedy| {
         format!(

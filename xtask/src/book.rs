@@ -1,7 +1,8 @@
 //! Builds the manual with mdBook, and checks the links of the result.
 //!
-//! Pages link to files outside of `docs/`, which mdBook does not publish. So the book is built from a copy that has the layout of the
-//! repository, and contains every linked file. A source file becomes a page with a single code block.
+//! Pages link to files outside of `docs/`, which mdBook does not publish. So the book is built from
+//! a copy that has the layout of the repository, and contains every linked file. A source file
+//! becomes a page with a single code block.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -123,7 +124,8 @@ fn resolve(from: &str, target: &str) -> String {
     parts.join("/")
 }
 
-/// Passes the path of each link to a local file to `replace`, and returns the Markdown with the new paths. Ignores code blocks.
+/// Passes the path of each link to a local file to `replace`, and returns the Markdown with the new
+/// paths. Ignores code blocks.
 fn replace_links(markdown: &str, mut replace: impl FnMut(&str) -> String) -> String {
     let mut result = String::new();
     let mut is_code = false;
@@ -167,7 +169,8 @@ fn html_pages(directory: &Utf8Path) -> Result<Vec<Utf8PathBuf>> {
     Ok(pages)
 }
 
-/// Returns a message for each link or image in `page` whose file or anchor is missing. `read` returns the contents of a file of the book.
+/// Returns a message for each link or image in `page` whose file or anchor is missing. `read`
+/// returns the contents of a file of the book.
 fn dead_links(page: &str, read: impl Fn(&str) -> Option<Vec<u8>>) -> Vec<String> {
     let text = |path: &str| read(path).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
     let html = text(page).unwrap_or_default();

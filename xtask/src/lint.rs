@@ -9,7 +9,8 @@ use crate::threads::LOOM_MODELS;
 
 const DENY_WARNINGS: [&str; 3] = ["--", "-D", "warnings"];
 
-/// The lints for packages outside of the workspace. The last 3 allow what `clippy.toml` lists for the pure crates.
+/// The lints for packages outside of the workspace. The last 3 allow what `clippy.toml` lists for
+/// the pure crates.
 const OUTSIDE_LINTS: [&str; 7] = [
     "-Funsafe_code",
     "-Dclippy::dbg_macro",
@@ -130,7 +131,8 @@ pub(crate) fn features(project: &Project) -> Result<()> {
     each_alone(project, ["quorate-kv", "quorate-etcd", "quorate-cli"], &[])
 }
 
-/// Runs clippy on each package alone. In a build of the whole workspace, a package can use a feature that only another package enables.
+/// Runs clippy on each package alone. In a build of the whole workspace, a package can use a
+/// feature that only another package enables.
 fn each_alone<'a>(
     project: &Project,
     packages: impl IntoIterator<Item = &'a str>,
@@ -155,7 +157,8 @@ fn each_alone<'a>(
     Ok(())
 }
 
-/// Runs clippy with each feature alone on all packages that forward the library's features, and on each package alone.
+/// Runs clippy with each feature alone on all packages that forward the library's features, and on
+/// each package alone.
 pub(crate) fn features_of_all_targets(project: &Project) -> Result<()> {
     let packages = [
         "quorate",

@@ -1,6 +1,7 @@
 //! The task runner of this workspace: `cargo xtask --help`.
 //!
-//! [`steps`] has the table of all checks, and [`runner`] runs them. The other modules implement the steps.
+//! [`steps`] has the table of all checks, and [`runner`] runs them. The other modules implement the
+//! steps.
 
 mod bench;
 mod book;

@@ -16,7 +16,8 @@ pub(crate) const PORCUPINE: &str = "tests/nemesis/porcupine";
 /// The run that tests the checkers.
 const STALE_READS: &str = "--system kv --stale-reads";
 
-/// The runs of the `ci` tier. Most faults take seconds, so the runs share the kinds of faults among them.
+/// The runs of the `ci` tier. Most faults take seconds, so the runs share the kinds of faults among
+/// them.
 const SHORT_RUNS: [&str; 7] = [
     "--system bank --engine raft --rate 3 --faults kill,pause,one-way-cut,clock-jump",
     "--system bank --engine multi-paxos --rate 3 --faults kill-all,terminate,isolate,response-cut",
@@ -27,7 +28,8 @@ const SHORT_RUNS: [&str; 7] = [
     "--system disk-partitions --rate 3 --faults kill,kill-all --changes split,move-replica,back-up",
 ];
 
-/// The number of concurrent runs in the `ci` tier. A run mostly waits for timeouts. The last run starts when the first run has ended.
+/// The number of concurrent runs in the `ci` tier. A run mostly waits for timeouts. The last run
+/// starts when the first run has ended.
 const SHORT_RUNS_AT_ONCE: usize = 6;
 
 /// The runs of the `full` tier that have further options.

@@ -71,7 +71,8 @@ pub(crate) fn from_git(project: &Project) -> Result<()> {
     )
 }
 
-/// Runs the manual's first service with quorate from the archives that `cargo publish` would upload.
+/// Runs the manual's first service with quorate from the archives that `cargo publish` would
+/// upload.
 pub(crate) fn from_packages(project: &Project) -> Result<()> {
     let sh = project.shell()?;
     let directory = sh.create_temp_dir()?;
@@ -112,9 +113,11 @@ pub(crate) fn install(project: &Project) -> Result<()> {
     Ok(cmd!(sh, "{root}/bin/quorate-kv --version").run()?)
 }
 
-/// Commits the working tree to a new repository in `directory`, and returns the URL of that repository.
+/// Commits the working tree to a new repository in `directory`, and returns the URL of that
+/// repository.
 ///
-/// The checkout itself may have uncommitted changes, or be a shallow clone, which Cargo cannot fetch.
+/// The checkout itself may have uncommitted changes, or be a shallow clone, which Cargo cannot
+/// fetch.
 fn commit_working_tree(sh: &Shell, directory: &Path) -> Result<String> {
     let repository = directory.join("quorate.git");
     cmd!(sh, "git init -q --bare {repository}").run()?;
@@ -189,8 +192,8 @@ tracing-subscriber = "0.3"
     add("2", 42)
 }
 
-/// Builds the program of `docs/operating.md` in the crate of the first tutorial, and runs the page's commands from the first start on.
-/// `programs` is the directory of `quorate` and `counter`.
+/// Builds the program of `docs/operating.md` in the crate of the first tutorial, and runs the
+/// page's commands from the first start on. `programs` is the directory of `quorate` and `counter`.
 fn operate_counter(
     project: &Project,
     counter: &Path,

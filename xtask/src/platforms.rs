@@ -9,7 +9,8 @@ const LINUX: &str = "x86_64-unknown-linux-gnu";
 const MACOS: &str = "x86_64-apple-darwin";
 const WINDOWS: &str = "x86_64-pc-windows-msvc";
 
-/// The features that every platform has. `tls` needs a C compiler for the target, so it is only checked for Linux.
+/// The features that every platform has. `tls` needs a C compiler for the target, so it is only
+/// checked for Linux.
 const PORTABLE: &str = "raft,multi-paxos,paxos,tcp,client,metrics,json,protobuf";
 
 /// The only error that the feature `file` may cause on Windows.
@@ -43,7 +44,8 @@ pub(crate) fn check(project: &Project) -> Result<()> {
     Ok(())
 }
 
-/// Installs the compiler of `rust-version` with the standard libraries of all targets, and makes `sh` use it.
+/// Installs the compiler of `rust-version` with the standard libraries of all targets, and makes
+/// `sh` use it.
 fn use_oldest_rust(project: &Project, sh: &Shell) -> Result<()> {
     let version = project
         .library()?

@@ -26,7 +26,8 @@ const QUICK_BUILD: [(&str, &str); 5] = [
     ("MALLOC_CONF", "thp:always,metadata_thp:always"),
 ];
 
-/// The error of a step that cannot run because a program is missing. The summary shows the step as skipped.
+/// The error of a step that cannot run because a program is missing. The summary shows the step as
+/// skipped.
 #[derive(Debug)]
 pub(crate) struct Skipped(pub(crate) String);
 
@@ -81,7 +82,8 @@ impl Project {
         Ok(sh)
     }
 
-    /// Returns a shell for checks. Its builds are quick, and it finds the programs that `.ci/run` has installed.
+    /// Returns a shell for checks. Its builds are quick, and it finds the programs that `.ci/run`
+    /// has installed.
     pub(crate) fn shell(&self) -> Result<Shell> {
         let sh = self.plain_shell()?;
         for (name, value) in QUICK_BUILD {

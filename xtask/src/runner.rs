@@ -33,7 +33,8 @@ struct Report {
 pub(crate) fn run_all(project: &Project, steps: &[&Step], may_skip: bool) -> Result<ExitCode> {
     let start = Instant::now();
     let has_foreground = steps.iter().any(|step| step.lane == Lane::Foreground);
-    // Cargo may replace this program during the run. `current_exe` then returns a path that does not exist.
+    // Cargo may replace this program during the run. `current_exe` then returns a path that does
+    // not exist.
     let xtask = env::current_exe()?;
     let logs = project.target().join("xtask/logs");
     fs::create_dir_all(&logs)?;
@@ -90,7 +91,8 @@ pub(crate) fn run_all(project: &Project, steps: &[&Step], may_skip: bool) -> Res
     })
 }
 
-/// Runs a step in a child process. With a `log`, the step has the lowest priority, and its output is printed at its end.
+/// Runs a step in a child process. With a `log`, the step has the lowest priority, and its output
+/// is printed at its end.
 fn run_process(xtask: &Path, step: &Step, log: Option<&Utf8Path>) -> Result<Report> {
     let start = Instant::now();
     let mut command = Command::new("nice");

@@ -1,4 +1,5 @@
-//! The steps that check the TLA+ specifications in `spec/`, and validate traces of the simulator against them.
+//! The steps that check the TLA+ specifications in `spec/`, and validate traces of the simulator
+//! against them.
 
 use anyhow::{Context, Result, ensure};
 use cargo_metadata::camino::Utf8Path;
@@ -35,7 +36,8 @@ fn read_configuration(path: &Utf8Path) -> Result<Configuration> {
     Configuration::parse(text).with_context(|| path.to_string())
 }
 
-/// Returns the configurations of a specification, by name. Fails unless each property has a seeded bug.
+/// Returns the configurations of a specification, by name. Fails unless each property has a seeded
+/// bug.
 fn configurations(directory: &Utf8Path) -> Result<Vec<(String, Configuration)>> {
     let mut all = Vec::new();
     for path in files(directory, "cfg")? {
@@ -177,7 +179,8 @@ fn validate(tlc: &Tlc, specification: &Utf8Path, recordings: &Utf8Path) -> Resul
     Ok(())
 }
 
-/// Returns the line number and the text of the first event that TLC has not matched. The `depth` counts the initial state, and 1 state for each event.
+/// Returns the line number and the text of the first event that TLC has not matched. The `depth`
+/// counts the initial state, and 1 state for each event.
 fn first_unmatched(recording: &str, depth: usize) -> Option<(usize, &str)> {
     (1..)
         .zip(recording.lines())

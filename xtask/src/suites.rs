@@ -8,8 +8,9 @@ use xshell::{Shell, cmd};
 use crate::project::{ENGINES, Project, is_installed, set_default};
 use crate::simulation::PROOF_SUITES;
 
-/// The suites that run on the engine that `QUORATE_ENGINE` names. Most other suites mount each test once for each engine.
-/// Examples run on the default engine of their build, so [`single_engine_build`] covers their engines.
+/// The suites that run on the engine that `QUORATE_ENGINE` names. Most other suites mount each test
+/// once for each engine. Examples run on the default engine of their build, so
+/// [`single_engine_build`] covers their engines.
 const ENGINE_SUITES: [&str; 2] = ["operation", "served"];
 
 /// The features that are enabled in the build of the README's test command.
@@ -28,8 +29,8 @@ const README_FEATURES: [&str; 10] = [
 
 /// One build of the whole workspace with all features, except the seeded bugs.
 ///
-/// Cargo unifies features only over the packages that a command names. So every command names all packages, and selects
-/// among their targets.
+/// Cargo unifies features only over the packages that a command names. So every command names all
+/// packages, and selects among their targets.
 pub(crate) struct TestBuild {
     pub(crate) sh: Shell,
     /// The arguments of Cargo that select this build.
@@ -138,7 +139,8 @@ pub(crate) enum Which<'a> {
     Named(&'a str),
 }
 
-/// Runs tests with nextest if it is installed, and with `cargo test` otherwise. Fails if no test is selected.
+/// Runs tests with nextest if it is installed, and with `cargo test` otherwise. Fails if no test is
+/// selected.
 pub(crate) fn run_tests(sh: &Shell, arguments: &[impl AsRef<str>], which: Which) -> Result<()> {
     let arguments = &arguments.iter().map(AsRef::as_ref).collect::<Vec<_>>();
     let filter: &[&str] = match which {
@@ -175,7 +177,8 @@ pub(crate) fn allow_long_tests(sh: &Shell) {
     sh.set_var("NEXTEST_PROFILE", "long");
 }
 
-/// Returns the arguments of Cargo that select these integration test suites. Cargo rejects an unknown name.
+/// Returns the arguments of Cargo that select these integration test suites. Cargo rejects an
+/// unknown name.
 pub(crate) fn targets<'a>(suites: impl IntoIterator<Item = &'a str>) -> Vec<String> {
     suites
         .into_iter()
@@ -255,7 +258,8 @@ pub(crate) fn ignored(project: &Project) -> Result<()> {
     Ok(())
 }
 
-/// Runs the tests of the library, the examples and kv in a build with one engine, as most services have it.
+/// Runs the tests of the library, the examples and kv in a build with one engine, as most services
+/// have it.
 pub(crate) fn single_engine_build(project: &Project, engine: &str) -> Result<()> {
     let sh = project.shell()?;
     let features = format!("--features={engine},tcp,file,client,long");
@@ -285,7 +289,8 @@ pub(crate) fn single_engine_build(project: &Project, engine: &str) -> Result<()>
         "a dependency enables another engine: {library}"
     );
 
-    // A test would build these programs within its timeout. The operators' program has all engines, so it needs a separate build.
+    // A test would build these programs within its timeout. The operators' program has all engines,
+    // so it needs a separate build.
     cmd!(
         sh,
         "cargo build -q --profile test --package=quorate-cli --bin=quorate"

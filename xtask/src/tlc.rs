@@ -22,7 +22,8 @@ pub(crate) enum Bounds {
     Large,
 }
 
-/// A configuration of TLC, with the directives in its comments. `docs/dev/specifications.md` describes them.
+/// A configuration of TLC, with the directives in its comments. `docs/dev/specifications.md`
+/// describes them.
 pub(crate) struct Configuration {
     text: String,
     pub(crate) bounds: Bounds,
@@ -77,7 +78,8 @@ impl Configuration {
         })
     }
 
-    /// Returns the input that checks all properties, and prints each predicate of `reaches` when it first holds.
+    /// Returns the input that checks all properties, and prints each predicate of `reaches` when it
+    /// first holds.
     pub(crate) fn without_bug(&self) -> Input {
         let mut definitions = String::new();
         let mut configuration = self.text.clone();
@@ -183,7 +185,8 @@ impl Tlc {
         })
     }
 
-    /// Creates the empty directory of a run, and copies the modules of the directories `sources` into it.
+    /// Creates the empty directory of a run, and copies the modules of the directories `sources`
+    /// into it.
     pub(crate) fn prepare(&self, name: &str, sources: &[&Utf8Path]) -> Result<Utf8PathBuf> {
         let directory = self.runs.join(name);
         self.sh.remove_path(&directory)?;
@@ -212,7 +215,8 @@ impl Tlc {
             format!("---- MODULE Run ----\nEXTENDS {module}, TLC\n{definitions}====\n"),
         )?;
         sh.write_file("Run.cfg", &input.configuration)?;
-        // The registers of `TLCSet` belong to a worker. TLC unpacks its standard modules into the temporary directory.
+        // The registers of `TLCSet` belong to a worker. TLC unpacks its standard modules into the
+        // temporary directory.
         let java = cmd!(
             sh,
             "java -XX:+UseSerialGC -Xmx2g -Xss16m -Djava.io.tmpdir={directory}"

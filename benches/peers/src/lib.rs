@@ -1,6 +1,7 @@
 //! Compares quorate with other libraries.
 //!
-//! * [`cluster`]: latency against the rate of writes, for 3 processes of quorate and of openraft on an emulated network.
+//! * [`cluster`]: latency against the rate of writes, for 3 processes of quorate and of openraft on
+//!   an emulated network.
 //! * [`wal`]: the damage detection of durable logs, with raft-engine, okaywal and storage-file.
 
 #[cfg(target_os = "linux")]

@@ -8,12 +8,14 @@ use quorate_peers::{Failure, wal};
 /// Compares quorate with other libraries, and prints Markdown tables.
 #[derive(Parser)]
 enum Comparison {
-    /// Measures latency against the rate of synced writes, for 3 processes of quorate and of openraft. Needs root for the emulated network.
+    /// Measures latency against the rate of synced writes, for 3 processes of quorate and of
+    /// openraft. Needs root for the emulated network.
     #[cfg(target_os = "linux")]
     Cluster(cluster::Options),
     /// Checks whether durable logs lose entries when a file is damaged.
     Damage {
-        /// Distance in bytes between the offsets at which a bit is flipped or the file is truncated. A distance of 1 tries every offset.
+        /// Distance in bytes between the offsets at which a bit is flipped or the file is
+        /// truncated. A distance of 1 tries every offset.
         #[arg(long, default_value_t = 61)]
         step: u64,
     },

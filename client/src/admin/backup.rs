@@ -1,4 +1,5 @@
-//! The admin client's side of streaming a backup from a member, and of uploading a backup to a node that restores it.
+//! The admin client's side of streaming a backup from a member, and of uploading a backup to a node
+//! that restores it.
 
 #[cfg(test)]
 mod tests;
@@ -25,20 +26,23 @@ const RESTORE_UNKNOWN: &str =
 const RESTORE_TIMED_OUT: &str = "the node was sent the whole backup, and has not responded for 30 s; check its log, and restart it";
 
 impl AdminClient {
-    /// Writes a backup of the cluster's state to `to`, like [`Node::backup`](node::Node::backup), from the first member that responds. The
-    /// backup is streamed, so it needs little memory, and a slow writer slows down nothing else.
+    /// Writes a backup of the cluster's state to `to`, like [`Node::backup`](node::Node::backup),
+    /// from the first member that responds. The backup is streamed, so it needs little memory, and
+    /// a slow writer slows down nothing else.
     ///
-    /// The backup is verified as it arrives. After an error `to` holds an incomplete backup, which a restore detects. If `to` is a file,
-    /// the caller must sync it.
+    /// The backup is verified as it arrives. After an error `to` holds an incomplete backup, which
+    /// a restore detects. If `to` is a file, the caller must sync it.
     ///
     /// # Errors
-    /// The errors of [`Node::backup`](node::Node::backup); [`Error::Refused`] if this client may not administer, or if the connection broke.
+    /// The errors of [`Node::backup`](node::Node::backup); [`Error::Refused`] if this client may
+    /// not administer, or if the connection broke.
     pub async fn backup(&self, to: impl AsyncWrite + Unpin + Send) -> Result<BackupInfo, Error> {
         self.backup_with(to, false, |_| ()).await
     }
 
-    /// Writes a backup like [`backup`](Self::backup). If `is_local` is set, uses [`Node::backup_local`](node::Node::backup_local), which needs
-    /// no leader. Calls `described` with the backup's metadata as soon as the header has arrived; the checksum is still 0 then.
+    /// Writes a backup like [`backup`](Self::backup). If `is_local` is set, uses
+    /// [`Node::backup_local`](node::Node::backup_local), which needs no leader. Calls `described`
+    /// with the backup's metadata as soon as the header has arrived; the checksum is still 0 then.
     ///
     /// # Errors
     /// The errors of [`backup`](Self::backup).
@@ -61,11 +65,14 @@ impl AdminClient {
         Err(failures.error().unwrap_or_else(no_member))
     }
 
-    /// Returns whether the node waits for a backup on a [`RestoreListener`](crate::RestoreListener); `false` if the node runs as a member.
-    /// This client must have only that node's address. Before restoring several nodes, check each of them.
+    /// Returns whether the node waits for a backup on a
+    /// [`RestoreListener`](crate::RestoreListener); `false` if the node runs as a member. This
+    /// client must have only that node's address. Before restoring several nodes, check each of
+    /// them.
     ///
     /// # Errors
-    /// [`Error::Refused`] if this client may not administer; [`Error::is_unreachable`] if the node does not respond.
+    /// [`Error::Refused`] if this client may not administer; [`Error::is_unreachable`] if the node
+    /// does not respond.
     pub async fn awaits_backup(&self) -> Result<bool, Error> {
         let (address, remote) = self.only_node()?;
         let mut connection = StreamingCall::begin(address, remote, AdminCall::AwaitsBackup).await?;
@@ -77,12 +84,13 @@ impl AdminClient {
         }
     }
 
-    /// Uploads a backup to a node that waits on a [`RestoreListener`](crate::RestoreListener). Returns once the node has initialized its log
-    /// from the backup. This client must have only that node's address: each initial member of a new cluster is restored separately.
+    /// Uploads a backup to a node that waits on a [`RestoreListener`](crate::RestoreListener).
+    /// Returns once the node has initialized its log from the backup. This client must have only
+    /// that node's address: each initial member of a new cluster is restored separately.
     ///
     /// # Errors
-    /// [`Error::Refused`] with the cause, or [`Error::OutcomeUnknown`] if the node has not reported the result. The call times out after 30 s
-    /// without a frame from the node.
+    /// [`Error::Refused`] with the cause, or [`Error::OutcomeUnknown`] if the node has not reported
+    /// the result. The call times out after 30 s without a frame from the node.
     pub async fn restore(&self, mut backup: impl AsyncRead + Unpin + Send) -> Result<(), Error> {
         let (address, remote) = self.only_node()?;
         let StreamingCall {
@@ -98,7 +106,8 @@ impl AdminClient {
             }
             Err(problem) => return Err(Error::unreachable(address, &format!("it {problem}"))),
         };
-        // Set before the last chunk is sent: from then on the node may complete the restore, even if the connection breaks.
+        // Set before the last chunk is sent: from then on the node may complete the restore, even
+        // if the connection breaks.
         let mut may_be_complete = false;
         let sending = async {
             let mut chunk = vec![0; CHUNK_BYTES_MAX];
@@ -194,7 +203,8 @@ impl StreamingCall<'_> {
                         "the backup cannot be written after {bytes} bytes: {error}"
                     ));
                 }
-                // This write fails only if the verifier has stopped at a fault, which is reported below.
+                // This write fails only if the verifier has stopped at a fault, which is reported
+                // below.
                 let _ = copy.write_all(&chunk).await;
                 bytes += chunk.len() as u64;
                 chunk = match self.next().await {

@@ -14,12 +14,13 @@ use crate::protocol::message::Reply;
 use crate::protocol::wire::{self, NONCE_BYTES};
 
 impl AdminClient {
-    /// Returns the address and the digest of each member's state, in the order of the configured addresses. All digests describe the same
-    /// log position, so replicas with different digests have diverged. The cluster keeps serving, and each member reads its whole state.
+    /// Returns the address and the digest of each member's state, in the order of the configured
+    /// addresses. All digests describe the same log position, so replicas with different digests
+    /// have diverged. The cluster keeps serving, and each member reads its whole state.
     ///
-    /// A state in memory is described by its [`digest`](consensus_api::StateMachine::digest), or else by its
-    /// [canonical snapshot](consensus_api::Snapshot::write_canonical). A state on disk needs
-    /// [`digest_view`](node::DiskStateMachine::digest_view).
+    /// A state in memory is described by its [`digest`](consensus_api::StateMachine::digest), or
+    /// else by its [canonical snapshot](consensus_api::Snapshot::write_canonical). A state on disk
+    /// needs [`digest_view`](node::DiskStateMachine::digest_view).
     ///
     /// # Errors
     /// The errors of [`noop_write`](Self::noop_write), which marks the position.

@@ -22,11 +22,12 @@ use crate::protocol::message::Reply;
 use crate::protocol::status;
 use crate::protocol::wire::{Call, WireError};
 
-/// Administers a cluster, whatever service it runs, through the [`ClientListener`](crate::ClientListener)s of its members.
+/// Administers a cluster, whatever service it runs, through the
+/// [`ClientListener`](crate::ClientListener)s of its members.
 ///
-/// Each change returns a result that states whether the change happened, at the latest after the members' `membership_timeout`. Any member
-/// accepts a request and forwards it to the leader. The client's credentials determine its permission: see
-/// [`ClientAccess`](crate::ClientAccess).
+/// Each change returns a result that states whether the change happened, at the latest after the
+/// members' `membership_timeout`. Any member accepts a request and forwards it to the leader. The
+/// client's credentials determine its permission: see [`ClientAccess`](crate::ClientAccess).
 ///
 /// ```no_run
 /// use quorate_client::{AdminClient, Secret};
@@ -46,14 +47,15 @@ pub struct AdminClient {
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout of a call that a member serves from its local state.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
-/// Timeout of other read-only calls. A change has no client-side timeout, because the members enforce their own.
+/// Timeout of other read-only calls. A change has no client-side timeout, because the members
+/// enforce their own.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 const NO_RESPONSE: &str = "the member has not responded; check the membership";
 const INVALID_RESPONSE: &str = "the member's response is invalid; check the membership";
 
 impl AdminClient {
-    /// Creates a client for the client listeners at `addresses` (`host:port`), with a secret if the members require it. An empty `cluster`
-    /// matches any cluster name.
+    /// Creates a client for the client listeners at `addresses` (`host:port`), with a secret if the
+    /// members require it. An empty `cluster` matches any cluster name.
     pub fn remote(
         cluster: impl Into<String>,
         addresses: impl IntoIterator<Item = impl Into<String>>,
@@ -63,7 +65,8 @@ impl AdminClient {
         Self::with_credentials(cluster, addresses, credentials)
     }
 
-    /// Creates a client like [`remote`](Self::remote), with a secret, TLS or a [custom dialer](ClientCredentials::dialer).
+    /// Creates a client like [`remote`](Self::remote), with a secret, TLS or a [custom
+    /// dialer](ClientCredentials::dialer).
     pub fn with_credentials(
         cluster: impl Into<String>,
         addresses: impl IntoIterator<Item = impl Into<String>>,
@@ -109,7 +112,8 @@ impl AdminClient {
         join_all(statuses).await
     }
 
-    /// Returns the address and the [cluster ID](node::Node::cluster_id) of each member, in the order of the configured addresses.
+    /// Returns the address and the [cluster ID](node::Node::cluster_id) of each member, in the
+    /// order of the configured addresses.
     pub async fn cluster_ids(&self) -> Vec<(&str, Result<Option<ClusterId>, Error>)> {
         let ids = self.members.iter().map(async |(address, remote)| {
             (
@@ -126,8 +130,9 @@ impl AdminClient {
         join_all(ids).await
     }
 
-    /// Returns the address and the state of [leader placement](node::Node::leader_placement) of each member, in the order of the configured
-    /// addresses. A member without a cluster ID reports no state.
+    /// Returns the address and the state of [leader placement](node::Node::leader_placement) of
+    /// each member, in the order of the configured addresses. A member without a cluster ID reports
+    /// no state.
     pub async fn leader_placements(&self) -> Vec<(&str, Result<Option<PlacementStatus>, Error>)> {
         let placements = self.members.iter().map(async |(address, remote)| {
             (
@@ -144,8 +149,8 @@ impl AdminClient {
         join_all(placements).await
     }
 
-    /// Returns the address and the groups of each host, in the order of the configured addresses. Groups are sorted by ID. A standalone node
-    /// has only group 0.
+    /// Returns the address and the groups of each host, in the order of the configured addresses.
+    /// Groups are sorted by ID. A standalone node has only group 0.
     pub async fn groups(&self) -> Vec<(&str, Result<Vec<GroupStatus>, Error>)> {
         let lists = self.members.iter().map(async |(address, remote)| {
             let host = remote.to_listener();
@@ -160,8 +165,8 @@ impl AdminClient {
     /// Returns the [health check](node::Node::health) of the first member that responds.
     ///
     /// # Errors
-    /// [`Error::NoLeader`] if no member is reachable. A member of a release without health checks closes the connection, which gives
-    /// [`Error::OutcomeUnknown`].
+    /// [`Error::NoLeader`] if no member is reachable. A member of a release without health checks
+    /// closes the connection, which gives [`Error::OutcomeUnknown`].
     pub async fn health(&self) -> Result<Health, Error> {
         let response = self.send_call(AdminCall::Health).await?;
         Health::decode(&response).map_err(|error| invalid(WireError(error.0)))
@@ -179,7 +184,8 @@ impl AdminClient {
     /// Adds a learner. See [`Node::add_learner`](node::Node::add_learner).
     ///
     /// # Errors
-    /// The errors of [`Node::add_learner`](node::Node::add_learner); [`Error::Refused`] if this client may not administer.
+    /// The errors of [`Node::add_learner`](node::Node::add_learner); [`Error::Refused`] if this
+    /// client may not administer.
     pub async fn add_learner(
         &self,
         node: impl Into<NodeId>,
@@ -248,10 +254,12 @@ impl AdminClient {
         self.change(AdminCall::TransferLeadership { to }).await
     }
 
-    /// Takes a snapshot on the first member that responds. Returns the index of the last entry in the snapshot.
+    /// Takes a snapshot on the first member that responds. Returns the index of the last entry in
+    /// the snapshot.
     ///
     /// # Errors
-    /// The errors of [`Node::take_snapshot`](node::Node::take_snapshot); [`Error::Refused`] if this client may not administer.
+    /// The errors of [`Node::take_snapshot`](node::Node::take_snapshot); [`Error::Refused`] if this
+    /// client may not administer.
     pub async fn take_snapshot(&self) -> Result<Index, Error> {
         let mut response = self.send_call(AdminCall::TakeSnapshot).await?;
         response
@@ -260,20 +268,23 @@ impl AdminClient {
             .map_err(|error| invalid(error.into()))
     }
 
-    /// Sends a write that changes nothing, to measure or to probe the cluster. See [`Node::propose_noop`](node::Node::propose_noop).
+    /// Sends a write that changes nothing, to measure or to probe the cluster. See
+    /// [`Node::propose_noop`](node::Node::propose_noop).
     ///
     /// # Errors
-    /// The errors of [`Node::propose`](node::Node::propose); [`Error::Refused`] if this client may not administer. A member before version
-    /// 0.1.2 closes the connection, which gives [`Error::OutcomeUnknown`]. Any member does so if `padding` is far larger than a command.
+    /// The errors of [`Node::propose`](node::Node::propose); [`Error::Refused`] if this client may
+    /// not administer. A member before version 0.1.2 closes the connection, which gives
+    /// [`Error::OutcomeUnknown`]. Any member does so if `padding` is far larger than a command.
     pub async fn noop_write(&self, padding: Bytes) -> Result<(), Error> {
         self.change(AdminCall::NoopWrite { padding }).await
     }
 
-    /// Sends a linearizable read that runs no query, to measure or to probe the cluster. Every permission allows it.
+    /// Sends a linearizable read that runs no query, to measure or to probe the cluster. Every
+    /// permission allows it.
     ///
     /// # Errors
-    /// The errors of [`Node::read`](node::Node::read). A member before version 0.1.2 closes the connection, which gives
-    /// [`Error::OutcomeUnknown`].
+    /// The errors of [`Node::read`](node::Node::read). A member before version 0.1.2 closes the
+    /// connection, which gives [`Error::OutcomeUnknown`].
     pub async fn noop_read(&self) -> Result<(), Error> {
         self.send_call(AdminCall::NoopRead).await.map(drop)
     }
@@ -282,7 +293,8 @@ impl AdminClient {
         self.send_call(call).await.map(drop)
     }
 
-    /// Tries the members in order until a member responds. A change is retried on the next member only if it certainly had no effect.
+    /// Tries the members in order until a member responds. A change is retried on the next member
+    /// only if it certainly had no effect.
     async fn send_call(&self, call: AdminCall) -> Result<Bytes, Error> {
         if call.address().len() > Membership::ADDRESS_BYTES_MAX {
             let reason = format!(
@@ -319,8 +331,8 @@ impl AdminClient {
     }
 }
 
-/// Classifies the error of a member. A member that is busy or has a full disk ends the call, because
-/// the operator needs to see that error, and a snapshot on the next member would hide it.
+/// Classifies the error of a member. A member that is busy or has a full disk ends the call,
+/// because the operator needs to see that error, and a snapshot on the next member would hide it.
 fn failure_kind(error: &Error) -> FailureKind {
     match error {
         Error::Busy { .. } | Error::StorageFull => FailureKind::Permanent,

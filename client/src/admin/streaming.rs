@@ -22,7 +22,8 @@ pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) const TIMED_OUT: &str = "has sent nothing for 30 s";
 pub(super) const CLOSED: &str = "closed the connection";
 
-/// A call with its own connection, on which the member sends chunks and heartbeats before its reply.
+/// A call with its own connection, on which the member sends chunks and heartbeats before its
+/// reply.
 pub(super) struct StreamingCall<'a> {
     pub(super) address: &'a str,
     pub(super) reader: Reader,

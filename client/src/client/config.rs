@@ -14,17 +14,20 @@ options! {
     /// ```
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct ClientConfig {
-        /// Timeout of a request, including retries on all members. A command whose outcome is still unknown then fails with
-        /// [`OutcomeUnknown`](consensus_api::Error::OutcomeUnknown). Set by [`request_timeout`](Self::request_timeout).
+        /// Timeout of a request, including retries on all members. A command whose outcome is still
+        /// unknown then fails with [`OutcomeUnknown`](consensus_api::Error::OutcomeUnknown). Set by
+        /// [`request_timeout`](Self::request_timeout).
         deadline: Duration = [30 s] in [1 ms ..],
-        /// Timeout of a single attempt. Should be a little longer than the nodes' own `request_timeout`. Set by
-        /// [`attempt_timeout`](Self::attempt_timeout).
+        /// Timeout of a single attempt. Should be a little longer than the nodes' own
+        /// `request_timeout`. Set by [`attempt_timeout`](Self::attempt_timeout).
         attempt_max: Duration = [7 s] in [1 ms ..],
-        /// Initial backoff after a failed attempt; doubles up to 1 s. There is no backoff after an unreachable or removed member, unless
-        /// all members are unavailable. Set by [`backoff`](Self::backoff).
+        /// Initial backoff after a failed attempt; doubles up to 1 s. There is no backoff after an
+        /// unreachable or removed member, unless all members are unavailable. Set by
+        /// [`backoff`](Self::backoff).
         pause: Duration = [20 ms] in [1 ms ..],
-        /// Idle time after which the replicas expire the session; the client then opens a new session. The replicas allow at most 7 days.
-        /// If a session expires before its first command arrives, the client requests a longer timeout. Set by
+        /// Idle time after which the replicas expire the session; the client then opens a new
+        /// session. The replicas allow at most 7 days. If a session expires before its first
+        /// command arrives, the client requests a longer timeout. Set by
         /// [`session_timeout`](Self::session_timeout).
         session_idle_max: Duration = [1 h] in [1 ms ..],
     }
@@ -49,7 +52,8 @@ impl ClientConfig {
         self.pause(backoff)
     }
 
-    /// Sets [`session_idle_max`](Self#structfield.session_idle_max), the idle time after which the session expires.
+    /// Sets [`session_idle_max`](Self#structfield.session_idle_max), the idle time after which the
+    /// session expires.
     #[must_use]
     pub fn session_timeout(self, timeout: Duration) -> Self {
         self.session_idle_max(timeout)

@@ -32,10 +32,12 @@ struct InFlight {
     last_reply_at: Mutex<Instant>,
 }
 
-/// A connection counts as dead if a request is abandoned after at least this duration, and no reply to any request arrived meanwhile.
+/// A connection counts as dead if a request is abandoned after at least this duration, and no reply
+/// to any request arrived meanwhile.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A connection to a member, with a reader task and a writer task. Replies are matched to requests by request number.
+/// A connection to a member, with a reader task and a writer task. Replies are matched to requests
+/// by request number.
 #[derive(Debug)]
 pub(crate) struct Connection {
     address: String,

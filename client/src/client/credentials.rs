@@ -5,8 +5,8 @@ use credentials::{ByteStream, Dialer, Secret, SharedDialer, Socket};
 #[cfg(feature = "tls")]
 use crate::client::tls::ClientTls;
 
-/// The credentials with which a client authenticates itself and the members: a secret, TLS, or both. The default has neither.
-/// The credentials also hold the client's [dialer](Self::dialer).
+/// The credentials with which a client authenticates itself and the members: a secret, TLS, or
+/// both. The default has neither. The credentials also hold the client's [dialer](Self::dialer).
 ///
 /// ```no_run
 /// use quorate_client::{ClientCredentials, Remote, Secret};
@@ -46,7 +46,8 @@ impl ClientCredentials {
         }
     }
 
-    /// Opens connections with `dialer` instead of TCP. The dialer alone interprets the members' addresses.
+    /// Opens connections with `dialer` instead of TCP. The dialer alone interprets the members'
+    /// addresses.
     #[must_use]
     pub fn dialer(self, dialer: impl Dialer) -> Self {
         Self {
@@ -55,7 +56,8 @@ impl ClientCredentials {
         }
     }
 
-    /// Selects the handshake that allows an empty cluster name. Members of version 0.1.0 do not support that handshake.
+    /// Selects the handshake that allows an empty cluster name. Members of version 0.1.0 do not
+    /// support that handshake.
     pub(crate) fn for_admin(self) -> Self {
         Self {
             is_admin: true,
@@ -63,7 +65,8 @@ impl ClientCredentials {
         }
     }
 
-    /// Runs the TLS handshake with the member at `address`, if TLS is configured. The error is a message for the user.
+    /// Runs the TLS handshake with the member at `address`, if TLS is configured. The error is a
+    /// message for the user.
     #[cfg_attr(
         not(feature = "tls"),
         allow(clippy::unused_async, reason = "with TLS there is more to do")

@@ -54,8 +54,9 @@ pub(crate) async fn dial(
 }
 
 impl Target<'_> {
-    /// Returns the first connection whose handshake succeeds. Attempts are staggered and overlap (Happy Eyeballs, RFC 8305), so a dead
-    /// address neither hides later addresses nor adds much latency.
+    /// Returns the first connection whose handshake succeeds. Attempts are staggered and overlap
+    /// (Happy Eyeballs, RFC 8305), so a dead address neither hides later addresses nor adds much
+    /// latency.
     async fn connect_first(
         &self,
         addresses: &[String],
@@ -122,7 +123,8 @@ mod tests {
 
     #[tokio::test]
     async fn dead_address_does_not_hide_live_address() {
-        // The OS accepts connections on both listeners, but only the second completes the handshake.
+        // The OS accepts connections on both listeners, but only the second completes the
+        // handshake.
         let [dead, live] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
         let addresses = [&dead, &live].map(|listener| listener.local_addr().unwrap().to_string());
         live.set_nonblocking(true).unwrap();

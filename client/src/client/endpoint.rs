@@ -9,8 +9,9 @@ use node::Node;
 use crate::protocol::message::{Reply, Request};
 use crate::query::run_query;
 
-/// A client's channel to a member. If a request may have been applied although its reply was lost, the error must be
-/// [`Error::OutcomeUnknown`]. Any other error means that the request was certainly not applied.
+/// A client's channel to a member. If a request may have been applied although its reply was lost,
+/// the error must be [`Error::OutcomeUnknown`]. Any other error means that the request was
+/// certainly not applied.
 #[async_trait]
 pub trait Endpoint: Send + Sync + 'static {
     /// Sends a request and waits for the reply.
@@ -22,7 +23,8 @@ pub trait Endpoint: Send + Sync + 'static {
     /// Returns the leader, as far as this endpoint knows.
     fn leader(&self) -> Option<NodeId>;
 
-    /// Returns why there is no leader, and the remedy, if the member's last reply included a reason.
+    /// Returns why there is no leader, and the remedy, if the member's last reply included a
+    /// reason.
     fn why_no_leader(&self) -> Option<String> {
         None
     }

@@ -16,15 +16,17 @@ use crate::protocol::wire::Call;
 const INVALID_RESPONSE: &str =
     "the member's response does not decode; build the client and the members with the same types";
 
-/// The client of an [`Extension`](crate::Extension) whose requests have the type `R`. Connects on the first request, and reconnects after
-/// a connection has ended. Concurrent requests share a connection.
+/// The client of an [`Extension`](crate::Extension) whose requests have the type `R`. Connects on
+/// the first request, and reconnects after a connection has ended. Concurrent requests share a
+/// connection.
 pub struct ExtensionClient<R> {
     members: Vec<Remote>,
     request: PhantomData<fn(R)>,
 }
 
 impl<R: ExtensionRequest> ExtensionClient<R> {
-    /// Creates a client for the client listeners at `addresses` (`host:port`). An empty `cluster` matches any cluster name.
+    /// Creates a client for the client listeners at `addresses` (`host:port`). An empty `cluster`
+    /// matches any cluster name.
     pub fn new(
         cluster: impl Into<String>,
         addresses: impl IntoIterator<Item = impl Into<String>>,
@@ -41,12 +43,14 @@ impl<R: ExtensionRequest> ExtensionClient<R> {
         }
     }
 
-    /// Sends `request` to the first member that admits this client, and waits for the response. The request is sent at most once. Only
-    /// connecting has a timeout.
+    /// Sends `request` to the first member that admits this client, and waits for the response. The
+    /// request is sent at most once. Only connecting has a timeout.
     ///
     /// # Errors
-    /// * An [unreachable](Error::is_unreachable) error if no member admits this client or serves the extension. The request was not sent.
-    /// * [`Error::Refused`] if this client lacks the permission, or the member cannot decode the request.
+    /// * An [unreachable](Error::is_unreachable) error if no member admits this client or serves
+    ///   the extension. The request was not sent.
+    /// * [`Error::Refused`] if this client lacks the permission, or the member cannot decode the
+    ///   request.
     /// * [`Error::Busy`] or [`Error::TooLarge`] if the member has dropped the response to a read.
     /// * [`Error::OutcomeUnknown`] if the request was sent, and no valid response arrived.
     pub fn call(
@@ -57,11 +61,13 @@ impl<R: ExtensionRequest> ExtensionClient<R> {
         async move { send(&self.members, &call?).await }
     }
 
-    /// Returns whether the first member that admits this client serves the extension. Every permission allows this call.
+    /// Returns whether the first member that admits this client serves the extension. Every
+    /// permission allows this call.
     ///
     /// # Errors
-    /// An [unreachable](Error::is_unreachable) error if no member admits this client. A member of a release without extensions closes the
-    /// connection, which gives such an error or [`Error::OutcomeUnknown`].
+    /// An [unreachable](Error::is_unreachable) error if no member admits this client. A member of a
+    /// release without extensions closes the connection, which gives such an error or
+    /// [`Error::OutcomeUnknown`].
     pub async fn is_served(&self) -> Result<bool, Error> {
         let listeners: Vec<Remote> = self.members.iter().map(Remote::to_listener).collect();
         let names: Vec<String> = send(&listeners, &Call::Admin(AdminCall::Extensions)).await?;

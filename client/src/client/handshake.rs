@@ -100,7 +100,8 @@ async fn read_admission(
     }
 }
 
-/// Sends a handshake message. Ignores write errors: the next read detects a closed connection, and returns the member's reason if any.
+/// Sends a handshake message. Ignores write errors: the next read detects a closed connection, and
+/// returns the member's reason if any.
 async fn send(stream: &mut Socket<ByteStream>, bytes: &[u8]) {
     let _ = write_flushed(stream, bytes).await;
 }

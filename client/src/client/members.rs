@@ -34,12 +34,14 @@ impl Members {
         self.preferred.load(Ordering::Relaxed)
     }
 
-    /// Returns the member at `position` modulo the number of members, or `None` if the list is empty.
+    /// Returns the member at `position` modulo the number of members, or `None` if the list is
+    /// empty.
     pub(crate) fn at(&self, position: usize) -> Option<Member> {
         self.with_list(|known| known.get(position % known.len().max(1)).cloned())
     }
 
-    /// Records that `member` accepted a command. The next command goes first to the leader that `member` reported, or else to `member`.
+    /// Records that `member` accepted a command. The next command goes first to the leader that
+    /// `member` reported, or else to `member`.
     pub(crate) fn record_accepted(&self, (member, endpoint): &Member) {
         let position = self.with_list(|known| {
             let position_of = |id: NodeId| known.iter().position(|(member, _)| *member == id);

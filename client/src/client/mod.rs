@@ -38,12 +38,15 @@ use crate::client::remote::Remote;
 use crate::client::session::{SequenceGuard, Session};
 use crate::protocol::message::{Reply, Request, encode};
 
-/// A client of a cluster that replicates `S`. Cheap to clone; clones share one session and can be used concurrently.
+/// A client of a cluster that replicates `S`. Cheap to clone; clones share one session and can be
+/// used concurrently.
 ///
-/// The client gives each command a sequence number and tries the members in order, starting with the last known leader. The replicas apply
-/// each sequence number once. A command that returns a response was therefore applied exactly once, despite lost responses, restarts and
-/// leader changes. A command that returns an error was applied at most once; see [`Error::may_have_happened`]. Dropping the future abandons
-/// the command, which is then applied at most once. Concurrent commands may be applied in any order.
+/// The client gives each command a sequence number and tries the members in order, starting with
+/// the last known leader. The replicas apply each sequence number once. A command that returns a
+/// response was therefore applied exactly once, despite lost responses, restarts and leader
+/// changes. A command that returns an error was applied at most once; see
+/// [`Error::may_have_happened`]. Dropping the future abandons the command, which is then applied at
+/// most once. Concurrent commands may be applied in any order.
 ///
 /// Reads are distributed over the members round-robin.
 ///
@@ -79,7 +82,8 @@ const RESPONSE_UNDECODABLE: &str = LostResponse::Undecodable.to_text();
 const SESSION_GONE: &str = "the session ended while the command was in flight";
 
 impl<S: Queryable> Client<S> {
-    /// Creates a client for a group on the hosts at these addresses (`host:port`). For a secret or TLS see [`Remote::members_of_group`].
+    /// Creates a client for a group on the hosts at these addresses (`host:port`). For a secret or
+    /// TLS see [`Remote::members_of_group`].
     pub fn of_group(
         cluster: impl Into<String>,
         group: impl Into<GroupId>,
@@ -92,8 +96,9 @@ impl<S: Queryable> Client<S> {
         )
     }
 
-    /// Creates a client with an [`Endpoint`] for each member: from [`Remote::members`] for TCP, from
-    /// [`InProcess::members`](crate::InProcess::members) for nodes in this process, or your own. Connections are opened on first use.
+    /// Creates a client with an [`Endpoint`] for each member: from [`Remote::members`] for TCP,
+    /// from [`InProcess::members`](crate::InProcess::members) for nodes in this process, or your
+    /// own. Connections are opened on first use.
     ///
     /// If an option is out of range, every request fails with an error that names the option.
     pub fn with_config(
@@ -116,9 +121,10 @@ impl<S: Queryable> Client<S> {
 
     /// Replaces the member list of this client and its clones.
     ///
-    /// The session continues: a command in flight keeps its sequence number and is applied once, whichever member receives it next. Members
-    /// do not know each other's client addresses, so the operator must update the clients after adding the new members and before stopping
-    /// the old members.
+    /// The session continues: a command in flight keeps its sequence number and is applied once,
+    /// whichever member receives it next. Members do not know each other's client addresses, so the
+    /// operator must update the clients after adding the new members and before stopping the old
+    /// members.
     ///
     /// ```no_run
     /// # use consensus_api::Queryable;
@@ -134,15 +140,18 @@ impl<S: Queryable> Client<S> {
     /// Applies a command exactly once.
     ///
     /// # Errors
-    /// [`Error`] states whether the command may have been applied. [`Error::OutcomeUnknown`] means that no member reported the outcome within
-    /// the [request timeout](ClientConfig::request_timeout). [`Error::Stopped`] states why no member was reached ([`Error::is_unreachable`]).
+    /// [`Error`] states whether the command may have been applied. [`Error::OutcomeUnknown`] means
+    /// that no member reported the outcome within the [request
+    /// timeout](ClientConfig::request_timeout). [`Error::Stopped`] states why no member was reached
+    /// ([`Error::is_unreachable`]).
     pub async fn execute(&self, command: &S::Command) -> Result<S::Response, Error> {
         let (index, response) = self.shared.execute_boxed(encode(command)?).await?;
         self.shared.written.fetch_max(index.0, Ordering::Relaxed);
         S::Response::decode(response).map_err(|error| undecodable(&error, RESPONSE_UNDECODABLE))
     }
 
-    /// Runs a linearizable query: the result reflects all writes that were acknowledged before the call.
+    /// Runs a linearizable query: the result reflects all writes that were acknowledged before the
+    /// call.
     ///
     /// # Errors
     /// [`Error`]; a query changes nothing, so it is safe to retry.
@@ -160,19 +169,20 @@ impl<S: Queryable> Client<S> {
         S::Answer::decode(response).map_err(|error| undecodable(&error, reason))
     }
 
-    /// Returns the read level for read-your-writes: a query at this level sees all writes of this client, on any member.
+    /// Returns the read level for read-your-writes: a query at this level sees all writes of this
+    /// client, on any member.
     pub fn own_writes(&self) -> ReadLevel {
         ReadLevel::AtLeast(Index(self.shared.written.load(Ordering::Relaxed)))
     }
 
-    /// Returns why the cluster has no leader, and the remedy, as last reported by a member. Complements [`Error::NoLeader`], which has no
-    /// field for the reason.
+    /// Returns why the cluster has no leader, and the remedy, as last reported by a member.
+    /// Complements [`Error::NoLeader`], which has no field for the reason.
     pub fn why_no_leader(&self) -> Option<String> {
         self.shared.members.why_no_leader()
     }
 
-    /// Closes the session, if there is a session. The replicas then drop its cached responses at once instead of after the session timeout.
-    /// No command may be in flight.
+    /// Closes the session, if there is a session. The replicas then drop its cached responses at
+    /// once instead of after the session timeout. No command may be in flight.
     ///
     /// # Errors
     /// [`Error`] when no member accepted the request; the session then expires.
@@ -228,7 +238,8 @@ impl Shared {
                     self.discard_session(&session, &attempts).await?;
                 }
                 Err(Error::SessionExpired { .. }) => {
-                    // If the deadline passes first, the next command finds the expired session and discards it.
+                    // If the deadline passes first, the next command finds the expired session and
+                    // discards it.
                     let _ = self.discard_session(&session, &attempts).await;
                     return Err(Error::OutcomeUnknown {
                         reason: SESSION_GONE,
@@ -245,7 +256,8 @@ impl Shared {
         }
     }
 
-    /// Retries a command under the same sequence number until a member replies or the request fails.
+    /// Retries a command under the same sequence number until a member replies or the request
+    /// fails.
     async fn send_command(
         &self,
         session: &Session,
@@ -283,7 +295,8 @@ impl Shared {
         if let Some(session) = &*current {
             return Ok(session.clone());
         }
-        // A session may expire before its first command arrives. Each new session must outlast all earlier attempts, or that could repeat forever.
+        // A session may expire before its first command arrives. Each new session must outlast all
+        // earlier attempts, or that could repeat forever.
         let idle_max = self.config.session_idle_max.max(attempts.elapsed());
         let idle_max_ms = u64::try_from(idle_max.as_millis()).unwrap_or(u64::MAX);
         let id = loop {
@@ -314,7 +327,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Locks the session slot. Another command may hold the lock until its own deadline while it opens a session.
+    /// Locks the session slot. Another command may hold the lock until its own deadline while it
+    /// opens a session.
     async fn current_session(
         &self,
         attempts: &Attempts,

@@ -17,11 +17,12 @@ use crate::protocol::keepalive::disable_user_timeout;
 use crate::protocol::message::{Reply, Request};
 use crate::protocol::wire::{Call, Destination};
 
-/// The [`Endpoint`] of a member's client listener, over TCP or a [custom dialer](ClientCredentials::dialer). Connects on the first
-/// request, and reconnects after the connection has ended.
+/// The [`Endpoint`] of a member's client listener, over TCP or a [custom
+/// dialer](ClientCredentials::dialer). Connects on the first request, and reconnects after the
+/// connection has ended.
 ///
-/// After a slow failed attempt to connect, the member counts as unresponsive. Requests then fail at once, and the endpoint reconnects in
-/// the background until the member responds.
+/// After a slow failed attempt to connect, the member counts as unresponsive. Requests then fail at
+/// once, and the endpoint reconnects in the background until the member responds.
 #[derive(Debug)]
 pub struct Remote {
     inner: Arc<RemoteInner>,
@@ -29,7 +30,8 @@ pub struct Remote {
     leader: Mutex<Option<NodeId>>,
     /// The member's last explanation of a missing leader.
     no_leader: Mutex<Option<String>>,
-    /// Set if no member of the list has a valid address, so that requests are refused at once instead of retried.
+    /// Set if no member of the list has a valid address, so that requests are refused at once
+    /// instead of retried.
     address_error: Option<String>,
 }
 
@@ -43,20 +45,23 @@ struct RemoteInner {
     connect_timeout: Duration,
     /// Locked while a task connects.
     connection: Arc<AsyncMutex<Option<Arc<Connection>>>>,
-    /// The time of the last slow failed attempt to connect. Cleared by an attempt that succeeds or fails quickly.
+    /// The time of the last slow failed attempt to connect. Cleared by an attempt that succeeds or
+    /// fails quickly.
     unresponsive_since: Mutex<Option<Instant>>,
     /// The error of the last attempt to connect, if its handshake failed.
     handshake_failure: Mutex<Option<Error>>,
 }
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// A member is unresponsive if connecting failed after at least this duration. A member that refuses at once delays no request.
+/// A member is unresponsive if connecting failed after at least this duration. A member that
+/// refuses at once delays no request.
 const UNRESPONSIVE_AFTER: Duration = Duration::from_millis(100);
 /// Backoff before an unresponsive member is dialled again.
 const UNRESPONSIVE_BACKOFF: Duration = Duration::from_secs(1);
 
 impl Remote {
-    /// Creates the endpoint of the member of `cluster` whose client listener is at `address` (`host:port`).
+    /// Creates the endpoint of the member of `cluster` whose client listener is at `address`
+    /// (`host:port`).
     pub fn new(cluster: impl Into<String>, address: impl Into<String>) -> Self {
         Self::with_timeout(
             CONNECT_TIMEOUT,
@@ -66,7 +71,8 @@ impl Remote {
         )
     }
 
-    /// Creates an endpoint like [`new`](Self::new), for a member that [requires a secret](crate::ClientAccess). Authentication is mutual.
+    /// Creates an endpoint like [`new`](Self::new), for a member that [requires a
+    /// secret](crate::ClientAccess). Authentication is mutual.
     pub fn with_secret(
         cluster: impl Into<String>,
         address: impl Into<String>,
@@ -75,7 +81,8 @@ impl Remote {
         Self::with_credentials(cluster, address, secret)
     }
 
-    /// Creates an endpoint like [`new`](Self::new), with a secret, TLS or a [custom dialer](ClientCredentials::dialer).
+    /// Creates an endpoint like [`new`](Self::new), with a secret, TLS or a [custom
+    /// dialer](ClientCredentials::dialer).
     pub fn with_credentials(
         cluster: impl Into<String>,
         address: impl Into<String>,
@@ -147,7 +154,8 @@ impl Remote {
         }
     }
 
-    /// Returns the endpoint of another group at the same address, with its own connection. The default is group 0.
+    /// Returns the endpoint of another group at the same address, with its own connection. The
+    /// default is group 0.
     #[must_use]
     pub fn in_group(&self, group: impl Into<GroupId>) -> Self {
         self.with_destination(Destination::Group(group.into()))
@@ -176,7 +184,8 @@ impl Remote {
         )
     }
 
-    /// Returns an endpoint for each pair of node ID and client address, for [`Client::with_config`](crate::Client::with_config).
+    /// Returns an endpoint for each pair of node ID and client address, for
+    /// [`Client::with_config`](crate::Client::with_config).
     pub fn members(
         cluster: impl Into<String>,
         members: impl IntoIterator<Item = (impl Into<NodeId>, impl Into<String>)>,
@@ -184,7 +193,8 @@ impl Remote {
         Self::members_with_credentials(cluster, members, ClientCredentials::default())
     }
 
-    /// Returns endpoints like [`members`](Self::members), for members that [require a secret](crate::ClientAccess).
+    /// Returns endpoints like [`members`](Self::members), for members that [require a
+    /// secret](crate::ClientAccess).
     pub fn members_with_secret(
         cluster: impl Into<String>,
         members: impl IntoIterator<Item = (impl Into<NodeId>, impl Into<String>)>,
@@ -193,7 +203,8 @@ impl Remote {
         Self::members_with_credentials(cluster, members, secret)
     }
 
-    /// Returns endpoints like [`members`](Self::members), with a secret, TLS or a [custom dialer](ClientCredentials::dialer).
+    /// Returns endpoints like [`members`](Self::members), with a secret, TLS or a [custom
+    /// dialer](ClientCredentials::dialer).
     pub fn members_with_credentials(
         cluster: impl Into<String>,
         members: impl IntoIterator<Item = (impl Into<NodeId>, impl Into<String>)>,
@@ -202,7 +213,8 @@ impl Remote {
         Self::members_of_group(cluster, GroupId::ZERO, members, credentials)
     }
 
-    /// Returns endpoints like [`members_with_credentials`](Self::members_with_credentials), for `group` on these hosts.
+    /// Returns endpoints like [`members_with_credentials`](Self::members_with_credentials), for
+    /// `group` on these hosts.
     pub fn members_of_group(
         cluster: impl Into<String>,
         group: impl Into<GroupId>,
@@ -245,7 +257,8 @@ impl Remote {
             })
     }
 
-    /// Returns the open connection, dialling if needed. Fails at once while the member is unresponsive.
+    /// Returns the open connection, dialling if needed. Fails at once while the member is
+    /// unresponsive.
     async fn connection(&self) -> Result<Arc<Connection>, Error> {
         let inner = &self.inner;
         let unresponsive = || {
@@ -303,7 +316,8 @@ impl Remote {
                 reason: problem.clone(),
             });
         }
-        // After a connection failure, the member's last explanation of a missing leader is out of date.
+        // After a connection failure, the member's last explanation of a missing leader is out of
+        // date.
         let clear_reason = |error| {
             *lock(&self.no_leader) = None;
             error
@@ -315,7 +329,8 @@ impl Remote {
         reply
     }
 
-    /// Records the member's explanation of a missing leader. Logs a reason once, however many requests fail with that reason.
+    /// Records the member's explanation of a missing leader. Logs a reason once, however many
+    /// requests fail with that reason.
     fn record_no_leader_reason(&self, reason: Option<String>) {
         let mut known = lock(&self.no_leader);
         if *known != reason {
@@ -396,7 +411,8 @@ mod tests {
     use crate::protocol::stream::read_frame;
     use crate::protocol::wire::{self, MAGIC, WELCOME};
 
-    /// The request is refused only if all addresses are invalid: otherwise another member may respond.
+    /// The request is refused only if all addresses are invalid: otherwise another member may
+    /// respond.
     #[tokio::test]
     async fn invalid_address_fails_at_once() {
         let ask = async |members: &[(u64, &str)]| {

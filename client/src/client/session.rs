@@ -46,7 +46,8 @@ impl Session {
         }
     }
 
-    /// Returns the number below which all commands are finished or abandoned, so that the replicas can drop their cached responses.
+    /// Returns the number below which all commands are finished or abandoned, so that the replicas
+    /// can drop their cached responses.
     pub(crate) fn acknowledged(&self) -> u64 {
         lock(&self.sequences).lowest_outstanding()
     }
@@ -59,14 +60,16 @@ impl Drop for SequenceGuard<'_> {
     }
 }
 
-/// Allocator of sequence numbers, which tracks the unfinished commands. Numbers start at 1 and are never reused.
+/// Allocator of sequence numbers, which tracks the unfinished commands. Numbers start at 1 and are
+/// never reused.
 #[derive(Debug, Default)]
 struct Sequences {
     newest: u64,
     outstanding: BTreeSet<u64>,
 }
 
-/// Maximum distance between a new number and the lowest unfinished number: half of what the replicas allow.
+/// Maximum distance between a new number and the lowest unfinished number: half of what the
+/// replicas allow.
 const WINDOW: u64 = 512;
 
 impl Sequences {

@@ -35,8 +35,8 @@ impl Queryable for Sum {
     }
 }
 
-/// An endpoint that opens only a single session and fails every command with `SessionExpired`. The first command fails after
-/// `FIRST_REPLY_DELAY`.
+/// An endpoint that opens only a single session and fails every command with `SessionExpired`. The
+/// first command fails after `FIRST_REPLY_DELAY`.
 #[derive(Default)]
 struct ExpiringSessions {
     opened: AtomicU64,
@@ -95,7 +95,8 @@ async fn expired_session_reopening_respects_deadline() {
     assert!(second.await.unwrap().is_err());
 }
 
-/// An endpoint with a fixed round-trip time. Records the expiry of each session, which follows the timeout that the client requested.
+/// An endpoint with a fixed round-trip time. Records the expiry of each session, which follows the
+/// timeout that the client requested.
 struct HighLatency {
     round_trip: Duration,
     expiries: std::sync::Mutex<Vec<Instant>>,

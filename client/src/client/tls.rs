@@ -19,7 +19,8 @@ use tokio_rustls::rustls::{AlertDescription, CertificateError, ClientConfig, Err
 use crate::protocol::reloadable::{Reloadable, Sources};
 use crate::protocol::wire::PROTOCOL;
 
-/// Client-side TLS settings. The member's certificate must be signed by the given CA and name the dialled host, as with HTTPS.
+/// Client-side TLS settings. The member's certificate must be signed by the given CA and name the
+/// dialled host, as with HTTPS.
 ///
 /// ```no_run
 /// use quorate_client::{ClientCredentials, ClientTls, Remote, Secret};
@@ -32,8 +33,8 @@ use crate::protocol::wire::PROTOCOL;
 /// # Ok(()) }
 /// ```
 ///
-/// To renew certificates, keep a clone and call [`reload`](Self::reload) on it. That reloads the files of all clones, including files that
-/// were added after cloning.
+/// To renew certificates, keep a clone and call [`reload`](Self::reload) on it. That reloads the
+/// files of all clones, including files that were added after cloning.
 #[derive(Clone, Debug)]
 pub struct ClientTls {
     files: Reloadable<Files>,
@@ -75,7 +76,8 @@ impl ClientTls {
         })
     }
 
-    /// Adds a client certificate, to which the member may [grant a permission](crate::ListenerTls::admit).
+    /// Adds a client certificate, to which the member may [grant a
+    /// permission](crate::ListenerTls::admit).
     ///
     /// # Errors
     /// If a file cannot be read, or the key does not match the certificate.
@@ -121,16 +123,18 @@ impl ClientTls {
         })
     }
 
-    /// Reloads the files. New connections use the new certificates; existing connections are not affected.
+    /// Reloads the files. New connections use the new certificates; existing connections are not
+    /// affected.
     ///
     /// # Errors
-    /// If a file is invalid, or a certificate has expired or is not valid yet; nothing changes then.
+    /// If a file is invalid, or a certificate has expired or is not valid yet; nothing changes
+    /// then.
     pub fn reload(&self) -> Result<(), TransportError> {
         self.files.reload(|_| ())
     }
 
-    /// Runs the TLS handshake on a connection to a custom listener that calls [`ListenerTls::accept`](crate::ListenerTls::accept). `address`
-    /// is the dialled address.
+    /// Runs the TLS handshake on a connection to a custom listener that calls
+    /// [`ListenerTls::accept`](crate::ListenerTls::accept). `address` is the dialled address.
     ///
     /// # Errors
     /// If one side does not accept the other's certificate, or the listener does not use TLS.
@@ -147,7 +151,8 @@ impl ClientTls {
             .map_err(TransportError)
     }
 
-    /// Runs the TLS handshake with a member. `host` is the host in the member's address. The error is a message for the user.
+    /// Runs the TLS handshake with a member. `host` is the host in the member's address. The error
+    /// is a message for the user.
     pub(crate) async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         stream: S,
@@ -194,8 +199,8 @@ impl Sources for Files {
     }
 }
 
-/// Returns a message for the user if `error` is a rejected certificate or a TLS alert. The member's rejection of the client's certificate
-/// may surface only at the client's first read.
+/// Returns a message for the user if `error` is a rejected certificate or a TLS alert. The member's
+/// rejection of the client's certificate may surface only at the client's first read.
 pub(crate) fn refusal_in(error: &io::Error) -> Option<String> {
     Some(match error.get_ref()?.downcast_ref::<Error>()? {
         Error::InvalidCertificate(problem @ CertificateError::NotValidForNameContext { .. }) => {

@@ -35,7 +35,8 @@ pub(crate) enum AdminCall {
     Backup {
         is_local: bool,
     },
-    /// Starts a restore. After the first reply the client sends the chunks of a backup, and then gets a second reply.
+    /// Starts a restore. After the first reply the client sends the chunks of a backup, and then
+    /// gets a second reply.
     Restore,
     /// Asks whether the node waits for a backup.
     AwaitsBackup,
@@ -49,9 +50,11 @@ pub(crate) enum AdminCall {
     NoopRead,
     /// Runs a health check.
     Health,
-    /// Lists the names of the extensions that a listener serves. Valid only on a connection to the listener itself.
+    /// Lists the names of the extensions that a listener serves. Valid only on a connection to the
+    /// listener itself.
     Extensions,
-    /// Requests the digest of the state after the no-op write with `marker`. The member sends a chunk once it expects that write.
+    /// Requests the digest of the state after the no-op write with `marker`. The member sends a
+    /// chunk once it expects that write.
     Digest {
         marker: [u8; 16],
     },

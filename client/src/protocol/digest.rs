@@ -5,7 +5,8 @@ use consensus_api::{Index, NodeId, Wire, wire};
 
 use crate::protocol::wire::WireError;
 
-/// The digest of a member's state. Returned by [`AdminClient::digests`](crate::AdminClient::digests).
+/// The digest of a member's state. Returned by
+/// [`AdminClient::digests`](crate::AdminClient::digests).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct ReplicaDigest {

@@ -12,13 +12,15 @@ use node::Status;
 use crate::protocol::status::RoleName;
 use crate::protocol::wire::WireError;
 
-/// Summary of a group's replica on a host. Returned by [`AdminClient::groups`](crate::AdminClient::groups).
+/// Summary of a group's replica on a host. Returned by
+/// [`AdminClient::groups`](crate::AdminClient::groups).
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct GroupStatus {
     /// The ID of the group.
     pub group: GroupId,
-    /// The role of the replica. `None` if the host has a log for the group but the listener does not serve it; the fields below are then unset.
+    /// The role of the replica. `None` if the host has a log for the group but the listener does
+    /// not serve it; the fields below are then unset.
     pub role: Option<Role>,
     /// The leader, as far as the replica knows.
     pub leader: Option<NodeId>,

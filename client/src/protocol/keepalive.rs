@@ -11,12 +11,14 @@ const PROBE_AFTER: Duration = Duration::from_secs(30);
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 #[cfg(unix)]
 const PROBES: u32 = 3;
-/// `TCP_USER_TIMEOUT`: the connection is closed when sent data stays unacknowledged for this duration.
+/// `TCP_USER_TIMEOUT`: the connection is closed when sent data stays unacknowledged for this
+/// duration.
 #[cfg(any(target_os = "linux", target_os = "android"))]
 const USER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Enables TCP keepalive, so that the OS closes the connection within 1 minute after the peer's machine has disappeared. For custom
-/// listeners: a [`ClientListener`](crate::ClientListener) does this for each of its clients.
+/// Enables TCP keepalive, so that the OS closes the connection within 1 minute after the peer's
+/// machine has disappeared. For custom listeners: a [`ClientListener`](crate::ClientListener) does
+/// this for each of its clients.
 pub fn enable_keepalive(stream: &TcpStream) {
     let socket = SockRef::from(stream);
     let probes = TcpKeepalive::new()
@@ -35,8 +37,8 @@ pub(crate) fn enable_keepalive_if_tcp(stream: &ByteStream) {
     stream.as_tcp().inspect(|stream| enable_keepalive(stream));
 }
 
-/// Disables `TCP_USER_TIMEOUT`, so that the peer may stop reading indefinitely. A backup may go to a slow disk or network, and the OS would
-/// treat a live peer that does not read as dead.
+/// Disables `TCP_USER_TIMEOUT`, so that the peer may stop reading indefinitely. A backup may go to
+/// a slow disk or network, and the OS would treat a live peer that does not read as dead.
 pub(crate) fn disable_user_timeout(stream: &ByteStream) {
     #[cfg(any(target_os = "linux", target_os = "android"))]
     let _ = stream

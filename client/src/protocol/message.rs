@@ -1,4 +1,5 @@
-//! [`Request`] and [`Reply`]: the messages between a client and a member, independent of the transport.
+//! [`Request`] and [`Reply`]: the messages between a client and a member, independent of the
+//! transport.
 
 use bytes::{Bytes, BytesMut};
 use consensus_api::{Error, Index, Payload, SessionOp};

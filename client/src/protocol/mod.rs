@@ -1,4 +1,5 @@
-//! The client protocol: messages, their wire format, and the socket and TLS support that both sides use.
+//! The client protocol: messages, their wire format, and the socket and TLS support that both sides
+//! use.
 
 pub(crate) mod admin_call;
 pub(crate) mod digest;

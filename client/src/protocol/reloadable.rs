@@ -20,8 +20,9 @@ pub(crate) trait Sources: Clone {
 /// A configuration with its sources.
 type Source<S> = Mutex<(S, <S as Sources>::Loaded)>;
 
-/// A configuration, linked to all live configurations derived from the same original. The whole family is reloaded together. An addition
-/// affects only the configuration that it was made to: a CA that grants admin rights on one listener must not grant them on another.
+/// A configuration, linked to all live configurations derived from the same original. The whole
+/// family is reloaded together. An addition affects only the configuration that it was made to: a
+/// CA that grants admin rights on one listener must not grant them on another.
 #[derive(Clone, Debug)]
 pub(crate) struct Reloadable<S: Sources> {
     current: Arc<Source<S>>,
@@ -57,7 +58,8 @@ impl<S: Sources> Reloadable<S> {
         Ok(Self { current, family })
     }
 
-    /// Applies `change` to the sources of the whole family and reloads them. If any source is invalid, nothing changes.
+    /// Applies `change` to the sources of the whole family and reloads them. If any source is
+    /// invalid, nothing changes.
     pub(crate) fn reload(&self, change: impl Fn(&mut S)) -> Result<(), TransportError> {
         let family: Vec<_> = lock(&self.family)
             .iter()

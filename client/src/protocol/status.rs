@@ -1,6 +1,7 @@
 //! The wire encoding of a [`Status`].
 //!
-//! All numbers are little-endian; a text is its length as u32 and UTF-8; a list is its length as u32 and its items.
+//! All numbers are little-endian; a text is its length as u32 and UTF-8; a list is its length as
+//! u32 and its items.
 //!
 //! ```text
 //! u64 node   text engine   text role   u64 round, u64 node of the generation   u8 0, or u8 1 and u64 leader
@@ -228,7 +229,8 @@ fn put_name(name: &'static str, out: &mut BytesMut) {
     Bytes::from(name).put(out);
 }
 
-/// Maximum number of interned engine names. The names are leaked, so a member must not be able to exhaust the client's memory with them.
+/// Maximum number of interned engine names. The names are leaked, so a member must not be able to
+/// exhaust the client's memory with them.
 const ENGINES_MAX: usize = 64;
 const ENGINE_BYTES_MAX: usize = 64;
 

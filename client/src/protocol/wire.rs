@@ -74,7 +74,8 @@ pub(crate) const HEADER_BYTES: usize = 8;
 pub(crate) const RESPONSE_BYTES_MAX: usize = 64 << 20;
 /// Maximum number of backup bytes in a frame.
 pub(crate) const CHUNK_BYTES_MAX: usize = 64 << 10;
-/// Interval of the empty chunks that a node sends as heartbeats while it takes a snapshot or restores a backup.
+/// Interval of the empty chunks that a node sends as heartbeats while it takes a snapshot or
+/// restores a backup.
 pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 /// Frame kind of a reply.
 const REPLY: u8 = 3;
@@ -129,7 +130,8 @@ impl From<Request> for Call {
 /// The leader that the member knows, and the result of a call.
 pub(crate) type CallResult = (Option<NodeId>, Result<Reply, Error>);
 
-/// Maximum length in bytes of the explanation of a missing leader. The limit keeps a `NoLeader` reply small.
+/// Maximum length in bytes of the explanation of a missing leader. The limit keeps a `NoLeader`
+/// reply small.
 const REASON_BYTES_MAX: usize = 192;
 
 /// Decodes length and checksum from a frame header.

@@ -14,10 +14,11 @@ use crate::protocol::wire::MAGIC;
 #[cfg(feature = "tls")]
 use crate::server::tls::ListenerTls;
 
-/// The access policy of a [`ClientListener`](crate::ClientListener): which clients are admitted, and with which [`Permission`].
+/// The access policy of a [`ClientListener`](crate::ClientListener): which clients are admitted,
+/// and with which [`Permission`].
 ///
-/// By default there is no secret: every client may read and write, and no client may administer. Once a secret is added, clients without
-/// a secret are refused.
+/// By default there is no secret: every client may read and write, and no client may administer.
+/// Once a secret is added, clients without a secret are refused.
 ///
 /// ```no_run
 /// # use consensus_api::Queryable;
@@ -31,8 +32,9 @@ use crate::server::tls::ListenerTls;
 /// # Ok(()) }
 /// ```
 ///
-/// Secrets are never sent. A secret does not protect against an attacker who can modify connections: nothing after the handshake is
-/// authenticated, and nothing is encrypted. Where that matters, use TLS (feature `tls`).
+/// Secrets are never sent. A secret does not protect against an attacker who can modify
+/// connections: nothing after the handshake is authenticated, and nothing is encrypted. Where that
+/// matters, use TLS (feature `tls`).
 #[derive(Clone, Debug)]
 pub struct ClientAccess {
     secrets: Vec<(Permission, Secret)>,
@@ -65,23 +67,25 @@ impl Default for ClientAccess {
 const DEMANDS_TLS: &str = "it demands TLS; give the client the certificate of its authority";
 
 impl ClientAccess {
-    /// Grants `permission` to clients that know `secret`. Use a different secret for each permission. A permission can have several
-    /// secrets. Keep a clone of `secret` to [rotate](Secret#rotation) it without a restart.
+    /// Grants `permission` to clients that know `secret`. Use a different secret for each
+    /// permission. A permission can have several secrets. Keep a clone of `secret` to
+    /// [rotate](Secret#rotation) it without a restart.
     #[must_use]
     pub fn secret(mut self, permission: Permission, secret: Secret) -> Self {
         self.secrets.push((permission, secret));
         self
     }
 
-    /// Grants `permission` to clients without a secret. Useful while a running service gets its first secrets, or where only operators
-    /// can reach the listener.
+    /// Grants `permission` to clients without a secret. Useful while a running service gets its
+    /// first secrets, or where only operators can reach the listener.
     #[must_use]
     pub fn anonymous(mut self, permission: Permission) -> Self {
         self.anonymous = Some(permission);
         self
     }
 
-    /// Requires TLS of every client. Client certificates grant the permissions that were set with [`ListenerTls::admit`].
+    /// Requires TLS of every client. Client certificates grant the permissions that were set with
+    /// [`ListenerTls::admit`].
     #[cfg(feature = "tls")]
     #[must_use]
     pub fn tls(self, tls: ListenerTls) -> Self {
@@ -91,8 +95,8 @@ impl ClientAccess {
         }
     }
 
-    /// Tells a client that lacks `permission` which credential it needs. `name` is a noun phrase, such as "the secret in the member's
-    /// --admin-secret-file".
+    /// Tells a client that lacks `permission` which credential it needs. `name` is a noun phrase,
+    /// such as "the secret in the member's --admin-secret-file".
     #[must_use]
     pub fn credential_name(mut self, permission: Permission, name: impl Into<String>) -> Self {
         self.credential_names.insert(permission, name.into());
@@ -117,7 +121,8 @@ impl ClientAccess {
         )
     }
 
-    /// Returns the reason for refusing a call that needs `required` to a client that has only `granted`.
+    /// Returns the reason for refusing a call that needs `required` to a client that has only
+    /// `granted`.
     pub(crate) fn denial(&self, granted: Permission, required: Permission) -> String {
         let name = self.credential_names.get(&required);
         let name = name.map_or(
@@ -161,8 +166,9 @@ impl ClientAccess {
             .or_else(|| has_no_credentials.then_some(Permission::Write))
     }
 
-    /// Runs the TLS handshake on an accepted connection, if TLS is configured. A plaintext connection is returned unchanged, so that the
-    /// protocol handshake can refuse the client with a reason.
+    /// Runs the TLS handshake on an accepted connection, if TLS is configured. A plaintext
+    /// connection is returned unchanged, so that the protocol handshake can refuse the client with
+    /// a reason.
     #[cfg_attr(
         not(feature = "tls"),
         allow(clippy::unused_async, reason = "with TLS there is more to do")
@@ -183,7 +189,8 @@ impl ClientAccess {
         Ok(Socket::Plain(stream))
     }
 
-    /// Returns the permission that the client has without a secret, or the reason for refusing the client.
+    /// Returns the permission that the client has without a secret, or the reason for refusing the
+    /// client.
     #[cfg_attr(
         not(feature = "tls"),
         allow(clippy::unnecessary_wraps, reason = "TLS may be demanded")
@@ -203,7 +210,8 @@ impl ClientAccess {
         Ok(self.anonymous_permission())
     }
 
-    /// Verifies a client's proof. Returns the highest permission of the matching secrets, and the key for the server's own proof.
+    /// Verifies a client's proof. Returns the highest permission of the matching secrets, and the
+    /// key for the server's own proof.
     pub(crate) fn proven(
         &self,
         proof: &[u8],

@@ -43,7 +43,8 @@ impl<D, E> AnyHost for Host<D, E> {
     }
 }
 
-/// Returns the node's status with its peer connections. For a group the host owns the connections, and operators need them before a removal.
+/// Returns the node's status with its peer connections. For a group the host owns the connections,
+/// and operators need them before a removal.
 fn status_with_connections(node: &AnyNode, host: Option<&dyn AnyHost>) -> Status {
     let mut status = node.status();
     if let Some(host) = host.filter(|_| status.connections.is_empty()) {
@@ -61,7 +62,8 @@ pub(crate) fn no_leader_reason<T>(node: &AnyNode, reply: &Result<T, Error>) -> O
         .then(|| node.status().why_no_leader())?
 }
 
-/// Executes an admin call on `node`, which forwards to the leader if necessary. Returns the encoded result.
+/// Executes an admin call on `node`, which forwards to the leader if necessary. Returns the encoded
+/// result.
 pub(crate) async fn execute_admin_call(
     call: AdminCall,
     node: &AnyNode,
@@ -122,7 +124,8 @@ pub(crate) async fn execute_admin_call(
     .map(|()| Bytes::new())
 }
 
-/// Streams a backup of `node` in chunks. The reply that follows the chunks reports whether the backup is complete.
+/// Streams a backup of `node` in chunks. The reply that follows the chunks reports whether the
+/// backup is complete.
 pub(crate) async fn send_backup(
     node: &AnyNode,
     is_local: bool,
@@ -143,7 +146,8 @@ pub(crate) async fn send_backup(
         .map(drop)
 }
 
-/// Returns the encoded digest of the state at `marker`. Sends a chunk once the node expects the marker, and heartbeats from then on.
+/// Returns the encoded digest of the state at `marker`. Sends a chunk once the node expects the
+/// marker, and heartbeats from then on.
 async fn send_digest(
     node: &AnyNode,
     marker: [u8; 16],
@@ -166,7 +170,8 @@ async fn send_digest(
     join(digest, send_chunks(from, number, replies)).await.0
 }
 
-/// Queues the bytes of `from` as chunks, and an empty chunk whenever `HEARTBEAT_INTERVAL` passes without data.
+/// Queues the bytes of `from` as chunks, and an empty chunk whenever `HEARTBEAT_INTERVAL` passes
+/// without data.
 pub(crate) async fn send_chunks(
     mut from: DuplexStream,
     number: u64,

@@ -1,4 +1,5 @@
-//! [`RequestBudget`] and [`ResponseBudget`]: memory limits shared by all connections of a client listener.
+//! [`RequestBudget`] and [`ResponseBudget`]: memory limits shared by all connections of a client
+//! listener.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -8,11 +9,12 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::protocol::wire::OVERHEAD_BYTES;
 
-/// Maximum size in bytes of a small request or response. A connection reads this many bytes of a request before it reserves budget.
+/// Maximum size in bytes of a small request or response. A connection reads this many bytes of a
+/// request before it reserves budget.
 pub(crate) const SMALL_BYTES_MAX: usize = 64 << 10;
 
-/// Memory budget for requests in flight. Half is reserved for small requests. A small request is read completely before it reserves
-/// budget, so a slow sender cannot hold that half.
+/// Memory budget for requests in flight. Half is reserved for small requests. A small request is
+/// read completely before it reserves budget, so a slow sender cannot hold that half.
 pub(crate) struct RequestBudget {
     half_bytes: u32,
     small: Arc<Semaphore>,
@@ -34,7 +36,8 @@ impl RequestBudget {
         }
     }
 
-    /// Reserves `bytes`, waiting for capacity. A request larger than its half of the budget reserves the whole half.
+    /// Reserves `bytes`, waiting for capacity. A request larger than its half of the budget
+    /// reserves the whole half.
     pub(crate) async fn reserve(&self, bytes: usize) -> Option<RequestPermit> {
         let half = if bytes <= SMALL_BYTES_MAX {
             &self.small
@@ -48,8 +51,9 @@ impl RequestBudget {
     }
 }
 
-/// Memory budget for responses that clients have not read yet. A response is already in memory, so it never waits: it gets a reservation
-/// or is dropped. Half is reserved for small responses, so that large unread responses do not affect other clients.
+/// Memory budget for responses that clients have not read yet. A response is already in memory, so
+/// it never waits: it gets a reservation or is dropped. Half is reserved for small responses, so
+/// that large unread responses do not affect other clients.
 #[derive(Clone)]
 pub(crate) struct ResponseBudget {
     pub(crate) bytes_max: usize,
@@ -72,8 +76,9 @@ impl ResponseBudget {
         }
     }
 
-    /// Reserves `bytes`, unless that half of the budget is exhausted. The last reservation may exceed the limit, because a steady stream of
-    /// responses would otherwise starve the largest responses.
+    /// Reserves `bytes`, unless that half of the budget is exhausted. The last reservation may
+    /// exceed the limit, because a steady stream of responses would otherwise starve the largest
+    /// responses.
     pub(crate) fn reserve(&self, bytes: usize) -> Option<ResponsePermit> {
         let waiting_bytes = if bytes <= SMALL_BYTES_MAX {
             &self.small

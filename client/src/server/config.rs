@@ -18,33 +18,41 @@ options! {
     pub struct ClientListenerConfig {
         /// Maximum number of connections. Further connections are refused with a reason.
         connections_max: usize = [1024] in [1 ..],
-        /// Maximum number of concurrent requests per connection; further requests wait in the socket. A single request is always allowed.
+        /// Maximum number of concurrent requests per connection; further requests wait in the
+        /// socket. A single request is always allowed.
         requests_max: usize = [128] in [0 ..],
-        /// Memory budget in bytes for all requests in flight; further requests wait in their sockets. Half is for requests over 64 KiB. A
-        /// request reserves budget once it, or its first 64 KiB, has been received. 1 small and 1 large request are always allowed.
+        /// Memory budget in bytes for all requests in flight; further requests wait in their
+        /// sockets. Half is for requests over 64 KiB. A request reserves budget once it, or its
+        /// first 64 KiB, has been received. 1 small and 1 large request are always allowed.
         bytes_max: usize = [64 MiB] in [0 ..],
-        /// Memory budget in bytes for all responses that clients have not read yet. Half is for responses over 64 KiB. A response whose
-        /// half is exhausted is dropped, and its client retries.
+        /// Memory budget in bytes for all responses that clients have not read yet. Half is for
+        /// responses over 64 KiB. A response whose half is exhausted is dropped, and its client
+        /// retries.
         answers_bytes_max: usize = [64 MiB] in [0 ..],
-        /// Idle timeout: a connection without requests for this duration is closed. Set by [`idle_timeout`](Self::idle_timeout).
+        /// Idle timeout: a connection without requests for this duration is closed. Set by
+        /// [`idle_timeout`](Self::idle_timeout).
         idle_max: Duration = [10 min] in [1 ms ..],
-        /// I/O timeout of each of these steps: the handshake, reading the first 64 KiB of a request that has begun, reading the remainder,
-        /// and writing a response. Set by [`io_timeout`](Self::io_timeout).
+        /// I/O timeout of each of these steps: the handshake, reading the first 64 KiB of a request
+        /// that has begun, reading the remainder, and writing a response. Set by
+        /// [`io_timeout`](Self::io_timeout).
         frame_max: Duration = [10 s] in [1 ms ..],
-        /// Address at which clients reach this listener, as `host:port`. Health checks report it, and the clients of partitions and the
-        /// program `quorate` find the member by it. The default is the bound address; `0.0.0.0` stands for the host of the peer address.
+        /// Address at which clients reach this listener, as `host:port`. Health checks report it,
+        /// and the clients of partitions and the program `quorate` find the member by it. The
+        /// default is the bound address; `0.0.0.0` stands for the host of the peer address.
         advertised_address: Option<String> = [None] in [any],
     }
 }
 
 impl ClientListenerConfig {
-    /// Sets [`idle_max`](Self#structfield.idle_max), the time after which a connection without requests is closed.
+    /// Sets [`idle_max`](Self#structfield.idle_max), the time after which a connection without
+    /// requests is closed.
     #[must_use]
     pub fn idle_timeout(self, timeout: Duration) -> Self {
         self.idle_max(timeout)
     }
 
-    /// Sets [`frame_max`](Self#structfield.frame_max), the timeout of the handshake and of reading or writing a frame.
+    /// Sets [`frame_max`](Self#structfield.frame_max), the timeout of the handshake and of reading
+    /// or writing a frame.
     #[must_use]
     pub fn io_timeout(self, timeout: Duration) -> Self {
         self.frame_max(timeout)

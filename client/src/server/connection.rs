@@ -1,4 +1,5 @@
-//! Serves an admitted connection: reads its requests within the listener's limits, runs a [`Handler`] for each, and writes the replies.
+//! Serves an admitted connection: reads its requests within the listener's limits, runs a
+//! [`Handler`] for each, and writes the replies.
 
 #[cfg(test)]
 mod tests;
@@ -64,7 +65,8 @@ pub(crate) struct Caller<'a> {
 /// The result of a call, before it is encoded.
 pub(crate) struct Handled {
     pub(crate) result: CallResult,
-    /// Whether the call changes nothing, so that a client may repeat the call if the reply is dropped.
+    /// Whether the call changes nothing, so that a client may repeat the call if the reply is
+    /// dropped.
     pub(crate) is_read_only: bool,
     /// The reply's share of the response budget, if it is reserved already.
     pub(crate) reserved: Option<ResponsePermit>,
@@ -117,7 +119,8 @@ impl<H: Handler> Service for H {
     }
 }
 
-/// Reads requests and spawns a task for each, up to `requests_max` at a time, until the connection ends.
+/// Reads requests and spawns a task for each, up to `requests_max` at a time, until the connection
+/// ends.
 async fn read_requests(
     mut reader: Reader,
     handler: &Arc<impl Handler>,
@@ -164,7 +167,8 @@ async fn read_requests(
                         },
                     )
                     .await;
-                // Released now, because a client that does not read must not delay the requests of others.
+                // Released now, because a client that does not read must not delay the requests of
+                // others.
                 drop(permit);
                 let reason = no_leader_reason.unwrap_or_default();
                 outgoing(
@@ -193,7 +197,8 @@ async fn read_requests(
     }
 }
 
-/// Returns the reply to a request whose handler panicked. The node may have received a write before the panic.
+/// Returns the reply to a request whose handler panicked. The node may have received a write before
+/// the panic.
 fn after_panic(number: u64, is_read_only: bool) -> Outgoing {
     let error = if is_read_only {
         Error::Refused {
@@ -215,7 +220,8 @@ pub(crate) const UNCOUNTED_BYTES_MAX: usize = 256;
 pub(crate) const NOT_READ: &str =
     "the response budget is exhausted, because clients have not read earlier responses";
 
-/// Encodes a reply. If the response budget is exhausted, encodes an error instead, and the client retries.
+/// Encodes a reply. If the response budget is exhausted, encodes an error instead, and the client
+/// retries.
 pub(crate) fn outgoing(
     number: u64,
     is_read_only: bool,
@@ -245,7 +251,8 @@ pub(crate) fn outgoing(
     )
 }
 
-/// Reads the next request frame. Returns `None` if the connection is closed or idle, or the frame is invalid.
+/// Reads the next request frame. Returns `None` if the connection is closed or idle, or the frame
+/// is invalid.
 async fn next_frame(
     reader: &mut Reader,
     limits: &Limits,
@@ -273,7 +280,8 @@ async fn next_frame(
     }
     let mut contents = vec![0; len.min(SMALL_BYTES_MAX)];
     with_timeout(limits.config.frame_max, reader.read_exact(&mut contents)).await?;
-    // Reserve only after the first bytes: a client that announces a large frame and sends little must not hold budget.
+    // Reserve only after the first bytes: a client that announces a large frame and sends little
+    // must not hold budget.
     let permit = limits.requests.reserve(len).await?;
     with_timeout(
         limits.config.frame_max,
@@ -284,7 +292,8 @@ async fn next_frame(
     Some((contents.into(), permit))
 }
 
-/// Timeout of each 64 KiB of a large request. A client that stalls loses its connection, which frees its budget.
+/// Timeout of each 64 KiB of a large request. A client that stalls loses its connection, which
+/// frees its budget.
 const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Reads the remainder of a request until `contents` has `len` bytes.
@@ -306,7 +315,8 @@ async fn write(
 ) {
     let mut is_for_backup = false;
     while let Some((frame, reservation)) = queue.recv().await {
-        // A backup may go to a slow disk or network, and holds little memory meanwhile, so it gets the longer timeout.
+        // A backup may go to a slow disk or network, and holds little memory meanwhile, so it gets
+        // the longer timeout.
         is_for_backup |= matches!(reservation, Reservation::Chunk(_));
         let max = if is_for_backup {
             config.idle_max

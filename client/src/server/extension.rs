@@ -16,8 +16,9 @@ const NAMES_NO_GROUP: &str = "the connection names an extension; name the group 
 const UNSENDABLE: &str =
     "the request was executed, but its response is too large or cannot be encoded";
 
-/// A service with its own requests on a [`ClientListener`](crate::ClientListener). The listener authenticates the clients, checks the
-/// permission of each request, and applies its limits. Clients use an [`ExtensionClient`](crate::ExtensionClient).
+/// A service with its own requests on a [`ClientListener`](crate::ClientListener). The listener
+/// authenticates the clients, checks the permission of each request, and applies its limits.
+/// Clients use an [`ExtensionClient`](crate::ExtensionClient).
 ///
 /// ```no_run
 /// use quorate_client::{ClientCredentials, ClientListener, Extension, ExtensionClient, ExtensionRequest, Permission};
@@ -59,13 +60,16 @@ pub trait Extension: Send + Sync + 'static {
     /// The request type, which also names the extension.
     type Request: ExtensionRequest;
 
-    /// Returns the maximum size in bytes of an encoded request. A much larger request closes the connection.
+    /// Returns the maximum size in bytes of an encoded request. A much larger request closes the
+    /// connection.
     fn request_bytes_max(&self) -> usize;
 
-    /// Returns the permission that `request` requires. A request that requires only [`Permission::Read`] must be safe to repeat.
+    /// Returns the permission that `request` requires. A request that requires only
+    /// [`Permission::Read`] must be safe to repeat.
     fn permission(&self, request: &Self::Request) -> Permission;
 
-    /// Executes a request of a client that has the permission `granted`. The future is dropped if the connection ends.
+    /// Executes a request of a client that has the permission `granted`. The future is dropped if
+    /// the connection ends.
     fn handle(
         &self,
         request: Self::Request,
@@ -84,7 +88,8 @@ impl<E: Extension> ExtensionService<E> {
         Self { extension, access }
     }
 
-    /// Decodes and authorizes a call. Returns the request and the permission that it requires, or the reason for refusing the call.
+    /// Decodes and authorizes a call. Returns the request and the permission that it requires, or
+    /// the reason for refusing the call.
     fn admit(&self, call: Call, granted: Permission) -> Result<(E::Request, Permission), String> {
         let Call::Extension(request) = call else {
             return Err(NAMES_NO_GROUP.to_owned());
@@ -132,7 +137,8 @@ impl<E: Extension> Handler for ExtensionService<E> {
     }
 }
 
-/// Encodes a response. If that fails after a request that may have had an effect, the error is `OutcomeUnknown`.
+/// Encodes a response. If that fails after a request that may have had an effect, the error is
+/// `OutcomeUnknown`.
 fn encode_response(response: &impl Payload, is_read_only: bool) -> Result<Bytes, Error> {
     let encoded = encode(response).and_then(|bytes| match bytes.len() {
         ..=RESPONSE_BYTES_MAX => Ok(bytes),

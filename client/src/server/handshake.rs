@@ -1,6 +1,7 @@
 //! The server side of the handshake. [`wire`](crate::protocol::wire) specifies the bytes.
 //!
-//! With a secret, each side proves knowledge of the secret by a MAC over both sides' first messages, which each hold a fresh nonce.
+//! With a secret, each side proves knowledge of the secret by a MAC over both sides' first
+//! messages, which each hold a fresh nonce.
 
 use std::io;
 
@@ -37,10 +38,11 @@ const OTHER_PROTOCOL: &str =
 /// The first byte of a TLS connection.
 const TLS_HANDSHAKE: u8 = 0x16;
 
-/// Runs the server side of the handshake for a member of `cluster`. Returns the client's permission and connection permit, or `None` if
-/// the client was refused.
+/// Runs the server side of the handshake for a member of `cluster`. Returns the client's permission
+/// and connection permit, or `None` if the client was refused.
 ///
-/// `take_permit` receives the requested destination after authentication, and may refuse the client with a reason.
+/// `take_permit` receives the requested destination after authentication, and may refuse the client
+/// with a reason.
 pub(crate) async fn server_handshake<P>(
     stream: &mut Socket<ByteStream>,
     cluster: &str,
@@ -140,7 +142,8 @@ async fn read_more<'a>(
     Ok(&hello[start..])
 }
 
-/// Reads the destination, which follows the cluster's name in `hello` if the handshake has a destination.
+/// Reads the destination, which follows the cluster's name in `hello` if the handshake has a
+/// destination.
 async fn read_destination(
     stream: &mut Socket<ByteStream>,
     hello: &mut Vec<u8>,
@@ -308,7 +311,8 @@ mod tests {
         assert_eq!(outcome, Err(UNPROVEN.to_owned()));
     }
 
-    /// Returns a client's first message, and the client's error when the member closes the connection, as an older member would.
+    /// Returns a client's first message, and the client's error when the member closes the
+    /// connection, as an older member would.
     async fn hello_of(
         destination: Destination,
         credentials: ClientCredentials,
@@ -387,7 +391,8 @@ mod tests {
         }
     }
 
-    /// Feeds arbitrary bytes to both sides of the handshake. Returns whether the member and the client accepted them.
+    /// Feeds arbitrary bytes to both sides of the handshake. Returns whether the member and the
+    /// client accepted them.
     fn handshake_with_noise(to_member: &[u8], to_client: &[u8]) -> [bool; 2] {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()

@@ -35,11 +35,13 @@ use crate::server::handshake::{FULL, server_handshake};
 use crate::server::managed_groups::ManagedGroups;
 use crate::server::service::{GroupService, QueryFn, query_fn};
 
-/// The server for the clients of a node, or of all groups of a host. Serves requests until it is dropped.
+/// The server for the clients of a node, or of all groups of a host. Serves requests until it is
+/// dropped.
 ///
-/// Open a listener with [`ClientListenerConfig::open`] on a TCP port, or with [`ClientListenerConfig::serve`] on other connections.
-/// [`ClientAccess`] sets authentication and encryption. The access policy and the limits apply to all groups together. Invalid input
-/// closes the connection.
+/// Open a listener with [`ClientListenerConfig::open`] on a TCP port, or with
+/// [`ClientListenerConfig::serve`] on other connections. [`ClientAccess`] sets authentication and
+/// encryption. The access policy and the limits apply to all groups together. Invalid input closes
+/// the connection.
 pub struct ClientListener {
     address: SocketAddr,
     shared: Arc<Shared>,
@@ -66,7 +68,8 @@ impl ClientListenerConfig {
     /// Opens a client listener on a node. With port 0 the OS chooses a port.
     ///
     /// # Errors
-    /// The OS error, such as an address in use; or [`InvalidInput`](io::ErrorKind::InvalidInput) if an option is out of range.
+    /// The OS error, such as an address in use; or [`InvalidInput`](io::ErrorKind::InvalidInput) if
+    /// an option is out of range.
     pub async fn open<S: Queryable, D: 'static>(
         self,
         address: impl ToSocketAddrs,
@@ -89,7 +92,8 @@ impl ClientListenerConfig {
         self.serve(TcpListener::bind(address).await?, node, access)
     }
 
-    /// Opens a client listener for a host. The listener serves the groups that are [added](ClientListener::add_group) to it.
+    /// Opens a client listener for a host. The listener serves the groups that are
+    /// [added](ClientListener::add_group) to it.
     ///
     /// # Errors
     /// The errors of [`open`](Self::open).
@@ -102,11 +106,12 @@ impl ClientListenerConfig {
         self.serve_host(TcpListener::bind(address).await?, host, access)
     }
 
-    /// Opens a client listener on a node, for connections that the service supplies: a bound `TcpListener` or `UnixListener` of tokio, or
-    /// any other [`Incoming`].
+    /// Opens a client listener on a node, for connections that the service supplies: a bound
+    /// `TcpListener` or `UnixListener` of tokio, or any other [`Incoming`].
     ///
     /// # Errors
-    /// [`InvalidInput`](io::ErrorKind::InvalidInput) if an option is out of range; another error outside a tokio runtime.
+    /// [`InvalidInput`](io::ErrorKind::InvalidInput) if an option is out of range; another error
+    /// outside a tokio runtime.
     pub fn serve<S: Queryable, D: 'static>(
         self,
         incoming: impl Into<Incoming>,
@@ -146,7 +151,8 @@ impl ClientListenerConfig {
         })
     }
 
-    /// Opens a client listener like [`open_on_host`](Self::open_on_host), for connections that the service supplies.
+    /// Opens a client listener like [`open_on_host`](Self::open_on_host), for connections that the
+    /// service supplies.
     ///
     /// # Errors
     /// The errors of [`serve`](Self::serve).
@@ -175,16 +181,19 @@ impl ClientListenerConfig {
 }
 
 impl ClientListener {
-    /// Returns the address that the listener is bound to, or `0.0.0.0:0` if its connections do not come from a TCP listener.
+    /// Returns the address that the listener is bound to, or `0.0.0.0:0` if its connections do not
+    /// come from a TCP listener.
     pub const fn local_addr(&self) -> SocketAddr {
         self.address
     }
 
-    /// Serves the clients that request the [group](Node::group) of `node`. The groups of a listener may have different state machines.
-    /// An earlier node of that group is replaced, and its clients reconnect.
+    /// Serves the clients that request the [group](Node::group) of `node`. The groups of a listener
+    /// may have different state machines. An earlier node of that group is replaced, and its
+    /// clients reconnect.
     ///
     /// # Errors
-    /// [`Error::Refused`] if the node belongs to another cluster or host than the listener, or to the group `u32::MAX`.
+    /// [`Error::Refused`] if the node belongs to another cluster or host than the listener, or to
+    /// the group `u32::MAX`.
     pub fn add_group<S: Queryable, D: 'static>(&self, node: Node<S, D>) -> Result<(), Error> {
         let Shared {
             cluster, node: id, ..
@@ -203,18 +212,20 @@ impl ClientListener {
         Ok(())
     }
 
-    /// Serves the requests of `extension` to its [`ExtensionClient`](crate::ExtensionClient)s. Replaces an extension of the same name for
-    /// new connections.
+    /// Serves the requests of `extension` to its [`ExtensionClient`](crate::ExtensionClient)s.
+    /// Replaces an extension of the same name for new connections.
     pub fn add_extension<E: Extension>(&self, extension: E) {
         let service = ExtensionService::new(extension, self.shared.access.clone());
         lock(&self.shared.extensions).insert(E::Request::EXTENSION, Arc::new(service));
     }
 
-    /// Lets operators inspect groups that an extension manages. `find` returns the current node of a group on this listener's host.
+    /// Lets operators inspect groups that an extension manages. `find` returns the current node of
+    /// a group on this listener's host.
     ///
-    /// A client can read the status, the members and the health of such a group, take a snapshot and transfer its leadership. Commands,
-    /// queries, backups and membership changes are refused, because they would bypass the extension. To report this listener in
-    /// the health checks of such a group, add [`health_check`](Self::health_check) to its node.
+    /// A client can read the status, the members and the health of such a group, take a snapshot
+    /// and transfer its leadership. Commands, queries, backups and membership changes are refused,
+    /// because they would bypass the extension. To report this listener in the health checks of
+    /// such a group, add [`health_check`](Self::health_check) to its node.
     pub fn add_managed_groups<S: StateMachine, D: 'static>(
         &self,
         find: impl Fn(GroupId) -> Option<Node<S, D>> + Send + Sync + 'static,
@@ -234,18 +245,20 @@ impl ClientListener {
         lock(managed).push(Arc::new(groups));
     }
 
-    /// Returns a check for [`Node::add_health_check`] that reports the address and the certificates of this listener.
-    /// [`add_group`](Self::add_group) adds this check automatically.
+    /// Returns a check for [`Node::add_health_check`] that reports the address and the certificates
+    /// of this listener. [`add_group`](Self::add_group) adds this check automatically.
     pub fn health_check(&self) -> impl Fn(&mut Findings) + Send + Sync + use<> {
         self.shared.health_check()
     }
 
-    /// Returns the name of the cluster and the ID of the node or host that the listener was opened on.
+    /// Returns the name of the cluster and the ID of the node or host that the listener was opened
+    /// on.
     pub fn member(&self) -> (&ClusterName, NodeId) {
         (&self.shared.cluster, self.shared.node)
     }
 
-    /// Stops serving `group`: closes its connections, refuses new connections, and drops its node. Returns whether the group was served.
+    /// Stops serving `group`: closes its connections, refuses new connections, and drops its node.
+    /// Returns whether the group was served.
     pub fn remove_group(&self, group: impl Into<GroupId>) -> bool {
         let removed = lock(&self.shared.served).remove(&group.into());
         removed.inspect(|service| service.close()).is_some()
@@ -338,7 +351,8 @@ impl Shared {
         replaced.inspect(|service| service.close());
     }
 
-    /// Returns the service for `destination`, `None` for the listener itself, or the reason for refusing the client.
+    /// Returns the service for `destination`, `None` for the listener itself, or the reason for
+    /// refusing the client.
     fn service(&self, destination: Destination) -> Result<Option<Arc<dyn Service>>, String> {
         let service = match destination {
             Destination::Listener => return Ok(None),
@@ -393,7 +407,8 @@ impl Shared {
         }
     }
 
-    /// Serves a connection to the listener itself, which can only list the groups and the extensions. Every permission allows that.
+    /// Serves a connection to the listener itself, which can only list the groups and the
+    /// extensions. Every permission allows that.
     async fn serve_lists(&self, mut socket: Socket<ByteStream>) -> Option<()> {
         let Limits {
             config, responses, ..

@@ -44,7 +44,8 @@ impl ManagedGroups {
     }
 }
 
-/// Serves a connection to a managed group. Each call looks up the node, because the extension may remove or replace the node.
+/// Serves a connection to a managed group. Each call looks up the node, because the extension may
+/// remove or replace the node.
 struct ManagedGroup {
     groups: Arc<ManagedGroups>,
     group: GroupId,
@@ -101,7 +102,8 @@ impl Handler for ManagedGroup {
     }
 }
 
-/// Returns whether `call` changes neither the state nor the membership, and returns no part of the state.
+/// Returns whether `call` changes neither the state nor the membership, and returns no part of the
+/// state.
 const fn keeps_state_and_members(call: &AdminCall) -> bool {
     call.is_read_only()
         || matches!(

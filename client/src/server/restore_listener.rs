@@ -35,13 +35,15 @@ use crate::server::handshake::server_handshake;
 
 /// Timeout of the handshake, of reading the first call, and of writing a reply.
 const IO_TIMEOUT: Duration = Duration::from_secs(10);
-/// Idle timeout of an upload. Generous, because the sender's disk may be slow, and TCP keepalive detects a dead machine earlier.
+/// Idle timeout of an upload. Generous, because the sender's disk may be slow, and TCP keepalive
+/// detects a dead machine earlier.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 const AWAITING_BACKUP: &str = "this node waits for a backup to restore; send the backup with `quorate restore FILE`, or start it without a restore";
 
-/// A listener that receives the backup from which a new cluster is bootstrapped. An operator sends the backup with `quorate restore FILE` or
-/// [`AdminClient::restore`](crate::AdminClient::restore). Only the service can decode its state, so the service opens this listener instead
-/// of starting its node, for example when it is run with `--restore`:
+/// A listener that receives the backup from which a new cluster is bootstrapped. An operator sends
+/// the backup with `quorate restore FILE` or [`AdminClient::restore`](crate::AdminClient::restore).
+/// Only the service can decode its state, so the service opens this listener instead of starting
+/// its node, for example when it is run with `--restore`:
 ///
 /// ```no_run
 /// # use consensus_api::{Engine, LogStorage, StateMachine, StorageError};
@@ -55,7 +57,8 @@ const AWAITING_BACKUP: &str = "this node waits for a backup to restore; send the
 /// # Ok(state) }
 /// ```
 ///
-/// Then start the node with the same log and the returned state. If the new cluster has several initial members, send each the same backup.
+/// Then start the node with the same log and the returned state. If the new cluster has several
+/// initial members, send each the same backup.
 ///
 /// A restore requires [`Permission::Administer`], which no client has by default.
 #[derive(Debug)]
@@ -67,8 +70,8 @@ pub struct RestoreListener {
     accepting: JoinHandle<()>,
 }
 
-/// The byte stream of an uploaded backup. If the connection breaks before the end of the backup, reading fails with
-/// [`UnexpectedEof`](io::ErrorKind::UnexpectedEof).
+/// The byte stream of an uploaded backup. If the connection breaks before the end of the backup,
+/// reading fails with [`UnexpectedEof`](io::ErrorKind::UnexpectedEof).
 #[derive(Debug)]
 pub struct BackupUpload {
     from: DuplexStream,
@@ -88,7 +91,8 @@ impl AsyncRead for BackupUpload {
         let has_ended =
             matches!(read, Poll::Ready(Ok(()))) && bytes.filled().len() == before && capacity > 0;
         if has_ended && !self.is_complete.load(Acquire) {
-            // Without the end marker the operator is told that the restore failed. So the restore must fail, even if no byte is missing.
+            // Without the end marker the operator is told that the restore failed. So the restore
+            // must fail, even if no byte is missing.
             let problem = "the connection to the operator broke before the end";
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::UnexpectedEof, problem)));
         }
@@ -110,7 +114,8 @@ impl RestoreListener {
     /// Listens for admin clients. `cluster` is the name of the new cluster.
     ///
     /// # Errors
-    /// The OS error, such as an address in use; or [`InvalidInput`](io::ErrorKind::InvalidInput) for an invalid cluster name.
+    /// The OS error, such as an address in use; or [`InvalidInput`](io::ErrorKind::InvalidInput)
+    /// for an invalid cluster name.
     pub async fn open(
         address: impl ToSocketAddrs,
         cluster: &str,
@@ -122,7 +127,8 @@ impl RestoreListener {
     /// Listens like [`open`](Self::open), for connections that the service supplies.
     ///
     /// # Errors
-    /// [`InvalidInput`](io::ErrorKind::InvalidInput) for an invalid cluster name; another error outside a tokio runtime.
+    /// [`InvalidInput`](io::ErrorKind::InvalidInput) for an invalid cluster name; another error
+    /// outside a tokio runtime.
     pub fn serve(
         incoming: impl Into<Incoming>,
         cluster: &str,
@@ -173,15 +179,18 @@ impl RestoreListener {
         })
     }
 
-    /// Returns the address that the listener is bound to, or `0.0.0.0:0` if its connections do not come from a TCP listener.
+    /// Returns the address that the listener is bound to, or `0.0.0.0:0` if its connections do not
+    /// come from a TCP listener.
     pub const fn local_addr(&self) -> SocketAddr {
         self.address
     }
 
-    /// Waits for a backup of the cluster `old`, and initializes the log of `node` from it. `node` is among the new cluster's initial `members`.
-    /// Returns the state machine with which to start the node.
+    /// Waits for a backup of the cluster `old`, and initializes the log of `node` from it. `node`
+    /// is among the new cluster's initial `members`. Returns the state machine with which to start
+    /// the node.
     ///
-    /// `open_log` and `machine` are called for each upload. If [`restore_backup`] refuses a backup, the operator receives the reason and may retry.
+    /// `open_log` and `machine` are called for each upload. If [`restore_backup`] refuses a backup,
+    /// the operator receives the reason and may retry.
     pub async fn begin<E: Engine, S: StateMachine, L: LogStorage>(
         self,
         old: &str,
@@ -202,8 +211,8 @@ impl RestoreListener {
         self.restore(restore).await
     }
 
-    /// Passes each uploaded backup to `restore`, which calls [`restore_backup`], until a restore succeeds. The operator receives the outcome,
-    /// and may retry after a refusal.
+    /// Passes each uploaded backup to `restore`, which calls [`restore_backup`], until a restore
+    /// succeeds. The operator receives the outcome, and may retry after a refusal.
     pub async fn restore<T>(
         mut self,
         mut restore: impl AsyncFnMut(BackupUpload) -> Result<T, BackupError>,
@@ -265,7 +274,8 @@ impl Drop for RestoreListener {
     }
 }
 
-/// Runs the handshake and reads the first call. Returns the connection if the call starts a restore; replies to any other call.
+/// Runs the handshake and reads the first call. Returns the connection if the call starts a
+/// restore; replies to any other call.
 async fn run_handshake(
     stream: ByteStream,
     cluster: &ClusterName,
@@ -329,7 +339,8 @@ impl Upload {
         )
     }
 
-    /// Sends the final reply, and waits until the client closes the connection. Closing first with unread bytes could discard the reply.
+    /// Sends the final reply, and waits until the client closes the connection. Closing first with
+    /// unread bytes could discard the reply.
     async fn end(mut self, outcome: Result<Bytes, Error>) {
         if self.reply(outcome).await {
             let _ = timeout(IO_TIMEOUT, copy(&mut self.reader, &mut sink())).await;
@@ -354,7 +365,8 @@ async fn receive(reader: &mut Reader, mut to: DuplexStream, is_complete: &Atomic
     }
 }
 
-/// Runs `work`, and meanwhile sends empty chunks as heartbeats, so that the admin client does not time out.
+/// Runs `work`, and meanwhile sends empty chunks as heartbeats, so that the admin client does not
+/// time out.
 async fn with_heartbeats<T>(work: impl Future<Output = T>, writer: &mut Writer, number: u64) -> T {
     let mut work = pin!(work);
     loop {

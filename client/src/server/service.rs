@@ -56,7 +56,8 @@ pub(crate) struct GroupService {
 }
 
 impl GroupService {
-    /// Creates the service. `report` adds the listener's address and certificates to the node's health checks.
+    /// Creates the service. `report` adds the listener's address and certificates to the node's
+    /// health checks.
     pub(crate) fn new(
         node: AnyNode,
         query: QueryFn,
@@ -115,7 +116,8 @@ impl Handler for GroupService {
     }
 }
 
-/// Authorizes and executes a call. Returns the reply, and its share of the response budget if already reserved.
+/// Authorizes and executes a call. Returns the reply, and its share of the response budget if
+/// already reserved.
 async fn handle_call(
     server: &GroupService,
     call: Call,
@@ -183,8 +185,9 @@ async fn handle_call(
     ((server.node.known_leader(), reply), reserved)
 }
 
-/// Reserves budget for a query result, or drops the result. Must run inside the query: the node runs all waiting queries back to back, so
-/// if the request tasks reserved budget, all results would be in memory before the first reservation.
+/// Reserves budget for a query result, or drops the result. Must run inside the query: the node
+/// runs all waiting queries back to back, so if the request tasks reserved budget, all results
+/// would be in memory before the first reservation.
 fn reserve(
     response: Bytes,
     responses: &ResponseBudget,
@@ -204,8 +207,8 @@ fn reserve(
     Ok((response, Some(permit)))
 }
 
-/// Reserves budget for a command's response as the command is applied, because the node applies all commands of an entry back to back.
-/// A dropped response stays cached in the session.
+/// Reserves budget for a command's response as the command is applied, because the node applies all
+/// commands of an entry back to back. A dropped response stays cached in the session.
 fn reserve_in_session(
     response: SessionAnswer,
     responses: &ResponseBudget,

@@ -19,10 +19,11 @@ use crate::protocol::permission::Permission;
 use crate::protocol::reloadable::{Reloadable, Sources};
 use crate::protocol::wire::PROTOCOL;
 
-/// TLS 1.3 settings of a [`ClientListener`](crate::ClientListener). The certificate must name the host that clients dial. Clients without TLS
-/// are refused.
+/// TLS 1.3 settings of a [`ClientListener`](crate::ClientListener). The certificate must name the
+/// host that clients dial. Clients without TLS are refused.
 ///
-/// Secrets work the same with and without TLS. [`admit`](Self::admit) authenticates clients by certificate, in addition to secrets or instead.
+/// Secrets work the same with and without TLS. [`admit`](Self::admit) authenticates clients by
+/// certificate, in addition to secrets or instead.
 ///
 /// ```no_run
 /// use quorate_client::{ClientAccess, ListenerTls, Permission};
@@ -34,15 +35,16 @@ use crate::protocol::wire::PROTOCOL;
 /// # Ok(()) }
 /// ```
 ///
-/// A certificate for the peer port also serves the client port if it names the host. With openssl, after the steps for `Tls`:
+/// A certificate for the peer port also serves the client port if it names the host. With openssl,
+/// after the steps for `Tls`:
 ///
 /// ```sh
 /// openssl x509 -req -in node-2.csr -CA ca.pem -CAkey ca-key.pem -days 365 -out node-2.pem -extfile <(printf \
 ///     "subjectAltName=DNS:node-2.orchard.quorate,DNS:node-2.example,IP:10.0.0.2\nextendedKeyUsage=serverAuth,clientAuth\n")
 /// ```
 ///
-/// To renew certificates, keep a clone and call [`reload`](Self::reload) on it. That reloads the files of all clones, including files that
-/// were added after cloning.
+/// To renew certificates, keep a clone and call [`reload`](Self::reload) on it. That reloads the
+/// files of all clones, including files that were added after cloning.
 #[derive(Clone, Debug)]
 pub struct ListenerTls {
     files: Reloadable<Files>,
@@ -68,8 +70,8 @@ struct Loaded {
 }
 
 impl ListenerTls {
-    /// Loads the member's certificate (with intermediates, if any) and its private key from PEM or DER files. An expired certificate causes
-    /// only a warning.
+    /// Loads the member's certificate (with intermediates, if any) and its private key from PEM or
+    /// DER files. An expired certificate causes only a warning.
     ///
     /// # Errors
     /// If a file cannot be read or has the wrong content.
@@ -99,8 +101,9 @@ impl ListenerTls {
         Ok(Self { files })
     }
 
-    /// Names the file with the CA certificates that clients trust. A reload then refuses a certificate that none of these CAs has signed, and
-    /// health checks report their expiry. The CAs grant no permission.
+    /// Names the file with the CA certificates that clients trust. A reload then refuses a
+    /// certificate that none of these CAs has signed, and health checks report their expiry. The
+    /// CAs grant no permission.
     ///
     /// # Errors
     /// If the file cannot be read or has the wrong content.
@@ -108,8 +111,9 @@ impl ListenerTls {
         self.derive(|files| files.issuer = Some(authority.as_ref().into()))
     }
 
-    /// Grants `permission` to clients whose certificate is signed by a CA in the file `authority`. The certificate must be valid for clients
-    /// (`clientAuth`, if it names a usage); its name does not matter. Once a CA is added, clients without credentials are refused.
+    /// Grants `permission` to clients whose certificate is signed by a CA in the file `authority`.
+    /// The certificate must be valid for clients (`clientAuth`, if it names a usage); its name does
+    /// not matter. Once a CA is added, clients without credentials are refused.
     ///
     /// # Errors
     /// If the file cannot be read or has the wrong content.
@@ -151,17 +155,19 @@ impl ListenerTls {
         Ok(Self { files })
     }
 
-    /// Adds the certificate and the CA certificates to a health check. A [`ClientListener`](crate::ClientListener) does that itself. For a custom
-    /// listener, call this from [`Node::add_health_check`](node::Node::add_health_check).
+    /// Adds the certificate and the CA certificates to a health check. A
+    /// [`ClientListener`](crate::ClientListener) does that itself. For a custom listener, call this
+    /// from [`Node::add_health_check`](node::Node::add_health_check).
     pub fn check_health(&self, findings: &mut Findings) {
         self.files.loaded(|loaded| loaded.audit.report(findings));
     }
 
-    /// Reloads the files. New connections use the new certificates; existing connections are not affected.
+    /// Reloads the files. New connections use the new certificates; existing connections are not
+    /// affected.
     ///
     /// # Errors
-    /// If a file is invalid, or the certificate has expired, is not valid yet, or is not signed by the [issuer](Self::issued_by). Nothing changes
-    /// then.
+    /// If a file is invalid, or the certificate has expired, is not valid yet, or is not signed by
+    /// the [issuer](Self::issued_by). Nothing changes then.
     pub fn reload(&self) -> Result<(), TransportError> {
         self.files.reload(|_| ())
     }
@@ -169,7 +175,8 @@ impl ListenerTls {
     /// Replaces certificate and key from memory, for new connections.
     ///
     /// # Errors
-    /// If the certificate or the key is invalid, as for [`reload`](Self::reload); nothing changes then.
+    /// If the certificate or the key is invalid, as for [`reload`](Self::reload); nothing changes
+    /// then.
     pub fn replace(&self, certificate: &[u8], key: &[u8]) -> Result<(), TransportError> {
         let certificate = Source::from(certificate);
         let key = Source::from(key);
@@ -177,8 +184,9 @@ impl ListenerTls {
             .reload(|files| (files.certificate, files.key) = (certificate.clone(), key.clone()))
     }
 
-    /// Runs the TLS handshake on a connection that a custom listener has accepted. Returns the stream and the permission that the client's
-    /// certificate grants, if any. Call this with a timeout, because a client may send nothing.
+    /// Runs the TLS handshake on a connection that a custom listener has accepted. Returns the
+    /// stream and the permission that the client's certificate grants, if any. Call this with a
+    /// timeout, because a client may send nothing.
     ///
     /// # Errors
     /// If the client does not use TLS, or its certificate is not accepted.
@@ -194,7 +202,8 @@ impl ListenerTls {
         Ok((stream, permission))
     }
 
-    /// Runs the TLS handshake for an HTTP/1.1 listener, such as a status page. No client certificate is requested.
+    /// Runs the TLS handshake for an HTTP/1.1 listener, such as a status page. No client
+    /// certificate is requested.
     ///
     /// # Errors
     /// If the client does not use TLS, or does not offer HTTP/1.1.
@@ -248,7 +257,8 @@ async fn accept_tls<S: AsyncRead + AsyncWrite + Unpin>(
     {
         Ok(stream) => Ok(Box::new(stream.into())),
         Err((error, mut stream)) => {
-            // Closing with unread bytes would send a TCP reset, which may overtake the TLS alert with the reason.
+            // Closing with unread bytes would send a TCP reset, which may overtake the TLS alert
+            // with the reason.
             let _ = stream.shutdown().await;
             let _ = copy(&mut stream.take(UNREAD_BYTES_MAX), &mut sink()).await;
             Err(error)

@@ -15,11 +15,13 @@ use crate::server::handshake::server_handshake;
 
 /// Timeout of a handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum length of a reason. The handshake has room for 65,535 bytes, and a character takes up to 4.
+/// Maximum length of a reason. The handshake has room for 65,535 bytes, and a character takes up
+/// to 4.
 const REASON_CHARS_MAX: usize = 4096;
 
-/// A listener that holds the client port until the service's node has started. It refuses each client with the reason for the wait, so
-/// `quorate status` shows that reason, and clients try another member. Only clients that `access` admits learn the reason.
+/// A listener that holds the client port until the service's node has started. It refuses each
+/// client with the reason for the wait, so `quorate status` shows that reason, and clients try
+/// another member. Only clients that `access` admits learn the reason.
 #[derive(Debug)]
 pub struct WaitingListener {
     address: SocketAddr,
@@ -27,7 +29,8 @@ pub struct WaitingListener {
 }
 
 impl WaitingListener {
-    /// Refuses the connections of `incoming`, such as a bound `TcpListener`, with the current result of `reason`.
+    /// Refuses the connections of `incoming`, such as a bound `TcpListener`, with the current
+    /// result of `reason`.
     ///
     /// # Errors
     /// An error outside a tokio runtime.
@@ -60,7 +63,8 @@ impl WaitingListener {
         Ok(Self { address, accepting })
     }
 
-    /// Returns the address that the listener is bound to, or `0.0.0.0:0` if its connections do not come from a TCP listener.
+    /// Returns the address that the listener is bound to, or `0.0.0.0:0` if its connections do not
+    /// come from a TCP listener.
     pub const fn local_addr(&self) -> SocketAddr {
         self.address
     }

@@ -80,8 +80,8 @@ impl<R: Clone, const REQUESTS_MAX: usize, const RESPONSE_BYTES_MAX: usize>
         }
     }
 
-    /// Ends an admitted request, and caches its response of `bytes` bytes if that fits. Does nothing
-    /// if the request was never admitted, or was evicted.
+    /// Ends an admitted request, and caches its response of `bytes` bytes if that fits. Does
+    /// nothing if the request was never admitted, or was evicted.
     pub fn end(&mut self, number: u64, response: R, bytes: usize) {
         let Some(request) = self.requests.get_mut(&number) else {
             return;

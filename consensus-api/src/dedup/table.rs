@@ -8,8 +8,8 @@ use crate::primitives::identity::{Incarnation, NodeId};
 /// A record `T` of the requests that were received from each incarnation of each node.
 ///
 /// A restarted node may have left frames in the network, including a duplicate of an accepted
-/// request. Incarnation IDs are not ordered, so the table keeps the `INCARNATIONS_MAX` most recently
-/// used incarnations of each node.
+/// request. Incarnation IDs are not ordered, so the table keeps the `INCARNATIONS_MAX` most
+/// recently used incarnations of each node.
 ///
 /// The table cannot detect a duplicate from an evicted incarnation. With the default limit, such a
 /// duplicate would have to stay in the network while its sender restarts 64 times and sends a

@@ -12,7 +12,8 @@ use std::fmt::Display;
 use serde::ser::{self, Serialize};
 use sha2::{Digest, Sha256};
 
-/// Returns the digest of `value`. The order of a map's entries and of a `HashSet`'s items is ignored; any other difference changes it.
+/// Returns the digest of `value`. The order of a map's entries and of a `HashSet`'s items is
+/// ignored; any other difference changes it.
 pub(crate) fn digest<T: Serialize + ?Sized>(value: &T) -> Result<[u8; 32], Unserializable> {
     let mut hasher = Hasher::default();
     hasher.value(value)?;
@@ -32,7 +33,8 @@ impl ser::Error for Unserializable {
 
 type HashResult = Result<(), Unserializable>;
 
-/// A separator between the parts of a value, so that different values give different input to the hash function.
+/// A separator between the parts of a value, so that different values give different input to the
+/// hash function.
 #[derive(Clone, Copy)]
 enum Tag {
     None,
@@ -79,7 +81,8 @@ impl Hasher {
     }
 }
 
-/// Returns whether `T` is a hash set. Serde presents a set as a sequence, so only the type name shows that the order is arbitrary.
+/// Returns whether `T` is a hash set. Serde presents a set as a sequence, so only the type name
+/// shows that the order is arbitrary.
 fn is_hash_set<T: ?Sized>() -> bool {
     type_name::<T>()
         .split_once('<')
@@ -224,7 +227,8 @@ impl<'a> ser::Serializer for &'a mut Hasher {
         Ok(self.parts(is_ordered))
     }
 
-    /// Hashes a sequence. A hash set behind a pointer such as `Arc` can be recognized only in this method.
+    /// Hashes a sequence. A hash set behind a pointer such as `Arc` can be recognized only in this
+    /// method.
     fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> HashResult {
         let mut parts = self.parts(!is_hash_set::<I>());
         items.into_iter().try_for_each(|item| parts.part(&item))?;

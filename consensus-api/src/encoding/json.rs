@@ -16,12 +16,13 @@ use crate::encoding::serde_snapshot::write_checked;
 use crate::record::BODY_BYTES_MAX;
 use crate::{Failure, Payload, PayloadError, SerdeForm, StateFormat};
 
-/// A wrapper that encodes a command, response or query as JSON: `type Command = Json<Command>`. For a state, use
-/// `snapshot_with_serde!(json)`.
+/// A wrapper that encodes a command, response or query as JSON: `type Command = Json<Command>`. For
+/// a state, use `snapshot_with_serde!(json)`.
 ///
-/// JSON supports `serde_json::Value`, `untagged`, `tag`, `flatten`, `skip_serializing_if` and added fields with `default`. Each value is
-/// decoded again and compared with `==`. A value that would change is rejected, such as NaN, `Some(None)`, or an `untagged` variant that
-/// decodes as an earlier variant.
+/// JSON supports `serde_json::Value`, `untagged`, `tag`, `flatten`, `skip_serializing_if` and added
+/// fields with `default`. Each value is decoded again and compared with `==`. A value that would
+/// change is rejected, such as NaN, `Some(None)`, or an `untagged` variant that decodes as an
+/// earlier variant.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct Json<T>(pub T);
 
@@ -36,7 +37,8 @@ fn check<T: Serialize + DeserializeOwned + 'static>(value: &T) -> Result<Option<
     )
 }
 
-/// Returns the error message for a value that failed the round trip. `error` is the error of `serde_json`, if any.
+/// Returns the error message for a value that failed the round trip. `error` is the error of
+/// `serde_json`, if any.
 fn explain<T>(checked: Result<Option<Mismatch>, Stop>, error: Option<serde_json::Error>) -> String {
     let reason = match (checked, error) {
         (Err(stop), _) => stop.to_string(),
@@ -94,7 +96,8 @@ impl<T: Serialize + DeserializeOwned + PartialEq + Send + 'static> Payload for J
     }
 }
 
-/// Writes `state` as JSON. If the schema check finds a mismatch, first verifies that the state round-trips.
+/// Writes `state` as JSON. If the schema check finds a mismatch, first verifies that the state
+/// round-trips.
 fn write<T: Serialize + DeserializeOwned + 'static>(
     state: T,
     out: &mut dyn Write,

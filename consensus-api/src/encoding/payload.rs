@@ -1,4 +1,5 @@
-//! The [`Payload`] trait, which encodes commands and responses, with implementations for serde types and for [`Raw`] bytes.
+//! The [`Payload`] trait, which encodes commands and responses, with implementations for serde
+//! types and for [`Raw`] bytes.
 
 use std::any::type_name;
 use std::cell::Cell;
@@ -18,13 +19,15 @@ use crate::record::BODY_BYTES_MAX;
 
 /// A command, response or query that can be encoded as bytes.
 ///
-/// You do not need to implement this trait. It is implemented for every type that is `Serialize + DeserializeOwned`, with the `postcard`
-/// format. Use [`Raw`] for your own encoding. The features `json` and `protobuf` add `Json<T>` and `Protobuf<T>`.
+/// You do not need to implement this trait. It is implemented for every type that is
+/// `Serialize + DeserializeOwned`, with the `postcard` format. Use [`Raw`] for your own encoding.
+/// The features `json` and `protobuf` add `Json<T>` and `Protobuf<T>`.
 ///
-/// Encoding rejects a value that would decode as a different value, for example because of `skip_serializing_if` or a skipped variant.
+/// Encoding rejects a value that would decode as a different value, for example because of
+/// `skip_serializing_if` or a skipped variant.
 ///
-/// The bytes may come from a client, so a recursive type must limit its nesting depth. A value that is nested deeper than the stack allows
-/// crashes every node that decodes it.
+/// The bytes may come from a client, so a recursive type must limit its nesting depth. A value that
+/// is nested deeper than the stack allows crashes every node that decodes it.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot travel through the log",
     note = "derive `serde::Serialize` and `serde::Deserialize` for it, or use `Raw` and encode it yourself"
@@ -33,8 +36,8 @@ pub trait Payload: Sized + Send + 'static {
     /// Appends the encoded value to `out`. The limit is 64 MiB, the capacity of an entry.
     ///
     /// # Errors
-    /// Returns a [`PayloadError`] if the value cannot be encoded, would decode as a different value, or exceeds the limit. The caller then
-    /// discards the appended bytes.
+    /// Returns a [`PayloadError`] if the value cannot be encoded, would decode as a different
+    /// value, or exceeds the limit. The caller then discards the appended bytes.
     fn encode(&self, out: &mut BytesMut) -> Result<(), PayloadError>;
 
     /// Decodes a value that takes up all of `bytes`.
@@ -43,12 +46,14 @@ pub trait Payload: Sized + Send + 'static {
     /// Returns a [`PayloadError`] if `bytes` is not a valid encoding.
     fn decode(bytes: Bytes) -> Result<Self, PayloadError>;
 
-    /// Encodes the value and checks that it decodes again. [`Raw`] returns its bytes without a copy.
+    /// Encodes the value and checks that it decodes again. [`Raw`] returns its bytes without a
+    /// copy.
     ///
     /// # Errors
     /// Returns a [`PayloadError`] if the value cannot be encoded, or its encoding does not decode.
     fn into_bytes(self) -> Result<Bytes, PayloadError> {
-        // Taken out of the thread-local, because `encode` is the user's code and may call this function again.
+        // Taken out of the thread-local, because `encode` is the user's code and may call this
+        // function again.
         let mut buffer = ENCODE_BUFFER.take();
         if buffer.capacity() < BUFFER_BYTES_MIN {
             buffer.reserve(BUFFER_BYTES);
@@ -64,13 +69,15 @@ pub trait Payload: Sized + Send + 'static {
         Ok(bytes)
     }
 
-    /// Encodes and decodes the value, and compares the result with the value wherever the encoding can. For conformance tests.
+    /// Encodes and decodes the value, and compares the result with the value wherever the encoding
+    /// can. For conformance tests.
     #[doc(hidden)]
     fn round_trip(self) -> Result<Self, PayloadError> {
         Self::decode(self.into_bytes()?)
     }
 
-    /// Returns the schema of the encoding, by which members check that they can decode each other's commands. Unknown by default.
+    /// Returns the schema of the encoding, by which members check that they can decode each other's
+    /// commands. Unknown by default.
     #[doc(hidden)]
     fn form() -> PayloadSchema {
         PayloadSchema::default()
@@ -83,7 +90,8 @@ const BUFFER_BYTES: usize = 32 << 10;
 const BUFFER_BYTES_MIN: usize = 1 << 10;
 
 thread_local! {
-    /// The buffer that values are encoded into, so that a small value needs no allocation of its own.
+    /// The buffer that values are encoded into, so that a small value needs no allocation of its
+    /// own.
     static ENCODE_BUFFER: Cell<BytesMut> = Cell::new(BytesMut::new());
 }
 
@@ -138,7 +146,8 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Payload for T {
     }
 }
 
-/// Decodes `bytes` and compares the result with `value`. If they differ, returns an error that explains `mismatch`.
+/// Decodes `bytes` and compares the result with `value`. If they differ, returns an error that
+/// explains `mismatch`.
 #[cold]
 fn decode_equal<T: Serialize + DeserializeOwned>(
     value: &T,
@@ -168,8 +177,8 @@ pub(crate) fn too_large() -> PayloadError {
     PayloadError(format!("it takes more than {BODY_BYTES_MAX} bytes"))
 }
 
-/// A postcard output that appends to `out` up to `end` bytes. The limit matters because a response may be 1,000 times as large as its
-/// command.
+/// A postcard output that appends to `out` up to `end` bytes. The limit matters because a response
+/// may be 1,000 times as large as its command.
 struct Appender<'a> {
     out: &'a mut BytesMut,
     end: usize,
@@ -197,9 +206,11 @@ impl Flavor for Appender<'_> {
     }
 }
 
-/// A payload of raw bytes, for users with their own encoding. The bytes reach the state machine without a copy.
+/// A payload of raw bytes, for users with their own encoding. The bytes reach the state machine
+/// without a copy.
 ///
-/// Until the command is proposed, it keeps the whole underlying buffer in memory. Copy a small slice out of a large buffer first.
+/// Until the command is proposed, it keeps the whole underlying buffer in memory. Copy a small
+/// slice out of a large buffer first.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct Raw(pub Bytes);
 

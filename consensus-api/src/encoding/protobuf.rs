@@ -11,11 +11,11 @@ use crate::encoding::round_trip::mismatch::refusal;
 use crate::record::BODY_BYTES_MAX;
 use crate::{Failure, Payload, PayloadError, SerdeForm, StateFormat};
 
-/// A wrapper that encodes a `prost` message as a command, response or query: `type Command = Protobuf<Command>`. For a state, use
-/// `snapshot_with_serde!(protobuf)`.
+/// A wrapper that encodes a `prost` message as a command, response or query:
+/// `type Command = Protobuf<Command>`. For a state, use `snapshot_with_serde!(protobuf)`.
 ///
-/// A message that does not decode again is rejected: `prost` decodes at most 100 nested messages. `prost` omits a float field that equals
-/// 0, so -0.0 arrives as 0.0 unless the field is optional.
+/// A message that does not decode again is rejected: `prost` decodes at most 100 nested messages.
+/// `prost` omits a float field that equals 0, so -0.0 arrives as 0.0 unless the field is optional.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct Protobuf<T>(pub T);
 

@@ -7,7 +7,8 @@ use crate::{
     StoreId, WriteSeq,
 };
 
-/// The ID of a read, unique within an incarnation of a node. The node assigns the ID, and never takes it from a client.
+/// The ID of a read, unique within an incarnation of a node. The node assigns the ID, and never
+/// takes it from a client.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct ReadId(pub u64);
 
@@ -20,40 +21,48 @@ pub enum Event<'a, M> {
         from: NodeId,
         /// The decoded message.
         message: M,
-        /// The entries sent with the message, in order. Only their checksums have been verified. An engine may take the bodies of the
-        /// entries that it writes to its log.
+        /// The entries sent with the message, in order. Only their checksums have been verified. An
+        /// engine may take the bodies of the entries that it writes to its log.
         entries: &'a mut [Entry],
     },
-    /// A request to append an entry. The engine sets generation and index, and responds in the same step in [`Effects::proposals`].
+    /// A request to append an entry. The engine sets generation and index, and responds in the same
+    /// step in [`Effects::proposals`].
     Propose(Entry),
-    /// A request for a read index. A node that has applied up to the read index sees every write that was acknowledged before this event.
+    /// A request for a read index. A node that has applied up to the read index sees every write
+    /// that was acknowledged before this event.
     Read(ReadId),
-    /// A request for a read index that may be served from a leader lease: a period in which no other member can become leader, given a
-    /// configured bound on clock drift. An engine without a valid lease treats the event as [`Read`](Self::Read).
+    /// A request for a read index that may be served from a leader lease: a period in which no
+    /// other member can become leader, given a configured bound on clock drift. An engine without a
+    /// valid lease treats the event as [`Read`](Self::Read).
     LeaseRead(ReadId),
     /// A request to change the membership, in as many steps as the engine needs.
     ///
-    /// The engine accepts or rejects the request in the same step. An accepted request gets a second outcome: [`Outcome::Completed`] once
-    /// the membership is active and committed, [`Outcome::Refused`] if the change was aborted with the voters unchanged, or
-    /// [`Outcome::Unknown`]. The second outcome is guaranteed only if this member remains leader until the change ends.
+    /// The engine accepts or rejects the request in the same step. An accepted request gets a
+    /// second outcome: [`Outcome::Completed`] once the membership is active and committed,
+    /// [`Outcome::Refused`] if the change was aborted with the voters unchanged, or
+    /// [`Outcome::Unknown`]. The second outcome is guaranteed only if this member remains leader
+    /// until the change ends.
     ChangeMembership {
         /// The ID of the request.
         proposal: ProposalId,
         /// The target membership, without outgoing voters.
         membership: Membership,
     },
-    /// A request to transfer leadership. The outcomes are those of [`ChangeMembership`](Self::ChangeMembership). The transfer is complete
-    /// when this member receives a message from the new leader.
+    /// A request to transfer leadership. The outcomes are those of
+    /// [`ChangeMembership`](Self::ChangeMembership). The transfer is complete when this member
+    /// receives a message from the new leader.
     TransferLeadership {
         /// The ID of the request.
         proposal: ProposalId,
         /// The transfer target, or `None` to let the engine choose the best candidate.
         to: Option<NodeId>,
     },
-    /// A member without a recorded store has sent a message from `store`. The node repeats the event until the store is recorded.
+    /// A member without a recorded store has sent a message from `store`. The node repeats the
+    /// event until the store is recorded.
     ///
-    /// A leader whose engine supports membership changes records the store in the membership, as soon as no other change is in progress. If
-    /// the leader's own store is recorded, the leader does not promote a member without a recorded store to voter.
+    /// A leader whose engine supports membership changes records the store in the membership, as
+    /// soon as no other change is in progress. If the leader's own store is recorded, the leader
+    /// does not promote a member without a recorded store to voter.
     #[doc(alias = "StoreSeen")]
     StoreMet {
         /// The sender.
@@ -63,13 +72,14 @@ pub enum Event<'a, M> {
     },
     /// All writes up to this sequence number are durable.
     Durable(WriteSeq),
-    /// The state machine has applied all entries up to this index. The node sends the event before a [`Tick`](Self::Tick), not for every
-    /// entry.
+    /// The state machine has applied all entries up to this index. The node sends the event before
+    /// a [`Tick`](Self::Tick), not for every entry.
     Applied(Index),
-    /// Entries requested with [`Effects::send_entries`] were sent, to some or all of the peers. Precedes any other event.
+    /// Entries requested with [`Effects::send_entries`] were sent, to some or all of the peers.
+    /// Precedes any other event.
     Sent(&'a [Sent]),
-    /// Entries requested with [`Effects::send_entries`] were not sent, because they first had to be read from disk. The engine should
-    /// request them again.
+    /// Entries requested with [`Effects::send_entries`] were not sent, because they first had to be
+    /// read from disk. The engine should request them again.
     Loaded {
         /// The peer that needs the entries.
         to: NodeId,
@@ -78,8 +88,9 @@ pub enum Event<'a, M> {
     Unreachable(NodeId),
     /// The connection to this peer is up again.
     Connected(NodeId),
-    /// This node took a snapshot, which is now durable in the snapshot storage. The engine compacts the log but keeps the remaining entries
-    /// from `keep_from` on. The node repeats the event for the same snapshot when fewer entries need to be kept.
+    /// This node took a snapshot, which is now durable in the snapshot storage. The engine compacts
+    /// the log but keeps the remaining entries from `keep_from` on. The node repeats the event for
+    /// the same snapshot when fewer entries need to be kept.
     SnapshotTaken {
         /// The log prefix that the snapshot covers.
         mark: SnapshotMark,
@@ -102,8 +113,8 @@ pub enum Event<'a, M> {
     },
     /// The deadline of [`Engine::deadline`](crate::Engine::deadline) has passed.
     Tick,
-    /// A flush: no entries were proposed that could piggyback the [unsent commit index](crate::Engine::has_news), so the engine must send
-    /// the index in a message of its own.
+    /// A flush: no entries were proposed that could piggyback the [unsent commit
+    /// index](crate::Engine::has_news), so the engine must send the index in a message of its own.
     #[doc(alias("idle", "flush"))]
     Lull,
 }
@@ -126,11 +137,13 @@ pub struct Sent {
 pub enum After {
     /// Send immediately. The message asserts nothing that is not yet durable.
     Now,
-    /// Send once this write is durable, and only if [`Engine::still_true`](crate::Engine::still_true) then returns `true`.
+    /// Send once this write is durable, and only if
+    /// [`Engine::still_true`](crate::Engine::still_true) then returns `true`.
     Durable(WriteSeq),
 }
 
-/// The entries `first ..= last` to send with a message. The node sends as many entries as fit in `bytes_max`, and at least 1.
+/// The entries `first ..= last` to send with a message. The node sends as many entries as fit in
+/// `bytes_max`, and at least 1.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct EntryRange {
     /// The index of the first entry.
@@ -150,16 +163,16 @@ pub struct Outgoing<M> {
     pub after: After,
     /// The protocol message.
     pub message: M,
-    /// The entries to send with the message. A message with entries is always sent [`Now`](After::Now), or is dropped if the entries must
-    /// first be read from disk.
+    /// The entries to send with the message. A message with entries is always sent
+    /// [`Now`](After::Now), or is dropped if the entries must first be read from disk.
     pub entries: Option<EntryRange>,
 }
 
 /// An engine's response to a proposal, a membership change or a leadership transfer.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Outcome {
-    /// The entry was appended under this generation (0 for a leaderless engine), but is not yet committed. For a membership change or a
-    /// leadership transfer, the operation has started.
+    /// The entry was appended under this generation (0 for a leaderless engine), but is not yet
+    /// committed. For a membership change or a leadership transfer, the operation has started.
     Accepted(Generation),
     /// An accepted membership change or leadership transfer has completed.
     Completed,
@@ -169,10 +182,11 @@ pub enum Outcome {
     Unknown,
 }
 
-/// The output of an engine: writes, messages, the commit index and responses. Comparable to `Ready` in etcd's Raft.
+/// The output of an engine: writes, messages, the commit index and responses. Comparable to `Ready`
+/// in etcd's Raft.
 ///
-/// [`Engine::step`](crate::Engine::step) appends to the effects, and the node drains and reuses them. In the steady state a step
-/// therefore allocates nothing.
+/// [`Engine::step`](crate::Engine::step) appends to the effects, and the node drains and reuses
+/// them. In the steady state a step therefore allocates nothing.
 #[derive(Clone, Debug)]
 pub struct Effects<M> {
     seq: WriteSeq,
@@ -181,15 +195,18 @@ pub struct Effects<M> {
     pub sends: Vec<Outgoing<M>>,
     /// The new commit index, or 0 if the commit index has not advanced.
     pub committed: Index,
-    /// The responses to reads. The node applies the log up to the read index, and then executes the read.
+    /// The responses to reads. The node applies the log up to the read index, and then executes the
+    /// read.
     pub reads: Vec<(ReadId, Result<Index, Refusal>)>,
     /// The outcomes of proposals, membership changes and leadership transfers.
     pub proposals: Vec<(ProposalId, Outcome)>,
     aborted_below: Generation,
     forgotten_below: Generation,
-    /// The peers that need a snapshot, because the entries that they lack were compacted. The node responds with [`Event::SnapshotSent`].
+    /// The peers that need a snapshot, because the entries that they lack were compacted. The node
+    /// responds with [`Event::SnapshotSent`].
     pub snapshots_needed: Vec<NodeId>,
-    /// The mark of the newest snapshot, if the node must restore the state machine from that snapshot.
+    /// The mark of the newest snapshot, if the node must restore the state machine from that
+    /// snapshot.
     pub restore: Option<SnapshotMark>,
     /// The cause of an unrecoverable error. The node stops and reports the cause.
     pub fatal: Option<String>,
@@ -218,8 +235,8 @@ impl<M> Effects<M> {
         }
     }
 
-    /// Queues a change to the log, and returns the sequence number of its write. All changes until the next
-    /// [`take_batch`](Self::take_batch) form a single batch and share that number.
+    /// Queues a change to the log, and returns the sequence number of its write. All changes until
+    /// the next [`take_batch`](Self::take_batch) form a single batch and share that number.
     pub fn write(&mut self, op: Op) -> WriteSeq {
         self.batch.push(op);
         WriteSeq(self.seq.0 + 1)
@@ -230,7 +247,8 @@ impl<M> Effects<M> {
         self.write(Op::HardState(bytes))
     }
 
-    /// Returns the sequence number of the newest write. Once that write is durable, all earlier writes are durable too.
+    /// Returns the sequence number of the newest write. Once that write is durable, all earlier
+    /// writes are durable too.
     pub fn newest_write(&self) -> WriteSeq {
         if self.batch.is_empty() {
             self.seq
@@ -249,9 +267,11 @@ impl<M> Effects<M> {
         });
     }
 
-    /// Queues a message with entries. The node responds with [`Event::Sent`], or later with [`Event::Loaded`].
+    /// Queues a message with entries. The node responds with [`Event::Sent`], or later with
+    /// [`Event::Loaded`].
     ///
-    /// A message to the node itself comes back as [`Event::Message`], which lets an engine read its own log.
+    /// A message to the node itself comes back as [`Event::Message`], which lets an engine read its
+    /// own log.
     pub fn send_entries(&mut self, to: NodeId, message: M, entries: EntryRange) {
         self.sends.push(Outgoing {
             to,
@@ -266,32 +286,39 @@ impl<M> Effects<M> {
         self.committed = self.committed.max(index);
     }
 
-    /// Declares that every entry accepted under a generation below `generation` is either committed by now or never will be.
+    /// Declares that every entry accepted under a generation below `generation` is either committed
+    /// by now or never will be.
     ///
-    /// If a request's entry is still missing after the node has applied up to the commit index, the request had no effect.
+    /// If a request's entry is still missing after the node has applied up to the commit index, the
+    /// request had no effect.
     pub fn abort_below(&mut self, generation: Generation) {
         self.aborted_below = self.aborted_below.max(generation);
     }
 
-    /// Declares that the engine reports no outcome for uncommitted entries accepted under a generation below `generation`.
+    /// Declares that the engine reports no outcome for uncommitted entries accepted under a
+    /// generation below `generation`.
     ///
-    /// Such entries may still be committed, so their requests end with an unknown outcome once the node has applied up to the commit index.
-    /// This method is for engines in which a later leader may adopt the entries of an earlier leader.
+    /// Such entries may still be committed, so their requests end with an unknown outcome once the
+    /// node has applied up to the commit index. This method is for engines in which a later leader
+    /// may adopt the entries of an earlier leader.
     pub fn forget_below(&mut self, generation: Generation) {
         self.forgotten_below = self.forgotten_below.max(generation);
     }
 
-    /// Returns the highest generation passed to [`abort_below`](Self::abort_below), or 0 if there was no call.
+    /// Returns the highest generation passed to [`abort_below`](Self::abort_below), or 0 if there
+    /// was no call.
     pub const fn aborted_below(&self) -> Generation {
         self.aborted_below
     }
 
-    /// Returns the highest generation passed to [`forget_below`](Self::forget_below), or 0 if there was no call.
+    /// Returns the highest generation passed to [`forget_below`](Self::forget_below), or 0 if there
+    /// was no call.
     pub const fn forgotten_below(&self) -> Generation {
         self.forgotten_below
     }
 
-    /// Takes the queued writes as a batch with its sequence number. Returns `None` if no write is queued.
+    /// Takes the queued writes as a batch with its sequence number. Returns `None` if no write is
+    /// queued.
     pub fn take_batch(&mut self) -> Option<(WriteSeq, Batch)> {
         if self.batch.is_empty() {
             return None;
@@ -314,7 +341,8 @@ impl<M> Effects<M> {
             && self.fatal.is_none()
     }
 
-    /// Clears the effects, but keeps the allocations and the write sequence number. Call [`take_batch`](Self::take_batch) first.
+    /// Clears the effects, but keeps the allocations and the write sequence number. Call
+    /// [`take_batch`](Self::take_batch) first.
     pub fn clear(&mut self) {
         debug_assert!(
             self.batch.is_empty(),

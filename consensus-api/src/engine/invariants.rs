@@ -1,6 +1,7 @@
 //! [`Invariants`]: asserts and counts an engine's invariants.
 
-/// A counter of the invariants asserted so far, for implementing [`Engine::check`](crate::Engine::check).
+/// A counter of the invariants asserted so far, for implementing
+/// [`Engine::check`](crate::Engine::check).
 #[derive(Default, Debug)]
 pub struct Invariants(pub u64);
 

@@ -1,4 +1,5 @@
-//! The [`Engine`] trait, a consensus protocol as a pure state machine, and the types that configure and describe an engine.
+//! The [`Engine`] trait, a consensus protocol as a pure state machine, and the types that configure
+//! and describe an engine.
 
 pub(crate) mod durable_state;
 pub(crate) mod event;
@@ -18,30 +19,38 @@ use crate::{
     NodeId, StartError, Time,
 };
 
-/// A consensus protocol as a pure state machine, which consumes [`Event`]s and produces [`Effects`].
+/// A consensus protocol as a pure state machine, which consumes [`Event`]s and produces
+/// [`Effects`].
 ///
-/// The node calls [`recover`](Self::recover) once, then [`step`](Self::step) for each event, and executes the effects.
+/// The node calls [`recover`](Self::recover) once, then [`step`](Self::step) for each event, and
+/// executes the effects.
 ///
-/// An engine holds a [summary](LogSummary) of the log, but no payloads. To replicate entries, the engine names an index range
-/// ([`Outgoing::entries`](crate::Outgoing::entries)), and the node reports with [`Event::Sent`] how much of the range was sent.
+/// An engine holds a [summary](LogSummary) of the log, but no payloads. To replicate entries, the
+/// engine names an index range ([`Outgoing::entries`](crate::Outgoing::entries)), and the node
+/// reports with [`Event::Sent`] how much of the range was sent.
 ///
 /// # Contract
 ///
-/// 1. **Persist before sending.** A message that asserts durable state (a vote, a promise, an append acknowledgement, the node's own vote
-///    in a quorum) is sent with [`After::Durable`](crate::After::Durable) of the write that it depends on. A leader replicates entries
-///    without waiting for its own disk.
-/// 2. **Pure.** The same state, event and seed give the same effects, byte for byte. An engine uses no clock, I/O, threads,
-///    unseeded randomness or hash order. [`Hash`] is a fingerprint of the protocol state that excludes time and randomness.
-/// 3. **Safe on a bad network.** Messages may be lost, delayed, duplicated and reordered. An engine may rely on FIFO links for
-///    performance, but never for correctness.
-/// 4. **Every request is answered.** A proposal is accepted or rejected in the same step. An accepted proposal is later committed, or
-///    aborted by [`Effects::abort_below`], or declared to have an unknown outcome by [`Effects::forget_below`]. A leaderless engine
-///    accepts proposals under generation 0 and completes each entry itself: the entry is committed, or covered by a snapshot that the node
-///    installs. A read gets a read index or is rejected.
-/// 5. **Complete.** Membership changes, snapshots, read index and leadership transfer are part of the trait. An engine declares its
-///    features in [`CAPABILITIES`](Self::CAPABILITIES), and rejects other requests with [`Refusal::Unsupported`].
-/// 6. **Checked.** [`check`](Self::check), [`check_step`](Self::check_step) and [`check_cluster`](Self::check_cluster) assert the
-///    protocol's invariants, each with a one-sentence message.
+/// 1. **Persist before sending.** A message that asserts durable state (a vote, a promise, an
+///    append acknowledgement, the node's own vote in a quorum) is sent with
+///    [`After::Durable`](crate::After::Durable) of the write that it depends on. A leader
+///    replicates entries without waiting for its own disk.
+/// 2. **Pure.** The same state, event and seed give the same effects, byte for byte. An engine uses
+///    no clock, I/O, threads, unseeded randomness or hash order. [`Hash`] is a fingerprint of the
+///    protocol state that excludes time and randomness.
+/// 3. **Safe on a bad network.** Messages may be lost, delayed, duplicated and reordered. An engine
+///    may rely on FIFO links for performance, but never for correctness.
+/// 4. **Every request is answered.** A proposal is accepted or rejected in the same step. An
+///    accepted proposal is later committed, or aborted by [`Effects::abort_below`], or declared to
+///    have an unknown outcome by [`Effects::forget_below`]. A leaderless engine accepts proposals
+///    under generation 0 and completes each entry itself: the entry is committed, or covered by a
+///    snapshot that the node installs. A read gets a read index or is rejected.
+/// 5. **Complete.** Membership changes, snapshots, read index and leadership transfer are part of
+///    the trait. An engine declares its features in [`CAPABILITIES`](Self::CAPABILITIES), and
+///    rejects other requests with [`Refusal::Unsupported`].
+/// 6. **Checked.** [`check`](Self::check), [`check_step`](Self::check_step) and
+///    [`check_cluster`](Self::check_cluster) assert the protocol's invariants, each with a
+///    one-sentence message.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a consensus engine",
     note = "enable a feature that brings one (`raft`, `multi-paxos` or `paxos`), or name one with `.engine::<E>()`"
@@ -62,7 +71,8 @@ pub trait Engine: Clone + Hash + Debug + Send + 'static {
     /// Returns a [`StartError`] if the options are invalid or the engine cannot use the log.
     fn recover(setup: Setup<Self::Options>, summary: &LogSummary) -> Result<Self, StartError>;
 
-    /// Handles an event and appends the results to `effects`. `now` never decreases from call to call.
+    /// Handles an event and appends the results to `effects`. `now` never decreases from call to
+    /// call.
     fn step(
         &mut self,
         now: Time,
@@ -70,25 +80,29 @@ pub trait Engine: Clone + Hash + Debug + Send + 'static {
         effects: &mut Effects<Self::Message>,
     );
 
-    /// Returns the time at which the engine needs the next [`Event::Tick`], or [`Time::MAX`] if it needs no tick.
+    /// Returns the time at which the engine needs the next [`Event::Tick`], or [`Time::MAX`] if it
+    /// needs no tick.
     fn deadline(&self) -> Time;
 
-    /// Returns whether a message that was held back until its write became durable may still be sent. Must return `false` if a later write
-    /// has replaced the state that the message asserts.
+    /// Returns whether a message that was held back until its write became durable may still be
+    /// sent. Must return `false` if a later write has replaced the state that the message asserts.
     fn still_true(&self, message: &Self::Message) -> bool;
 
-    /// Returns whether the engine can accept another proposal now. While this method returns `false`, the node batches commands.
+    /// Returns whether the engine can accept another proposal now. While this method returns
+    /// `false`, the node batches commands.
     ///
-    /// A leaderless engine allows 1 entry in flight per member, because a later entry could otherwise be chosen before an earlier entry.
-    /// The default returns `true`.
+    /// A leaderless engine allows 1 entry in flight per member, because a later entry could
+    /// otherwise be chosen before an earlier entry. The default returns `true`.
     fn takes_proposals(&self) -> bool {
         true
     }
 
-    /// Returns whether the engine has an unsent update, such as a higher commit index, that the next entries could piggyback. Must be cheap.
+    /// Returns whether the engine has an unsent update, such as a higher commit index, that the
+    /// next entries could piggyback. Must be cheap.
     ///
-    /// If so, the node first yields to the clients that it has just responded to, because they often propose again at once. The node then
-    /// flushes the update with [`Event::Lull`], after which this method must return `false`.
+    /// If so, the node first yields to the clients that it has just responded to, because they
+    /// often propose again at once. The node then flushes the update with [`Event::Lull`], after
+    /// which this method must return `false`.
     #[doc(alias = "commit index")]
     fn has_news(&self) -> bool {
         false
@@ -97,10 +111,12 @@ pub trait Engine: Clone + Hash + Debug + Send + 'static {
     /// Returns the engine's status: role, generation, leader and indices. Must be cheap.
     fn standing(&self) -> EngineStatus;
 
-    /// Returns the recovered durable state, by which the node detects a rolled-back disk. Called once, after [`recover`](Self::recover).
+    /// Returns the recovered durable state, by which the node detects a rolled-back disk. Called
+    /// once, after [`recover`](Self::recover).
     ///
-    /// The result must not be below a state that an earlier incarnation has [asserted](Message::asserts), nor below that state's generation
-    /// paired with the index of a committed entry that was durable. The default returns `None`, which disables the detection.
+    /// The result must not be below a state that an earlier incarnation has
+    /// [asserted](Message::asserts), nor below that state's generation paired with the index of a
+    /// committed entry that was durable. The default returns `None`, which disables the detection.
     fn recovered_state(&self) -> Option<DurableState> {
         None
     }
@@ -108,10 +124,12 @@ pub trait Engine: Clone + Hash + Debug + Send + 'static {
     /// Returns the active membership. During a change, the membership includes the outgoing voters.
     fn membership(&self) -> &Membership;
 
-    /// Appends the replication progress of each other member to `out`. Only a leader appends anything.
+    /// Appends the replication progress of each other member to `out`. Only a leader appends
+    /// anything.
     fn progress(&self, out: &mut Vec<PeerProgress>);
 
-    /// Returns how many of the current voters must run so that the cluster can both elect a leader and commit. The default is a majority.
+    /// Returns how many of the current voters must run so that the cluster can both elect a leader
+    /// and commit. The default is a majority.
     fn voters_needed(&self) -> usize {
         crate::quorum::majority(self.membership().voters().len())
     }
@@ -120,67 +138,77 @@ pub trait Engine: Clone + Hash + Debug + Send + 'static {
     #[deprecated(note = "has no effect; it is never called")]
     fn prefetch_parts(&self) {}
 
-    /// Returns how many voters must store an entry before it is committed. The default is a majority. The node uses this number to reject a
-    /// membership change that would leave too few reachable voters.
+    /// Returns how many voters must store an entry before it is committed. The default is a
+    /// majority. The node uses this number to reject a membership change that would leave too few
+    /// reachable voters.
     fn commit_quorum(&self) -> usize {
         crate::quorum::majority(self.membership().voters().len())
     }
 
-    /// Returns whether `member` is reachable: whether it has responded to this leader within the minimum election timeout. Returns `None`
-    /// if this node is not the leader, or was elected or left quiescence more recently than that timeout.
+    /// Returns whether `member` is reachable: whether it has responded to this leader within the
+    /// minimum election timeout. Returns `None` if this node is not the leader, or was elected or
+    /// left quiescence more recently than that timeout.
     ///
-    /// The node rejects a membership change that would leave too few reachable voters. A voter counts as reachable if this method returns
-    /// `Some(true)`, which is the default, and the voter responds to the node's own probe.
+    /// The node rejects a membership change that would leave too few reachable voters. A voter
+    /// counts as reachable if this method returns `Some(true)`, which is the default, and the voter
+    /// responds to the node's own probe.
     fn hears(&self, member: NodeId) -> Option<bool> {
         let _ = member;
         Some(true)
     }
 
-    /// Returns this member's priority, if the engine transfers leadership by priorities of its own. The node's leader placement never moves
-    /// leadership to a member with a lower value. The default is 0.
+    /// Returns this member's priority, if the engine transfers leadership by priorities of its own.
+    /// The node's leader placement never moves leadership to a member with a lower value. The
+    /// default is 0.
     fn priority(&self) -> u8 {
         0
     }
 
     /// Returns whether this replica may quiesce, because heartbeats would change nothing.
     ///
-    /// That is the case if the replica is a leader or follows a leader, its whole log is committed, and no request is in progress. A leader
-    /// also requires every responsive member to be up to date. A host may withhold [`Event::Tick`] from a quiescent replica, and call
+    /// That is the case if the replica is a leader or follows a leader, its whole log is committed,
+    /// and no request is in progress. A leader also requires every responsive member to be up to
+    /// date. A host may withhold [`Event::Tick`] from a quiescent replica, and call
     /// [`hear_pulse`](Self::hear_pulse) instead. The default returns `false`.
     #[doc(alias("quiesce", "hibernate"))]
     fn may_rest(&self) -> bool {
         false
     }
 
-    /// Returns the heartbeat that this leader would send to `member` now. The heartbeat may be delivered at any later time, and the
-    /// response is dropped.
+    /// Returns the heartbeat that this leader would send to `member` now. The heartbeat may be
+    /// delivered at any later time, and the response is dropped.
     fn heartbeat(&self, member: NodeId) -> Option<Self::Message> {
         let _ = member;
         None
     }
 
-    /// Records a host heartbeat: the host of `member` was alive at time `at`, which is not later than the next step.
+    /// Records a host heartbeat: the host of `member` was alive at time `at`, which is not later
+    /// than the next step.
     ///
-    /// A follower counts the host heartbeat as leader contact if `member` is its leader. A leader counts it for check-quorum. A host
-    /// heartbeat may only delay elections and stepping down; a lease must never depend on it.
+    /// A follower counts the host heartbeat as leader contact if `member` is its leader. A leader
+    /// counts it for check-quorum. A host heartbeat may only delay elections and stepping down; a
+    /// lease must never depend on it.
     fn hear_pulse(&mut self, member: NodeId, at: Time) {
         let _ = (member, at);
     }
 
-    /// Reports that the process of `member` seems to have ended. If `member` is the leader, a follower may campaign and vote without waiting
-    /// for the election timeout. The report may be false, so an engine must ignore it if leases are enabled. The default ignores it.
+    /// Reports that the process of `member` seems to have ended. If `member` is the leader, a
+    /// follower may campaign and vote without waiting for the election timeout. The report may be
+    /// false, so an engine must ignore it if leases are enabled. The default ignores it.
     fn record_down(&mut self, now: Time, member: NodeId) {
         let _ = (now, member);
     }
 
-    /// Reports to a leader that the state machine of the learner `member` has applied the log up to `applied`. Once a learner has a report,
-    /// the leader promotes it only when its state machine has caught up too. The default ignores the report.
+    /// Reports to a leader that the state machine of the learner `member` has applied the log up to
+    /// `applied`. Once a learner has a report, the leader promotes it only when its state machine
+    /// has caught up too. The default ignores the report.
     fn record_applied(&mut self, member: NodeId, applied: Index) {
         let _ = (member, applied);
     }
 
-    /// Decides whether this member campaigns early after its start. If `is_first`, the member campaigns almost immediately; otherwise it
-    /// waits for a full election timeout. A host uses this method to spread the leaders of its groups.
+    /// Decides whether this member campaigns early after its start. If `is_first`, the member
+    /// campaigns almost immediately; otherwise it waits for a full election timeout. A host uses
+    /// this method to spread the leaders of its groups.
     fn hasten_election(&mut self, now: Time, is_first: bool) {
         let _ = (now, is_first);
     }
@@ -188,14 +216,17 @@ pub trait Engine: Clone + Hash + Debug + Send + 'static {
     /// Asserts the invariants of a single state, and returns the number of invariants checked.
     fn check(&self) -> u64;
 
-    /// Asserts the invariants of the step from `before` to `after`, and returns the number of invariants checked.
+    /// Asserts the invariants of the step from `before` to `after`, and returns the number of
+    /// invariants checked.
     fn check_step(before: &Self, after: &Self) -> u64;
 
-    /// Asserts the invariants between simultaneous states of a cluster's members, and returns the number of invariants checked.
+    /// Asserts the invariants between simultaneous states of a cluster's members, and returns the
+    /// number of invariants checked.
     fn check_cluster(members: &[&Self]) -> u64;
 }
 
-/// The parameters of [`Engine::recover`], other than the log. `O` is the engine-specific configuration.
+/// The parameters of [`Engine::recover`], other than the log. `O` is the engine-specific
+/// configuration.
 #[derive(Clone, Debug)]
 pub struct Setup<O> {
     /// The ID of this node.
@@ -215,15 +246,17 @@ pub struct Setup<O> {
     pub options: O,
 }
 
-/// The heartbeat interval and election timeouts, for all engines. `heartbeat` < `election_timeout_min` <= `election_timeout_max`.
+/// The heartbeat interval and election timeouts, for all engines. `heartbeat` <
+/// `election_timeout_min` <= `election_timeout_max`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Timing {
     /// The interval between a leader's heartbeats. 100 ms by default.
     pub heartbeat: Duration,
-    /// The minimum time without leader contact before a follower campaigns. 1 s by default. Must be at least twice `heartbeat`, and should
-    /// be well above a round trip plus a slow fsync.
+    /// The minimum time without leader contact before a follower campaigns. 1 s by default. Must be
+    /// at least twice `heartbeat`, and should be well above a round trip plus a slow fsync.
     pub election_timeout_min: Duration,
-    /// The maximum time without leader contact before a follower campaigns. 2 s by default. Each timeout is drawn at random from the range.
+    /// The maximum time without leader contact before a follower campaigns. 2 s by default. Each
+    /// timeout is drawn at random from the range.
     pub election_timeout_max: Duration,
 }
 
@@ -263,16 +296,19 @@ impl Timing {
     }
 }
 
-/// The flow control limits: the data that a leader may have in flight to a peer before it waits for an acknowledgement.
+/// The flow control limits: the data that a leader may have in flight to a peer before it waits for
+/// an acknowledgement.
 ///
-/// A few large frames give more throughput than many small frames. While the window is full, entries accumulate for the next frame.
+/// A few large frames give more throughput than many small frames. While the window is full,
+/// entries accumulate for the next frame.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FlowLimits {
     /// The maximum number of unacknowledged frames with entries. 4 by default.
     pub inflight_frames_max: usize,
     /// The maximum size of unacknowledged entries, in bytes. 8 MiB by default.
     pub inflight_bytes_max: usize,
-    /// The maximum size of the entries in a frame, in bytes. A larger entry is sent in a frame of its own. 1 MiB by default.
+    /// The maximum size of the entries in a frame, in bytes. A larger entry is sent in a frame of
+    /// its own. 1 MiB by default.
     pub frame_bytes_max: usize,
 }
 
@@ -286,11 +322,13 @@ impl Default for FlowLimits {
     }
 }
 
-/// The optional features of an engine. An engine rejects requests for other features with [`Refusal::Unsupported`].
+/// The optional features of an engine. An engine rejects requests for other features with
+/// [`Refusal::Unsupported`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[allow(clippy::struct_excessive_bools)] // independent flags
 pub struct Capabilities {
-    /// Whether a leader receives all proposals and reads. In a leaderless engine, every member proposes for itself.
+    /// Whether a leader receives all proposals and reads. In a leaderless engine, every member
+    /// proposes for itself.
     pub leader: bool,
     /// Whether leadership can be transferred.
     pub leadership_transfer: bool,
@@ -334,7 +372,8 @@ impl Role {
 pub struct EngineStatus {
     /// The member's role.
     pub role: Role,
-    /// The highest generation that the engine knows. While a leader is known, this is the leader's generation. 0 for a leaderless engine.
+    /// The highest generation that the engine knows. While a leader is known, this is the leader's
+    /// generation. 0 for a leaderless engine.
     pub generation: Generation,
     /// The leader of `generation`, if known. A leaderless engine always reports the node itself.
     pub leader: Option<NodeId>,
@@ -382,13 +421,14 @@ pub enum Refusal {
     NotCaughtUp(NodeId),
 }
 
-/// A protocol message between members. A message has only a few fixed fields; entries are sent alongside it.
+/// A protocol message between members. A message has only a few fixed fields; entries are sent
+/// alongside it.
 pub trait Message: Clone + Debug + Hash + Eq + Send + 'static {
     /// Returns the message's priority class.
     fn lane(&self) -> Lane;
 
-    /// Returns the state that the sender has persisted when this message is sent, if the message implies such a state. See
-    /// [`Engine::recovered_state`].
+    /// Returns the state that the sender has persisted when this message is sent, if the message
+    /// implies such a state. See [`Engine::recovered_state`].
     fn asserts(&self) -> Option<DurableState> {
         None
     }
@@ -396,7 +436,8 @@ pub trait Message: Clone + Debug + Hash + Eq + Send + 'static {
     /// Appends the encoded message to `out`.
     fn encode(&self, out: &mut BytesMut);
 
-    /// Decodes a message that takes up all of `bytes`. Must not panic, because the bytes come from the network.
+    /// Decodes a message that takes up all of `bytes`. Must not panic, because the bytes come from
+    /// the network.
     ///
     /// # Errors
     /// Returns a [`MessageError`] for any input that [`encode`](Self::encode) does not produce.

@@ -15,7 +15,8 @@ pub trait Wire: Sized {
     /// Appends the encoded value to `out`.
     fn put(&self, out: &mut BytesMut);
 
-    /// Decodes a value from the front of `from`. Must not panic, because the bytes come from the network.
+    /// Decodes a value from the front of `from`. Must not panic, because the bytes come from the
+    /// network.
     ///
     /// # Errors
     /// Returns a [`MessageError`] for invalid input. In an engine's message, that is any input that
@@ -49,8 +50,9 @@ pub trait Variants: Sized {
 
 /// Implements [`Wire`](crate::Wire) for a struct, or for a message whose `body` field is an enum.
 ///
-/// A struct is encoded as its fields. A message is encoded as the tag of its variant, the message's other fields, and the fields of the
-/// variant. Fields are encoded in the order in which the invocation lists them. A tuple field needs a name, as in `0: last`.
+/// A struct is encoded as its fields. A message is encoded as the tag of its variant, the message's
+/// other fields, and the fields of the variant. Fields are encoded in the order in which the
+/// invocation lists them. A tuple field needs a name, as in `0: last`.
 ///
 /// ```
 /// use quorate_consensus_api::{Index, Wire, wire};

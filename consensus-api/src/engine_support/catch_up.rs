@@ -1,13 +1,14 @@
 //! [`CatchUp`]: new voters first catch up as learners, so that they do not delay commits (Ongaro's thesis, section 4.2.1).
 //!
-//! Each engine has its own steps for a membership change, and its own measure of progress. This module has the shared rules: when a new
-//! voter has caught up, and when the change is aborted.
+//! Each engine has its own steps for a membership change, and its own measure of progress. This
+//! module has the shared rules: when a new voter has caught up, and when the change is aborted.
 
 use std::time::Duration;
 
 use crate::{Index, Membership, MembershipError, NodeId, Time, Timing, UnhashedTime};
 
-/// The catch-up progress of the members that a membership change promotes to voters (Ongaro's thesis, section 4.2.1).
+/// The catch-up progress of the members that a membership change promotes to voters (Ongaro's
+/// thesis, section 4.2.1).
 #[derive(Clone, Hash, Debug)]
 pub struct CatchUp {
     future_voters: Vec<FutureVoter>,
@@ -16,8 +17,9 @@ pub struct CatchUp {
     began: UnhashedTime,
 }
 
-/// The progress of a future voter, which catches up in rounds. Each round replicates the entries that the log held when the round began,
-/// so each round is shorter than the previous round. The member has caught up once a round takes less than an election timeout.
+/// The progress of a future voter, which catches up in rounds. Each round replicates the entries
+/// that the log held when the round began, so each round is shorter than the previous round. The
+/// member has caught up once a round takes less than an election timeout.
 #[derive(Clone, Hash, Debug)]
 struct FutureVoter {
     id: NodeId,
@@ -28,10 +30,12 @@ struct FutureVoter {
 }
 
 impl CatchUp {
-    /// The number of maximum election timeouts without a response from a future voter after which the change is aborted.
+    /// The number of maximum election timeouts without a response from a future voter after which
+    /// the change is aborted.
     pub const SILENT_TIMEOUTS_MAX: u32 = 5;
 
-    /// Starts tracking the voters of `target` that are not voters in `current`. The first round begins at `now` and ends at index `goal`.
+    /// Starts tracking the voters of `target` that are not voters in `current`. The first round
+    /// begins at `now` and ends at index `goal`.
     pub fn of(target: &Membership, current: &Membership, now: Time, goal: Index) -> Self {
         let ids = target
             .voters()
@@ -57,8 +61,9 @@ impl CatchUp {
         }
     }
 
-    /// Returns the membership for the catch-up phase: `current`, plus the future voters that are not yet members, as learners. Their
-    /// addresses and stores come from `target`. Returns `None` if all future voters are already members.
+    /// Returns the membership for the catch-up phase: `current`, plus the future voters that are
+    /// not yet members, as learners. Their addresses and stores come from `target`. Returns `None`
+    /// if all future voters are already members.
     ///
     /// # Errors
     /// Returns a [`MembershipError`] if the result would have too many members.
@@ -79,7 +84,8 @@ impl CatchUp {
         ))
     }
 
-    /// Returns the membership that rolls back an aborted change: `current` without the added learners. Returns `None` if none were added.
+    /// Returns the membership that rolls back an aborted change: `current` without the added
+    /// learners. Returns `None` if none were added.
     pub fn dismissed(&self, current: &Membership) -> Option<Membership> {
         let learners = current
             .learners()
@@ -95,17 +101,21 @@ impl CatchUp {
         self.future_voters.iter().all(|voter| voter.caught_up)
     }
 
-    /// Updates the progress of the future voters. Returns a member that has exceeded `timeout` or has stopped responding, if any.
+    /// Updates the progress of the future voters. Returns a member that has exceeded `timeout` or
+    /// has stopped responding, if any.
     ///
-    /// A `timeout` below the maximum election timeout is raised to that value, because a member may report its progress only in its
-    /// responses to heartbeats.
+    /// A `timeout` below the maximum election timeout is raised to that value, because a member may
+    /// report its progress only in its responses to heartbeats.
     ///
-    /// `progress` returns a member's match index and the time of its last message. New rounds end at index `goal`.
+    /// `progress` returns a member's match index and the time of its last message. New rounds end
+    /// at index `goal`.
     ///
-    /// A member that has caught up waits for the other future voters. If the member stops responding meanwhile, it must catch up again,
-    /// because an unresponsive voter would count against every quorum.
+    /// A member that has caught up waits for the other future voters. If the member stops
+    /// responding meanwhile, it must catch up again, because an unresponsive voter would count
+    /// against every quorum.
     ///
-    /// If `current` records the leader's store, a member without a recorded store has not caught up.
+    /// If `current` records the leader's store, a member without a recorded store has not caught
+    /// up.
     pub fn find_late(
         &mut self,
         (now, goal): (Time, Index),
@@ -165,7 +175,8 @@ mod tests {
         )
     }
 
-    /// Calls `find_late` at `after` ms, when node 4 has `reached` that index and last responded `silent` ms ago. The log ends at 200.
+    /// Calls `find_late` at `after` ms, when node 4 has `reached` that index and last responded
+    /// `silent` ms ago. The log ends at 200.
     fn find_late_at(
         catch_up: &mut CatchUp,
         current: &Membership,

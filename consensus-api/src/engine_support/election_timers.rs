@@ -6,7 +6,8 @@ use crate::{Membership, NodeId, Prng, Time, Timing};
 
 /// The election and contact timers of a member, for engines that have a leader.
 ///
-/// Engines exclude the timers from their [`Hash`] fingerprint: states that differ only in their timers are the same protocol state.
+/// Engines exclude the timers from their [`Hash`] fingerprint: states that differ only in their
+/// timers are the same protocol state.
 #[derive(Clone, Debug)]
 pub struct ElectionTimers {
     /// The configured timeouts.
@@ -23,11 +24,13 @@ pub struct ElectionTimers {
     pub leads_since: Time,
     /// The time at which this member started.
     started: Time,
-    /// The earliest time at which a restarted member grants votes. A leader's lease may depend on responses from before the restart.
+    /// The earliest time at which a restarted member grants votes. A leader's lease may depend on
+    /// responses from before the restart.
     pub votes_from: Time,
     /// The election timeout last drawn.
     timeout: Duration,
-    /// The leader that this member follows, and this member's position among the successors of that leader.
+    /// The leader that this member follows, and this member's position among the successors of that
+    /// leader.
     succession: Option<(NodeId, Succession)>,
     /// Whether the leader's process has ended since its last message.
     is_leader_down: bool,
@@ -42,7 +45,8 @@ struct Succession {
 }
 
 impl Succession {
-    /// Returns the position of `node`. The order depends on the leader's store, so it differs from group to group.
+    /// Returns the position of `node`. The order depends on the leader's store, so it differs from
+    /// group to group.
     fn of(node: NodeId, leader: NodeId, members: &Membership) -> Self {
         let others = || members.voters().iter().filter(|voter| **voter != leader);
         let count = others().count().max(1) as u32;
@@ -57,7 +61,8 @@ impl Succession {
 }
 
 impl ElectionTimers {
-    /// Creates the timers of a member that starts at `now` and waits for a leader. `seed` is [`Setup::seed`](crate::Setup::seed).
+    /// Creates the timers of a member that starts at `now` and waits for a leader. `seed` is
+    /// [`Setup::seed`](crate::Setup::seed).
     pub fn new(timing: Timing, now: Time, seed: u64, node: NodeId) -> Self {
         let timeout = timing.election_timeout_max;
         let random = Prng::of(seed, node);
@@ -85,9 +90,10 @@ impl ElectionTimers {
 
     /// Adjusts the timers of a member that restarts from its disk.
     ///
-    /// With leases, the member grants no vote for the minimum election timeout, because a leader's lease may depend on the member's
-    /// responses from before the restart (Ongaro's thesis, section 6.4.1). A sole voter campaigns as soon as it may vote: it waits only for
-    /// the lease that a removed leader may still hold.
+    /// With leases, the member grants no vote for the minimum election timeout, because a leader's
+    /// lease may depend on the member's responses from before the restart (Ongaro's thesis, section
+    /// 6.4.1). A sole voter campaigns as soon as it may vote: it waits only for the lease that a
+    /// removed leader may still hold.
     pub fn resume(&mut self, has_leases: bool, is_only_voter: bool) {
         if has_leases {
             self.votes_from = self.now + self.timing.election_timeout_min;
@@ -97,10 +103,12 @@ impl ElectionTimers {
         }
     }
 
-    /// Schedules an [early election](Self::take_early), unless a leader has contacted this member since it started.
+    /// Schedules an [early election](Self::take_early), unless a leader has contacted this member
+    /// since it started.
     ///
-    /// Call this method when the member can reach its peers. After a start of the whole cluster there is no leader, so waiting for a full
-    /// timeout is useless. `position` is the member's position among the voters, which campaign in that order to avoid split votes.
+    /// Call this method when the member can reach its peers. After a start of the whole cluster
+    /// there is no leader, so waiting for a full timeout is useless. `position` is the member's
+    /// position among the voters, which campaign in that order to avoid split votes.
     pub fn campaign_early(&mut self, position: usize) {
         let heartbeat = self.timing.heartbeat;
         let stagger = (heartbeat / 2).saturating_mul(u32::try_from(position).unwrap_or(u32::MAX));
@@ -110,7 +118,8 @@ impl ElectionTimers {
         }
     }
 
-    /// Cancels a scheduled early election. If `is_first`, schedules a new early election in the first voter's position.
+    /// Cancels a scheduled early election. If `is_first`, schedules a new early election in the
+    /// first voter's position.
     pub fn campaign_early_if_first(&mut self, now: Time, is_first: bool) {
         (self.now, self.early) = (self.now.max(now), None);
         if is_first {
@@ -124,15 +133,18 @@ impl ElectionTimers {
             .map_or(self.election, |early| early.min(self.election))
     }
 
-    /// Clears the scheduled early election, and returns whether the election that is due now is an early election.
+    /// Clears the scheduled early election, and returns whether the election that is due now is an
+    /// early election.
     ///
-    /// An early election begins with a pre-vote that **all** other voters must grant, so a live leader that has not reached this member yet
-    /// prevents the election. The regular election timeout keeps running.
+    /// An early election begins with a pre-vote that **all** other voters must grant, so a live
+    /// leader that has not reached this member yet prevents the election. The regular election
+    /// timeout keeps running.
     pub fn take_early(&mut self) -> bool {
         self.early.take().is_some() && self.now < self.election
     }
 
-    /// Restarts the election timer with a new random timeout. Equal timeouts could split the votes forever (Ongaro's thesis, section 3.4).
+    /// Restarts the election timer with a new random timeout. Equal timeouts could split the votes
+    /// forever (Ongaro's thesis, section 3.4).
     pub fn draw_election(&mut self) {
         let Timing {
             election_timeout_min: min,
@@ -151,8 +163,9 @@ impl ElectionTimers {
 
     /// Records a message from `leader` on the follower `node`, and restarts the election timer.
     ///
-    /// The first election after the loss of a leader needs no random timeout. The followers campaign in a fixed order, 2 heartbeats apart.
-    /// The first follower waits half a heartbeat beyond the minimum timeout, so that the other followers have timed out too. If no follower
+    /// The first election after the loss of a leader needs no random timeout. The followers
+    /// campaign in a fixed order, 2 heartbeats apart. The first follower waits half a heartbeat
+    /// beyond the minimum timeout, so that the other followers have timed out too. If no follower
     /// wins, the next timeouts are random.
     #[inline]
     pub fn follow(&mut self, node: NodeId, leader: NodeId, members: &Membership) {
@@ -176,8 +189,9 @@ impl ElectionTimers {
         self.election = self.now + min + interval / 4 + interval * position;
     }
 
-    /// Records that the process of the [followed](Self::follow) leader has ended. The followers campaign in the same order as after a timeout,
-    /// but without that timeout, and vote at once. Do not call this method if the leader may hold a lease.
+    /// Records that the process of the [followed](Self::follow) leader has ended. The followers
+    /// campaign in the same order as after a timeout, but without that timeout, and vote at once.
+    /// Do not call this method if the leader may hold a lease.
     pub fn record_leader_down(&mut self, now: Time) {
         let Some((_, Succession { position, .. })) = self.succession else {
             return;
@@ -189,15 +203,18 @@ impl ElectionTimers {
             .min(self.now + heartbeat / 2 + heartbeat.saturating_mul(2 * position));
     }
 
-    /// Returns whether the leader has sent a message within the minimum election timeout, and its process has not ended since.
+    /// Returns whether the leader has sent a message within the minimum election timeout, and its
+    /// process has not ended since.
     pub fn is_leader_live(&self) -> bool {
         !self.is_leader_down && !self.is_long_ago(self.contact)
     }
 
-    /// Records that the host of `leader` sent a host heartbeat at time `at`, which replaces a heartbeat to the quiescent follower `node`.
+    /// Records that the host of `leader` sent a host heartbeat at time `at`, which replaces a
+    /// heartbeat to the quiescent follower `node`.
     ///
-    /// If that host fails, thousands of groups lose their leader at once, and with random timeouts some groups would split their votes.
-    /// Therefore each other voter gets its own slice of the timeout range, in an order that differs from group to group.
+    /// If that host fails, thousands of groups lose their leader at once, and with random timeouts
+    /// some groups would split their votes. Therefore each other voter gets its own slice of the
+    /// timeout range, in an order that differs from group to group.
     pub fn record_host_heartbeat(
         &mut self,
         at: Time,
@@ -228,9 +245,11 @@ impl ElectionTimers {
         self.now.since(since) >= self.timing.election_timeout_min
     }
 
-    /// Returns whether this leader considers a member reachable whose last response arrived at `contact`.
+    /// Returns whether this leader considers a member reachable whose last response arrived at
+    /// `contact`.
     ///
-    /// Returns `Some(false)` after the minimum election timeout. Until then, returns `None` if the response predates this leader's election.
+    /// Returns `Some(false)` after the minimum election timeout. Until then, returns `None` if the
+    /// response predates this leader's election.
     pub fn is_reachable(&self, contact: Time) -> Option<bool> {
         if self.is_long_ago(contact) {
             return Some(false);
@@ -238,8 +257,9 @@ impl ElectionTimers {
         (contact > self.leads_since).then_some(true)
     }
 
-    /// Like [`is_reachable`](Self::is_reachable), for a replica that last responded at `responded` and whose last response or host heartbeat
-    /// arrived at `contact`. A host outlives its replicas, so host heartbeats alone yield `None`.
+    /// Like [`is_reachable`](Self::is_reachable), for a replica that last responded at `responded`
+    /// and whose last response or host heartbeat arrived at `contact`. A host outlives its
+    /// replicas, so host heartbeats alone yield `None`.
     pub fn is_replica_reachable(&self, responded: Time, contact: Time) -> Option<bool> {
         self.is_reachable(responded)
             .filter(|reachable| *reachable || self.is_long_ago(contact))
@@ -249,10 +269,11 @@ impl ElectionTimers {
 const MILLION: u32 = 1_000_000;
 
 impl Timing {
-    /// Returns the duration of a leader's lease, measured on the leader's clock, or `None` if `drift_ppm_max` is `None` (leases are off).
+    /// Returns the duration of a leader's lease, measured on the leader's clock, or `None` if
+    /// `drift_ppm_max` is `None` (leases are off).
     ///
-    /// The duration assumes that followers elect no other leader for the minimum election timeout, and that clocks drift apart by at most
-    /// `drift_ppm_max` parts per million.
+    /// The duration assumes that followers elect no other leader for the minimum election timeout,
+    /// and that clocks drift apart by at most `drift_ppm_max` parts per million.
     pub fn lease(&self, drift_ppm_max: Option<u32>) -> Option<Duration> {
         drift_ppm_max.map(|drift| self.election_timeout_min / MILLION * (MILLION - drift))
     }

@@ -1,17 +1,21 @@
 //! [`Handover`]: the leader's side of a leadership transfer (Ongaro's thesis, section 3.10).
 //!
-//! Each engine decides which member may become leader, when the target's log is up to date, and which message makes the target campaign.
-//! This module has the shared rules: how long the leader waits, and when the request gets its response.
+//! Each engine decides which member may become leader, when the target's log is up to date, and
+//! which message makes the target campaign. This module has the shared rules: how long the leader
+//! waits, and when the request gets its response.
 
 use crate::{Effects, Generation, NodeId, Refusal, Time, Timing, TransferRequest, UnhashedTime};
 
-/// The state of a leadership transfer on the old leader, with the request that waits for the outcome (Ongaro's thesis, section 3.10).
+/// The state of a leadership transfer on the old leader, with the request that waits for the
+/// outcome (Ongaro's thesis, section 3.10).
 #[derive(Clone, Hash, Default, Debug)]
 pub struct Handover {
     transfer: Option<Transfer>,
-    /// The start time of this leader's latest transfer. The target may be elected at any time from then on.
+    /// The start time of this leader's latest transfer. The target may be elected at any time from
+    /// then on.
     began: Option<UnhashedTime>,
-    /// The request that gets a response once the transfer fails or the next leader is known. `None` if the leader initiated the transfer.
+    /// The request that gets a response once the transfer fails or the next leader is known. `None`
+    /// if the leader initiated the transfer.
     request: Option<TransferRequest>,
 }
 
@@ -21,13 +25,15 @@ struct Transfer {
     target: NodeId,
     /// The time at which the transfer times out.
     deadline: UnhashedTime,
-    /// Whether the target was asked to campaign (`TimeoutNow` in Raft). The message may have been lost.
+    /// Whether the target was asked to campaign (`TimeoutNow` in Raft). The message may have been
+    /// lost.
     is_campaign_requested: bool,
 }
 
 impl Handover {
-    /// Handles a transfer request on the leader of `generation`. `target` is the transfer target, or the reason to reject the request.
-    /// Completes the request immediately if the target is the leader itself.
+    /// Handles a transfer request on the leader of `generation`. `target` is the transfer target,
+    /// or the reason to reject the request. Completes the request immediately if the target is the
+    /// leader itself.
     pub fn on_request<M>(
         &mut self,
         request: TransferRequest,
@@ -42,8 +48,8 @@ impl Handover {
         }
     }
 
-    /// Checks that a leader may start a transfer: no other transfer and no membership change is in progress. `is_membership_open` states
-    /// that a membership entry is pending or uncommitted.
+    /// Checks that a leader may start a transfer: no other transfer and no membership change is in
+    /// progress. `is_membership_open` states that a membership entry is pending or uncommitted.
     ///
     /// # Errors
     /// Returns the reason to reject the request.
@@ -76,8 +82,9 @@ impl Handover {
         self.began = Some(UnhashedTime(now));
     }
 
-    /// Starts a transfer to `target` on a leader whose removal from the voters is committed (Ongaro's thesis, section 4.2.2).
-    /// Returns `true` if the leader must step down instead, because there is no target and no transfer in progress.
+    /// Starts a transfer to `target` on a leader whose removal from the voters is committed
+    /// (Ongaro's thesis, section 4.2.2). Returns `true` if the leader must step down instead,
+    /// because there is no target and no transfer in progress.
     pub fn retire(&mut self, target: Option<NodeId>, now: Time, timing: &Timing) -> bool {
         if self.is_in_progress() {
             return false;
@@ -88,31 +95,36 @@ impl Handover {
         target.is_none()
     }
 
-    /// Returns whether a transfer is in progress. The leader accepts no proposals during a transfer.
+    /// Returns whether a transfer is in progress. The leader accepts no proposals during a
+    /// transfer.
     pub const fn is_in_progress(&self) -> bool {
         self.transfer.is_some()
     }
 
-    /// Returns the start time of this leader's latest transfer, even if that transfer failed. From that time on, the leader has no lease.
+    /// Returns the start time of this leader's latest transfer, even if that transfer failed. From
+    /// that time on, the leader has no lease.
     pub fn began(&self) -> Option<Time> {
         self.began.map(|began| began.0)
     }
 
-    /// Returns the time at which the current transfer times out, or [`Time::MAX`] if no transfer is in progress.
+    /// Returns the time at which the current transfer times out, or [`Time::MAX`] if no transfer is
+    /// in progress.
     pub fn deadline(&self) -> Time {
         self.transfer
             .as_ref()
             .map_or(Time::MAX, |transfer| transfer.deadline.0)
     }
 
-    /// Makes [`ask`](Self::ask) return the target again. Call this method with each heartbeat, because the message may have been lost.
+    /// Makes [`ask`](Self::ask) return the target again. Call this method with each heartbeat,
+    /// because the message may have been lost.
     pub const fn ask_again(&mut self) {
         if let Some(transfer) = &mut self.transfer {
             transfer.is_campaign_requested = false;
         }
     }
 
-    /// Aborts the transfer if it has timed out or its target is no longer a voter. Returns whether the transfer was aborted.
+    /// Aborts the transfer if it has timed out or its target is no longer a voter. Returns whether
+    /// the transfer was aborted.
     pub fn has_failed<M>(
         &mut self,
         now: Time,
@@ -136,8 +148,9 @@ impl Handover {
         true
     }
 
-    /// Returns the target if the leader should now make it campaign (`TimeoutNow` in Raft): `is_ready` reports that the target's log is up
-    /// to date, and the message was not yet sent since the last heartbeat.
+    /// Returns the target if the leader should now make it campaign (`TimeoutNow` in Raft):
+    /// `is_ready` reports that the target's log is up to date, and the message was not yet sent
+    /// since the last heartbeat.
     pub fn ask(&mut self, is_ready: impl FnOnce(NodeId) -> bool) -> Option<NodeId> {
         let transfer = self
             .transfer
@@ -147,13 +160,15 @@ impl Handover {
         transfer.is_campaign_requested.then_some(transfer.target)
     }
 
-    /// Ends the transfer because this member lost leadership. The request stays pending until the next leader is known.
+    /// Ends the transfer because this member lost leadership. The request stays pending until the
+    /// next leader is known.
     pub const fn stop_leading(&mut self) {
         self.transfer = None;
         self.began = None;
     }
 
-    /// Responds to the request of an ended transfer, now that the member `this` has learned that `leader` is the leader.
+    /// Responds to the request of an ended transfer, now that the member `this` has learned that
+    /// `leader` is the leader.
     pub fn on_leader<M>(&mut self, this: NodeId, leader: NodeId, effects: &mut Effects<M>) {
         if self.transfer.is_none()
             && let Some(request) = self.take_request()

@@ -1,7 +1,8 @@
 //! [`MembershipChange`]: the leader's side of a membership change, from request to response (Ongaro's thesis, chapter 4).
 //!
-//! New voters first catch up as learners. The leader then appends the target membership, and responds once that membership is active.
-//! Each engine decides when the next step may start, and which entries change the voters.
+//! New voters first catch up as learners. The leader then appends the target membership, and
+//! responds once that membership is active. Each engine decides when the next step may start, and
+//! which entries change the voters.
 
 use std::time::Duration;
 
@@ -10,14 +11,16 @@ use crate::{
     Timing,
 };
 
-/// The state of the membership change that a leader is executing, if any (Ongaro's thesis, chapter 4).
+/// The state of the membership change that a leader is executing, if any (Ongaro's thesis, chapter
+/// 4).
 ///
-/// New voters first [catch up](CatchUp) as learners. The leader then appends the target membership, and responds once it is active.
+/// New voters first [catch up](CatchUp) as learners. The leader then appends the target membership,
+/// and responds once it is active.
 #[derive(Clone, Hash, Default, Debug)]
 pub struct MembershipChange {
     in_progress: Option<Box<Change>>,
-    /// The request that removed this leader. The response waits until the leader has stepped down, because the operator may then shut
-    /// the node down.
+    /// The request that removed this leader. The response waits until the leader has stepped down,
+    /// because the operator may then shut the node down.
     removal: Option<ProposalId>,
     /// The applied index that each learner has last reported to this leader.
     applied: Vec<(NodeId, Index)>,
@@ -39,9 +42,11 @@ const CHANGE_IN_PROGRESS: &str =
 impl MembershipChange {
     /// The rejection while another change is in progress that may take long.
     pub const IN_PROGRESS: Refusal = Refusal::Invalid(CHANGE_IN_PROGRESS);
-    /// The temporary rejection while another change is about to complete. The node retries the request.
+    /// The temporary rejection while another change is about to complete. The node retries the
+    /// request.
     pub const ENDING: Refusal = Refusal::NotYet(CHANGE_IN_PROGRESS);
-    /// The rejection of a target with outgoing voters. The engine itself decides how long the old voters take part.
+    /// The rejection of a target with outgoing voters. The engine itself decides how long the old
+    /// voters take part.
     pub const OUTGOING: Refusal = Refusal::Invalid(
         "a membership is asked for without outgoing voters; the leader knows them",
     );
@@ -75,17 +80,20 @@ impl MembershipChange {
             .is_some_and(|change| change.catch_up.is_none())
     }
 
-    /// Returns whether the change in progress alters the voters, which may take long. Other changes, such as of an address, finish quickly.
+    /// Returns whether the change in progress alters the voters, which may take long. Other
+    /// changes, such as of an address, finish quickly.
     pub fn changes_voters(&self, current: &Membership) -> bool {
         self.in_progress
             .as_ref()
             .is_some_and(|change| change.target.voters() != current.voters())
     }
 
-    /// Handles a request to change the membership from `current` to `target`. Completes the request immediately if they are equal.
+    /// Handles a request to change the membership from `current` to `target`. Completes the request
+    /// immediately if they are equal.
     ///
-    /// `leader` is the leader's generation, or the reason to reject the request. `last` is the last index of the log. Returns the membership
-    /// that adds the new voters as learners, if the engine must append such a membership.
+    /// `leader` is the leader's generation, or the reason to reject the request. `last` is the last
+    /// index of the log. Returns the membership that adds the new voters as learners, if the engine
+    /// must append such a membership.
     pub fn on_request<M>(
         &mut self,
         (request, target): (ProposalId, Membership),
@@ -121,15 +129,18 @@ impl MembershipChange {
         with_learners
     }
 
-    /// Records the applied index of a learner. See [`Engine::record_applied`](crate::Engine::record_applied).
+    /// Records the applied index of a learner. See
+    /// [`Engine::record_applied`](crate::Engine::record_applied).
     pub fn record_applied(&mut self, member: NodeId, applied: Index) {
         self.applied.retain(|(learner, _)| *learner != member);
         self.applied.push((member, applied));
     }
 
-    /// Calls [`CatchUp::find_late`] for the new voters of the change in progress. Returns `None` outside of the catch-up phase.
+    /// Calls [`CatchUp::find_late`] for the new voters of the change in progress. Returns `None`
+    /// outside of the catch-up phase.
     ///
-    /// The progress of a member is limited to its [applied index](Self::record_applied), if that is known.
+    /// The progress of a member is limited to its [applied index](Self::record_applied), if that is
+    /// known.
     pub fn find_late(
         &mut self,
         at: (Time, Index),
@@ -152,10 +163,12 @@ impl MembershipChange {
             .find_late(at, limits, leader, progress)
     }
 
-    /// Advances the change. Call this method when all entries appended for the change are committed.
+    /// Advances the change. Call this method when all entries appended for the change are
+    /// committed.
     ///
-    /// `is_settled` states whether those entries are also in effect. `late` is a new voter that failed to catch up, which rolls the change
-    /// back. Returns the next membership to append, if any, with the ID of its request.
+    /// `is_settled` states whether those entries are also in effect. `late` is a new voter that
+    /// failed to catch up, which rolls the change back. Returns the next membership to append, if
+    /// any, with the ID of its request.
     pub fn next_step<M>(
         &mut self,
         late: Option<NodeId>,
@@ -191,7 +204,8 @@ impl MembershipChange {
         }
     }
 
-    /// Records that this leader has appended the last entry of a change, which an earlier leader may have started.
+    /// Records that this leader has appended the last entry of a change, which an earlier leader
+    /// may have started.
     pub fn resume(&mut self, request: ProposalId, target: Membership) {
         self.in_progress = Some(Box::new(Change {
             request,
@@ -202,8 +216,9 @@ impl MembershipChange {
 
     /// Handles the loss of leadership, which ends a change in progress with [`Outcome::Unknown`].
     ///
-    /// `is_resumed` states that the engine's entries carry the request ID and a later leader completes the change. In that case, a request
-    /// whose target membership is already appended gets no outcome from this method.
+    /// `is_resumed` states that the engine's entries carry the request ID and a later leader
+    /// completes the change. In that case, a request whose target membership is already appended
+    /// gets no outcome from this method.
     pub fn stop_leading<M>(&mut self, is_resumed: bool, effects: &mut Effects<M>) {
         let Self {
             in_progress,
@@ -246,7 +261,8 @@ mod tests {
     }
 
     impl Leader {
-        /// Creates a leader that has accepted a request for `target` and appended the first membership, if any.
+        /// Creates a leader that has accepted a request for `target` and appended the first
+        /// membership, if any.
         fn requested(target: &Membership) -> Self {
             let change = MembershipChange::default();
             let current = members(&[1, 2, 3], &[]);

@@ -1,4 +1,5 @@
-//! Building blocks that the leader-based engines share: timers, flow control, reads, membership changes and leadership transfer.
+//! Building blocks that the leader-based engines share: timers, flow control, reads, membership
+//! changes and leadership transfer.
 
 pub(crate) mod catch_up;
 pub(crate) mod election_timers;

@@ -6,8 +6,8 @@ use crate::NodeId;
 
 /// A seeded pseudo-random number generator for election timeouts. Not suitable for secrets.
 ///
-/// Equal seeds give equal numbers, so a run can be replayed exactly. The algorithm is SplitMix64 (Steele, Lea, Flood 2014, figure 15), and
-/// the field is its state.
+/// Equal seeds give equal numbers, so a run can be replayed exactly. The algorithm is SplitMix64
+/// (Steele, Lea, Flood 2014, figure 15), and the field is its state.
 ///
 /// ```
 /// use quorate_consensus_api::{Prng, NodeId};
@@ -20,7 +20,8 @@ use crate::NodeId;
 pub struct Prng(pub u64);
 
 impl Prng {
-    /// Creates the generator of `node`. The node ID is mixed into the seed, so that nodes with equal seeds draw different timeouts.
+    /// Creates the generator of `node`. The node ID is mixed into the seed, so that nodes with
+    /// equal seeds draw different timeouts.
     pub const fn of(seed: u64, node: NodeId) -> Self {
         Self(seed ^ scramble(node.0))
     }

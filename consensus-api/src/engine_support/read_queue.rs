@@ -1,6 +1,7 @@
 //! [`ReadQueue`]: a leader's pending linearizable reads, for the read index protocol and leases (Ongaro's thesis, section 6.4).
 //!
-//! Each engine decides which quorum must respond. This module has the shared rules for which reads a response confirms.
+//! Each engine decides which quorum must respond. This module has the shared rules for which reads
+//! a response confirms.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -8,19 +9,22 @@ use std::time::Duration;
 use crate::mutation::mutated;
 use crate::{Effects, Index, ReadId, Refusal, Time, UnhashedTime};
 
-/// A sequence number for the reads of a leader's term. A message carries the newest number and its response echoes the number, so a
-/// response confirms exactly the reads that began before the message was sent.
+/// A sequence number for the reads of a leader's term. A message carries the newest number and its
+/// response echoes the number, so a response confirms exactly the reads that began before the
+/// message was sent.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct ReadRound(pub u64);
 
-/// A leader's pending linearizable reads, which wait for a quorum to confirm the leadership (read index; Ongaro's thesis, section 6.4).
+/// A leader's pending linearizable reads, which wait for a quorum to confirm the leadership (read
+/// index; Ongaro's thesis, section 6.4).
 ///
-/// Each read gets a [`ReadRound`] number, and every message to a peer carries the newest number. A peer that echoes a read's number, or a
-/// higher number, still followed this leader after the read began. A round of echoes from a quorum confirms all reads that were pending
-/// when the round began. Rounds overlap, so a read does not wait for the round trip of an earlier read.
+/// Each read gets a [`ReadRound`] number, and every message to a peer carries the newest number. A
+/// peer that echoes a read's number, or a higher number, still followed this leader after the read
+/// began. A round of echoes from a quorum confirms all reads that were pending when the round
+/// began. Rounds overlap, so a read does not wait for the round trip of an earlier read.
 ///
-/// A leader never reuses a number within its term, and the engine must ignore echoes from other terms. A delayed or duplicated echo
-/// therefore cannot confirm a later read (etcd-io/raft#397).
+/// A leader never reuses a number within its term, and the engine must ignore echoes from other
+/// terms. A delayed or duplicated echo therefore cannot confirm a later read (etcd-io/raft#397).
 #[derive(Clone, Hash, Default, Debug)]
 pub struct ReadQueue {
     newest: ReadRound,
@@ -53,7 +57,8 @@ impl ReadQueue {
         self.waiting.is_empty()
     }
 
-    /// Adds a read with the read index `index`, which must cover the commit index and the log that the leader had when it was elected.
+    /// Adds a read with the read index `index`, which must cover the commit index and the log that
+    /// the leader had when it was elected.
     pub fn push(&mut self, id: ReadId, index: Index) {
         self.newest.0 += 1;
         if mutated("reads/number-used-twice") {
@@ -66,8 +71,9 @@ impl ReadQueue {
         });
     }
 
-    /// Starts a heartbeat round for the lease at `now`. An echo of the round proves that the peer followed no other leader until `now`.
-    /// Rounds older than `max_age` are dropped, and no longer prove a lease.
+    /// Starts a heartbeat round for the lease at `now`. An echo of the round proves that the peer
+    /// followed no other leader until `now`. Rounds older than `max_age` are dropped, and no longer
+    /// prove a lease.
     pub fn begin_round(&mut self, now: Time, max_age: Duration) {
         self.newest.0 += 1;
         self.lease_rounds
@@ -81,7 +87,8 @@ impl ReadQueue {
         }
     }
 
-    /// Returns the start time of the newest lease round at or below `echoed`, the number that a quorum has echoed.
+    /// Returns the start time of the newest lease round at or below `echoed`, the number that a
+    /// quorum has echoed.
     pub fn round_began(&self, echoed: ReadRound) -> Option<Time> {
         self.lease_rounds
             .iter()
@@ -90,10 +97,11 @@ impl ReadQueue {
             .map(|(_, at)| at.0)
     }
 
-    /// Returns whether a quorum's echo of `echoed` proves a lease: the round *began* less than `lease` ago, so the quorum still rejects
-    /// other candidates (Ongaro's thesis, section 6.4.1).
+    /// Returns whether a quorum's echo of `echoed` proves a lease: the round *began* less than
+    /// `lease` ago, so the quorum still rejects other candidates (Ongaro's thesis, section 6.4.1).
     ///
-    /// The age is measured from the start of the round to the time of the current step, so a pause of this process only shortens the lease.
+    /// The age is measured from the start of the round to the time of the current step, so a pause
+    /// of this process only shortens the lease.
     pub fn proves_lease(&self, echoed: ReadRound, now: Time, lease: Duration) -> bool {
         self.round_began(echoed)
             .is_some_and(|began| now.since(began) < lease)
@@ -111,7 +119,8 @@ impl ReadQueue {
         self.sent = self.sent.max(round);
     }
 
-    /// Renumbers all pending reads after the voters have changed, because echoes of the old voters prove nothing about the new voters.
+    /// Renumbers all pending reads after the voters have changed, because echoes of the old voters
+    /// prove nothing about the new voters.
     pub fn begin_anew(&mut self, commit: Index) {
         for read in &mut self.waiting {
             self.newest.0 += 1;
@@ -119,7 +128,8 @@ impl ReadQueue {
         }
     }
 
-    /// Records that a quorum has echoed `echoed`. Responds, in order, to the confirmed reads whose read index is at most `commit`.
+    /// Records that a quorum has echoed `echoed`. Responds, in order, to the confirmed reads whose
+    /// read index is at most `commit`.
     pub fn answer<M>(&mut self, echoed: ReadRound, commit: Index, effects: &mut Effects<M>) {
         self.confirmed = self.confirmed.max(echoed);
         while let Some(read) = self.waiting.front()
@@ -140,7 +150,8 @@ impl ReadQueue {
         );
     }
 
-    /// Asserts the queue's invariants, including that no read index is below `index_min`. Returns the number of invariants checked.
+    /// Asserts the queue's invariants, including that no read index is below `index_min`. Returns
+    /// the number of invariants checked.
     pub fn check(&self, index_min: Index) -> u64 {
         assert!(
             self.sent <= self.newest,
@@ -167,7 +178,8 @@ impl ReadQueue {
         invariants
     }
 
-    /// Asserts the invariants of a step from `before` to `after` within a leader's term. Returns the number of invariants checked.
+    /// Asserts the invariants of a step from `before` to `after` within a leader's term. Returns
+    /// the number of invariants checked.
     pub fn check_step(before: &Self, after: &Self) -> u64 {
         assert!(
             before.newest <= after.newest,

@@ -1,6 +1,7 @@
 //! [`TrackedLog`]: an engine's view of its log, which is the log summary and the durable index.
 //!
-//! Each engine decides what to write. This module keeps the summary consistent with the storage, and tracks what a completed write proves.
+//! Each engine decides what to write. This module keeps the summary consistent with the storage,
+//! and tracks what a completed write proves.
 
 use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
@@ -13,14 +14,16 @@ use crate::{
 
 /// An engine's view of its log: a [`LogSummary`] and the index up to which the log is durable.
 ///
-/// Each method that changes the summary also queues the change for the storage, so the two differ only by the writes in flight.
+/// Each method that changes the summary also queues the change for the storage, so the two differ
+/// only by the writes in flight.
 #[derive(Clone, Debug)]
 pub struct TrackedLog {
     summary: LogSummary,
     durable: Index,
     /// The writes that are not yet durable, oldest first.
     pending: VecDeque<PendingWrite>,
-    /// Whether anything was written since the last call of [`is_watermark_due`](Self::is_watermark_due).
+    /// Whether anything was written since the last call of
+    /// [`is_watermark_due`](Self::is_watermark_due).
     has_new_writes: bool,
 }
 
@@ -28,13 +31,15 @@ pub struct TrackedLog {
 #[derive(Clone, Copy, Hash, Debug)]
 struct PendingWrite {
     seq: WriteSeq,
-    /// The index up to which the *current* log is durable once this write completes. A truncation lowers the index, because the late
-    /// completion of an overwritten write proves nothing (etcd-io/raft#8).
+    /// The index up to which the *current* log is durable once this write completes. A truncation
+    /// lowers the index, because the late completion of an overwritten write proves nothing
+    /// (etcd-io/raft#8).
     last: Index,
     since: UnhashedTime,
 }
 
-/// The number of entries by which the commit index must advance before it is piggybacked on another write.
+/// The number of entries by which the commit index must advance before it is piggybacked on another
+/// write.
 const WATERMARK_EVERY: u64 = 64;
 
 impl TrackedLog {
@@ -86,7 +91,8 @@ impl TrackedLog {
         self.summary.memberships()
     }
 
-    /// Returns the membership of the newest membership entry up to `index`, else the snapshot's membership, else `initial`.
+    /// Returns the membership of the newest membership entry up to `index`, else the snapshot's
+    /// membership, else `initial`.
     ///
     /// # Errors
     /// Returns a message if the membership entry cannot be decoded.
@@ -114,7 +120,8 @@ impl TrackedLog {
             .clone())
     }
 
-    /// Returns the generation of the entry at `index`, if the log holds it or was compacted exactly up to it.
+    /// Returns the generation of the entry at `index`, if the log holds it or was compacted exactly
+    /// up to it.
     pub fn generation_at(&self, index: Index) -> Option<Generation> {
         self.summary.generation_at(index)
     }
@@ -124,13 +131,15 @@ impl TrackedLog {
         self.durable
     }
 
-    /// Returns whether the disk is stalled: a write has been pending for the minimum election timeout.
+    /// Returns whether the disk is stalled: a write has been pending for the minimum election
+    /// timeout.
     pub fn is_disk_hung(&self, now: Time, timing: &Timing) -> bool {
         let oldest = self.pending.front();
         oldest.is_some_and(|pending| now.since(pending.since.0) >= timing.election_timeout_min)
     }
 
-    /// Applies `op` to the summary and queues it for the storage. Returns the sequence number of the write.
+    /// Applies `op` to the summary and queues it for the storage. Returns the sequence number of
+    /// the write.
     pub fn write<M>(&mut self, now: Time, op: Op, effects: &mut Effects<M>) -> WriteSeq {
         if let Op::TruncateFrom(from) = &op {
             self.forget_durable_from(*from);
@@ -163,7 +172,8 @@ impl TrackedLog {
         }
     }
 
-    /// Records the snapshot `mark`, and removes the entries up to `upto`. Later entries remain (TigerBeetle PR #364 lost a suffix here).
+    /// Records the snapshot `mark`, and removes the entries up to `upto`. Later entries remain
+    /// (TigerBeetle PR #364 lost a suffix here).
     pub fn compact<M>(
         &mut self,
         now: Time,
@@ -184,7 +194,8 @@ impl TrackedLog {
         }
     }
 
-    /// Records a snapshot that this member took, and [compacts](Self::compact) the covered entries below `keep_from`.
+    /// Records a snapshot that this member took, and [compacts](Self::compact) the covered entries
+    /// below `keep_from`.
     ///
     /// # Panics
     /// Panics if the snapshot reaches beyond `commit`.
@@ -217,10 +228,11 @@ impl TrackedLog {
         self.summary.watermark
     }
 
-    /// Piggybacks the commit index on the current batch, if [due](Self::is_watermark_due). Call this method at the end of every step.
+    /// Piggybacks the commit index on the current batch, if [due](Self::is_watermark_due). Call
+    /// this method at the end of every step.
     ///
-    /// Every committed entry is in that batch or an earlier batch, and is never replaced. After a crash, the entries up to the persisted
-    /// commit index (the watermark) are therefore on disk.
+    /// Every committed entry is in that batch or an earlier batch, and is never replaced. After a
+    /// crash, the entries up to the persisted commit index (the watermark) are therefore on disk.
     pub fn write_watermark<M>(&mut self, commit: Index, effects: &mut Effects<M>) {
         if self.is_watermark_due(commit, self.watermark()) {
             self.summary.watermark = commit;
@@ -228,7 +240,8 @@ impl TrackedLog {
         }
     }
 
-    /// Returns whether anything was written since the last call, and `commit` is at least 64 above the persisted commit index `written`.
+    /// Returns whether anything was written since the last call, and `commit` is at least 64 above
+    /// the persisted commit index `written`.
     pub fn is_watermark_due(&mut self, commit: Index, written: Index) -> bool {
         std::mem::take(&mut self.has_new_writes) && commit.since(written) >= WATERMARK_EVERY
     }

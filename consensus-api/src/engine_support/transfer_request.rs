@@ -1,7 +1,7 @@
 //! [`TransferRequest`]: a pending request to transfer leadership.
 //!
-//! Each engine transfers leadership in its own way. The rejections and responses are shared, so that operators see the same messages with
-//! every engine.
+//! Each engine transfers leadership in its own way. The rejections and responses are shared, so
+//! that operators see the same messages with every engine.
 
 use crate::{Effects, Generation, NodeId, Outcome, ProposalId, Refusal};
 
@@ -17,10 +17,12 @@ impl TransferRequest {
     /// The rejection while another transfer is in progress.
     pub const IN_PROGRESS: Refusal =
         Refusal::Invalid("another leadership transfer is in progress; retry in a moment");
-    /// The rejection during a change of the voters, which could remove the target during the transfer (etcd#11417).
+    /// The rejection during a change of the voters, which could remove the target during the
+    /// transfer (etcd#11417).
     pub const CHANGING: Refusal =
         Refusal::Invalid("a membership change is in progress; retry when it has completed");
-    /// The temporary rejection while a membership entry that only updates member details is being committed. The node retries the request.
+    /// The temporary rejection while a membership entry that only updates member details is being
+    /// committed. The node retries the request.
     pub const SETTLING: Refusal =
         Refusal::NotYet("a change of membership is about to be done; ask again in a moment");
     /// The failure when the target was not elected in time.
@@ -32,16 +34,18 @@ impl TransferRequest {
         "the successor has lost its vote meanwhile, and this node continues to lead",
     );
 
-    /// Creates a request with the ID `request` to transfer leadership to `to`, or to any voter if `to` is `None`.
+    /// Creates a request with the ID `request` to transfer leadership to `to`, or to any voter if
+    /// `to` is `None`.
     pub const fn new(request: ProposalId, to: Option<NodeId>) -> Self {
         Self { request, to }
     }
 
-    /// Returns the transfer target: the requested member, or the result of `best_placed` if no member was requested. `best_placed` returns
-    /// the best of the voters that responded recently.
+    /// Returns the transfer target: the requested member, or the result of `best_placed` if no
+    /// member was requested. `best_placed` returns the best of the voters that responded recently.
     ///
     /// # Errors
-    /// Returns [`Refusal::Invalid`] if the requested member is not a voter, or `best_placed` returns `None`.
+    /// Returns [`Refusal::Invalid`] if the requested member is not a voter, or `best_placed`
+    /// returns `None`.
     pub fn transfer_target(
         self,
         is_voter: impl FnOnce(NodeId) -> bool,
@@ -58,8 +62,8 @@ impl TransferRequest {
         }
     }
 
-    /// Accepts or rejects the request on behalf of the leader of `generation`. Returns the transfer target, or `None` if the request is
-    /// rejected or the target is the leader itself.
+    /// Accepts or rejects the request on behalf of the leader of `generation`. Returns the transfer
+    /// target, or `None` if the request is rejected or the target is the leader itself.
     pub fn begin<M>(
         self,
         leader: NodeId,
@@ -87,8 +91,8 @@ impl TransferRequest {
         self.respond(Outcome::Refused(reason), effects);
     }
 
-    /// Responds to the request once the former leader `this` has learned of the new `leader`. The request fails unless `leader` is another
-    /// member that matches the requested target.
+    /// Responds to the request once the former leader `this` has learned of the new `leader`. The
+    /// request fails unless `leader` is another member that matches the requested target.
     pub fn end<M>(self, this: NodeId, leader: NodeId, effects: &mut Effects<M>) {
         let is_requested_leader = leader != this && self.to.is_none_or(|to| to == leader);
         let another = Refusal::Invalid("another member was elected; ask again");

@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 
 use crate::{FlowLimits, Index, StartError};
 
-/// The flow control window of a peer: the frames of entries that were sent but not yet acknowledged, oldest first.
+/// The flow control window of a peer: the frames of entries that were sent but not yet
+/// acknowledged, oldest first.
 #[derive(Clone, Hash, Default, Debug)]
 pub struct Window {
     frames: VecDeque<InFlight>,
@@ -37,12 +38,14 @@ impl Window {
         self.frames.iter()
     }
 
-    /// Returns whether the window is full. The last frame may exceed the byte limit, because a large entry could otherwise never be sent.
+    /// Returns whether the window is full. The last frame may exceed the byte limit, because a
+    /// large entry could otherwise never be sent.
     pub fn is_full(&self, limits: &FlowLimits) -> bool {
         self.frames.len() >= limits.inflight_frames_max || self.bytes >= limits.inflight_bytes_max
     }
 
-    /// Records a sent frame with the entries `first ..= last`, which must follow the entries of all frames in flight.
+    /// Records a sent frame with the entries `first ..= last`, which must follow the entries of all
+    /// frames in flight.
     pub fn push(&mut self, first: Index, last: Index, bytes: usize) {
         self.frames.push_back(InFlight { first, last, bytes });
         self.bytes += bytes;

@@ -5,14 +5,16 @@ use smallvec::SmallVec;
 
 use crate::{Entry, Generation, Index, Membership};
 
-/// The sequence number of an engine's write. Numbers only increase, and a batch covers all writes up to its number.
+/// The sequence number of an engine's write. Numbers only increase, and a batch covers all writes
+/// up to its number.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct WriteSeq(pub u64);
 
 /// The log prefix that a snapshot covers: up to and including `index`.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub struct SnapshotMark {
-    /// The last index that the snapshot covers: the last *applied* index, not the last index of the log.
+    /// The last index that the snapshot covers: the last *applied* index, not the last index of the
+    /// log.
     pub index: Index,
     /// The generation of the entry at `index`.
     pub generation: Generation,
@@ -23,15 +25,18 @@ pub struct SnapshotMark {
 /// One change to the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Op {
-    /// Replaces the engine's hard state, such as its term and vote, which is opaque to the storage. An engine writes at most
-    /// [`HARD_STATE_BYTES_MAX`] bytes, and the node adds up to 66 bytes for the cluster ID.
+    /// Replaces the engine's hard state, such as its term and vote, which is opaque to the storage.
+    /// An engine writes at most [`HARD_STATE_BYTES_MAX`] bytes, and the node adds up to 66 bytes
+    /// for the cluster ID.
     HardState(Bytes),
     /// Removes every entry from this index on.
     TruncateFrom(Index),
-    /// Puts an entry at its index and replaces any entry there. Removes nothing else, and may leave a hole below.
+    /// Puts an entry at its index and replaces any entry there. Removes nothing else, and may leave
+    /// a hole below.
     Put(Entry),
-    /// Removes every entry up to and including `upto`, which is never beyond the newest snapshot. The storage keeps the generation of that
-    /// entry, which an engine needs for the consistency check of the first remaining entry.
+    /// Removes every entry up to and including `upto`, which is never beyond the newest snapshot.
+    /// The storage keeps the generation of that entry, which an engine needs for the consistency
+    /// check of the first remaining entry.
     Compact {
         /// The index of the last entry to remove.
         upto: Index,
@@ -40,8 +45,8 @@ pub enum Op {
     },
     /// Records that a snapshot with this mark is durable in the snapshot storage.
     SnapshotMark(SnapshotMark),
-    /// Records a lower bound of the commit index, as a hint for the next start. A storage may delay the hint until its next write. The
-    /// watermark never decreases: a lower value has no effect.
+    /// Records a lower bound of the commit index, as a hint for the next start. A storage may delay
+    /// the hint until its next write. The watermark never decreases: a lower value has no effect.
     Watermark(Index),
 }
 
@@ -78,7 +83,8 @@ impl Batch {
         self.ops.is_empty()
     }
 
-    /// Returns whether the batch holds only hints ([`Op::Watermark`]), so that the storage may delay writing it.
+    /// Returns whether the batch holds only hints ([`Op::Watermark`]), so that the storage may
+    /// delay writing it.
     pub fn is_lazy(&self) -> bool {
         self.ops.iter().all(|op| matches!(op, Op::Watermark(_)))
     }
@@ -97,8 +103,9 @@ impl Batch {
             .sum()
     }
 
-    /// Appends a change, and drops the changes that it supersedes: an older hard state, a lower watermark, or truncated entries. A
-    /// truncation itself stays in the batch, because it also removes entries of earlier batches.
+    /// Appends a change, and drops the changes that it supersedes: an older hard state, a lower
+    /// watermark, or truncated entries. A truncation itself stays in the batch, because it also
+    /// removes entries of earlier batches.
     pub fn push(&mut self, mut op: Op) {
         match &mut op {
             Op::HardState(_) => self.ops.retain(|old| !matches!(old, Op::HardState(_))),
@@ -116,7 +123,8 @@ impl Batch {
         self.ops.push(op);
     }
 
-    /// Appends the changes of `later`. Writing the result has the same effect as writing both batches in order.
+    /// Appends the changes of `later`. Writing the result has the same effect as writing both
+    /// batches in order.
     pub fn merge(&mut self, later: Self) {
         if self.ops.is_empty() {
             self.ops = later.ops;

@@ -8,7 +8,8 @@ use thiserror::Error;
 
 use crate::{ApplyContext, ClusterId, Index};
 
-/// The position of a command in the log, at which a change stream can start. It is the same on all members.
+/// The position of a command in the log, at which a change stream can start. It is the same on all
+/// members.
 ///
 /// The text form is `index.offset`, such as `17.2`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
@@ -83,8 +84,9 @@ impl FromStr for ChangePosition {
     }
 }
 
-/// A position together with its cluster, for a consumer that stores the position outside the cluster. A restored or recovered cluster
-/// uses the positions after its backup again, but has another ID.
+/// A position together with its cluster, for a consumer that stores the position outside the
+/// cluster. A restored or recovered cluster uses the positions after its backup again, but has
+/// another ID.
 ///
 /// The text form is `index.offset@cluster`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]

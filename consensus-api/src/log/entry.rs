@@ -9,8 +9,9 @@ use crate::{
     record,
 };
 
-/// The ID that the proposing node assigns to an entry, unique across all nodes and incarnations. The node uses the ID to recognize the
-/// entry that a client waits for, at whichever index the entry is committed.
+/// The ID that the proposing node assigns to an entry, unique across all nodes and incarnations.
+/// The node uses the ID to recognize the entry that a client waits for, at whichever index the
+/// entry is committed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct ProposalId {
     /// The node that proposed the entry and responds to its clients.
@@ -56,13 +57,14 @@ impl EntryKind {
     }
 }
 
-/// A log entry: a batch of commands that are committed atomically, or a control entry (see [`EntryKind`]).
+/// A log entry: a batch of commands that are committed atomically, or a control entry (see
+/// [`EntryKind`]).
 ///
-/// Cloning is cheap, because the body is shared. The proposing node encodes the body once, and the same bytes go over the wire, into every
-/// log and to every state machine.
+/// Cloning is cheap, because the body is shared. The proposing node encodes the body once, and the
+/// same bytes go over the wire, into every log and to every state machine.
 ///
-/// An engine sets `generation` and `index` when it accepts an entry, and Paxos may reassign them. All other fields never change, and are
-/// covered by `checksum`.
+/// An engine sets `generation` and `index` when it accepts an entry, and Paxos may reassign them.
+/// All other fields never change, and are covered by `checksum`.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Entry {
     /// The term or ballot under which the entry was accepted into the log.
@@ -73,7 +75,8 @@ pub struct Entry {
     pub kind: EntryKind,
     /// Reserved for later versions; always 0.
     pub flags: u8,
-    /// The number of commands in the body; 0 unless the kind [carries commands](EntryKind::has_commands).
+    /// The number of commands in the body; 0 unless the kind [carries
+    /// commands](EntryKind::has_commands).
     pub count: u32,
     /// The unique ID of the proposal.
     pub proposal: ProposalId,
@@ -81,12 +84,14 @@ pub struct Entry {
     pub time: LogTime,
     /// The CRC32C of all immutable fields; see [`record`].
     pub checksum: u32,
-    /// The content. Each command is stored as a 4-byte length followed by its bytes; see [`Commands`].
+    /// The content. Each command is stored as a 4-byte length followed by its bytes; see
+    /// [`Commands`].
     pub body: Bytes,
 }
 
 impl Entry {
-    /// Creates an entry and computes its checksum. `generation` and `index` are 0 until an engine accepts the entry.
+    /// Creates an entry and computes its checksum. `generation` and `index` are 0 until an engine
+    /// accepts the entry.
     pub fn new(
         kind: EntryKind,
         count: u32,
@@ -128,8 +133,8 @@ impl Entry {
         record::HEADER_BYTES + self.body.len()
     }
 
-    /// Returns an iterator over the commands, which is empty for kinds without commands. In a [`Sessions`](EntryKind::Sessions) entry, each
-    /// command is prefixed with its [`SessionOp`].
+    /// Returns an iterator over the commands, which is empty for kinds without commands. In a
+    /// [`Sessions`](EntryKind::Sessions) entry, each command is prefixed with its [`SessionOp`].
     pub fn commands(&self) -> Commands {
         let remaining = if self.kind.has_commands() {
             self.count
@@ -156,9 +161,11 @@ impl fmt::Debug for Entry {
     }
 }
 
-/// A zero-copy iterator over the commands of an entry. The associated `push` functions build an entry's body.
+/// A zero-copy iterator over the commands of an entry. The associated `push` functions build an
+/// entry's body.
 ///
-/// If the body holds fewer commands than the header states, the iterator yields a [`RecordError`] and ends.
+/// If the body holds fewer commands than the header states, the iterator yields a [`RecordError`]
+/// and ends.
 #[derive(Clone, Debug)]
 pub struct Commands {
     remaining: u32,
@@ -205,7 +212,8 @@ impl Commands {
     /// Appends one command to a body under construction.
     ///
     /// # Errors
-    /// Returns [`RecordError::TooLarge`] if the command alone exceeds [`record::BODY_BYTES_MAX`]; the body is unchanged.
+    /// Returns [`RecordError::TooLarge`] if the command alone exceeds [`record::BODY_BYTES_MAX`];
+    /// the body is unchanged.
     pub fn push(body: &mut BytesMut, command: &[u8]) -> Result<(), RecordError> {
         let len = checked_len(command.len())?;
         body.put_u32_le(len);
@@ -216,7 +224,8 @@ impl Commands {
     /// Encodes and appends one command. Returns its length in bytes.
     ///
     /// # Errors
-    /// Returns [`PayloadError`] if the command cannot be encoded or is too large for any entry; the body is unchanged.
+    /// Returns [`PayloadError`] if the command cannot be encoded or is too large for any entry; the
+    /// body is unchanged.
     pub fn push_payload(
         body: &mut BytesMut,
         command: &impl Payload,

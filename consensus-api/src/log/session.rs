@@ -7,13 +7,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::{ApplyContext, Index, PayloadError};
 
-/// The ID of a client session. Every replica derives the same ID from the entry that opened the session.
+/// The ID of a client session. Every replica derives the same ID from the entry that opened the
+/// session.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct SessionId {
     /// The index of the entry that opened the session.
     pub index: Index,
-    /// A value that distinguishes the sessions opened by the same entry. For a client's session it has 31 random bits, so that a restored or
-    /// rebuilt cluster does not reuse an ID.
+    /// A value that distinguishes the sessions opened by the same entry. For a client's session it
+    /// has 31 random bits, so that a restored or rebuilt cluster does not reuse an ID.
     pub offset: u32,
 }
 
@@ -54,7 +55,8 @@ pub enum SessionOp {
         session: SessionId,
         /// The command's number within the session; the client gives each number to one command.
         sequence: u64,
-        /// The sequence number below which the client has received all responses. The replicas discard those responses.
+        /// The sequence number below which the client has received all responses. The replicas
+        /// discard those responses.
         acknowledged: u64,
     },
     /// Closes a session and discards its cached responses. No command follows.

@@ -18,10 +18,11 @@ pub struct Run {
     pub generation: Generation,
 }
 
-/// The metadata of a log: its bounds, the generation of each entry (as [`Run`]s), its memberships, hard state and snapshot mark.
+/// The metadata of a log: its bounds, the generation of each entry (as [`Run`]s), its memberships,
+/// hard state and snapshot mark.
 ///
-/// To build a summary, pass every operation of the log to [`replay`](Self::replay) in order. A summary takes a few dozen bytes per leader
-/// change, regardless of the length of the log.
+/// To build a summary, pass every operation of the log to [`replay`](Self::replay) in order. A
+/// summary takes a few dozen bytes per leader change, regardless of the length of the log.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub struct LogSummary {
     /// The newest hard state.
@@ -32,7 +33,8 @@ pub struct LogSummary {
     pub compacted: Index,
     /// The generation of the entry at `compacted`.
     pub compacted_generation: Generation,
-    /// The commit index that was last persisted. Only a hint: the actual commit index may be higher.
+    /// The commit index that was last persisted. Only a hint: the actual commit index may be
+    /// higher.
     pub watermark: Index,
     /// The entries, in ascending order; a gap between runs is a hole in the log.
     runs: SmallVec<[Run; 1]>,
@@ -83,7 +85,8 @@ impl LogSummary {
             .map_or(self.compacted_generation, |run| run.generation)
     }
 
-    /// Returns the generation of the entry at `index`, if the log holds it or was compacted exactly up to it.
+    /// Returns the generation of the entry at `index`, if the log holds it or was compacted exactly
+    /// up to it.
     #[inline]
     pub fn generation_at(&self, index: Index) -> Option<Generation> {
         // Most queries concern the newest entries.
@@ -139,7 +142,8 @@ impl LogSummary {
         }
     }
 
-    /// Records a run of entries, none of which is a membership entry. Equivalent to calling [`put`](Self::put) for each entry.
+    /// Records a run of entries, none of which is a membership entry. Equivalent to calling
+    /// [`put`](Self::put) for each entry.
     pub fn put_run(&mut self, run: Run) {
         let first = run.first.max(self.compacted.next());
         if first <= run.last {
@@ -168,7 +172,8 @@ impl LogSummary {
         self.join(at);
     }
 
-    /// Merges the run at position `at` into the previous run, if the runs are adjacent and have the same generation.
+    /// Merges the run at position `at` into the previous run, if the runs are adjacent and have the
+    /// same generation.
     fn join(&mut self, at: usize) {
         if at == 0 || at >= self.runs.len() {
             return;

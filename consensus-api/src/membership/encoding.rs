@@ -15,10 +15,13 @@ impl Membership {
     /// Encodes the membership. All numbers are little-endian:
     /// * a version (`u8`);
     /// * three times a `u32` count and that many `u64` IDs: voters, outgoing voters, learners;
-    /// * a `u32` count of described members, and for each its `u64` ID, its store (`u128`, 0 when unknown), the length of its address
-    ///   (`u8`) and the address. If the member is about to move, U+001F and its former address are part of the address;
-    /// * in versions 2 and 4 the `u64` index of the first entry that the outgoing voters do not decide about;
-    /// * in versions 3 and 4 a `u32` count and the `u64` IDs of the learners that are [promoted back](Self::returns) to voter.
+    /// * a `u32` count of described members, and for each its `u64` ID, its store (`u128`, 0 when
+    ///   unknown), the length of its address (`u8`) and the address. If the member is about to
+    ///   move, U+001F and its former address are part of the address;
+    /// * in versions 2 and 4 the `u64` index of the first entry that the outgoing voters do not
+    ///   decide about;
+    /// * in versions 3 and 4 a `u32` count and the `u64` IDs of the learners that are [promoted
+    ///   back](Self::returns) to voter.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
         let returning: Vec<NodeId> = self
@@ -56,8 +59,9 @@ impl Membership {
     /// Decodes a membership that [`encode`](Self::encode) produced.
     ///
     /// # Errors
-    /// Returns [`MembershipError`] if bytes are missing or left over, the version is unknown, a count exceeds
-    /// [`MEMBERS_MAX`](Self::MEMBERS_MAX), or [`encode`](Self::encode) would write something else.
+    /// Returns [`MembershipError`] if bytes are missing or left over, the version is unknown, a
+    /// count exceeds [`MEMBERS_MAX`](Self::MEMBERS_MAX), or [`encode`](Self::encode) would write
+    /// something else.
     pub fn decode(bytes: &[u8]) -> Result<Self, MembershipError> {
         let mut rest = bytes;
         let from = &mut rest;

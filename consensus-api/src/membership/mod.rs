@@ -9,20 +9,26 @@ use crate::{Index, NodeId, StoreId, quorum};
 
 mod encoding;
 
-/// The cluster configuration: voters and learners. Stored in [`EntryKind::Membership`](crate::EntryKind::Membership) entries and in
-/// snapshots.
+/// The cluster configuration: voters and learners. Stored in
+/// [`EntryKind::Membership`](crate::EntryKind::Membership) entries and in snapshots.
 ///
-/// During a change, [`outgoing`](Self::outgoing) holds the old voters. An engine uses the old voters in either of 2 ways:
-/// * Joint consensus: a quorum needs a majority of both the old and the new voters (Ongaro's thesis, section 4.3).
-/// * Activation at an index: the old voters decide the entries before [`effective_from`](Self::effective_from).
+/// During a change, [`outgoing`](Self::outgoing) holds the old voters. An engine uses the old
+/// voters in either of 2 ways:
+/// * Joint consensus: a quorum needs a majority of both the old and the new voters (Ongaro's
+///   thesis, section 4.3).
+/// * Activation at an index: the old voters decide the entries before
+///   [`effective_from`](Self::effective_from).
 ///
-/// For each member, a membership can also hold an **address**, which only the transport interprets, and the **store** on which the member
-/// persists its votes. A member that comes back with a different store has lost its votes.
+/// For each member, a membership can also hold an **address**, which only the transport interprets,
+/// and the **store** on which the member persists its votes. A member that comes back with a
+/// different store has lost its votes.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub struct Membership {
-    /// The member sets. Shared, because every part of a node has a copy that it compares with the engine's membership.
+    /// The member sets. Shared, because every part of a node has a copy that it compares with the
+    /// engine's membership.
     sets: Arc<Members>,
-    /// The first index that the outgoing voters do not decide, if the change takes effect at an index.
+    /// The first index that the outgoing voters do not decide, if the change takes effect at an
+    /// index.
     effective_from: Option<Index>,
 }
 
@@ -48,8 +54,9 @@ struct MemberInfo {
     returns: bool,
 }
 
-/// The separator between a member's new address and its current address during a move. A version that does not know the separator fails
-/// to connect until the member has moved and the separator is removed.
+/// The separator between a member's new address and its current address during a move. A version
+/// that does not know the separator fails to connect until the member has moved and the separator
+/// is removed.
 const MOVES_FROM: char = '\u{1f}';
 
 /// The error for an invalid membership, or for bytes that do not encode a membership.
@@ -58,7 +65,8 @@ const MOVES_FROM: char = '\u{1f}';
 pub struct MembershipError(&'static str);
 
 impl Membership {
-    /// The maximum number of members in each set. Bounds the allocation that a corrupt count can cause.
+    /// The maximum number of members in each set. Bounds the allocation that a corrupt count can
+    /// cause.
     pub const MEMBERS_MAX: usize = 1024;
     /// The maximum length of an address, in bytes.
     pub const ADDRESS_BYTES_MAX: usize = 255;
@@ -69,13 +77,15 @@ impl Membership {
     /// Creates a membership that has only voters. The IDs are sorted and deduplicated.
     ///
     /// # Errors
-    /// Returns a [`MembershipError`] if there are more than [`MEMBERS_MAX`](Self::MEMBERS_MAX) voters.
+    /// Returns a [`MembershipError`] if there are more than [`MEMBERS_MAX`](Self::MEMBERS_MAX)
+    /// voters.
     pub fn of_voters(voters: impl IntoIterator<Item = NodeId>) -> Result<Self, MembershipError> {
         Self::new(voters, [], [])
     }
 
-    /// Creates a membership from its 3 sets, each of which is sorted and deduplicated. A node in both `voters` and `learners` is a voter. An
-    /// outgoing voter may also be in `learners`, and then becomes a learner when the change ends.
+    /// Creates a membership from its 3 sets, each of which is sorted and deduplicated. A node in
+    /// both `voters` and `learners` is a voter. An outgoing voter may also be in `learners`, and
+    /// then becomes a learner when the change ends.
     ///
     /// # Errors
     /// Returns [`MembershipError`] if a set exceeds [`MEMBERS_MAX`](Self::MEMBERS_MAX).
@@ -112,10 +122,12 @@ impl Membership {
         Ok(self)
     }
 
-    /// Sets the address that `node` is about to move to. `former` is its current address, empty if unknown.
+    /// Sets the address that `node` is about to move to. `former` is its current address, empty if
+    /// unknown.
     ///
     /// # Errors
-    /// Returns [`MembershipError`] if the node is no member, or both addresses together are too long.
+    /// Returns [`MembershipError`] if the node is no member, or both addresses together are too
+    /// long.
     pub fn with_move(
         self,
         node: NodeId,
@@ -158,7 +170,8 @@ impl Membership {
         Ok(changed)
     }
 
-    /// Copies from `other` the member details (address, store, promotion flag) that this membership lacks.
+    /// Copies from `other` the member details (address, store, promotion flag) that this membership
+    /// lacks.
     #[must_use]
     pub fn with_member_info_of(mut self, other: &Self) -> Self {
         for details in &other.sets.infos {
@@ -176,10 +189,12 @@ impl Membership {
         self
     }
 
-    /// Makes this membership take effect at an index: `outgoing` decide the entries before `effective_from`, and the voters decide the rest.
+    /// Makes this membership take effect at an index: `outgoing` decide the entries before
+    /// `effective_from`, and the voters decide the rest.
     ///
     /// # Errors
-    /// Returns a [`MembershipError`] if `outgoing` has more than [`MEMBERS_MAX`](Self::MEMBERS_MAX) members.
+    /// Returns a [`MembershipError`] if `outgoing` has more than [`MEMBERS_MAX`](Self::MEMBERS_MAX)
+    /// members.
     pub fn with_effect_from(
         mut self,
         outgoing: impl IntoIterator<Item = NodeId>,
@@ -204,13 +219,14 @@ impl Membership {
         self
     }
 
-    /// Returns the first index that the new voters decide, for a change that takes effect at an index. Returns `None` under joint consensus,
-    /// and if there are no outgoing voters.
+    /// Returns the first index that the new voters decide, for a change that takes effect at an
+    /// index. Returns `None` under joint consensus, and if there are no outgoing voters.
     pub const fn effective_from(&self) -> Option<Index> {
         self.effective_from
     }
 
-    /// Applies `change` to the details of `node`, and drops details that become empty. Fails if `node` is not a member.
+    /// Applies `change` to the details of `node`, and drops details that become empty. Fails if
+    /// `node` is not a member.
     fn update_info(
         &mut self,
         node: NodeId,
@@ -258,8 +274,8 @@ impl Membership {
         address.filter(|address| !address.is_empty())
     }
 
-    /// Returns the previous address of `node` while its move to [`address`](Self::address) is unconfirmed. The string is empty if the
-    /// previous address was unknown.
+    /// Returns the previous address of `node` while its move to [`address`](Self::address) is
+    /// unconfirmed. The string is empty if the previous address was unknown.
     pub fn moves_from(&self, node: NodeId) -> Option<&str> {
         self.info(node)?
             .address
@@ -274,7 +290,8 @@ impl Membership {
             .filter(|store| *store != StoreId::default())
     }
 
-    /// Returns whether `node` was demoted to learner because it lost its disk, and is promoted back once it holds the whole log again.
+    /// Returns whether `node` was demoted to learner because it lost its disk, and is promoted back
+    /// once it holds the whole log again.
     pub fn returns(&self, node: NodeId) -> bool {
         self.info(node).is_some_and(|details| details.returns)
     }
@@ -284,12 +301,14 @@ impl Membership {
         &self.sets.voters
     }
 
-    /// Returns the voters from before the current change. The slice is empty if no change is in progress.
+    /// Returns the voters from before the current change. The slice is empty if no change is in
+    /// progress.
     pub fn outgoing(&self) -> &[NodeId] {
         &self.sets.outgoing
     }
 
-    /// Returns the members that receive the log but do not vote. During a change, includes the outgoing voters that become learners.
+    /// Returns the members that receive the log but do not vote. During a change, includes the
+    /// outgoing voters that become learners.
     pub fn learners(&self) -> &[NodeId] {
         &self.sets.learners
     }
@@ -329,14 +348,15 @@ impl Membership {
             .copied()
     }
 
-    /// Returns whether `holds` is true of a quorum: a majority of the voters and, during a change, also of the outgoing voters.
+    /// Returns whether `holds` is true of a quorum: a majority of the voters and, during a change,
+    /// also of the outgoing voters.
     pub fn quorum_holds(&self, mut holds: impl FnMut(NodeId) -> bool) -> bool {
         quorum::majority_holds(&self.sets.voters, &mut holds)
             && (self.sets.outgoing.is_empty() || quorum::majority_holds(&self.sets.outgoing, holds))
     }
 
-    /// Returns the largest value that a quorum has reached, such as a match index, or `None` without voters. `reached` returns each member's
-    /// value. `scratch` is a reusable buffer.
+    /// Returns the largest value that a quorum has reached, such as a match index, or `None`
+    /// without voters. `reached` returns each member's value. `scratch` is a reusable buffer.
     pub fn quorum_reached<V: Ord + Copy>(
         &self,
         scratch: &mut Vec<V>,
@@ -353,14 +373,16 @@ impl Membership {
         )?))
     }
 
-    /// Returns whether `other` is an unmodified clone of this membership. Unlike `==`, this method compares no members.
+    /// Returns whether `other` is an unmodified clone of this membership. Unlike `==`, this method
+    /// compares no members.
     #[doc(hidden)]
     #[inline]
     pub fn is_clone_of(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.sets, &other.sets) && self.effective_from == other.effective_from
     }
 
-    /// Returns whether both memberships have the same voters, outgoing voters and learners. Addresses and stores are ignored.
+    /// Returns whether both memberships have the same voters, outgoing voters and learners.
+    /// Addresses and stores are ignored.
     pub fn has_same_members(&self, other: &Self) -> bool {
         (&self.sets.voters, &self.sets.outgoing, &self.sets.learners)
             == (

@@ -110,7 +110,8 @@ fn membership_beyond_members_max_is_rejected() {
     assert!(Membership::of_voters((0..=most).map(NodeId)).is_err());
 }
 
-/// Outgoing voters decide the entries before the change takes effect. Until then they remain members with recorded stores.
+/// Outgoing voters decide the entries before the change takes effect. Until then they remain
+/// members with recorded stores.
 #[test]
 fn outgoing_voter_is_member_until_change_takes_effect() {
     let old = Membership::of_voters(ids(&[1, 2])).unwrap();

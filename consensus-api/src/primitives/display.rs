@@ -1,4 +1,5 @@
-//! `Display` and `Debug` for IDs, positions and times. `Display` is for operators; `Debug` adds a short marker of the type.
+//! `Display` and `Debug` for IDs, positions and times. `Display` is for operators; `Debug` adds a
+//! short marker of the type.
 
 use std::fmt::{Debug, Display, Formatter, Result};
 use std::sync::atomic::{AtomicBool, Ordering};

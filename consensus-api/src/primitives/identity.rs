@@ -1,4 +1,5 @@
-//! The IDs of nodes, groups, clusters, stores and incarnations, and the [`Identity`] that combines them.
+//! The IDs of nodes, groups, clusters, stores and incarnations, and the [`Identity`] that combines
+//! them.
 
 use std::sync::Arc;
 
@@ -6,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 /// The ID of a cluster member. Any value is allowed, and an ID belongs to its member permanently.
 ///
-/// A member that lost its disk must rejoin under a new ID, or be removed and added again, because the new disk lacks the votes and promises
-/// made under the old ID.
+/// A member that lost its disk must rejoin under a new ID, or be removed and added again, because
+/// the new disk lacks the votes and promises made under the old ID.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct NodeId(pub u64);
 
@@ -17,8 +18,8 @@ impl From<u64> for NodeId {
     }
 }
 
-/// The ID of a consensus group within a cluster. Each group has its own log, members and leader. A node that runs without a host belongs to
-/// group [`ZERO`](Self::ZERO).
+/// The ID of a consensus group within a cluster. Each group has its own log, members and leader. A
+/// node that runs without a host belongs to group [`ZERO`](Self::ZERO).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 #[doc(alias("shard", "region", "range", "tablet"))]
 pub struct GroupId(pub u32);
@@ -34,7 +35,8 @@ impl From<u32> for GroupId {
     }
 }
 
-/// The name of a cluster, 1 to [`ClusterName::BYTES_MAX`] bytes long. Nodes of different clusters reject each other's connections.
+/// The name of a cluster, 1 to [`ClusterName::BYTES_MAX`] bytes long. Nodes of different clusters
+/// reject each other's connections.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterName(Arc<str>);
 
@@ -42,7 +44,8 @@ impl ClusterName {
     /// The maximum length of a name, in bytes of UTF-8.
     pub const BYTES_MAX: usize = 64;
 
-    /// Creates a cluster name. Returns `None` if `name` is empty or longer than [`BYTES_MAX`](Self::BYTES_MAX).
+    /// Creates a cluster name. Returns `None` if `name` is empty or longer than
+    /// [`BYTES_MAX`](Self::BYTES_MAX).
     pub fn new(name: &str) -> Option<Self> {
         (!name.is_empty() && name.len() <= Self::BYTES_MAX).then(|| Self(name.into()))
     }
@@ -53,8 +56,9 @@ impl ClusterName {
     }
 }
 
-/// A random ID that distinguishes a cluster from every other cluster of the same name. Each bootstrap, restore, unsafe recovery and change
-/// of engine draws a new ID, and so does each group that a host creates. It is shown as 32 hexadecimal digits.
+/// A random ID that distinguishes a cluster from every other cluster of the same name. Each
+/// bootstrap, restore, unsafe recovery and change of engine draws a new ID, and so does each group
+/// that a host creates. It is shown as 32 hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ClusterId(pub [u8; 16]);
 
@@ -66,7 +70,8 @@ impl ClusterId {
     }
 }
 
-/// The first half of a [`ClusterId`]. The recovered map of a partitioned cluster has a new ID with the same lineage.
+/// The first half of a [`ClusterId`]. The recovered map of a partitioned cluster has a new ID with
+/// the same lineage.
 #[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Lineage(pub [u8; 8]);
@@ -75,17 +80,18 @@ pub struct Lineage(pub [u8; 8]);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct EngineName(pub &'static str);
 
-/// The ID of a node's disk, drawn at random when the log is created. A node that comes back with its old [`NodeId`] but a different store
-/// has lost its votes and promises.
+/// The ID of a node's disk, drawn at random when the log is created. A node that comes back with
+/// its old [`NodeId`] but a different store has lost its votes and promises.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct StoreId(pub u128);
 
-/// The ID of a single run of a node's process, drawn at random at startup. Distinguishes delayed messages of an earlier run from messages of
-/// the current run.
+/// The ID of a single run of a node's process, drawn at random at startup. Distinguishes delayed
+/// messages of an earlier run from messages of the current run.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Incarnation(pub u64);
 
-/// The identity of a node, which its storage records as the owner of the log and its transport presents in handshakes.
+/// The identity of a node, which its storage records as the owner of the log and its transport
+/// presents in handshakes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Identity {
     /// The cluster this node belongs to.
@@ -94,8 +100,8 @@ pub struct Identity {
     pub node: NodeId,
     /// The engine that writes the log. A storage rejects the log of another engine.
     pub engine: EngineName,
-    /// The ID of the attached store, or [`StoreId::default`] before the storage is attached. The storage reports its ID in
-    /// [`Recovered::store`](crate::Recovered::store).
+    /// The ID of the attached store, or [`StoreId::default`] before the storage is attached. The
+    /// storage reports its ID in [`Recovered::store`](crate::Recovered::store).
     pub store: StoreId,
     /// The current run of the process.
     pub incarnation: Incarnation,

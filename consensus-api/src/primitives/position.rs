@@ -1,11 +1,13 @@
-//! Positions in the log: [`Index`], [`Generation`] (term or ballot), and [`ApplyContext`], the position at which a command is applied.
+//! Positions in the log: [`Index`], [`Generation`] (term or ballot), and [`ApplyContext`], the
+//! position at which a command is applied.
 
 use bytes::{Buf, BufMut, TryGetError};
 use serde::{Deserialize, Serialize};
 
 use crate::{LogTime, NodeId};
 
-/// The position of an entry in the log. The first entry has index 1; [`Index::ZERO`] is before the log.
+/// The position of an entry in the log. The first entry has index 1; [`Index::ZERO`] is before the
+/// log.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct Index(pub u64);
 
@@ -25,7 +27,8 @@ impl Index {
         Self(self.0.saturating_sub(1))
     }
 
-    /// Returns the number of entries after `earlier` up to and including this index, or 0 if `earlier` is not lower.
+    /// Returns the number of entries after `earlier` up to and including this index, or 0 if
+    /// `earlier` is not lower.
     pub const fn since(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)
     }
@@ -39,8 +42,8 @@ impl Index {
 
 /// A Raft term together with its leader, or a Paxos ballot.
 ///
-/// Generations only increase. They are ordered by round and then by node, so 2 nodes never own the same generation. See *Patterns of
-/// Distributed Systems*, "Generation Clock".
+/// Generations only increase. They are ordered by round and then by node, so 2 nodes never own the
+/// same generation. See *Patterns of Distributed Systems*, "Generation Clock".
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 #[doc(alias("term", "ballot", "epoch"))]
 pub struct Generation {
@@ -81,10 +84,12 @@ impl Generation {
     }
 }
 
-/// The log position and time of a command, passed to [`StateMachine::apply`](crate::StateMachine::apply).
+/// The log position and time of a command, passed to
+/// [`StateMachine::apply`](crate::StateMachine::apply).
 ///
-/// The context is equal on every replica, and is a state machine's only input besides the command. Derive timestamps and unique IDs from it.
-/// An ID needs all three fields, because a restored cluster uses the positions after its backup again.
+/// The context is equal on every replica, and is a state machine's only input besides the command.
+/// Derive timestamps and unique IDs from it. An ID needs all three fields, because a restored
+/// cluster uses the positions after its backup again.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ApplyContext {
     /// The index of the entry that holds the command.

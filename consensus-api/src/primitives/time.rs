@@ -1,12 +1,14 @@
-//! Three kinds of time that are never mixed: [`Time`] on the monotonic clock of one process, [`LogTime`] in the log, and [`WallInterval`]
-//! on the wall clock. [`Clock`] and [`Timer`] provide them.
+//! Three kinds of time that are never mixed: [`Time`] on the monotonic clock of one process,
+//! [`LogTime`] in the log, and [`WallInterval`] on the wall clock. [`Clock`] and [`Timer`] provide
+//! them.
 
 use std::hash::{Hash, Hasher};
 use std::ops::{Add, Sub};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-/// An instant on a monotonic clock, in nanoseconds since an arbitrary start. Meaningless in another process.
+/// An instant on a monotonic clock, in nanoseconds since an arbitrary start. Meaningless in another
+/// process.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Time(pub u64);
 
@@ -42,7 +44,8 @@ impl Sub<Duration> for Time {
     }
 }
 
-/// A [`Time`] that [`Hash`] ignores, so that engine states that differ only in timestamps have the same fingerprint.
+/// A [`Time`] that [`Hash`] ignores, so that engine states that differ only in timestamps have the
+/// same fingerprint.
 #[derive(Clone, Copy, Debug)]
 pub struct UnhashedTime(pub Time);
 
@@ -50,10 +53,11 @@ impl Hash for UnhashedTime {
     fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
-/// The timestamp of a log entry, in milliseconds since the Unix epoch: the wall-clock time of a majority when the entry was appended.
+/// The timestamp of a log entry, in milliseconds since the Unix epoch: the wall-clock time of a
+/// majority when the entry was appended.
 ///
-/// Each node takes the running maximum, so log time never decreases. Use log time for expiry and similar purposes. It proves nothing about
-/// the order of events outside the log.
+/// Each node takes the running maximum, so log time never decreases. Use log time for expiry and
+/// similar purposes. It proves nothing about the order of events outside the log.
 #[derive(
     Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, serde::Serialize, serde::Deserialize,
 )]
@@ -69,8 +73,8 @@ impl LogTime {
     }
 }
 
-/// Bounds of the wall clock: the true time lies in `earliest ..= latest`, both in milliseconds since the Unix epoch. *Patterns of
-/// Distributed Systems*, "Clock-Bound Wait".
+/// Bounds of the wall clock: the true time lies in `earliest ..= latest`, both in milliseconds
+/// since the Unix epoch. *Patterns of Distributed Systems*, "Clock-Bound Wait".
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct WallInterval {
     /// The lower bound of the true time.
@@ -83,9 +87,11 @@ pub struct WallInterval {
 ///
 /// # Contract
 ///
-/// 1. [`now`](Self::now) never decreases, and is the clock that [`timer`](Self::timer) uses. The clock keeps running while the machine is
-///    suspended, because leases depend on it. A timer may fire late after a suspension.
-/// 2. [`wall`](Self::wall) is an estimate for display and for log time. No guarantee of this library depends on it.
+/// 1. [`now`](Self::now) never decreases, and is the clock that [`timer`](Self::timer) uses. The
+///    clock keeps running while the machine is suspended, because leases depend on it. A timer may
+///    fire late after a suspension.
+/// 2. [`wall`](Self::wall) is an estimate for display and for log time. No guarantee of this
+///    library depends on it.
 /// 3. [`wall_bound`](Self::wall_bound) returns a guaranteed bound or `None`, never an estimate.
 pub trait Clock: Send + Sync + 'static {
     /// Returns the current monotonic time.
@@ -99,12 +105,14 @@ pub trait Clock: Send + Sync + 'static {
         None
     }
 
-    /// Creates a timer on the monotonic clock. Each replica's task creates a single timer and reuses it.
+    /// Creates a timer on the monotonic clock. Each replica's task creates a single timer and
+    /// reuses it.
     fn timer(&self) -> Box<dyn Timer>;
 }
 
 /// A timer that can be reset without allocating.
 pub trait Timer: Send + 'static {
-    /// Polls until the clock has reached `deadline`, and registers the task's waker meanwhile. Each call replaces the previous deadline.
+    /// Polls until the clock has reached `deadline`, and registers the task's waker meanwhile. Each
+    /// call replaces the previous deadline.
     fn poll_until(&mut self, cx: &mut Context<'_>, deadline: Time) -> Poll<()>;
 }

@@ -15,8 +15,9 @@
 //! 72  ..   body
 //! ```
 //!
-//! All numbers are little-endian. The checksum covers the body's length implicitly: a wrong length moves the end of the checksummed
-//! bytes. Consecutive entries can share the common part of their headers: see [`run`].
+//! All numbers are little-endian. The checksum covers the body's length implicitly: a wrong length
+//! moves the end of the checksummed bytes. Consecutive entries can share the common part of their
+//! headers: see [`run`].
 
 use bytes::{Buf, BufMut, Bytes};
 use thiserror::Error;
@@ -29,7 +30,8 @@ use crate::{Entry, EntryKind, Generation, Incarnation, Index, LogTime, NodeId, P
 pub const HEADER_BYTES: usize = 72;
 /// The offset at which the checksummed part of the header begins.
 const CHECKSUMMED_FROM: usize = 32;
-/// The maximum size of a body, in bytes. A larger length in a header is corruption, and is rejected before any allocation.
+/// The maximum size of a body, in bytes. A larger length in a header is corruption, and is rejected
+/// before any allocation.
 pub const BODY_BYTES_MAX: usize = 64 << 20;
 
 /// The error for bytes that are not a valid, complete record.
@@ -80,7 +82,8 @@ pub enum RecordError {
     Run(&'static str),
 }
 
-/// Computes the checksum of an entry, which covers all fields that the proposing node set. Generation and index are excluded.
+/// Computes the checksum of an entry, which covers all fields that the proposing node set.
+/// Generation and index are excluded.
 pub fn checksum(entry: &Entry) -> u32 {
     let header = header(entry);
     crc32c::crc32c_append(crc32c::crc32c(&header[CHECKSUMMED_FROM..]), &entry.body)
@@ -111,10 +114,12 @@ pub fn encode(entry: &Entry, out: &mut impl BufMut) {
     out.put_slice(&entry.body);
 }
 
-/// Decodes a record from the front of `bytes` without copying its body. On an error, `bytes` is unchanged.
+/// Decodes a record from the front of `bytes` without copying its body. On an error, `bytes` is
+/// unchanged.
 ///
 /// # Errors
-/// Returns a [`RecordError`] if the record is invalid. [`RecordError::Short`] may only mean that more bytes have yet to arrive.
+/// Returns a [`RecordError`] if the record is invalid. [`RecordError::Short`] may only mean that
+/// more bytes have yet to arrive.
 pub fn decode(bytes: &mut Bytes) -> Result<Entry, RecordError> {
     let (mut entry, body_len) = check(bytes)?;
     let end = HEADER_BYTES + body_len;
@@ -148,7 +153,8 @@ pub fn decode_behind(header: &[u8; HEADER_BYTES], bytes: &mut Bytes) -> Result<E
     Ok(entry)
 }
 
-/// Checks the record at the front of `bytes` without copying. Returns the entry without its body, and the body's length.
+/// Checks the record at the front of `bytes` without copying. Returns the entry without its body,
+/// and the body's length.
 ///
 /// # Errors
 /// Returns the same errors as [`decode`].
@@ -172,18 +178,20 @@ pub fn check(bytes: &[u8]) -> Result<(Entry, usize), RecordError> {
     Ok((entry, body_len))
 }
 
-/// Returns whether `bytes` is a single record with a correct checksum, even if this version cannot interpret its content.
+/// Returns whether `bytes` is a single record with a correct checksum, even if this version cannot
+/// interpret its content.
 pub fn is_whole(bytes: &[u8]) -> bool {
     let stored = bytes.get(4..8);
     bytes.len() >= HEADER_BYTES
         && stored == Some(&crc32c::crc32c(&bytes[CHECKSUMMED_FROM..]).to_le_bytes())
 }
 
-/// Reads a record's header. Returns the entry without its body, and the body's length. Does not verify the checksum, which needs the
-/// body.
+/// Reads a record's header. Returns the entry without its body, and the body's length. Does not
+/// verify the checksum, which needs the body.
 ///
 /// # Errors
-/// Returns [`RecordError::Short`], [`RecordError::TooLarge`], [`RecordError::Kind`] or [`RecordError::Reserved`].
+/// Returns [`RecordError::Short`], [`RecordError::TooLarge`], [`RecordError::Kind`] or
+/// [`RecordError::Reserved`].
 #[inline]
 pub fn decode_header(bytes: &[u8]) -> Result<(Entry, usize), RecordError> {
     if bytes.len() < HEADER_BYTES {

@@ -1,4 +1,5 @@
-//! The compact encoding of a *run* of consecutive entries: the full record of the first entry, then a delta record for each further entry.
+//! The compact encoding of a *run* of consecutive entries: the full record of the first entry, then
+//! a delta record for each further entry.
 //!
 //! ```text
 //!  0  u32  the entry's checksum
@@ -9,8 +10,8 @@
 //! 12  ..   body
 //! ```
 //!
-//! Delta records keep small entries small, in the log and on the wire. The enclosing format must store the number of entries and the
-//! length of the run.
+//! Delta records keep small entries small, in the log and on the wire. The enclosing format must
+//! store the number of entries and the length of the run.
 
 mod check;
 
@@ -44,8 +45,9 @@ pub struct Run<'a> {
     bodies: &'a [u8],
 }
 
-/// Encodes a run: `first`, followed by as many entries from `following` as can join the run within `bytes_max` bytes in total. Returns the
-/// number of entries taken from `following`. A membership entry never joins a run, because recovery reads every membership entry.
+/// Encodes a run: `first`, followed by as many entries from `following` as can join the run within
+/// `bytes_max` bytes in total. Returns the number of entries taken from `following`. A membership
+/// entry never joins a run, because recovery reads every membership entry.
 pub fn encode<'a>(
     first: &'a Entry,
     following: &mut Peekable<impl Iterator<Item = &'a Entry>>,
@@ -71,7 +73,8 @@ pub fn encode<'a>(
     delta_count
 }
 
-/// Returns the delta header of `next` relative to `previous`, or `None` if `next` cannot join the run.
+/// Returns the delta header of `next` relative to `previous`, or `None` if `next` cannot join the
+/// run.
 #[inline]
 fn delta_header(previous: &Entry, next: &Entry) -> Option<[u8; DELTA_HEADER_BYTES]> {
     let follows = previous.index < next.index
@@ -102,8 +105,9 @@ fn delta_header(previous: &Entry, next: &Entry) -> Option<[u8; DELTA_HEADER_BYTE
 }
 
 impl<'a> Run<'a> {
-    /// Parses the run in `bytes`, which has `delta_count` entries after the first entry. Verifies the checksum only if the run has a single
-    /// entry; [`each`](Self::each) verifies the checksums of a longer run.
+    /// Parses the run in `bytes`, which has `delta_count` entries after the first entry. Verifies
+    /// the checksum only if the run has a single entry; [`each`](Self::each) verifies the checksums
+    /// of a longer run.
     ///
     /// # Errors
     /// Returns a [`RecordError`] if the run is malformed.
@@ -166,7 +170,8 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Returns an iterator that decodes and verifies each entry, and ends after the first error. `body` converts a slice to an entry's body.
+    /// Returns an iterator that decodes and verifies each entry, and ends after the first error.
+    /// `body` converts a slice to an entry's body.
     pub fn each(
         self,
         body: impl Fn(&'a [u8]) -> Bytes,
@@ -206,7 +211,8 @@ impl<'a> Run<'a> {
     }
 }
 
-/// Decodes the delta header `head` relative to `previous`. Returns the entry without its body, and the length of the body.
+/// Decodes the delta header `head` relative to `previous`. Returns the entry without its body, and
+/// the length of the body.
 #[inline]
 fn decode_delta(previous: &Entry, head: [u8; DELTA_HEADER_BYTES]) -> (Entry, usize) {
     let mut from = &head[..];

@@ -28,7 +28,8 @@ pub type DigestFn = Box<dyn FnOnce() -> Result<u128, Failure> + Send>;
 /// The content of a checkpoint: a snapshot that refers to the database, and holds no copy of it.
 pub const CHECKPOINT_MAGIC: &[u8; 16] = b"quorate check 1\n";
 
-/// The lowest key of a record that the applier owns. Lower keys belong to the implementation of [`Database`].
+/// The lowest key of a record that the applier owns. Lower keys belong to the implementation of
+/// [`Database`].
 pub const FIRST_RECORD_KEY: u32 = 1;
 
 /// A state on disk, which commits the commands of many entries atomically with the node's records.
@@ -36,7 +37,8 @@ pub trait Database<S: StateMachine>: Send + Sync {
     /// Returns a state machine that reads the current database, and may be used on any thread.
     fn view(&self) -> S;
 
-    /// Returns the digest of the files that the database was created from. Returns `None` if it was created empty or from a snapshot.
+    /// Returns the digest of the files that the database was created from. Returns `None` if it was
+    /// created empty or from a snapshot.
     fn initial_digest(&self) -> Option<[u8; 16]>;
 
     /// Returns the record with this key.
@@ -51,7 +53,8 @@ pub trait Database<S: StateMachine>: Send + Sync {
     /// Returns the earliest timer of the state.
     fn next_timer(&self) -> Result<Option<(LogTime, S::Command)>, Failure>;
 
-    /// Replaces the database, atomically and durably, with the state in the snapshot of entry `index`, and stores `records` in it.
+    /// Replaces the database, atomically and durably, with the state in the snapshot of entry
+    /// `index`, and stores `records` in it.
     fn replace(
         &self,
         index: Index,
@@ -69,7 +72,8 @@ pub trait Database<S: StateMachine>: Send + Sync {
     /// Returns the directory for the database and for snapshots in transfer.
     fn directory(&self) -> &Path;
 
-    /// Returns a function that yields the last error of the database. The function does not keep the database open.
+    /// Returns a function that yields the last error of the database. The function does not keep
+    /// the database open.
     fn last_error(&self) -> LastError;
 }
 

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::NodeId;
 
-/// A member of the cluster, with its labels. See [`StateMachine::members_changed`](crate::StateMachine::members_changed).
+/// A member of the cluster, with its labels. See
+/// [`StateMachine::members_changed`](crate::StateMachine::members_changed).
 ///
 /// A state machine may store this type, so its encoding never changes.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]

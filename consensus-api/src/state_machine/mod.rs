@@ -1,4 +1,5 @@
-//! The [`StateMachine`] trait, which every user implements for the replicated service, and [`Snapshot`].
+//! The [`StateMachine`] trait, which every user implements for the replicated service, and
+//! [`Snapshot`].
 
 pub mod database;
 pub(crate) mod member;
@@ -15,33 +16,41 @@ use crate::{ApplyContext, ClusterId, Index, LogTime, Member, Payload};
 
 /// The replicated service: a deterministic state machine that applies the commands of the log.
 ///
-/// The same commands in the same order must give the same state and the same responses, on every node and in every replay of the log. Most
-/// implementations need only `Command`, `Response`, [`apply`](Self::apply) and [`snapshot_with_serde!`](crate::snapshot_with_serde). A service
-/// that keeps its state in a database implements `quorate::disk::DiskStateMachine` instead.
+/// The same commands in the same order must give the same state and the same responses, on every
+/// node and in every replay of the log. Most implementations need only `Command`, `Response`,
+/// [`apply`](Self::apply) and [`snapshot_with_serde!`](crate::snapshot_with_serde). A service that
+/// keeps its state in a database implements `quorate::disk::DiskStateMachine` instead.
 ///
 /// # Contract
 ///
-/// 1. **Deterministic.** [`apply`](Self::apply) depends only on its arguments and the state. It uses no clock, randomness, environment or
-///    hash order. Take the time from [`ApplyContext::time`].
-/// 2. **Total.** Every command has a response. Report an invalid command as an error value inside [`Response`](Self::Response); the entry
-///    still counts as applied.
+/// 1. **Deterministic.** [`apply`](Self::apply) depends only on its arguments and the state. It
+///    uses no clock, randomness, environment or hash order. Take the time from
+///    [`ApplyContext::time`].
+/// 2. **Total.** Every command has a response. Report an invalid command as an error value inside
+///    [`Response`](Self::Response); the entry still counts as applied.
 /// 3. **Restorable.** Restoring a snapshot reproduces the state from which the snapshot was taken.
 ///
-/// A panic stops the node. A command that cannot be decoded stops every node that reaches the command, again at every start, until the node
-/// runs a version that can apply the command.
+/// A panic stops the node. A command that cannot be decoded stops every node that reaches the
+/// command, again at every start, until the node runs a version that can apply the command.
 ///
 /// # Upgrades
 ///
-/// In a rolling upgrade, the log and the newest snapshot remain. A new version must therefore read what the old version wrote, and must
-/// write nothing that the members with the old version cannot read:
-/// * Declare the version in [`machine_version`](Self::machine_version). The members agree on the lowest version that any member runs.
-/// * Add new variants **at the end** of the command enum, even if only to add a field, and return their version from
-///   [`version_needed`](Self::version_needed). Until the last member is upgraded, the node rejects such commands and names that member.
-/// * Change nothing else about a command: not the order, number or types of its fields. Serde types use the `postcard` format, which stores
-///   no field or variant names, so `#[serde(default)]` does not help.
+/// In a rolling upgrade, the log and the newest snapshot remain. A new version must therefore read
+/// what the old version wrote, and must write nothing that the members with the old version cannot
+/// read:
+/// * Declare the version in [`machine_version`](Self::machine_version). The members agree on the
+///   lowest version that any member runs.
+/// * Add new variants **at the end** of the command enum, even if only to add a field, and return
+///   their version from [`version_needed`](Self::version_needed). Until the last member is
+///   upgraded, the node rejects such commands and names that member.
+/// * Change nothing else about a command: not the order, number or types of its fields. Serde types
+///   use the `postcard` format, which stores no field or variant names, so `#[serde(default)]` does
+///   not help.
 /// * Write the state in its old format until all members can read the new format, with
-///   [`snapshot_with_serde!`](crate::snapshot_with_serde), or with [`snapshot_at`](Self::snapshot_at) and [`restore_at`](Self::restore_at).
-/// * Change the effect of an existing command only after [`version_agreed`](Self::version_agreed), which marks a common log position.
+///   [`snapshot_with_serde!`](crate::snapshot_with_serde), or with
+///   [`snapshot_at`](Self::snapshot_at) and [`restore_at`](Self::restore_at).
+/// * Change the effect of an existing command only after [`version_agreed`](Self::version_agreed),
+///   which marks a common log position.
 ///
 /// `docs/upgrading.md` has the details, including rollbacks.
 ///
@@ -81,8 +90,9 @@ pub trait StateMachine: Send + 'static {
     /// Applies a committed command, and returns the response for the client.
     fn apply(&mut self, at: ApplyContext, command: Self::Command) -> Self::Response;
 
-    /// Returns a point-in-time copy of the state. This method runs on the apply path and should be cheap: clone shared or persistent data
-    /// structures, and leave the serialization to [`Snapshot::write_to`].
+    /// Returns a point-in-time copy of the state. This method runs on the apply path and should be
+    /// cheap: clone shared or persistent data structures, and leave the serialization to
+    /// [`Snapshot::write_to`].
     fn snapshot(&self) -> Self::Snapshot;
 
     /// Replaces the state with the snapshot read from `from`.
@@ -91,8 +101,9 @@ pub trait StateMachine: Send + 'static {
     /// Returns a [`Failure`] if the bytes are not a valid snapshot. The node then stops.
     fn restore(&mut self, from: &mut dyn Read) -> Result<(), Failure>;
 
-    /// Applies a command in a state machine that can fail, for example because it writes to disk. If you override this method, the node
-    /// never calls [`apply`](Self::apply). A failure stops the node with its cause, and the entry is not skipped.
+    /// Applies a command in a state machine that can fail, for example because it writes to disk.
+    /// If you override this method, the node never calls [`apply`](Self::apply). A failure stops
+    /// the node with its cause, and the entry is not skipped.
     ///
     /// # Errors
     /// Returns [`Failure`] if the state machine can no longer apply commands.
@@ -104,8 +115,9 @@ pub trait StateMachine: Send + 'static {
         Ok(self.apply(at, command))
     }
 
-    /// Applies the commands of an entry in order, and passes each response to `reply`. Override this method to benefit from batching, for
-    /// example with a single transaction per entry. The default calls [`try_apply`](Self::try_apply) for each command.
+    /// Applies the commands of an entry in order, and passes each response to `reply`. Override
+    /// this method to benefit from batching, for example with a single transaction per entry. The
+    /// default calls [`try_apply`](Self::try_apply) for each command.
     ///
     /// # Errors
     /// Returns a [`Failure`] if a command cannot be applied, or if `commands` yields a failure.
@@ -121,33 +133,38 @@ pub trait StateMachine: Send + 'static {
         Ok(())
     }
 
-    /// Returns the last index whose effect is durable, for a state machine that persists its own state; initially [`Index::ZERO`]. The
-    /// default, `None`, means that the state is in memory.
+    /// Returns the last index whose effect is durable, for a state machine that persists its own
+    /// state; initially [`Index::ZERO`]. The default, `None`, means that the state is in memory.
     ///
-    /// Prefer `quorate::disk::DiskStateMachine`, which needs neither a sync for each entry nor periodic copies, and supports sessions.
+    /// Prefer `quorate::disk::DiskStateMachine`, which needs neither a sync for each entry nor
+    /// periodic copies, and supports sessions.
     ///
-    /// The node calls this method once, at startup. The node neither reapplies the entries up to the index nor restores a snapshot of them.
+    /// The node calls this method once, at startup. The node neither reapplies the entries up to
+    /// the index nor restores a snapshot of them.
     ///
-    /// A persistent state machine must make each entry durable atomically, together with its index; [`apply_batch`](Self::apply_batch) gets
-    /// the commands of exactly 1 entry. Snapshots must include the index too. The node rejects client sessions, because their responses
-    /// could not be persisted with the state.
+    /// A persistent state machine must make each entry durable atomically, together with its index;
+    /// [`apply_batch`](Self::apply_batch) gets the commands of exactly 1 entry. Snapshots must
+    /// include the index too. The node rejects client sessions, because their responses could not
+    /// be persisted with the state.
     #[doc(alias = "last_durable_index")]
     fn applied(&self) -> Option<Index> {
         None
     }
 
-    /// Returns the ID that [`set_cluster_id`](Self::set_cluster_id) stored last, for a state machine that persists its own state.
+    /// Returns the ID that [`set_cluster_id`](Self::set_cluster_id) stored last, for a state
+    /// machine that persists its own state.
     ///
-    /// The node fails to start if the ID differs from the ID in its log. With the default, `None`, the node cannot detect the data of
-    /// another cluster.
+    /// The node fails to start if the ID differs from the ID in its log. With the default, `None`,
+    /// the node cannot detect the data of another cluster.
     fn cluster_id(&self) -> Option<ClusterId> {
         None
     }
 
     /// Stores the cluster ID with the state, for a state machine that persists its own state.
     ///
-    /// The node calls this method before it applies the cluster's first entry, and after a restore. `None` removes the ID, because the state
-    /// is about to become the initial state of a new cluster.
+    /// The node calls this method before it applies the cluster's first entry, and after a restore.
+    /// `None` removes the ID, because the state is about to become the initial state of a new
+    /// cluster.
     ///
     /// # Errors
     /// Returns [`Failure`] if the ID cannot be stored; the node then stops.
@@ -156,51 +173,61 @@ pub trait StateMachine: Send + 'static {
         Ok(())
     }
 
-    /// Returns whether [`apply`](Self::apply) or a read closure may block on a lock, a channel, a disk or a future.
+    /// Returns whether [`apply`](Self::apply) or a read closure may block on a lock, a channel, a
+    /// disk or a future.
     ///
-    /// With the default, `true`, the state machine runs on a dedicated thread. Return `false` if it only computes, as
-    /// `snapshot_with_serde!(nonblocking)` does. The node then applies commands inline on its own task for as long as applying is fast,
-    /// which serves a small number of clients several times as fast.
+    /// With the default, `true`, the state machine runs on a dedicated thread. Return `false` if it
+    /// only computes, as `snapshot_with_serde!(nonblocking)` does. The node then applies commands
+    /// inline on its own task for as long as applying is fast, which serves a small number of
+    /// clients several times as fast.
     ///
-    /// On the node's task, code that blocks on tokio panics or hangs, and a command that outlasts the election timeout causes an election.
-    /// Return `true` if even a rare command can take that long. If the first result is `false`, the node calls this method again after each
-    /// batch of commands or reads, so the result may depend on the size of the state.
+    /// On the node's task, code that blocks on tokio panics or hangs, and a command that outlasts
+    /// the election timeout causes an election. Return `true` if even a rare command can take that
+    /// long. If the first result is `false`, the node calls this method again after each batch of
+    /// commands or reads, so the result may depend on the size of the state.
     fn may_block(&self) -> bool {
         true
     }
 
-    /// Returns the newest version of commands and state that this program supports; 0 by default. The program must also support all earlier
-    /// versions. The node calls this method once, at startup.
+    /// Returns the newest version of commands and state that this program supports; 0 by default.
+    /// The program must also support all earlier versions. The node calls this method once, at
+    /// startup.
     ///
-    /// The members agree on the lowest version that any member runs. The agreed version rises once the last member is upgraded, and never
-    /// falls: from then on the cluster rejects programs with an earlier version.
+    /// The members agree on the lowest version that any member runs. The agreed version rises once
+    /// the last member is upgraded, and never falls: from then on the cluster rejects programs with
+    /// an earlier version.
     fn machine_version(&self) -> u32 {
         0
     }
 
-    /// Returns the version that every member must run to apply `command`; 0 by default. The node rejects a command that needs more than the
-    /// agreed version, and names the member to upgrade first.
+    /// Returns the version that every member must run to apply `command`; 0 by default. The node
+    /// rejects a command that needs more than the agreed version, and names the member to upgrade
+    /// first.
     fn version_needed(command: &Self::Command) -> u32 {
         let _ = command;
         0
     }
 
-    /// Notifies the state machine that all members run at least `version`. Before the first call, the agreed version is 0.
+    /// Notifies the state machine that all members run at least `version`. Before the first call,
+    /// the agreed version is 0.
     ///
-    /// The node calls this method at the same log position on every member, and again after restoring a snapshot. Store the version if a new
-    /// version applies *existing* commands differently.
+    /// The node calls this method at the same log position on every member, and again after
+    /// restoring a snapshot. Store the version if a new version applies *existing* commands
+    /// differently.
     fn version_agreed(&mut self, version: u32) {
         let _ = version;
     }
 
-    /// Like [`snapshot`](Self::snapshot), but in the format of the agreed `version`. Override this method if the state's format has changed.
+    /// Like [`snapshot`](Self::snapshot), but in the format of the agreed `version`. Override this
+    /// method if the state's format has changed.
     /// [`snapshot_with_serde!`](crate::snapshot_with_serde) implements it for serde types.
     fn snapshot_at(&self, version: u32) -> Self::Snapshot {
         let _ = version;
         self.snapshot()
     }
 
-    /// Like [`restore`](Self::restore), for a snapshot that [`snapshot_at`](Self::snapshot_at) wrote for `version`.
+    /// Like [`restore`](Self::restore), for a snapshot that [`snapshot_at`](Self::snapshot_at)
+    /// wrote for `version`.
     ///
     /// # Errors
     /// Returns the same errors as [`restore`](Self::restore).
@@ -209,13 +236,16 @@ pub trait StateMachine: Send + 'static {
         self.restore(from)
     }
 
-    /// Verifies a snapshot by restoring it into an empty state machine. The default verifies nothing.
+    /// Verifies a snapshot by restoring it into an empty state machine. The default verifies
+    /// nothing.
     ///
-    /// The node verifies each new snapshot of up to 8 MiB before it compacts the log. In debug builds and with `verify_snapshots`, the node
-    /// verifies snapshots of any size. A snapshot that fails is discarded, and the cause appears in the node's status.
+    /// The node verifies each new snapshot of up to 8 MiB before it compacts the log. In debug
+    /// builds and with `verify_snapshots`, the node verifies snapshots of any size. A snapshot that
+    /// fails is discarded, and the cause appears in the node's status.
     ///
-    /// [`snapshot_with_serde!`](crate::snapshot_with_serde) implements this method. With your own `restore`, implement it as
-    /// `Self::default().restore_at(version, from)`, or create the empty state machine in another way.
+    /// [`snapshot_with_serde!`](crate::snapshot_with_serde) implements this method. With your own
+    /// `restore`, implement it as `Self::default().restore_at(version, from)`, or create the empty
+    /// state machine in another way.
     ///
     /// # Errors
     /// Returns the same errors as [`restore`](Self::restore).
@@ -224,33 +254,39 @@ pub trait StateMachine: Send + 'static {
         Ok(())
     }
 
-    /// Returns a digest of the whole state, or `None` by default. The node can be configured to compare the digests of replicas.
+    /// Returns a digest of the whole state, or `None` by default. The node can be configured to
+    /// compare the digests of replicas.
     ///
-    /// Equal states must give equal digests on every machine and in every version. This method runs periodically on the apply path and
-    /// should be cheap: update the digest with each command instead of hashing the whole state.
+    /// Equal states must give equal digests on every machine and in every version. This method runs
+    /// periodically on the apply path and should be cheap: update the digest with each command
+    /// instead of hashing the whole state.
     fn digest(&self) -> Option<u64> {
         None
     }
 
-    /// Returns the earliest timer of the state: a log time, and the command to apply at that time. The default has no timer.
+    /// Returns the earliest timer of the state: a log time, and the command to apply at that time.
+    /// The default has no timer.
     ///
-    /// The node calls this method after each batch of entries, so it should be cheap. Once log time reaches the timer, the cluster applies
-    /// the command once, even if the leader changes or the cluster is idle. [`ApplyContext::time`] is then at least the timer's time.
+    /// The node calls this method after each batch of entries, so it should be cheap. Once log time
+    /// reaches the timer, the cluster applies the command once, even if the leader changes or the
+    /// cluster is idle. [`ApplyContext::time`] is then at least the timer's time.
     ///
-    /// The command must remove or postpone the timer, or the timer fires again. Another command may cancel the timer just before its
-    /// command is applied, so let the command check what is due.
+    /// The command must remove or postpone the timer, or the timer fires again. Another command may
+    /// cancel the timer just before its command is applied, so let the command check what is due.
     fn next_timer(&self) -> Option<(LogTime, Self::Command)> {
         None
     }
 
-    /// Returns the command that passes the cluster's members to the state machine. The default returns `None`, and ignores the members.
+    /// Returns the command that passes the cluster's members to the state machine. The default
+    /// returns `None`, and ignores the members.
     ///
-    /// Every replica applies the command at the same log positions: soon after the bootstrap, and at each entry that changes the members,
-    /// their addresses or their labels. So the command is atomic with the change. Consecutive commands may list equal members. `members` is
-    /// sorted by ID.
+    /// Every replica applies the command at the same log positions: soon after the bootstrap, and
+    /// at each entry that changes the members, their addresses or their labels. So the command is
+    /// atomic with the change. Consecutive commands may list equal members. `members` is sorted by
+    /// ID.
     ///
-    /// The command is skipped until the members have agreed on its [version](Self::version_needed). Give it a new version if you add it to a
-    /// running service.
+    /// The command is skipped until the members have agreed on its [version](Self::version_needed).
+    /// Give it a new version if you add it to a running service.
     fn members_changed(members: &[Member]) -> Option<Self::Command> {
         let _ = members;
         None
@@ -293,18 +329,21 @@ impl From<io::Error> for Failure {
 
 /// A point-in-time copy of a state machine's state, which is serialized off the apply path.
 pub trait Snapshot: Send + 'static {
-    /// Writes the snapshot in the format that [`StateMachine::restore`] reads. Runs on a separate thread, so it may take long.
+    /// Writes the snapshot in the format that [`StateMachine::restore`] reads. Runs on a separate
+    /// thread, so it may take long.
     ///
     /// # Errors
     /// Returns any error of `out`.
     fn write_to(self, out: &mut dyn Write) -> io::Result<()>;
 
-    /// Writes a canonical encoding: bytes that are equal for equal states and differ for different states. The initial members of a cluster
-    /// compare a digest of these bytes, which are never decoded.
+    /// Writes a canonical encoding: bytes that are equal for equal states and differ for different
+    /// states. The initial members of a cluster compare a digest of these bytes, which are never
+    /// decoded.
     ///
-    /// The default is [`write_to`](Self::write_to). Implement this method if equal states can have different snapshots, for example because
-    /// a snapshot has hash order or a creation time. [`snapshot_with_serde!`](crate::snapshot_with_serde) implements it, and ignores the
-    /// order within maps and hash sets.
+    /// The default is [`write_to`](Self::write_to). Implement this method if equal states can have
+    /// different snapshots, for example because a snapshot has hash order or a creation time.
+    /// [`snapshot_with_serde!`](crate::snapshot_with_serde) implements it, and ignores the order
+    /// within maps and hash sets.
     ///
     /// # Errors
     /// Returns any error of `out`.

@@ -2,11 +2,11 @@
 
 use crate::{Payload, StateMachine};
 
-/// A state machine that serves encoded queries. A client in the same process reads the state with a closure, but a remote client can only
-/// send a value.
+/// A state machine that serves encoded queries. A client in the same process reads the state with a
+/// closure, but a remote client can only send a value.
 ///
-/// A query is read-only. It runs on the current state, at the read level that the client chose. A state machine without queries sets
-/// `type Query = ();`.
+/// A query is read-only. It runs on the current state, at the read level that the client chose. A
+/// state machine without queries sets `type Query = ();`.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` answers no queries",
     note = "implement `Queryable` for it: a query, an answer, and `query`; or let both be `()`"
@@ -20,8 +20,9 @@ pub trait Queryable: StateMachine {
     /// Evaluates `query` against the current state.
     fn query(&self, query: Self::Query) -> Self::Answer;
 
-    /// Returns a copy of the state on which a slow `query` runs, on another thread, while the node continues to apply commands. The copy
-    /// must be cheap, such as a clone of persistent collections. With the default, `None`, the query runs between 2 commands.
+    /// Returns a copy of the state on which a slow `query` runs, on another thread, while the node
+    /// continues to apply commands. The copy must be cheap, such as a clone of persistent
+    /// collections. With the default, `None`, the query runs between 2 commands.
     fn view_for(&self, query: &Self::Query) -> Option<Self>
     where
         Self: Sized,

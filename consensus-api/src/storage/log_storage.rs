@@ -18,8 +18,8 @@ pub struct Recovered {
     pub store: StoreId,
     /// The summary of the recovered log.
     pub outline: LogSummary,
-    /// Whether this store replaced a corrupt store of the same node. If so, the node never bootstraps a cluster on the store, and requests
-    /// readmission from its cluster.
+    /// Whether this store replaced a corrupt store of the same node. If so, the node never
+    /// bootstraps a cluster on the store, and requests readmission from its cluster.
     #[doc(alias("quarantine", "replaced"))]
     pub is_substitute: bool,
     /// Warnings for the operator about what recovery repaired, such as a truncated torn tail.
@@ -34,8 +34,9 @@ pub enum DiskSpace {
     Ample,
     /// Enough space only for the entries in flight. The node stops proposing.
     Scarce,
-    /// Enough space only for hard state and compactions, for which every log must reserve space. The node also stops accepting entries from
-    /// other members, because its votes and the compactions that free space would queue behind those entries.
+    /// Enough space only for hard state and compactions, for which every log must reserve space.
+    /// The node also stops accepting entries from other members, because its votes and the
+    /// compactions that free space would queue behind those entries.
     Spent,
 }
 
@@ -58,22 +59,29 @@ impl DiskSpace {
     }
 }
 
-/// A durable write-ahead log, which receives an ordered stream of [batches](Batch) and stores the resulting entries.
+/// A durable write-ahead log, which receives an ordered stream of [batches](Batch) and stores the
+/// resulting entries.
 ///
-/// The trait is poll-based: [`submit`](Self::submit) never waits, and [`poll_durable`](Self::poll_durable) reports progress. To write plain
-/// async functions instead, implement [`SimpleLog`](crate::SimpleLog) and wrap it in [`Simple`](crate::Simple).
+/// The trait is poll-based: [`submit`](Self::submit) never waits, and
+/// [`poll_durable`](Self::poll_durable) reports progress. To write plain async functions instead,
+/// implement [`SimpleLog`](crate::SimpleLog) and wrap it in [`Simple`](crate::Simple).
 ///
 /// # Contract
 ///
-/// 1. **Atomic.** After a crash, a batch is either complete or absent. If a batch is present, every earlier batch is present too.
+/// 1. **Atomic.** After a crash, a batch is either complete or absent. If a batch is present, every
+///    earlier batch is present too.
 /// 2. **Durable.** A batch that was reported durable survives any crash.
-/// 3. **Poisoned.** After a failed write or sync, nothing more is reported durable and nothing is retried. Every later call fails.
-/// 4. **A torn write is not corruption.** A torn tail that was never acknowledged is truncated and reported in [`Recovered::notes`], and the
-///    node starts. Corruption of acknowledged data is never truncated: it is an error that names the file, the offset and the indices.
-/// 5. **Attached.** The log of another cluster, node or engine is rejected. Nothing is read or written before
-///    [`attach`](Self::attach), which is called once.
-/// 6. **Ordered.** Batches take effect in the order of [`submit`](Self::submit), and are reported durable in that order.
-/// 7. **Holes.** An entry is stored at its index even if its neighbours are missing. Only truncation and compaction remove entries.
+/// 3. **Poisoned.** After a failed write or sync, nothing more is reported durable and nothing is
+///    retried. Every later call fails.
+/// 4. **A torn write is not corruption.** A torn tail that was never acknowledged is truncated and
+///    reported in [`Recovered::notes`], and the node starts. Corruption of acknowledged data is
+///    never truncated: it is an error that names the file, the offset and the indices.
+/// 5. **Attached.** The log of another cluster, node or engine is rejected. Nothing is read or
+///    written before [`attach`](Self::attach), which is called once.
+/// 6. **Ordered.** Batches take effect in the order of [`submit`](Self::submit), and are reported
+///    durable in that order.
+/// 7. **Holes.** An entry is stored at its index even if its neighbours are missing. Only
+///    truncation and compaction remove entries.
 /// 8. **Compacted stays compacted.** A compacted prefix never reappears.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a log storage",
@@ -83,8 +91,9 @@ pub trait LogStorage: Send + 'static {
     /// The handle that reads entries from this log.
     type Reader: LogReader;
 
-    /// Returns the name of the engine that wrote this log, if the name is available without opening the log. A node without a configured
-    /// engine uses the named engine. Called before [`attach`](Self::attach), if at all.
+    /// Returns the name of the engine that wrote this log, if the name is available without opening
+    /// the log. A node without a configured engine uses the named engine. Called before
+    /// [`attach`](Self::attach), if at all.
     ///
     /// # Errors
     /// Returns [`StorageError`] if the storage cannot be read.
@@ -92,55 +101,65 @@ pub trait LogStorage: Send + 'static {
         Ok(None)
     }
 
-    /// Opens and recovers the log of this identity, or creates a new log for it. May block. Called once, before anything else except
-    /// [`engine`](Self::engine).
+    /// Opens and recovers the log of this identity, or creates a new log for it. May block. Called
+    /// once, before anything else except [`engine`](Self::engine).
     ///
     /// # Errors
-    /// Returns [`StorageError`] if the log belongs to another identity, is corrupt, or cannot be read or created.
+    /// Returns [`StorageError`] if the log belongs to another identity, is corrupt, or cannot be
+    /// read or created.
     fn attach(&mut self, identity: &Identity) -> Result<Recovered, StorageError>;
 
-    /// Queues a batch for writing, without waiting. The sequence number `seq` increases from call to call. A batch that holds only hints
-    /// ([`Batch::is_lazy`]) may be delayed, and reported durable together with a later batch.
+    /// Queues a batch for writing, without waiting. The sequence number `seq` increases from call
+    /// to call. A batch that holds only hints ([`Batch::is_lazy`]) may be delayed, and reported
+    /// durable together with a later batch.
     ///
     /// # Errors
     /// Returns [`StorageError::Poisoned`] after an earlier failure.
     fn submit(&mut self, seq: WriteSeq, batch: Batch) -> Result<(), StorageError>;
 
-    /// Polls for the highest sequence number up to which all batches are durable. Ready when the number has increased since the last call.
+    /// Polls for the highest sequence number up to which all batches are durable. Ready when the
+    /// number has increased since the last call.
     ///
     /// # Errors
     /// Returns the [`StorageError`] of a failed write or sync. The failure is permanent.
     fn poll_durable(&mut self, cx: &mut Context<'_>) -> Poll<Result<WriteSeq, StorageError>>;
 
-    /// Returns the level of free disk space. A change of the level wakes the task that polls [`poll_durable`](Self::poll_durable).
+    /// Returns the level of free disk space. A change of the level wakes the task that polls
+    /// [`poll_durable`](Self::poll_durable).
     ///
-    /// A batch that is submitted while the disk is full keeps its place in the order, and is written once space is available. A full disk
-    /// that is reported by this method is not a failure: promise 3 of the contract applies only to writes that have started.
+    /// A batch that is submitted while the disk is full keeps its place in the order, and is
+    /// written once space is available. A full disk that is reported by this method is not a
+    /// failure: promise 3 of the contract applies only to writes that have started.
     ///
-    /// The default returns [`DiskSpace::Ample`], which suits an in-memory storage, and a storage that fails when its disk is full.
+    /// The default returns [`DiskSpace::Ample`], which suits an in-memory storage, and a storage
+    /// that fails when its disk is full.
     fn room(&self) -> DiskSpace {
         DiskSpace::Ample
     }
 
-    /// Adds the disk usage and the current faults, such as corruption, to a health check. Must not block. The default adds nothing.
+    /// Adds the disk usage and the current faults, such as corruption, to a health check. Must not
+    /// block. The default adds nothing.
     fn check_health(&self, findings: &mut Findings) {
         let _ = findings;
     }
 
-    /// Returns the work that the node has to do so that this storage can get rid of damaged data. Must be cheap, because the node calls it
-    /// whenever it handles events. The default returns no work.
+    /// Returns the work that the node has to do so that this storage can get rid of damaged data.
+    /// Must be cheap, because the node calls it whenever it handles events. The default returns no
+    /// work.
     fn needed_repair(&self) -> Repair {
         Repair::default()
     }
 
-    /// Returns a reader that is independent of the writer. Must be cheap. Called after [`attach`](Self::attach).
+    /// Returns a reader that is independent of the writer. Must be cheap. Called after
+    /// [`attach`](Self::attach).
     fn reader(&self) -> Self::Reader;
 
     #[doc(hidden)]
     #[deprecated(note = "has no effect; it is never called")]
     fn prefetch_parts(&self) {}
 
-    /// Returns the snapshot storage of this log. With the default, [`NoSnapshots`], the log is never compacted and grows without bound.
+    /// Returns the snapshot storage of this log. With the default, [`NoSnapshots`], the log is
+    /// never compacted and grows without bound.
     fn snapshots(&self) -> Box<dyn SnapshotStorage> {
         Box::new(NoSnapshots)
     }
@@ -150,12 +169,13 @@ pub trait LogStorage: Send + 'static {
 ///
 /// # Contract
 ///
-/// 1. A reader sees only whole batches, including every batch that was reported durable before the call.
+/// 1. A reader sees only whole batches, including every batch that was reported durable before the
+///    call.
 /// 2. A reader does not wait for a write or a sync in progress.
 #[async_trait]
 pub trait LogReader: Clone + Send + Sync + 'static {
-    /// Reads the entries in `range`, in ascending order. Stops once their encoded size reaches `bytes_max`, but returns at least 1 entry if
-    /// the range has any.
+    /// Reads the entries in `range`, in ascending order. Stops once their encoded size reaches
+    /// `bytes_max`, but returns at least 1 entry if the range has any.
     ///
     /// # Errors
     /// Returns [`StorageError`] if the disk fails or its data is corrupt.

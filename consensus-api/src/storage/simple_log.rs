@@ -1,4 +1,5 @@
-//! [`SimpleLog`], a log storage trait with 3 plain functions, and [`Simple`], its adapter to [`LogStorage`].
+//! [`SimpleLog`], a log storage trait with 3 plain functions, and [`Simple`], its adapter to
+//! [`LogStorage`].
 
 use std::fmt;
 use std::future::Future;
@@ -13,13 +14,16 @@ use crate::{
     Batch, Entry, Identity, Index, LogReader, LogStorage, Recovered, StorageError, WriteSeq,
 };
 
-/// A simpler alternative to [`LogStorage`], in which each call returns when its work is done. Wrap an implementation in [`Simple`].
+/// A simpler alternative to [`LogStorage`], in which each call returns when its work is done. Wrap
+/// an implementation in [`Simple`].
 ///
-/// The contract of [`LogStorage`] applies: a batch is durable when `write` returns, and is atomic under a crash. `write` is called only
-/// after the previous call has returned, and never after an error. `read` may run concurrently with `write`, so both take `&self`.
+/// The contract of [`LogStorage`] applies: a batch is durable when `write` returns, and is atomic
+/// under a crash. `write` is called only after the previous call has returned, and never after an
+/// error. `read` may run concurrently with `write`, so both take `&self`.
 #[async_trait]
 pub trait SimpleLog: Send + Sync + 'static {
-    /// Recovers the log, or creates a log for `identity`. May block. Must reject the log of another identity.
+    /// Recovers the log, or creates a log for `identity`. May block. Must reject the log of another
+    /// identity.
     ///
     /// # Errors
     /// Returns the same errors as [`LogStorage::attach`].
@@ -43,8 +47,9 @@ type Writing = Pin<Box<dyn Future<Output = (WriteSeq, Result<(), StorageError>)>
 
 /// The adapter that implements [`LogStorage`] for a [`SimpleLog`].
 ///
-/// The adapter needs no task or runtime, because [`poll_durable`](LogStorage::poll_durable) drives the write in progress. Batches that are
-/// submitted during a write are merged into the next write (group commit).
+/// The adapter needs no task or runtime, because [`poll_durable`](LogStorage::poll_durable) drives
+/// the write in progress. Batches that are submitted during a write are merged into the next write
+/// (group commit).
 pub struct Simple<S> {
     log: Arc<S>,
     queued: Option<(WriteSeq, Batch)>,

@@ -1,4 +1,5 @@
-//! The [`SnapshotStorage`] trait. Snapshots are written and read in chunks, and are never held in memory as a whole.
+//! The [`SnapshotStorage`] trait. Snapshots are written and read in chunks, and are never held in
+//! memory as a whole.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -10,8 +11,8 @@ pub const SNAPSHOT_CHUNK_BYTES_MAX: usize = 1 << 20;
 
 /// The identity of a snapshot that another node sends.
 ///
-/// Equal values denote the same bytes, because a store holds a single snapshot per mark. Snapshots of the same mark from different stores may
-/// differ.
+/// Equal values denote the same bytes, because a store holds a single snapshot per mark. Snapshots
+/// of the same mark from different stores may differ.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[doc(alias("install snapshot", "transfer"))]
 pub struct IncomingSnapshot {
@@ -23,17 +24,20 @@ pub struct IncomingSnapshot {
     pub len: u64,
 }
 
-/// The storage for a log's snapshots: the newest finished snapshot, and at most 1 unfinished snapshot per writer.
+/// The storage for a log's snapshots: the newest finished snapshot, and at most 1 unfinished
+/// snapshot per writer.
 ///
 /// # Contract
 ///
-/// 1. **All or nothing.** A snapshot is complete and durable once [`finish`](SnapshotWriter::finish) has returned. A crash at any earlier
-///    point leaves the previous snapshot in place.
-/// 2. **Newest wins.** [`latest`](Self::latest) returns the finished snapshot with the highest index.
+/// 1. **All or nothing.** A snapshot is complete and durable once
+///    [`finish`](SnapshotWriter::finish) has returned. A crash at any earlier point leaves the
+///    previous snapshot in place.
+/// 2. **Newest wins.** [`latest`](Self::latest) returns the finished snapshot with the highest
+///    index.
 /// 3. **Verified.** Reading corrupt data returns an error, never wrong bytes.
 /// 4. **Stable readers.** A newer snapshot does not invalidate the readers of an older snapshot.
-/// 5. **Resumed unchanged.** [`receive`](Self::receive) resumes with a prefix, possibly empty, of the bytes that were appended earlier for
-///    an equal [`IncomingSnapshot`].
+/// 5. **Resumed unchanged.** [`receive`](Self::receive) resumes with a prefix, possibly empty, of
+///    the bytes that were appended earlier for an equal [`IncomingSnapshot`].
 #[async_trait]
 pub trait SnapshotStorage: Send + Sync + 'static {
     /// Returns whether this storage can store snapshots.
@@ -41,9 +45,11 @@ pub trait SnapshotStorage: Send + Sync + 'static {
         true
     }
 
-    /// Returns whether the log reports a snapshot in [`needed_repair`](crate::LogStorage::needed_repair) once opening or reading the
-    /// snapshot has shown damage. If so, a starting node reads the newest snapshot completely before it restores the snapshot, and gets the
-    /// state from a peer in case of damage. The default is `false`: damage then prevents the start.
+    /// Returns whether the log reports a snapshot in
+    /// [`needed_repair`](crate::LogStorage::needed_repair) once opening or reading the snapshot has
+    /// shown damage. If so, a starting node reads the newest snapshot completely before it restores
+    /// the snapshot, and gets the state from a peer in case of damage. The default is `false`:
+    /// damage then prevents the start.
     fn reports_damage(&self) -> bool {
         false
     }
@@ -54,10 +60,11 @@ pub trait SnapshotStorage: Send + Sync + 'static {
     /// Returns a [`StorageError`] if the snapshot cannot be created.
     async fn begin(&self, mark: &SnapshotMark) -> Result<Box<dyn SnapshotWriter>, StorageError>;
 
-    /// Starts writing a snapshot that another node sends. At most 1 snapshot per sending store is received at a time.
+    /// Starts writing a snapshot that another node sends. At most 1 snapshot per sending store is
+    /// received at a time.
     ///
-    /// If an earlier writer for an equal [`IncomingSnapshot`] was dropped or its process ended, the transfer resumes at the writer's
-    /// [`len`](SnapshotWriter::len).
+    /// If an earlier writer for an equal [`IncomingSnapshot`] was dropped or its process ended, the
+    /// transfer resumes at the writer's [`len`](SnapshotWriter::len).
     ///
     /// The default always starts from the beginning.
     ///
@@ -97,7 +104,8 @@ pub trait SnapshotWriter: Send {
     /// Makes the snapshot durable, and publishes it as the newest snapshot.
     ///
     /// # Errors
-    /// Returns a [`StorageError`] if the snapshot cannot be made durable. The previous snapshot remains.
+    /// Returns a [`StorageError`] if the snapshot cannot be made durable. The previous snapshot
+    /// remains.
     async fn finish(self: Box<Self>) -> Result<(), StorageError>;
 }
 
@@ -115,7 +123,8 @@ pub trait SnapshotReader: Send + Sync {
         self.len() == 0
     }
 
-    /// Reads at most `bytes_max` bytes at `offset`. Returns at least 1 byte, unless `offset` is the end of the snapshot.
+    /// Reads at most `bytes_max` bytes at `offset`. Returns at least 1 byte, unless `offset` is the
+    /// end of the snapshot.
     ///
     /// # Errors
     /// Returns [`StorageError`] if the disk fails or its data is corrupt.

@@ -12,7 +12,8 @@ const HOST_BYTES_MAX: usize = 253;
 const EXPECTED_FORMAT: &str =
     "write host:port, such as 10.0.0.1:7000, [::1]:7000 or node-1.example:7000";
 
-/// The address of a listener: a host and a port. The host is a name or an IP address; parsing resolves nothing.
+/// The address of a listener: a host and a port. The host is a name or an IP address; parsing
+/// resolves nothing.
 ///
 /// ```
 /// use quorate_consensus_api::{Address, AddressError};
@@ -31,7 +32,8 @@ pub struct Address {
     port: u16,
 }
 
-/// The error for a string that is not a valid [`Address`]. The message names the problem and the expected format.
+/// The error for a string that is not a valid [`Address`]. The message names the problem and the
+/// expected format.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 #[error("{text:?} is no address: {problem}")]
 pub struct AddressError {
@@ -40,12 +42,14 @@ pub struct AddressError {
 }
 
 impl Address {
-    /// Returns the host: a name, an IPv4 address, or an IPv6 address without brackets. A link-local address includes its interface.
+    /// Returns the host: a name, an IPv4 address, or an IPv6 address without brackets. A link-local
+    /// address includes its interface.
     pub fn host(&self) -> &str {
         &self.host
     }
 
-    /// Returns the port. Port 0 lets the operating system choose a port to listen on, and cannot be dialled.
+    /// Returns the port. Port 0 lets the operating system choose a port to listen on, and cannot be
+    /// dialled.
     pub const fn port(&self) -> u16 {
         self.port
     }
@@ -189,7 +193,8 @@ fn without_scheme(text: &str) -> Result<&str, String> {
     }
 }
 
-/// Returns whether `c` may occur in an address. Names from a hosts file may contain underscores and non-ASCII letters.
+/// Returns whether `c` may occur in an address. Names from a hosts file may contain underscores and
+/// non-ASCII letters.
 fn is_allowed(c: char) -> bool {
     c.is_alphanumeric()
         || !c.is_ascii() && !c.is_whitespace() && !c.is_control()
@@ -213,7 +218,8 @@ fn parse_bracketed(inner: &str) -> Result<(String, u16), String> {
     Ok((ipv6(host).ok_or_else(wrong)?, port))
 }
 
-/// Returns the canonical text of an IPv6 address. A link-local address includes its interface, by number or by name.
+/// Returns the canonical text of an IPv6 address. A link-local address includes its interface, by
+/// number or by name.
 fn ipv6(text: &str) -> Option<String> {
     let (ip, interface) = text.split_once('%').unwrap_or((text, "0"));
     let ip: Ipv6Addr = ip.parse().ok()?;

@@ -12,14 +12,15 @@ use thiserror::Error;
 use crate::health::Findings;
 use crate::{Identity, NodeId, StoreId};
 
-/// The version of the protocol between members: the transport's frames and handshake, the messages of the node and the engines, and the
-/// encoding of entries.
+/// The version of the protocol between members: the transport's frames and handshake, the messages
+/// of the node and the engines, and the encoding of entries.
 ///
-/// Tests pin the bytes of each of these formats to this version. Any change to a format must raise the version, so that nodes detect the
-/// mismatch.
+/// Tests pin the bytes of each of these formats to this version. Any change to a format must raise
+/// the version, so that nodes detect the mismatch.
 pub const PROTOCOL_VERSION: u8 = 1;
 
-/// The priority class of a frame, from highest to lowest. A frame never queues behind the frames of a lower-priority lane.
+/// The priority class of a frame, from highest to lowest. A frame never queues behind the frames of
+/// a lower-priority lane.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Lane {
     /// Votes, heartbeats, acknowledgements, read confirmations: small, and sent first.
@@ -32,7 +33,8 @@ pub enum Lane {
 
 /// A message between 2 nodes, opaque to the transport.
 ///
-/// A frame has 2 parts, so that the part that is equal for all peers can be encoded once and shared. The receiver gets both parts unchanged.
+/// A frame has 2 parts, so that the part that is equal for all peers can be encoded once and
+/// shared. The receiver gets both parts unchanged.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Frame {
     /// The encoded message.
@@ -58,7 +60,8 @@ impl Frame {
 #[non_exhaustive]
 #[doc(alias("event", "message"))]
 pub enum TransportEvent {
-    /// A frame arrived from a peer whose handshake matched this node's cluster, engine and protocol version.
+    /// A frame arrived from a peer whose handshake matched this node's cluster, engine and protocol
+    /// version.
     Frame {
         /// The sender.
         from: NodeId,
@@ -67,24 +70,28 @@ pub enum TransportEvent {
     },
     /// The connection to this peer is established.
     Connected(NodeId),
-    /// The connection to this peer is lost. New frames to the peer are dropped, and earlier frames may have been dropped. The node holds
-    /// back what it can until the peer is connected again or sends a frame.
+    /// The connection to this peer is lost. New frames to the peer are dropped, and earlier frames
+    /// may have been dropped. The node holds back what it can until the peer is connected again or
+    /// sends a frame.
     Unreachable(NodeId),
-    /// The process of this peer has ended: after its connection was lost, its machine refused a new connection. The event follows
-    /// [`Unreachable`](Self::Unreachable), and is optional. If the peer was the leader, the followers elect another leader at once.
+    /// The process of this peer has ended: after its connection was lost, its machine refused a new
+    /// connection. The event follows [`Unreachable`](Self::Unreachable), and is optional. If the
+    /// peer was the leader, the followers elect another leader at once.
     ///
     /// A false report is safe, but a majority of false reports causes an election.
     Down(NodeId),
-    /// A connection was rejected by this node or by the peer, for a reason that needs an operator's attention.
+    /// A connection was rejected by this node or by the peer, for a reason that needs an operator's
+    /// attention.
     Refused {
         /// The peer, if known.
         peer: Option<NodeId>,
         /// The reason and the remedy, for the operator.
         reason: String,
     },
-    /// A node has passed the transport's authentication, and was rejected only because it is not a peer. The event is optional, and is
-    /// repeated while that node keeps connecting. A member that has lost contact with its cluster responds with
-    /// [`set_address`](Transport::set_address), because its peers may have been replaced while it was offline.
+    /// A node has passed the transport's authentication, and was rejected only because it is not a
+    /// peer. The event is optional, and is repeated while that node keeps connecting. A member that
+    /// has lost contact with its cluster responds with [`set_address`](Transport::set_address),
+    /// because its peers may have been replaced while it was offline.
     UnknownPeer {
         /// The rejected node.
         peer: NodeId,
@@ -116,14 +123,16 @@ pub enum SendError {
 pub struct PeerConnection {
     /// The ID of the peer.
     pub peer: NodeId,
-    /// The configured address at which the peer last responded or is being dialled. A host name is resolved for each attempt.
+    /// The configured address at which the peer last responded or is being dialled. A host name is
+    /// resolved for each attempt.
     pub address: Arc<str>,
     /// The state of the outbound connection.
     pub reach: ConnectionState,
     /// Whether the peer has an inbound connection to this node.
     #[doc(alias = "inbound")]
     pub calls: bool,
-    /// The reason for the last rejected connection attempt, until the nodes connect, or the reason why the peer has long been unreachable.
+    /// The reason for the last rejected connection attempt, until the nodes connect, or the reason
+    /// why the peer has long been unreachable.
     pub refusal: Option<PeerRefusal>,
 }
 
@@ -185,7 +194,8 @@ pub enum PeerRefusalKind {
     Certificate,
     /// One node uses TLS and the other does not.
     Encryption,
-    /// The peer has been unreachable for a while: nothing listens at its address, or the address does not resolve.
+    /// The peer has been unreachable for a while: nothing listens at its address, or the address
+    /// does not resolve.
     OutOfReach,
     /// A reason that this version does not know.
     Other,
@@ -195,20 +205,25 @@ pub enum PeerRefusalKind {
 ///
 /// # Contract
 ///
-/// 1. **Integrity.** A received frame was sent, byte for byte, by the peer that it names. A corrupt frame is dropped, with its connection if
-///    necessary.
-/// 2. **Best effort.** Frames may be lost, delayed, duplicated and reordered, and engines are safe regardless. For performance, a transport
-///    should keep the order within a lane, and lose frames only when a connection breaks.
-/// 3. **Bounded.** Every queue has a limit in bytes. A full queue drops the frame and reports the drop.
-/// 4. **Lanes.** A frame does not wait behind frames of a lower-priority [`Lane`], except for a frame that is already being sent.
-/// 5. **Foreign nodes are rejected.** Frames of another cluster, engine or protocol version are never delivered. The rejection is reported
-///    once, as [`TransportEvent::Refused`], with the reason and the remedy.
+/// 1. **Integrity.** A received frame was sent, byte for byte, by the peer that it names. A corrupt
+///    frame is dropped, with its connection if necessary.
+/// 2. **Best effort.** Frames may be lost, delayed, duplicated and reordered, and engines are safe
+///    regardless. For performance, a transport should keep the order within a lane, and lose frames
+///    only when a connection breaks.
+/// 3. **Bounded.** Every queue has a limit in bytes. A full queue drops the frame and reports the
+///    drop.
+/// 4. **Lanes.** A frame does not wait behind frames of a lower-priority [`Lane`], except for a
+///    frame that is already being sent.
+/// 5. **Foreign nodes are rejected.** Frames of another cluster, engine or protocol version are
+///    never delivered. The rejection is reported once, as [`TransportEvent::Refused`], with the
+///    reason and the remedy.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a transport",
     note = "give the builder one with `.transport(...)`: `Tcp`, or `LocalNetwork::transport` within one process"
 )]
 pub trait Transport: Send + 'static {
-    /// Starts the transport for `identity`. Called once, before any other method, within the runtime that drives the node.
+    /// Starts the transport for `identity`. Called once, before any other method, within the
+    /// runtime that drives the node.
     ///
     /// # Errors
     /// Returns a [`TransportError`] that names the problem and the remedy.
@@ -217,7 +232,8 @@ pub trait Transport: Send + 'static {
     /// Queues a frame for a peer, without waiting.
     ///
     /// # Errors
-    /// Returns [`SendError`] if the frame was dropped at once. A frame that was accepted may still be lost.
+    /// Returns [`SendError`] if the frame was dropped at once. A frame that was accepted may still
+    /// be lost.
     fn send(&mut self, to: NodeId, lane: Lane, frame: Frame) -> Result<(), SendError>;
 
     /// Polls for the next received frame or connection event.
@@ -226,21 +242,23 @@ pub trait Transport: Send + 'static {
     /// Returns the maximum size of a frame, in bytes.
     fn frame_bytes_max(&self) -> usize;
 
-    /// Sets the address of a new or moved peer, and closes a connection to the peer at any other address. A transport may fall back to its
-    /// configured addresses if the peer does not respond at `address`. The default does nothing, for transports without addresses.
+    /// Sets the address of a new or moved peer, and closes a connection to the peer at any other
+    /// address. A transport may fall back to its configured addresses if the peer does not respond
+    /// at `address`. The default does nothing, for transports without addresses.
     fn set_address(&self, node: NodeId, address: &str) {
         let _ = (node, address);
     }
 
-    /// Adds a hint, possibly wrong, that `node` is at `address`. Until the next hint, the transport tries the address in addition to the
-    /// known addresses whenever it connects. A hint closes no connection. A transport that cannot identify the responding node ignores
-    /// hints.
+    /// Adds a hint, possibly wrong, that `node` is at `address`. Until the next hint, the transport
+    /// tries the address in addition to the known addresses whenever it connects. A hint closes no
+    /// connection. A transport that cannot identify the responding node ignores hints.
     fn suggest_address(&self, node: NodeId, address: &str) {
         let _ = (node, address);
     }
 
-    /// Validates an address that an operator supplied for a member, before the address is stored in the membership. Returns the address in
-    /// the format that [`set_address`](Self::set_address) takes. The default accepts any address.
+    /// Validates an address that an operator supplied for a member, before the address is stored in
+    /// the membership. Returns the address in the format that [`set_address`](Self::set_address)
+    /// takes. The default accepts any address.
     ///
     /// # Errors
     /// Returns a [`TransportError`] that names the problem and the expected format.
@@ -248,32 +266,37 @@ pub trait Transport: Send + 'static {
         Ok(address.to_owned())
     }
 
-    /// Returns the configured address at which peers reach this node, in the format of [`peers`](Self::peers). The members record the
-    /// address in the log if they reach the node there. Returns `None` if no address is configured, or the transport uses no addresses.
+    /// Returns the configured address at which peers reach this node, in the format of
+    /// [`peers`](Self::peers). The members record the address in the log if they reach the node
+    /// there. Returns `None` if no address is configured, or the transport uses no addresses.
     fn advertised_address(&self) -> Option<String> {
         None
     }
 
-    /// Removes a peer: closes the connections in both directions, and rejects the peer's future connections. The default does nothing, for
-    /// transports without a list of peers.
+    /// Removes a peer: closes the connections in both directions, and rejects the peer's future
+    /// connections. The default does nothing, for transports without a list of peers.
     fn forget(&self, node: NodeId) {
         let _ = node;
     }
 
-    /// Sets the store that the membership records for `node`, or `None` if no store is recorded yet.
+    /// Sets the store that the membership records for `node`, or `None` if no store is recorded
+    /// yet.
     ///
-    /// A process with the same node ID but a different store may have been started by mistake, and must not lock out the process with the
-    /// recorded store. The default does nothing, for transports that accept any node.
+    /// A process with the same node ID but a different store may have been started by mistake, and
+    /// must not lock out the process with the recorded store. The default does nothing, for
+    /// transports that accept any node.
     fn set_store(&self, node: NodeId, store: Option<StoreId>) {
         let _ = (node, store);
     }
 
-    /// Returns the status of the connection to each peer, ordered by ID. The default returns an empty list.
+    /// Returns the status of the connection to each peer, ordered by ID. The default returns an
+    /// empty list.
     fn peers(&self) -> Vec<PeerConnection> {
         Vec::new()
     }
 
-    /// Adds the transport's certificates and current faults to a health check. Must not block. The default adds nothing.
+    /// Adds the transport's certificates and current faults to a health check. Must not block. The
+    /// default adds nothing.
     fn check_health(&self, findings: &mut Findings) {
         let _ = findings;
     }

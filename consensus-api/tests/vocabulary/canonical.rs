@@ -1,4 +1,5 @@
-//! Tests of the canonical encoding of serde snapshots, which the initial members of a cluster compare.
+//! Tests of the canonical encoding of serde snapshots, which the initial members of a cluster
+//! compare.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 

@@ -1,4 +1,5 @@
-//! Tests of `LogSummary`, which must match a model of the full log after any sequence of operations.
+//! Tests of `LogSummary`, which must match a model of the full log after any sequence of
+//! operations.
 
 use proptest::prelude::*;
 use quorate_consensus_api::{Entry, Generation, Index, LogSummary, NodeId, Op, Run};

@@ -1,4 +1,5 @@
-//! Tests of the crate's public types through the public API, mostly property tests. Each module covers a single type or format.
+//! Tests of the crate's public types through the public API, mostly property tests. Each module
+//! covers a single type or format.
 
 mod batch;
 mod canonical;

@@ -1,4 +1,5 @@
-//! Property tests of `Membership`: quorums are compared with naive counting, and the encoding must round-trip.
+//! Property tests of `Membership`: quorums are compared with naive counting, and the encoding must
+//! round-trip.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -129,7 +130,8 @@ fn decode_trailing_bytes_fails() {
     assert!(Membership::decode(&longer).is_err());
 }
 
-/// The encoding is on disk and on the wire. If this test fails, raise the format versions instead of updating the expected bytes.
+/// The encoding is on disk and on the wire. If this test fails, raise the format versions instead
+/// of updating the expected bytes.
 #[test]
 fn membership_encoding_matches_golden_bytes() {
     assert_eq!(

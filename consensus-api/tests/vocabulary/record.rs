@@ -82,7 +82,8 @@ proptest! {
         decode_and_compare(&bytes.into())?;
     }
 
-    /// Random bytes almost never have a valid checksum, so this test computes the checksum to reach the later checks.
+    /// Random bytes almost never have a valid checksum, so this test computes the checksum to reach
+    /// the later checks.
     #[test]
     fn decode_random_header_with_valid_checksum_never_panics(
         header in any::<[u8; HEADER_BYTES - CHECKED_FROM]>(),
@@ -135,8 +136,8 @@ fn golden_entry() -> Entry {
     }
 }
 
-/// The encoding is on disk and on the wire. If this test fails, old logs are unreadable: raise the format version instead of updating the
-/// expected bytes.
+/// The encoding is on disk and on the wire. If this test fails, old logs are unreadable: raise the
+/// format version instead of updating the expected bytes.
 #[test]
 fn record_encoding_matches_golden_bytes() {
     let golden: [&[u8]; 12] = [

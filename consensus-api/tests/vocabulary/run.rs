@@ -1,4 +1,5 @@
-//! Tests of the compact encoding of consecutive entries (`record::run`): round trips, corruption and malformed runs.
+//! Tests of the compact encoding of consecutive entries (`record::run`): round trips, corruption
+//! and malformed runs.
 
 use bytes::Bytes;
 use quorate_consensus_api::record::run::{self, Joint, Run};
@@ -7,7 +8,8 @@ use quorate_consensus_api::{
     Entry, EntryKind, Generation, Incarnation, Index, LogTime, NodeId, ProposalId,
 };
 
-/// Returns an entry with a body of `bytes` bytes that can share a run with the entries at neighbouring indices.
+/// Returns an entry with a body of `bytes` bytes that can share a run with the entries at
+/// neighbouring indices.
 fn entry(index: u64, bytes: usize) -> Entry {
     let proposal = ProposalId {
         node: NodeId(3),

@@ -56,7 +56,8 @@ proptest! {
     }
 }
 
-/// The encoding is on disk and on the wire. If this test fails, raise the format versions instead of updating the expected bytes.
+/// The encoding is on disk and on the wire. If this test fails, raise the format versions instead
+/// of updating the expected bytes.
 #[test]
 fn session_op_encoding_matches_golden_bytes() {
     assert_eq!(

@@ -1,4 +1,5 @@
-//! Tests of the `Simple` adapter: writes run in order and never concurrently, a failure poisons the storage, and no wake-up is lost.
+//! Tests of the `Simple` adapter: writes run in order and never concurrently, a failure poisons the
+//! storage, and no wake-up is lost.
 
 use std::io;
 use std::ops::Range;

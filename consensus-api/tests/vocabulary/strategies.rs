@@ -7,7 +7,8 @@ use quorate_consensus_api::{
     SnapshotMark,
 };
 
-/// The exclusive upper bound of indices. It is small, so that operations often affect the same index.
+/// The exclusive upper bound of indices. It is small, so that operations often affect the same
+/// index.
 pub(crate) const INDEX_END: u64 = 16;
 
 /// Generates generations from a small set, so that neighbouring entries often share a generation.

@@ -1,4 +1,5 @@
-//! Tests of `Timing` validation, of election timers after a restart, and of saturating arithmetic on times and indices.
+//! Tests of `Timing` validation, of election timers after a restart, and of saturating arithmetic
+//! on times and indices.
 
 use std::time::Duration;
 

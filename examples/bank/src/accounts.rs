@@ -28,7 +28,8 @@ pub(crate) async fn open(table: &Table, count: u32, balance: u64) -> Result<(), 
     Ok(())
 }
 
-/// Transfers `amount` at most once under `name`. Returns `false` if the balance of `from` is too low.
+/// Transfers `amount` at most once under `name`. Returns `false` if the balance of `from` is too
+/// low.
 pub(crate) async fn transfer(
     table: &Table,
     name: &TransactionName,
@@ -68,8 +69,8 @@ pub(crate) async fn balance(table: &Table, account: u32) -> Result<u64, Error> {
         .ok_or_else(|| refused(account, "does not exist"))
 }
 
-/// Scans all accounts at a single timestamp, without locks, and passes each number and balance to `visit`. Returns the number of accounts
-/// and the sum of their balances.
+/// Scans all accounts at a single timestamp, without locks, and passes each number and balance to
+/// `visit`. Returns the number of accounts and the sum of their balances.
 pub(crate) async fn audit(
     table: &Table,
     mut visit: impl FnMut(u32, u64),

@@ -54,7 +54,8 @@ pub(crate) enum Command {
         #[arg(long)]
         name: Option<TransactionName>,
     },
-    /// Print the result of the transfer with this name. A transfer that has not happened can then no longer happen
+    /// Print the result of the transfer with this name. A transfer that has not happened can then
+    /// no longer happen
     Outcome { name: TransactionName },
     /// Print the balance of an account
     Balance { account: u32 },

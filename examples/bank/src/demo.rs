@@ -1,7 +1,7 @@
 //! The bank in a single process, with its accounts in 16 partitions: `cargo run -p bank`.
 //!
-//! Each of 3 members transfers money, and audits all balances in a consistent snapshot. Each member in turn is killed during its transactions,
-//! and restarted. The sum of the balances never changes.
+//! Each of 3 members transfers money, and audits all balances in a consistent snapshot. Each member
+//! in turn is killed during its transactions, and restarted. The sum of the balances never changes.
 
 use std::path::Path;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -27,7 +27,8 @@ enum Report {
     Sum(u128),
 }
 
-/// Runs transfers and audits forever. Errors are ignored, because a failed transfer is applied completely or not at all.
+/// Runs transfers and audits forever. Errors are ignored, because a failed transfer is applied
+/// completely or not at all.
 async fn work(table: Table, mut random: Prng, reports: Sender<Report>) {
     while accounts::open(&table, ACCOUNTS, OPENING_BALANCE)
         .await
@@ -53,7 +54,8 @@ async fn work(table: Table, mut random: Prng, reports: Sender<Report>) {
     }
 }
 
-/// Starts a member in its own runtime. Dropping the runtime aborts all tasks of the member, like a crash.
+/// Starts a member in its own runtime. Dropping the runtime aborts all tasks of the member, like a
+/// crash.
 fn start(
     id: u64,
     directory: &Path,
@@ -81,7 +83,8 @@ fn start(
     Ok(runtime)
 }
 
-/// Checks the sum of every audit, until 20 further transfers and 4 further audits have been reported.
+/// Checks the sum of every audit, until 20 further transfers and 4 further audits have been
+/// reported.
 fn watch(when: &str, reports: &Receiver<Report>) -> Result<(), Failure> {
     let mut transfers = 0;
     let mut audits = 0;

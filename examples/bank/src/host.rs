@@ -1,4 +1,5 @@
-//! A host of the bank: stores partitions in files, replicates them over TCP, and serves remote clients.
+//! A host of the bank: stores partitions in files, replicates them over TCP, and serves remote
+//! clients.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -29,13 +30,15 @@ pub(crate) struct Options {
     /// The address for other hosts
     #[arg(long, value_parser = address::listen)]
     listen: String,
-    /// An initial host, including this host; with --join, a host of the cluster. Repeat the option, or use commas
+    /// An initial host, including this host; with --join, a host of the cluster. Repeat the option,
+    /// or use commas
     #[arg(long = "peer", value_name = "ID=ADDRESS", required = true, value_delimiter = ',', value_parser = peer)]
     peers: Vec<(u64, String)>,
     /// Join a running cluster, and wait for `quorate partitions add-host`
     #[arg(long)]
     join: bool,
-    /// A key at which the initial ranges are cut, such as account/00000050. Repeat the option for more ranges
+    /// A key at which the initial ranges are cut, such as account/00000050. Repeat the option for
+    /// more ranges
     #[arg(long = "cut", value_name = "KEY")]
     cuts: Vec<String>,
     /// The consensus engine, the same on all hosts

@@ -1,4 +1,5 @@
-//! A bank whose accounts are in a partitioned table. `docs/partitions-tutorial.md` runs it on 3 hosts, and then on 5.
+//! A bank whose accounts are in a partitioned table. `docs/partitions-tutorial.md` runs it on 3
+//! hosts, and then on 5.
 //!
 //! | module | contents |
 //! |---|---|
@@ -21,10 +22,12 @@ use tokio::runtime::Runtime;
 type Failure = Box<dyn std::error::Error>;
 
 const CLUSTER: &str = "bank";
-/// The exit code of a command that may have taken effect. After any other failure, the command had no effect.
+/// The exit code of a command that may have taken effect. After any other failure, the command had
+/// no effect.
 const OUTCOME_UNKNOWN: u8 = 3;
 
-/// A bank on a partitioned table. Without a command, runs 3 hosts in this process, and kills them in turn
+/// A bank on a partitioned table. Without a command, runs 3 hosts in this process, and kills them
+/// in turn
 #[derive(clap::Parser)]
 #[command(version)]
 struct Options {

@@ -1,8 +1,9 @@
 //! [`Texts`]: a partition that keeps a text for each key in redb. `main.rs` has the host and the client.
 //!
-//! A host passes [`Texts::open`] to `Partitions::open_on_disk`, which opens a database for each replica. A client is a
-//! `RemotePartitions<OnDisk<Texts>>`. It proposes a [`Command::Transaction`], or sends a list of keys as a query. All keys of a request must
-//! be in the same partition.
+//! A host passes [`Texts::open`] to `Partitions::open_on_disk`, which opens a database for each
+//! replica. A client is a `RemotePartitions<OnDisk<Texts>>`. It proposes a
+//! [`Command::Transaction`], or sends a list of keys as a query. All keys of a request must be in
+//! the same partition.
 //!
 //! | trait | what `Texts` provides |
 //! |---|---|
@@ -10,10 +11,11 @@
 //! | [`DiskQueryable`] | reads, which run concurrently with the transactions |
 //! | [`DiskPartition`] | the keys of each request, and the commands that copy and delete a range |
 //!
-//! After a crash, redb reverts to its last flush, and the replica applies the later entries of its log again.
+//! After a crash, redb reverts to its last flush, and the replica applies the later entries of its
+//! log again.
 //!
-//! `docs/partitions-on-disk.md` has the rules for such a partition, and the commands that start 3 hosts. `tests/nemesis` runs the hosts
-//! under faults.
+//! `docs/partitions-on-disk.md` has the rules for such a partition, and the commands that start 3
+//! hosts. `tests/nemesis` runs the hosts under faults.
 
 use std::path::Path;
 
@@ -45,7 +47,8 @@ pub enum Operation {
 /// A change of the database. Clients can send only transactions.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Command {
-    /// Executes operations on keys of 1 partition atomically. The response has the text that each operation has found.
+    /// Executes operations on keys of 1 partition atomically. The response has the text that each
+    /// operation has found.
     Transaction(Vec<(Key, Operation)>),
     /// Inserts a page of a split or of a backup.
     InsertPage(Vec<(Key, String)>),

@@ -1,7 +1,8 @@
-//! A state machine that keeps its state on disk, in redb. The state may exceed the memory, and a restart applies only the missing entries.
+//! A state machine that keeps its state on disk, in redb. The state may exceed the memory, and a
+//! restart applies only the missing entries.
 //!
-//! The log provides durability, so redb commits without a sync, and syncs only in `flush`. The database is copied only for a member that the
-//! log cannot bring up to date.
+//! The log provides durability, so redb commits without a sync, and syncs only in `flush`. The
+//! database is copied only for a member that the log cannot bring up to date.
 //!
 //! ```text
 //! cargo run -p disk-state -- 1 /tmp/texts-1 127.0.0.1:7001 127.0.0.1:7002 127.0.0.1:7003
@@ -14,11 +15,12 @@
 //! there, for example `quorate compare`. Both read their secret from the file that the variable
 //! `QUORATE_SECRET_FILE` names.
 //!
-//! After the loss of a majority, `quorate recover /tmp/texts-1` bootstraps a new cluster from a survivor. Start its members with the new name
-//! in the environment variable `CLUSTER`.
+//! After the loss of a majority, `quorate recover /tmp/texts-1` bootstraps a new cluster from a
+//! survivor. Start its members with the new name in the environment variable `CLUSTER`.
 //!
-//! To upgrade from a release before 0.1.2, stop all members and start them with this program. Each member rebuilds its database from its last
-//! snapshot and its log. The file `texts.redb` directly in the data directory is then unused, and can be deleted.
+//! To upgrade from a release before 0.1.2, stop all members and start them with this program. Each
+//! member rebuilds its database from its last snapshot and its log. The file `texts.redb` directly
+//! in the data directory is then unused, and can be deleted.
 
 use std::io::{BufReader, Read};
 use std::path::{Path, PathBuf};
@@ -40,7 +42,8 @@ use tokio::time::timeout;
 const TEXTS: TableDefinition<&str, &str> = TableDefinition::new("texts");
 /// The node's records, such as the applied index and the client sessions.
 const RECORDS: TableDefinition<u32, &[u8]> = TableDefinition::new("records");
-/// Bytes of log between 2 flushes, and bytes of log that are kept for lagging members. A crash reverts redb to its last flush.
+/// Bytes of log between 2 flushes, and bytes of log that are kept for lagging members. A crash
+/// reverts redb to its last flush.
 const LOG_BYTES: u64 = 1 << 20;
 
 struct Texts(Database);
@@ -136,7 +139,8 @@ impl DiskStateMachine for Texts {
         }))
     }
 
-    /// Loads a snapshot of a release before 0.1.2, which is a sequence of JSON values: the applied index, and then each name with its text.
+    /// Loads a snapshot of a release before 0.1.2, which is a sequence of JSON values: the applied
+    /// index, and then each name with its text.
     fn import(&self, _version: u32, snapshot: &mut dyn Read) -> Result<(), DiskError> {
         let mut values = serde_json::Deserializer::from_reader(BufReader::new(snapshot));
         u64::deserialize(&mut values)?;
@@ -163,7 +167,8 @@ async fn execute(client: &Client<OnDisk<Texts>>, line: String) -> Result<String,
             .await??
             .unwrap_or_else(|| "(none)".into()));
     };
-    // The client retries across a leader change, and its session keeps a late retry from overwriting a newer text.
+    // The client retries across a leader change, and its session keeps a late retry from
+    // overwriting a newer text.
     client.execute(&(name.into(), text.into())).await?;
     Ok("set".into())
 }

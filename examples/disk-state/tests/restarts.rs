@@ -1,4 +1,5 @@
-//! Kills 1 of 3 member processes, and then all. The lagging member receives a snapshot, and no write is lost.
+//! Kills 1 of 3 member processes, and then all. The lagging member receives a snapshot, and no
+//! write is lost.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
@@ -36,7 +37,8 @@ impl Member {
         }
     }
 
-    /// Sends `line` until the response is `expected`. Retries, because an election may be in progress.
+    /// Sends `line` until the response is `expected`. Retries, because an election may be in
+    /// progress.
     fn send_until(&mut self, line: &str, expected: &str) {
         eventually_blocking(
             &format!("the response {expected:.80} to {line:.80}"),
@@ -53,7 +55,8 @@ impl Member {
     }
 }
 
-/// The number of texts that member 3 misses. Together they are 4 times as large as the log that the members keep.
+/// The number of texts that member 3 misses. Together they are 4 times as large as the log that the
+/// members keep.
 const MISSED: usize = 64;
 
 fn large_text(number: usize) -> String {
@@ -104,7 +107,8 @@ fn members_after_kill_recover_from_database_log_and_snapshot() {
     );
 }
 
-/// The kill reverts the database to its last flush, so the recovery needs both the database and the log.
+/// The kill reverts the database to its last flush, so the recovery needs both the database and the
+/// log.
 #[test]
 fn survivor_after_kill_is_recovered_by_quorate() {
     let directory = tempfile::tempdir().unwrap();

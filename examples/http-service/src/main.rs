@@ -7,7 +7,8 @@
 //! curl localhost:8003/settings/theme
 //! ```
 //!
-//! A write names the version that it replaces. So the write takes effect at most once, even if a client retries after a lost response.
+//! A write names the version that it replaces. So the write takes effect at most once, even if a
+//! client retries after a lost response.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -95,7 +96,8 @@ async fn health(State(node): State<Node<Settings>>) -> (StatusCode, Json<Value>)
     }
 }
 
-/// An error response. The status code shows whether the request may have been applied, and whether to retry.
+/// An error response. The status code shows whether the request may have been applied, and whether
+/// to retry.
 struct HttpError {
     status: StatusCode,
     message: String,
@@ -146,7 +148,8 @@ struct Options {
     /// The data directory
     #[arg(long)]
     data: PathBuf,
-    /// The addresses at which the members reach each other. Keep these ports private, or use `quorate::transport::Tls`
+    /// The addresses at which the members reach each other. Keep these ports private, or use
+    /// `quorate::transport::Tls`
     #[arg(long, value_delimiter = ',', value_parser = address::connect, default_value = "127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003")]
     peers: Vec<String>,
     #[command(flatten)]

@@ -85,7 +85,8 @@ fn settings_survive_kill_and_full_restart() {
     cluster.kill(1);
     let mut response = two.put("light", 1);
     while response.0 == 504 {
-        // The write may have been applied. In that case the retry is rejected, and its response contains the written setting.
+        // The write may have been applied. In that case the retry is rejected, and its response
+        // contains the written setting.
         response = two.put("light", 1);
     }
     assert_eq!(response.1, setting("light", 2));

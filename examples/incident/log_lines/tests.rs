@@ -195,7 +195,8 @@ async fn real_node_logs_show_leaders_in_order() {
         .json()
         .with_writer(move || writer.clone())
         .finish();
-    // With a single subscriber, the thread of another test could disable a callsite for all threads.
+    // With a single subscriber, the thread of another test could disable a callsite for all
+    // threads.
     let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
     let _log = tracing::subscriber::set_default(subscriber);
     let network = LocalNetwork::new();
@@ -262,7 +263,8 @@ fn page_of(log: &[u8]) -> String {
     fs::read_to_string(to).unwrap()
 }
 
-/// A script that steps through all events by keyboard. Returns the title, whether anything is drawn, and the leaders in order.
+/// A script that steps through all events by keyboard. Returns the title, whether anything is
+/// drawn, and the leaders in order.
 const LEADERS_SCRIPT: &str = r#"
     const timeline = document.getElementById("timeline");
     const press = (key) => timeline.dispatchEvent(new KeyboardEvent("keydown", { key, bubbles: true, cancelable: true }));

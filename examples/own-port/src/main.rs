@@ -1,4 +1,5 @@
-//! A counter on 3 processes with 1 port each. The service's routes, consensus and exactly-once clients share that port.
+//! A counter on 3 processes with 1 port each. The service's routes, consensus and exactly-once
+//! clients share that port.
 //!
 //! ```text
 //! openssl rand -hex 32 > /tmp/counter.secret
@@ -8,8 +9,8 @@
 //! curl localhost:8003/count
 //! ```
 //!
-//! Any client of the service's routes also reaches the 2 routes of quorate, so both require a secret. A real service gives its clients
-//! another secret than its members.
+//! Any client of the service's routes also reaches the 2 routes of quorate, so both require a
+//! secret. A real service gives its clients another secret than its members.
 
 mod upgrade;
 
@@ -143,7 +144,8 @@ async fn serve(
     let access = ClientAccess::default().secret(Permission::Write, secret);
     let _client_listener =
         ClientListenerConfig::default().serve(from_clients, node.clone(), access)?;
-    // The senders are cloned, so that the channels outlive the HTTP server while the node shuts down.
+    // The senders are cloned, so that the channels outlive the HTTP server while the node shuts
+    // down.
     let routes = Router::new()
         .route("/count", get(count))
         .route("/leader", get(leader))

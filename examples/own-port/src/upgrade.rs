@@ -83,7 +83,8 @@ pub(crate) async fn dial(url: String) -> io::Result<TokioIo<Upgraded>> {
             ))),
         }
     };
-    // The connection is polled here and not in a task, so that a cancelled attempt closes its socket.
+    // The connection is polled here and not in a task, so that a cancelled attempt closes its
+    // socket.
     let connection = async { connection.with_upgrades().await.map_err(io::Error::other) };
     let (upgraded, ()) = tokio::try_join!(upgrade, connection)?;
     Ok(TokioIo::new(upgraded))

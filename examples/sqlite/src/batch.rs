@@ -1,7 +1,8 @@
 //! [`Batch`]: many clients' transactions in 1 transaction of SQLite, each of them in a savepoint.
 //!
-//! Some errors make SQLite roll back the outer transaction: `ON CONFLICT ROLLBACK`, `RAISE(ROLLBACK)`, and a write that exceeds its steps.
-//! The batch then runs its earlier changes again. They are deterministic, so the responses that were computed for them stay right.
+//! Some errors make SQLite roll back the outer transaction: `ON CONFLICT ROLLBACK`,
+//! `RAISE(ROLLBACK)`, and a write that exceeds its steps. The batch then runs its earlier changes
+//! again. They are deterministic, so the responses that were computed for them stay right.
 
 use std::sync::MutexGuard;
 
@@ -46,7 +47,8 @@ impl<'a> Batch<'a> {
         self.writer.set_version(version)
     }
 
-    /// Prepares SQL of the service. A later command can undo its changes, so write with it only after the last command.
+    /// Prepares SQL of the service. A later command can undo its changes, so write with it only
+    /// after the last command.
     pub(crate) fn prepare_cached(&self, sql: &str) -> rusqlite::Result<CachedStatement<'_>> {
         self.writer.prepare_cached(sql)
     }
@@ -74,7 +76,8 @@ impl<'a> Batch<'a> {
                 self.redo.push(Change::Client(now, statements));
                 Ok(Ok(rows))
             }
-            // `SQLITE_FULL` means a full disk, or an exhausted `AUTOINCREMENT`. A statement that cannot spill does not write to disk.
+            // `SQLITE_FULL` means a full disk, or an exhausted `AUTOINCREMENT`. A statement that
+            // cannot spill does not write to disk.
             Err(StatementError::Rejected(error)) if self.may_spill && is_full(error.code) => {
                 self.may_spill = false;
                 self.restart()?;

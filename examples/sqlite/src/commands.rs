@@ -39,7 +39,8 @@ const REJECTED_MAX: i64 = 100_000;
 pub enum Command {
     /// Runs all statements, or none of them.
     Transaction(Vec<Statement>),
-    /// Deletes the row of `quorate_timers` with this ID and this SQL if it is due, and then runs the SQL.
+    /// Deletes the row of `quorate_timers` with this ID and this SQL if it is due, and then runs
+    /// the SQL.
     Timer(i64, String),
     /// Deletes the events in `quorate_outbox` up to this sequence number.
     Delivered(u64),
@@ -142,7 +143,8 @@ fn fire_timer(
     Ok(outcome)
 }
 
-/// Reads a column that clients have written. SQLite accepts text that is not valid UTF-8, and such text must not stop the member.
+/// Reads a column that clients have written. SQLite accepts text that is not valid UTF-8, and such
+/// text must not stop the member.
 fn text(row: &Row<'_>, column: usize) -> rusqlite::Result<String> {
     Ok(String::from_utf8_lossy(row.get_ref(column)?.as_bytes().unwrap_or_default()).into_owned())
 }
@@ -151,7 +153,8 @@ impl Sqlite {
     /// The key of the label that appears as `client_address` in `quorate_members`.
     pub const CLIENT_ADDRESS_LABEL: &str = "client-address";
 
-    /// Returns whether the applied command at `position` was rejected. Returns `None` if the position is too old to tell.
+    /// Returns whether the applied command at `position` was rejected. Returns `None` if the
+    /// position is too old to tell.
     pub fn was_rejected(&self, position: ChangePosition) -> Result<Option<bool>, DiskError> {
         let sql = "SELECT CASE
             WHEN EXISTS (SELECT 1 FROM quorate_rejected WHERE (log_index, log_offset) = (?1, ?2)) THEN TRUE

@@ -1,6 +1,7 @@
 //! [`Sqlite`]: the database file, with 1 connection that writes and a pool of connections that read.
 //!
-//! Only SQLite opens the file. If other code in this process closed a descriptor of the file, the process would lose its POSIX locks on it.
+//! Only SQLite opens the file. If other code in this process closed a descriptor of the file, the
+//! process would lose its POSIX locks on it.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard};
@@ -20,7 +21,8 @@ const READERS_IDLE_MAX: usize = 16;
 /// Number of pages in SQLite's write-ahead log at which a commit runs a checkpoint.
 const CHECKPOINT_PAGES: i32 = 16_384;
 
-/// With `synchronous = NORMAL`, a commit needs no sync, and a power failure leaves a prefix of the commits. `OFF` could corrupt the file.
+/// With `synchronous = NORMAL`, a commit needs no sync, and a power failure leaves a prefix of the
+/// commits. `OFF` could corrupt the file.
 const WRITER_SETTINGS: &str = "
     PRAGMA synchronous = NORMAL;
     PRAGMA fullfsync = ON;
@@ -29,8 +31,9 @@ const WRITER_SETTINGS: &str = "
     PRAGMA cache_size = -65536;
     PRAGMA journal_size_limit = 134217728;";
 
-/// Returns the name of each replicated table, and the query for its stored values. Page numbers and the node's records differ between
-/// replicas. A virtual column is computed by the reader, whose date functions use the wall clock.
+/// Returns the name of each replicated table, and the query for its stored values. Page numbers and
+/// the node's records differ between replicas. A virtual column is computed by the reader, whose
+/// date functions use the wall clock.
 const REPLICATED_TABLES: &str = "
     SELECT 'sqlite_schema', 'SELECT type, name, tbl_name, sql FROM sqlite_schema'
     UNION ALL
@@ -45,7 +48,8 @@ const POISONED: &str = "a thread panicked while it used the database; restart th
 pub struct Sqlite {
     path: PathBuf,
     steps_max: i32,
-    // The readers are dropped first, because only the writer can remove the write-ahead log when the last connection closes.
+    // The readers are dropped first, because only the writer can remove the write-ahead log when
+    // the last connection closes.
     readers: Mutex<Vec<Guarded>>,
     writer: Mutex<Guarded>,
 }
@@ -54,12 +58,14 @@ impl Sqlite {
     /// The name of the database file in its directory.
     pub const FILE: &str = "db.sqlite";
 
-    /// Opens or creates the database in `directory`. A statement may take 100 million steps of SQLite's virtual machine.
+    /// Opens or creates the database in `directory`. A statement may take 100 million steps of
+    /// SQLite's virtual machine.
     pub fn open(directory: &Path) -> Result<Self, DiskError> {
         Self::open_with_steps_max(directory, 100_000_000)
     }
 
-    /// Opens the database with another limit for the steps of a statement. All members need the same limit, for the life of the cluster.
+    /// Opens the database with another limit for the steps of a statement. All members need the
+    /// same limit, for the life of the cluster.
     pub fn open_with_steps_max(directory: &Path, steps_max: i32) -> Result<Self, DiskError> {
         let path = directory.join(Self::FILE);
         if !path.try_exists()? && directory.read_dir()?.next().is_some() {
@@ -91,7 +97,8 @@ impl Sqlite {
         })
     }
 
-    /// Runs `statements` on 1 consistent view, beside the writer and other readers. They cannot write.
+    /// Runs `statements` on 1 consistent view, beside the writer and other readers. They cannot
+    /// write.
     pub fn select(&self, statements: &[Statement]) -> Outcome {
         let outcome = self.read(|reader| {
             reader.execute_batch("BEGIN")?;
@@ -124,7 +131,8 @@ impl Sqlite {
         Ok(result)
     }
 
-    /// Returns a connection that keeps seeing the current state. `BEGIN` alone takes no view. The first read does.
+    /// Returns a connection that keeps seeing the current state. `BEGIN` alone takes no view. The
+    /// first read does.
     pub(crate) fn open_view(&self) -> rusqlite::Result<Guarded> {
         let view = self.open_reader()?;
         view.execute_batch("BEGIN; SELECT count(*) FROM sqlite_schema")?;

@@ -1,6 +1,8 @@
-//! Replacements for the SQL functions that are not deterministic. The date functions use log time, and the other functions fail.
+//! Replacements for the SQL functions that are not deterministic. The date functions use log time,
+//! and the other functions fail.
 //!
-//! The authorizer cannot do this: it sees neither the arguments of a call nor the functions in a column's `DEFAULT`.
+//! The authorizer cannot do this: it sees neither the arguments of a call nor the functions in a
+//! column's `DEFAULT`.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -15,7 +17,8 @@ use crate::Value;
 /// Lists the scalar functions that lack the flag `SQLITE_DETERMINISTIC`, and those of extensions.
 const NOT_DETERMINISTIC: &str = "SELECT DISTINCT name, max(narg, -1) FROM pragma_function_list WHERE type = 's' AND (flags & 0x800 = 0 OR NOT builtin)";
 
-/// For each date function: its name, its number of arguments, the built-in function that computes it, and its arguments that are times.
+/// For each date function: its name, its number of arguments, the built-in function that computes
+/// it, and its arguments that are times.
 const DATE_FUNCTIONS: [(&str, i32, &str, Range<usize>); 10] = [
     ("date", -1, "date", 0..1),
     ("time", -1, "time", 0..1),
@@ -29,9 +32,11 @@ const DATE_FUNCTIONS: [(&str, i32, &str, Range<usize>); 10] = [
     ("current_timestamp", 0, "datetime", 0..1),
 ];
 
-/// Replaces the functions of `connection`. `now` holds the log time of the current command. Returns the replaced names.
+/// Replaces the functions of `connection`. `now` holds the log time of the current command. Returns
+/// the replaced names.
 ///
-/// The replacements lack the flag `SQLITE_DETERMINISTIC`. So SQLite refuses them in indexes, where `now` would corrupt the index.
+/// The replacements lack the flag `SQLITE_DETERMINISTIC`. So SQLite refuses them in indexes, where
+/// `now` would corrupt the index.
 pub(crate) fn replace(connection: &Connection, now: &Arc<AtomicU64>) -> Result<Vec<String>> {
     let flags = FunctionFlags::SQLITE_UTF8;
     let refused: Vec<(String, i32)> = connection
@@ -79,7 +84,8 @@ pub(crate) fn replace(connection: &Connection, now: &Arc<AtomicU64>) -> Result<V
     Ok(names)
 }
 
-/// Calls the built-in `function` with the arguments of `call`, and with `now_ms` in place of the current time.
+/// Calls the built-in `function` with the arguments of `call`, and with `now_ms` in place of the
+/// current time.
 fn call_at(
     original: &Connection,
     function: &str,

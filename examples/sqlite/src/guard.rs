@@ -17,15 +17,18 @@ use rusqlite::{
 
 use crate::{Rows, SqlError, Statement, functions};
 
-/// The version from which changes of the schema have stricter rules. Members that run an earlier version would accept those changes.
+/// The version from which changes of the schema have stricter rules. Members that run an earlier
+/// version would accept those changes.
 pub(crate) const STRICT_SCHEMAS_VERSION: u32 = 1;
 /// Maximum number of statements in a transaction or a query.
 const STATEMENTS_MAX: usize = 1024;
-/// Maximum number of semicolons in a statement. rusqlite recurses once for each further statement in a text.
+/// Maximum number of semicolons in a statement. rusqlite recurses once for each further statement
+/// in a text.
 const SEMICOLONS_MAX: usize = 256;
 /// Maximum size of a string, a blob or a row.
 const VALUE_BYTES_MAX: i32 = 16 << 20;
-/// Maximum size of all results of a transaction or a query. A session keeps responses of up to 1 MiB for retries.
+/// Maximum size of all results of a transaction or a query. A session keeps responses of up to 1
+/// MiB for retries.
 const RESULT_BYTES_MAX: usize = 1_000_000;
 /// An upper bound of the encoded size of a number, or of the length that precedes a text.
 const FIELD_BYTES: usize = 11;
@@ -49,9 +52,11 @@ const UNSUPPORTED_TABLE: &str = r#"
 /// The error of a client's statement.
 #[derive(Debug)]
 pub(crate) enum StatementError {
-    /// The error follows from the statement and the database, so every replica gets it. It becomes the response.
+    /// The error follows from the statement and the database, so every replica gets it. It becomes
+    /// the response.
     Rejected(SqlError),
-    /// The error comes from this machine, such as from its disk or its memory. The other replicas may succeed, so the member must stop.
+    /// The error comes from this machine, such as from its disk or its memory. The other replicas
+    /// may succeed, so the member must stop.
     Local(Error),
 }
 
@@ -69,13 +74,16 @@ struct State {
     changes_schema: AtomicBool,
     /// Whether any statement of the current transaction does.
     has_changed_schema: AtomicBool,
-    /// Whether the current statement is a `DROP` or an `ALTER`. Its further actions come from SQL that SQLite has generated.
+    /// Whether the current statement is a `DROP` or an `ALTER`. Its further actions come from SQL
+    /// that SQLite has generated.
     is_generated: AtomicBool,
-    /// Whether the current statement has stored the largest rowid. SQLite would choose the next rowid at random.
+    /// Whether the current statement has stored the largest rowid. SQLite would choose the next
+    /// rowid at random.
     has_largest_rowid: AtomicBool,
 }
 
-/// A connection with an authorizer. SQL that the service runs on the connection itself is not restricted.
+/// A connection with an authorizer. SQL that the service runs on the connection itself is not
+/// restricted.
 pub(crate) struct Guarded {
     connection: Connection,
     state: Arc<State>,
@@ -124,7 +132,8 @@ impl Guarded {
             ..State::default()
         });
         connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true)?;
-        // The query planner's stability guarantee: a plan does not depend on the parameters of earlier runs.
+        // The query planner's stability guarantee: a plan does not depend on the parameters of
+        // earlier runs.
         connection.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_QPSG, true)?;
         connection.set_prepared_statement_cache_capacity(128);
         let of_authorizer = state.clone();
@@ -146,7 +155,8 @@ impl Guarded {
     pub(crate) fn set_version(&self, version: u32) -> rusqlite::Result<()> {
         let is_strict = version >= STRICT_SCHEMAS_VERSION;
         if self.state.is_strict.swap(is_strict, Relaxed) != is_strict {
-            // SQLite would read a quoted name that is no column as a text. A later column of that name then corrupts an index.
+            // SQLite would read a quoted name that is no column as a text. A later column of that
+            // name then corrupts an index.
             self.set_db_config(DbConfig::SQLITE_DBCONFIG_DQS_DDL, !is_strict)?;
             self.flush_prepared_statement_cache();
         }
@@ -158,7 +168,8 @@ impl Guarded {
         self.now.store(now.0, Relaxed);
     }
 
-    /// Runs a client's statements, up to the first error. The caller opens a transaction, and rolls it back after an error.
+    /// Runs a client's statements, up to the first error. The caller opens a transaction, and rolls
+    /// it back after an error.
     pub(crate) fn run(&self, statements: &[Statement]) -> Result<Vec<Rows>, StatementError> {
         self.state.has_changed_schema.store(false, Relaxed);
         if statements.len() > STATEMENTS_MAX {
@@ -221,7 +232,8 @@ impl Guarded {
                 .ok_or_else(excess)
         };
         let classify = |error| self.classify(error);
-        // A cached statement is not authorized again. With the prefix, a client cannot name a cached statement of the service.
+        // A cached statement is not authorized again. With the prefix, a client cannot name a
+        // cached statement of the service.
         let mut prepared = self
             .prepare_cached(&format!("/**/{}", statement.sql))
             .map_err(classify)?;
@@ -261,7 +273,8 @@ impl Guarded {
         })
     }
 
-    /// Sorts an error of a client's statement. Any error that is not known to be deterministic is local.
+    /// Sorts an error of a client's statement. Any error that is not known to be deterministic is
+    /// local.
     fn classify(&self, error: Error) -> StatementError {
         let (failure, message) = match &error {
             Error::SqliteFailure(failure, _) => (failure, error.to_string()),
@@ -305,7 +318,8 @@ impl Guarded {
         }
     }
 
-    /// Discards the parsed schema and the cached statements. Plans and errors are then the same as on a member that has just started.
+    /// Discards the parsed schema and the cached statements. Plans and errors are then the same as
+    /// on a member that has just started.
     pub(crate) fn reload_schema(&self) -> rusqlite::Result<()> {
         self.flush_prepared_statement_cache();
         self.execute_batch("PRAGMA writable_schema = RESET; SELECT count(*) FROM sqlite_schema")
@@ -365,7 +379,8 @@ impl Guarded {
 }
 
 impl State {
-    /// Decides an action of a statement that is being prepared. An action that is not listed is denied.
+    /// Decides an action of a statement that is being prepared. An action that is not listed is
+    /// denied.
     fn authorize(&self, context: &AuthContext<'_>) -> Authorization {
         use AuthAction as A;
         if !self.is_client.load(Relaxed) {
@@ -401,7 +416,8 @@ impl State {
             {
                 false
             }
-            // Page numbers depend on the division of the log into batches. The column reads as NULL.
+            // Page numbers depend on the division of the log into batches. The column reads as
+            // NULL.
             A::Read {
                 table_name: "sqlite_master",
                 column_name: "rootpage",

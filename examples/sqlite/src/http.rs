@@ -77,8 +77,8 @@ pub(crate) fn feed(node: Node<OnDisk<Sqlite>>) -> Router {
         .with_state(node)
 }
 
-/// Responds with the committed transactions at `from` or later, and with the position and the cursor of the next page. `from` is a
-/// position or a cursor.
+/// Responds with the committed transactions at `from` or later, and with the position and the
+/// cursor of the next page. `from` is a position or a cursor.
 async fn page(
     State(node): State<Node<OnDisk<Sqlite>>>,
     Path(from): Path<String>,

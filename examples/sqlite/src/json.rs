@@ -1,4 +1,5 @@
-//! Statements and results as JSON, for the command line and the change feed. A blob is an array of bytes.
+//! Statements and results as JSON, for the command line and the change feed. A blob is an array of
+//! bytes.
 
 use replicated_sqlite::{Rows, Statement, Value};
 use serde_json::{Value as Json, json};

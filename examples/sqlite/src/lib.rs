@@ -1,7 +1,9 @@
-//! SQLite as a replicated state machine. Each member runs the same SQL transactions, in the same order, on its own database file.
+//! SQLite as a replicated state machine. Each member runs the same SQL transactions, in the same
+//! order, on its own database file.
 //!
-//! [`Sqlite`] is the database. Give the node `OnDisk::open(directory, Sqlite::open)`. A client executes a [`Command::Transaction`], or sends
-//! a list of [`Statement`]s as a query. The README lists the SQL that would differ between replicas, and what becomes of it.
+//! [`Sqlite`] is the database. Give the node `OnDisk::open(directory, Sqlite::open)`. A client
+//! executes a [`Command::Transaction`], or sends a list of [`Statement`]s as a query. The README
+//! lists the SQL that would differ between replicas, and what becomes of it.
 //!
 //! | file | contents |
 //! |---|---|
@@ -26,7 +28,8 @@ pub use crate::commands::{Command, MemberRow};
 pub use crate::database::Sqlite;
 pub use crate::sql::{Outcome, Rows, SqlError, Statement, Value};
 
-/// Returns the name of the cluster. It contains the version of SQLite, so members with different versions refuse each other.
+/// Returns the name of the cluster. It contains the version of SQLite, so members with different
+/// versions refuse each other.
 pub fn cluster_name() -> String {
     format!("sqlite-{}", rusqlite::version())
 }

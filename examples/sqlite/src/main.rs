@@ -1,4 +1,5 @@
-//! The program: runs a member of a replicated SQLite database, or acts as its client. The README has the commands.
+//! The program: runs a member of a replicated SQLite database, or acts as its client. The README
+//! has the commands.
 
 mod http;
 mod json;
@@ -27,7 +28,8 @@ struct Options {
     /// The file with the secret of members and clients
     #[arg(long)]
     secret: PathBuf,
-    /// The name of the cluster, which ends with the version of SQLite. A restored or recovered cluster needs a new name
+    /// The name of the cluster, which ends with the version of SQLite. A restored or recovered
+    /// cluster needs a new name
     #[arg(long, value_name = "NAME", value_parser = parse_cluster, default_value_t = cluster_name())]
     cluster: String,
     /// For a client: the members' client addresses, as ID=HOST:PORT
@@ -77,7 +79,8 @@ struct Member {
     /// The addresses at which the initial members and this member reach each other, as ID=HOST:PORT
     #[arg(long, value_delimiter = ',', value_parser = parse_member, default_value = "1=127.0.0.1:7001,2=127.0.0.1:7002,3=127.0.0.1:7003")]
     peers: Vec<(u64, String)>,
-    /// A directory with an existing, closed database in the file db.sqlite, which a new cluster begins with
+    /// A directory with an existing, closed database in the file db.sqlite, which a new cluster
+    /// begins with
     #[arg(long, conflicts_with = "join")]
     initial: Option<PathBuf>,
     /// Wait to be added to a running cluster
@@ -111,7 +114,8 @@ fn parse_member(text: &str) -> Result<(u64, String), &'static str> {
     member.ok_or("write ID=HOST:PORT")
 }
 
-/// Members with different versions of SQLite must refuse each other, so each name contains the version.
+/// Members with different versions of SQLite must refuse each other, so each name contains the
+/// version.
 fn parse_cluster(name: &str) -> Result<String, String> {
     let suffix = cluster_name();
     if name.ends_with(&suffix) {

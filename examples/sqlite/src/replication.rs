@@ -29,8 +29,9 @@ impl DiskStateMachine for Sqlite {
         self.read(|reader| reader.query_row(sql, [key], |row| row.get(0)).optional())
     }
 
-    /// A checkpoint is not enough: it may sync nothing while a reader holds an old view. A commit with `synchronous = FULL` syncs the
-    /// write-ahead log, including all earlier commits. That commit must change a page, so it increments a counter.
+    /// A checkpoint is not enough: it may sync nothing while a reader holds an old view. A commit
+    /// with `synchronous = FULL` syncs the write-ahead log, including all earlier commits. That
+    /// commit must change a page, so it increments a counter.
     fn flush(&self) -> Result<(), DiskError> {
         Ok(self.writer()?.execute_batch(
             "PRAGMA synchronous = FULL;

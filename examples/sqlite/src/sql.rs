@@ -5,7 +5,8 @@ use std::fmt;
 use rusqlite::types::{Assign, ToSql, ValueRef};
 use serde::{Deserialize, Serialize};
 
-/// The result of a transaction or a query: the rows of each statement, or the first error. A transaction with an error has no effect.
+/// The result of a transaction or a query: the rows of each statement, or the first error. A
+/// transaction with an error has no effect.
 pub type Outcome = Result<Vec<Rows>, SqlError>;
 
 /// An SQL statement with its parameters.
@@ -41,7 +42,8 @@ pub struct Rows {
     pub columns: Vec<String>,
     /// The rows of a `SELECT` or of a `RETURNING` clause.
     pub rows: Vec<Vec<Value>>,
-    /// The number of rows that the statement inserted, updated or deleted, including those of triggers and foreign keys.
+    /// The number of rows that the statement inserted, updated or deleted, including those of
+    /// triggers and foreign keys.
     pub changed: u64,
 }
 

@@ -1,8 +1,10 @@
-//! A service to operate with `quorate`: a counter on nodes of this machine, with authentication, a status page, and restore from a
-//! backup. `docs/operating.md` builds a similar service step by step.
+//! A service to operate with `quorate`: a counter on nodes of this machine, with authentication, a
+//! status page, and restore from a backup. `docs/operating.md` builds a similar service step by
+//! step.
 //!
-//! `service CLUSTER ID` starts an initial member, `service CLUSTER ID join` a node that waits to be added, and `service CLUSTER ID restore OLD`
-//! bootstraps the cluster from a backup of the cluster `OLD`.
+//! `service CLUSTER ID` starts an initial member, `service CLUSTER ID join` a node that waits to be
+//! added, and `service CLUSTER ID restore OLD` bootstraps the cluster from a backup of the cluster
+//! `OLD`.
 
 use std::env::{args, var};
 use std::error::Error;
@@ -90,6 +92,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .open(pages(id), node.clone())
         .await?;
     let mut terminate = signal(SignalKind::terminate())?;
-    // Transfers leadership on shutdown. If the node fails, the process exits with an error and a supervisor restarts it.
+    // Transfers leadership on shutdown. If the node fails, the process exits with an error and a
+    // supervisor restarts it.
     Ok(node.run_until(terminate.recv()).await?)
 }

@@ -1,4 +1,5 @@
-//! The commands `backup` and `restore`: write a backup to a file or a stream, verify it, and send it to the nodes of a new cluster.
+//! The commands `backup` and `restore`: write a backup to a file or a stream, verify it, and send
+//! it to the nodes of a new cluster.
 
 use std::io::{IsTerminal, Write};
 use std::os::fd::AsFd;
@@ -69,15 +70,17 @@ pub(crate) async fn write(
     .await?;
     let text = description(&info, file, options.group, options);
     if is_stream(file) {
-        // Standard output holds only the backup. It is complete even if its description cannot be shown.
+        // Standard output holds only the backup. It is complete even if its description cannot be
+        // shown.
         let _ = write!(std::io::stderr(), "{text}");
         return Ok(());
     }
     print(&text).map_err(Failure::after_change)
 }
 
-/// Calls `fill` with standard output if `file` is `-`. Otherwise calls `fill` with a temporary file beside `file`, and renames that file once
-/// `fill` has completed and synced it. `fill` also receives the output's name for messages.
+/// Calls `fill` with standard output if `file` is `-`. Otherwise calls `fill` with a temporary file
+/// beside `file`, and renames that file once `fill` has completed and synced it. `fill` also
+/// receives the output's name for messages.
 pub(crate) async fn store<T>(
     file: &Path,
     overwrite: bool,
@@ -93,7 +96,8 @@ pub(crate) async fn store<T>(
     let destination = target::resolve(file, overwrite)?;
     let name = file.display().to_string();
     let write_error = |error| write_error(&name, &error);
-    // Install the signal handlers before creating the file, which an interruption would otherwise leave behind.
+    // Install the signal handlers before creating the file, which an interruption would otherwise
+    // leave behind.
     let interrupted = interruption()
         .map_err(|error| format!("the signal handlers cannot be installed: {error}"))?;
     let (temporary_file, temporary_path) =
@@ -150,7 +154,8 @@ pub(crate) fn write_error(name: &str, error: &io::Error) -> String {
     format!("the backup cannot be written to {name}: {error}")
 }
 
-/// Returns a future that resolves on SIGINT, SIGTERM or SIGHUP. From this call on, those signals no longer kill the process.
+/// Returns a future that resolves on SIGINT, SIGTERM or SIGHUP. From this call on, those signals no
+/// longer kill the process.
 pub(crate) fn interruption() -> io::Result<impl Future<Output = ()>> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
@@ -193,7 +198,8 @@ pub(crate) async fn open(file: &Path) -> Result<WithProgress<File>, Explanation>
     Ok(WithProgress { inner, bar })
 }
 
-/// Opens a backup so that it can be read several times. Standard input and pipes are first copied to a temporary file without a name.
+/// Opens a backup so that it can be read several times. Standard input and pipes are first copied
+/// to a temporary file without a name.
 pub(crate) async fn open_repeatable(file: &Path) -> Result<WithProgress<File>, Explanation> {
     let mut from = open(file).await?;
     if !is_stream(file) && file.is_file() {
@@ -225,7 +231,8 @@ pub(crate) async fn restore(
     file: &Path,
     options: &Options,
 ) -> Result<(), Failure> {
-    // Open the file once: a newer backup may replace it meanwhile, and all nodes need the same backup.
+    // Open the file once: a newer backup may replace it meanwhile, and all nodes need the same
+    // backup.
     let mut from = open_repeatable(file).await?;
     // Verify the backup before sending anything.
     let info = read(&mut from, file).await?;
@@ -268,7 +275,8 @@ async fn send(from: &mut WithProgress<File>, node: &AdminClient) -> Result<(), F
     node.restore(from).await.map_err(Failure::of_change)
 }
 
-/// Checks that every node waits for a backup, so that no node restores while another cannot. Retries while new nodes open their ports.
+/// Checks that every node waits for a backup, so that no node restores while another cannot.
+/// Retries while new nodes open their ports.
 async fn check_that_all_wait(nodes: &[(&str, AdminClient)], file: &Path) -> Result<(), String> {
     let bar = spinner("the nodes open their ports");
     let deadline = Instant::now() + STARTUP_TIMEOUT;
@@ -331,8 +339,8 @@ fn restore_command(file: &Path, endpoints: &str) -> String {
     format!("quorate restore {} --endpoint {endpoints}", file.display())
 }
 
-/// Returns a backup's metadata as the output of a command. A backup does not record its group, so `group` is known only when the backup is
-/// taken.
+/// Returns a backup's metadata as the output of a command. A backup does not record its group, so
+/// `group` is known only when the backup is taken.
 fn description(info: &BackupInfo, file: &Path, group: Option<u32>, options: &Options) -> String {
     match (options.json, group) {
         (false, None) => text(info, file),

@@ -1,4 +1,5 @@
-//! `quorate bench`: measures latency against the rate of writes and reads that do not touch the service's state.
+//! `quorate bench`: measures latency against the rate of writes and reads that do not touch the
+//! service's state.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -31,7 +32,8 @@ pub(crate) struct Settings {
     /// Measure only this kind of request
     #[arg(long, value_name = "KIND")]
     only: Option<Kind>,
-    /// The requests per second of each step, separated by commas. By default the rate doubles from --rate-min until the cluster is overloaded
+    /// The requests per second of each step, separated by commas. By default the rate doubles from
+    /// --rate-min until the cluster is overloaded
     #[arg(long, value_name = "RATE", value_delimiter = ',', value_parser = rate, conflicts_with_all = ["rate_min", "rate_max"])]
     rates: Vec<u32>,
     /// The requests per second of the first step
@@ -119,7 +121,8 @@ struct Bench<'a> {
     report: Report,
 }
 
-/// Measures the leader if it is one of `endpoints`, or else the first node that responds. `client` creates a client of some endpoints.
+/// Measures the leader if it is one of `endpoints`, or else the first node that responds. `client`
+/// creates a client of some endpoints.
 pub(crate) async fn run(
     endpoints: &[&str],
     client: impl Fn(&[&str]) -> AdminClient,
@@ -195,7 +198,8 @@ async fn choose_node(admin: &AdminClient) -> Result<(String, String), String> {
 }
 
 impl Bench<'_> {
-    /// Sends a request of each kind, and explains a failure. A node closes the connection at a call that is unknown or too large.
+    /// Sends a request of each kind, and explains a failure. A node closes the connection at a call
+    /// that is unknown or too large.
     async fn check(&self, endpoint: &str) -> Result<(), String> {
         let connection = &self.connections[..1];
         probe(Kind::Reads, connection, &Bytes::new()).await.map_err(|error| match error {

@@ -1,4 +1,5 @@
-//! Membership changes and leadership transfer, with confirmation of risky removals and a progress bar for catch-up.
+//! Membership changes and leadership transfer, with confirmation of risky removals and a progress
+//! bar for catch-up.
 
 use std::time::Duration;
 
@@ -47,7 +48,8 @@ pub(crate) enum Change {
         /// The member's ID
         #[arg(value_parser = node_id)]
         id: NodeId,
-        /// Remove it even if no majority of the remaining voters responds. Nothing commits until enough of them are back
+        /// Remove it even if no majority of the remaining voters responds. Nothing commits until
+        /// enough of them are back
         #[arg(long)]
         force: bool,
     },
@@ -193,7 +195,8 @@ async fn current_leader(admin: &AdminClient) -> Option<NodeId> {
         .leader
 }
 
-/// Returns the voters that could not take over. With an earlier release, returns the nodes that the leader cannot reach.
+/// Returns the voters that could not take over. With an earlier release, returns the nodes that the
+/// leader cannot reach.
 async fn unfit_nodes(admin: &AdminClient) -> Vec<NodeId> {
     if let Ok(health) = admin.health().await
         && health
@@ -223,7 +226,8 @@ async fn unfit_nodes(admin: &AdminClient) -> Vec<NodeId> {
         .collect()
 }
 
-/// Returns a warning to confirm if the removal is forced, or if afterwards another failure would make the cluster unavailable.
+/// Returns a warning to confirm if the removal is forced, or if afterwards another failure would
+/// make the cluster unavailable.
 fn removal_warning(
     members: &Membership,
     id: NodeId,

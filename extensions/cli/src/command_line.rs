@@ -29,41 +29,49 @@ pub(crate) enum Command {
         #[arg(long)]
         check: bool,
     },
-    /// Wait until a node can be stopped without interrupting the service, or until the cluster has no problems
+    /// Wait until a node can be stopped without interrupting the service, or until the cluster has
+    /// no problems
     Wait(wait::Settings),
     /// Show the status again every second, until Ctrl-C
     Watch,
     /// List the groups of the hosts, with the leader of each
     Groups,
-    /// Show the hosts and the partitions; with a subcommand, split, move, back up or recover partitions
+    /// Show the hosts and the partitions; with a subcommand, split, move, back up or recover
+    /// partitions
     Partitions(partitions::Settings),
     /// List the members, according to the leader
     Members,
     #[command(flatten)]
     Change(Change),
-    /// Compare the states of all replicas while the cluster serves, and exit with 3 if they differ. Without --group, compare every group
+    /// Compare the states of all replicas while the cluster serves, and exit with 3 if they differ.
+    /// Without --group, compare every group
     Compare,
     /// Take a snapshot on the first node that responds
     Snapshot,
     /// Write a backup of the state to a file, while the cluster keeps serving
     Backup {
-        /// The backup file. It appears once the backup is complete. - is standard output, or with --check standard input
+        /// The backup file. It appears once the backup is complete. - is standard output, or with
+        /// --check standard input
         file: PathBuf,
         /// Replace the file if it exists
         #[arg(long)]
         overwrite: bool,
-        /// Back up the local state of the first node that responds. Works without a leader, and may lack the last writes
+        /// Back up the local state of the first node that responds. Works without a leader, and may
+        /// lack the last writes
         #[arg(long)]
         local: bool,
         /// Write nothing: verify the backup in the file, and show its metadata
         #[arg(long, conflicts_with_all = ["overwrite", "local"])]
         check: bool,
     },
-    /// Bootstrap a new cluster from a backup: into a data directory with --into, or else on nodes that wait for a backup
+    /// Bootstrap a new cluster from a backup: into a data directory with --into, or else on nodes
+    /// that wait for a backup
     Restore(restore::Settings),
-    /// UNSAFE: bootstrap a new cluster from the data directory of a surviving member, after a majority of the disks is lost
+    /// UNSAFE: bootstrap a new cluster from the data directory of a surviving member, after a
+    /// majority of the disks is lost
     Recover(recover::Settings),
-    /// Measure latency against the rate of writes and linearizable reads. Leaves the service's state unchanged, but loads the cluster
+    /// Measure latency against the rate of writes and linearizable reads. Leaves the service's
+    /// state unchanged, but loads the cluster
     Bench(bench::Settings),
     /// Examine or repair the log of a stopped node, in its directory on this machine
     #[command(subcommand)]

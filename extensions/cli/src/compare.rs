@@ -1,4 +1,5 @@
-//! The command `compare`: compares the replicas of each group at one log position, and names those that differ.
+//! The command `compare`: compares the replicas of each group at one log position, and names those
+//! that differ.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -81,7 +82,8 @@ impl Comparison {
         self.error.is_none() && self.missing.is_empty()
     }
 
-    /// Returns the members that differ from most other members. Without such a majority, these are all compared members.
+    /// Returns the members that differ from most other members. Without such a majority, these are
+    /// all compared members.
     fn differing(&self) -> BTreeSet<NodeId> {
         let compared: usize = self.by_digest.values().map(Vec::len).sum();
         self.by_digest
@@ -147,7 +149,8 @@ impl Comparison {
     }
 }
 
-/// Compares the selected group, or else all groups. Returns false if replicas have diverged. Otherwise fails if a replica was not compared.
+/// Compares the selected group, or else all groups. Returns false if replicas have diverged.
+/// Otherwise fails if a replica was not compared.
 pub(crate) async fn run(
     endpoints: &[&str],
     credentials: &ClientCredentials,
@@ -214,7 +217,8 @@ pub(crate) async fn run(
         .map_or(Ok(!has_diverged), Err)
 }
 
-/// Returns each group with the addresses of the hosts that have a log of that group. Also returns an error if a host has not listed its groups.
+/// Returns each group with the addresses of the hosts that have a log of that group. Also returns
+/// an error if a host has not listed its groups.
 async fn served_groups(
     addresses: &BTreeMap<NodeId, String>,
     connect: impl Fn(&[&str]) -> AdminClient,

@@ -12,7 +12,8 @@ pub(crate) struct Credentials {
     /// The file with the secret, if the nodes require a secret
     #[arg(long, value_name = "FILE", env = "QUORATE_SECRET_FILE", global = true)]
     secret_file: Option<PathBuf>,
-    /// Connect with TLS. The file has the certificate of the authority that signed the nodes' certificates
+    /// Connect with TLS. The file has the certificate of the authority that signed the nodes'
+    /// certificates
     #[arg(long, value_name = "FILE", env = "QUORATE_TLS_CA", global = true)]
     tls_ca: Option<PathBuf>,
     /// The client certificate, if the nodes require a certificate

@@ -52,7 +52,8 @@ fn role(status: &GroupStatus) -> &'static str {
     }
 }
 
-/// Returns a table with a row per group and a column per responding host. Leader, term and index come from the most up-to-date replica.
+/// Returns a table with a row per group and a column per responding host. Leader, term and index
+/// come from the most up-to-date replica.
 fn groups_table(hosts: &[HostGroups<'_>]) -> String {
     let responses: Vec<_> = hosts
         .iter()

@@ -26,8 +26,9 @@ pub(crate) struct NewMemberOptions {
     /// The ID of the new member. By default 1 in a restore, and the survivor's ID in a recovery
     #[arg(long, value_parser = node_id, requires = "into")]
     id: Option<NodeId>,
-    /// All initial members of the new cluster, such as 1,2,3. Run the command for each of them, from the same source. By default the
-    /// cluster starts with a single member, and the others are added later
+    /// All initial members of the new cluster, such as 1,2,3. Run the command for each of them,
+    /// from the same source. By default the cluster starts with a single member, and the others are
+    /// added later
     #[arg(long, value_name = "IDS", value_delimiter = ',', value_parser = listed_id, requires = "into")]
     initial_members: Vec<NodeId>,
 }
@@ -37,7 +38,8 @@ fn listed_id(text: &str) -> Result<NodeId, String> {
 }
 
 impl NewMemberOptions {
-    /// Returns the member whose log is to be created in `directory`. `old` is the membership of the old cluster.
+    /// Returns the member whose log is to be created in `directory`. `old` is the membership of the
+    /// old cluster.
     pub(crate) fn member(
         &self,
         directory: &Path,
@@ -60,7 +62,8 @@ impl NewMemberOptions {
             directory,
         );
         check_initial_member(&member, "--id")?;
-        // The restore or the recovery judges an existing log, which an interrupted attempt may have left.
+        // The restore or the recovery judges an existing log, which an interrupted attempt may have
+        // left.
         if let Some(into) = self
             .into
             .as_ref()
@@ -90,7 +93,8 @@ fn list(ids: &[NodeId]) -> String {
         .join(",")
 }
 
-/// Returns the text that reports a new member with the entries up to `last`, and says how to go on. `state` is its state directory.
+/// Returns the text that reports a new member with the entries up to `last`, and says how to go on.
+/// `state` is its state directory.
 pub(crate) fn done_text(
     member: &NewMember,
     engine: EngineKind,

@@ -9,7 +9,8 @@ use serde_json::Value;
 
 use crate::credentials::Credentials;
 
-/// The options that apply to every command: the cluster, the credentials and the form of the output.
+/// The options that apply to every command: the cluster, the credentials and the form of the
+/// output.
 #[derive(Args, Debug)]
 pub(crate) struct Options {
     /// The client ports of some nodes, separated by commas. A single reachable node is enough
@@ -44,7 +45,8 @@ pub(crate) struct Options {
     /// Print JSON, also for errors
     #[arg(long, global = true)]
     pub(crate) json: bool,
-    /// Do not ask for confirmation of a change that may lose data, or after which the next failure would stop the cluster
+    /// Do not ask for confirmation of a change that may lose data, or after which the next failure
+    /// would stop the cluster
     #[arg(short, long, global = true)]
     pub(crate) yes: bool,
 }

@@ -5,7 +5,8 @@ use tokio::io::{self, AsyncRead, AsyncReadExt, BufReader, copy_buf};
 
 /// Size of each write.
 pub(crate) const PIECE_BYTES: usize = 256 << 10;
-/// Bytes between syncs, the same as for a node's snapshots. A sync of a node's log waits behind all unsynced data of this file.
+/// Bytes between syncs, the same as for a node's snapshots. A sync of a node's log waits behind all
+/// unsynced data of this file.
 const SYNC_BYTES: u64 = 8 << 20;
 
 /// Copies all of `from` into the file, and syncs it if it is a regular file.

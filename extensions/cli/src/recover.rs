@@ -1,4 +1,5 @@
-//! The command `recover`: bootstraps a new cluster from the data directory of a surviving member, without the service.
+//! The command `recover`: bootstraps a new cluster from the data directory of a surviving member,
+//! without the service.
 
 use std::path::{Path, PathBuf};
 
@@ -31,10 +32,12 @@ pub(crate) struct Settings {
     directory: PathBuf,
     #[command(flatten)]
     new: NewMemberOptions,
-    /// Accept the possible loss of data, for the disk with this store ID only. Without this option, the possible loss is only shown
+    /// Accept the possible loss of data, for the disk with this store ID only. Without this option,
+    /// the possible loss is only shown
     #[arg(long, value_name = "STORE", requires = "into")]
     accept_loss_of: Option<String>,
-    /// The survivor's directory of a state on disk, unless the log is in DIR/log and the state in DIR/state
+    /// The survivor's directory of a state on disk, unless the log is in DIR/log and the state in
+    /// DIR/state
     #[arg(long, value_name = "DIR", requires = "state_into")]
     state: Option<PathBuf>,
     /// The new member's directory of a state on disk. It must be empty or missing
@@ -42,7 +45,8 @@ pub(crate) struct Settings {
     state_into: Option<PathBuf>,
 }
 
-/// Prints what the survivor holds and what may be lost. Creates the new member's directory if the operator has accepted the loss.
+/// Prints what the survivor holds and what may be lost. Creates the new member's directory if the
+/// operator has accepted the loss.
 pub(crate) async fn run(settings: &Settings, options: &Options) -> Result<(), Failure> {
     new_member::check_no_group(options)?;
     let survivor = Survivor::open(&settings.directory)
@@ -97,7 +101,8 @@ pub(crate) async fn run(settings: &Settings, options: &Options) -> Result<(), Fa
 type StateDirectories = (PathBuf, PathBuf);
 
 impl Settings {
-    /// Returns the directory of the new log, and the directories of a state on disk. `into` gets the layout of the survivor's directory.
+    /// Returns the directory of the new log, and the directories of a state on disk. `into` gets
+    /// the layout of the survivor's directory.
     fn layout(
         &self,
         survivor: &Survivor,
@@ -125,7 +130,8 @@ impl Settings {
     }
 }
 
-/// Explains the error of opening a survivor. A host with several groups has other remedies than a single node.
+/// Explains the error of opening a survivor. A host with several groups has other remedies than a
+/// single node.
 fn describe_error(error: &OfflineError) -> Explanation {
     if let OfflineError::Log(StartError::Storage(error)) = error
         && let Some(DirectoryOfHost { path }) = DirectoryOfHost::from_error(error)
@@ -143,7 +149,8 @@ fn describe_error(error: &OfflineError) -> Explanation {
     error.explain()
 }
 
-/// Returns whether the survivor is a member of `quorate-etcd`, whose directory holds more than the log.
+/// Returns whether the survivor is a member of `quorate-etcd`, whose directory holds more than the
+/// log.
 fn is_of_etcd(survivor: &Survivor) -> bool {
     survivor.directory().ends_with("log")
         && survivor.directory().with_file_name(ETCD_ORIGIN).exists()

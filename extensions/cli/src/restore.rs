@@ -1,4 +1,5 @@
-//! The options of `restore`, and `restore --into`: creates the data directory of a new cluster's member from a backup, without the service.
+//! The options of `restore`, and `restore --into`: creates the data directory of a new cluster's
+//! member from a backup, without the service.
 
 use std::path::{Path, PathBuf};
 
@@ -23,7 +24,8 @@ pub(crate) struct Settings {
     pub(crate) file: PathBuf,
     #[command(flatten)]
     pub(crate) new: NewMemberOptions,
-    /// The engine that the service runs: raft, multi-paxos or paxos. By default the engine of the backup
+    /// The engine that the service runs: raft, multi-paxos or paxos. By default the engine of the
+    /// backup
     #[arg(long, value_parser = engine, requires = "into")]
     engine: Option<EngineKind>,
 }

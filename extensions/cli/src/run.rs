@@ -23,8 +23,8 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// The escape sequence that clears the terminal and moves the cursor to the top.
 const CLEAR: &str = "\x1b[2J\x1b[H";
 
-/// Parses `words`, which begin with the name of the program, and then calls [`run`]. Prints the help,
-/// the version or the error of an invalid command line instead, if `words` call for that.
+/// Parses `words`, which begin with the name of the program, and then calls [`run`]. Prints the
+/// help, the version or the error of an invalid command line instead, if `words` call for that.
 pub async fn parse_and_run(words: Vec<OsString>) -> ExitCode {
     let is_json = words.iter().any(|word| word == "--json");
     match program::command_line::try_parse(CommandLine::command(), words) {
@@ -55,7 +55,8 @@ pub async fn parse_and_run(words: Vec<OsString>) -> ExitCode {
 /// Executes a command, prints its result or its failure, and returns the exit code for the process.
 ///
 /// The command acts as the whole program. It blocks the thread for files and for the terminal, may
-/// install signal handlers, and ends the process if the reader of standard output has closed the pipe.
+/// install signal handlers, and ends the process if the reader of standard output has closed the
+/// pipe.
 pub async fn run(command_line: &CommandLine) -> ExitCode {
     let CommandLine { options, command } = command_line;
     if let Command::Log(command) = command {

@@ -17,7 +17,8 @@ use crate::text::{number, printable, table};
 /// Maximum number of warnings shown.
 const WARNINGS_MAX: usize = 5;
 
-/// Prints the status of the cluster. Returns whether there are no problems and all endpoints responded. Fails if no node is ready.
+/// Prints the status of the cluster. Returns whether there are no problems and all endpoints
+/// responded. Fails if no node is ready.
 pub(crate) fn show(survey: &ClusterSurvey, options: &Options) -> Result<bool, String> {
     if options.json {
         print(&format!("{}\n", to_json(survey, options)))?;
@@ -56,7 +57,8 @@ pub(crate) fn show(survey: &ClusterSurvey, options: &Options) -> Result<bool, St
     Ok(problems.is_empty() && errors.is_empty())
 }
 
-/// Returns the report of each endpoint. Every report has the problems that all endpoints show together.
+/// Returns the report of each endpoint. Every report has the problems that all endpoints show
+/// together.
 fn to_json(survey: &ClusterSurvey, options: &Options) -> serde_json::Value {
     let config = StatusPageConfig::default().admin_command(Some(options.program()));
     let report = |node: &NodeState| {
@@ -141,7 +143,8 @@ fn summary(health: &Health) -> String {
         .collect()
 }
 
-/// Formats the observer's newest warnings. They do not count as problems, because a node keeps them after their cause is gone.
+/// Formats the observer's newest warnings. They do not count as problems, because a node keeps them
+/// after their cause is gone.
 fn warnings(health: &Health) -> Option<String> {
     let earlier = health.warnings.len().saturating_sub(WARNINGS_MAX);
     let more = if earlier > 0 {

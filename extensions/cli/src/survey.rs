@@ -19,7 +19,8 @@ use crate::options::Options;
 
 /// Timeout of the linearizable read. A node that exceeds it counts as not ready.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
-/// Timeout for a member that the operator has not named. It exceeds the duration of a health check with the default options.
+/// Timeout for a member that the operator has not named. It exceeds the duration of a health check
+/// with the default options.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time in which the members of a release without health checks must reach the commit index.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -43,7 +44,8 @@ pub(crate) struct ClusterSurvey {
     pub(crate) found: Vec<NodeState>,
     /// The combined health. `None` if no node responded.
     pub(crate) health: Option<Health>,
-    /// Whether the surveyed group is the map of partitions, or a partition. `None` if the endpoints have failed to say that.
+    /// Whether the surveyed group is the map of partitions, or a partition. `None` if the endpoints
+    /// have failed to say that.
     pub(crate) is_partitioned: Option<bool>,
 }
 
@@ -83,7 +85,8 @@ impl ClusterSurvey {
         survey
     }
 
-    /// Asks `endpoints`, and then the members that they do not reach. `connect` returns a client for an address.
+    /// Asks `endpoints`, and then the members that they do not reach. `connect` returns a client
+    /// for an address.
     pub(crate) async fn ask_nodes(
         endpoints: &[&str],
         connect: impl Fn(&[&str]) -> AdminClient,
@@ -158,7 +161,8 @@ impl ClusterSurvey {
             .chain(&self.found)
     }
 
-    /// Returns the known client addresses of the nodes of the observer's cluster. An endpoint has precedence over a reported address.
+    /// Returns the known client addresses of the nodes of the observer's cluster. An endpoint has
+    /// precedence over a reported address.
     pub(crate) fn addresses(&self) -> BTreeMap<NodeId, String> {
         let Some(health) = &self.health else {
             return BTreeMap::new();
@@ -210,7 +214,8 @@ impl ClusterSurvey {
     }
 }
 
-/// Formats the error of a request to `endpoint` that changes nothing, so that it names the endpoint.
+/// Formats the error of a request to `endpoint` that changes nothing, so that it names the
+/// endpoint.
 pub(crate) fn endpoint_error(endpoint: &str, error: &Error) -> String {
     let text = without_outcome(error);
     // The message of an unreachable member names the address already.
@@ -226,7 +231,8 @@ pub(crate) fn without_outcome(error: &Error) -> String {
     error.explain().without_outcome().to_string()
 }
 
-/// Returns the client address of a member. A loopback address of another machine would address this machine, so it is omitted.
+/// Returns the client address of a member. A loopback address of another machine would address this
+/// machine, so it is omitted.
 fn client_address(member: &MemberHealth) -> Option<&str> {
     let is_loopback = |address: &str| {
         address.starts_with("localhost:")

@@ -1,4 +1,5 @@
-//! Resolves the destination of a backup, and creates the temporary file that is renamed to it once complete.
+//! Resolves the destination of a backup, and creates the temporary file that is renamed to it once
+//! complete.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -6,7 +7,8 @@ use std::path::{Path, PathBuf};
 use program::Explanation;
 use tempfile::TempPath;
 
-/// Resolves symbolic links in `file`. Rejects an existing destination, unless it is a regular file and `overwrite` is true.
+/// Resolves symbolic links in `file`. Rejects an existing destination, unless it is a regular file
+/// and `overwrite` is true.
 pub(crate) fn resolve(file: &Path, overwrite: bool) -> Result<PathBuf, Explanation> {
     let path = file.display();
     match file.canonicalize() {
@@ -28,11 +30,13 @@ pub(crate) fn resolve(file: &Path, overwrite: bool) -> Result<PathBuf, Explanati
     }
 }
 
-/// Creates an empty temporary file beside `destination`, with mode 0600 because a state can hold secrets. It is removed unless persisted.
+/// Creates an empty temporary file beside `destination`, with mode 0600 because a state can hold
+/// secrets. It is removed unless persisted.
 pub(crate) fn create_temporary(destination: &Path) -> io::Result<(std::fs::File, TempPath)> {
     let mut prefix = destination.file_name().unwrap_or_default().to_owned();
     prefix.push(".part-");
-    // The name is random: a killed process may have left a file behind, and in a container every run has the same process ID.
+    // The name is random: a killed process may have left a file behind, and in a container every
+    // run has the same process ID.
     Ok(tempfile::Builder::new()
         .prefix(&prefix)
         .tempfile_in(directory(destination))?

@@ -31,7 +31,8 @@ pub(crate) struct Settings {
     timeout: Duration,
 }
 
-/// Checks the cluster until the condition holds. Prints the reason for waiting to standard error whenever its kind changes.
+/// Checks the cluster until the condition holds. Prints the reason for waiting to standard error
+/// whenever its kind changes.
 pub(crate) async fn run(
     endpoints: &[&str],
     credentials: &ClientCredentials,
@@ -89,7 +90,8 @@ pub(crate) async fn run(
     Ok(print(&format!("{line}\n"))?)
 }
 
-/// Returns the reason to keep waiting. Fails if `node` is not a member, which is probably a typing error.
+/// Returns the reason to keep waiting. Fails if `node` is not a member, which is probably a typing
+/// error.
 fn obstacle(survey: &ClusterSurvey, node: Option<NodeId>) -> Result<Option<String>, Explanation> {
     let (Some(health), Some(readiness)) = (&survey.health, survey.readiness()) else {
         return Ok(Some(printable(&survey.errors().join("; "))));
@@ -119,7 +121,8 @@ fn obstacle(survey: &ClusterSurvey, node: Option<NodeId>) -> Result<Option<Strin
     })
 }
 
-/// Returns a line for each problem. A cause may include a remedy for a single group, which does not apply to partitions.
+/// Returns a line for each problem. A cause may include a remedy for a single group, which does not
+/// apply to partitions.
 fn describe_problems(survey: &ClusterSurvey) -> Vec<String> {
     let Some(health) = &survey.health else {
         return Vec::new();
@@ -138,8 +141,9 @@ fn describe_problems(survey: &ClusterSurvey) -> Vec<String> {
     }
 }
 
-/// Returns the reason to keep waiting for the partitions. The problems of a health check may be some seconds old, so this asks all hosts.
-/// `earlier` keeps the previous report, whose commit indexes the replicas must have reached.
+/// Returns the reason to keep waiting for the partitions. The problems of a health check may be
+/// some seconds old, so this asks all hosts. `earlier` keeps the previous report, whose commit
+/// indexes the replicas must have reached.
 async fn partition_obstacle(
     partitions: &PartitionsAdmin,
     host: Option<NodeId>,

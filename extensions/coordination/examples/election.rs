@@ -1,4 +1,5 @@
-//! Leader election: one instance works, and the others take over in order. Every instance can observe the leader.
+//! Leader election: one instance works, and the others take over in order. Every instance can
+//! observe the leader.
 
 use std::error::Error;
 

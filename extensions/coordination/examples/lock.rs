@@ -1,10 +1,12 @@
-//! A lock with fencing tokens: the protected resource rejects a holder that was paused and has lost the lock.
+//! A lock with fencing tokens: the protected resource rejects a holder that was paused and has lost
+//! the lock.
 
 use std::{error::Error, sync::Mutex};
 
 use quorate_coordination::{Coordination, Store};
 
-/// A resource outside the cluster: the highest fencing token seen so far, and the text of the report.
+/// A resource outside the cluster: the highest fencing token seen so far, and the text of the
+/// report.
 #[derive(Default)]
 struct Report(Mutex<ReportState>);
 

@@ -13,7 +13,8 @@ use crate::transaction::{Transaction, TransactionAnswer};
 pub enum Command {
     /// Reads and changes keys.
     Transaction(Transaction),
-    /// Compacts the history: reads and watches of revisions below the given revision are rejected afterwards.
+    /// Compacts the history: reads and watches of revisions below the given revision are rejected
+    /// afterwards.
     Compact(Revision),
     /// Grants a lease.
     Grant {
@@ -26,20 +27,26 @@ pub enum Command {
     Revoke(LeaseId),
     /// Renews leases (etcd's keep-alive).
     Renew(Vec<LeaseId>),
-    /// Advances log time, so that leases expire on an idle cluster. Log time jumps if members start while their wall clocks differ by
-    /// seconds, and a lease may then expire early. Prefer [`Elapsed`](Self::Elapsed).
+    /// Advances log time, so that leases expire on an idle cluster. Log time jumps if members start
+    /// while their wall clocks differ by seconds, and a lease may then expire early. Prefer
+    /// [`Elapsed`](Self::Elapsed).
     Tick,
-    /// Advances the lease clock by a duration that a member measured on its monotonic clock. After the first such command, leases ignore
-    /// log time and never expire early. A [`Ticker`](crate::Ticker) creates these commands.
+    /// Advances the lease clock by a duration that a member measured on its monotonic clock. After
+    /// the first such command, leases ignore log time and never expire early. A
+    /// [`Ticker`](crate::Ticker) creates these commands.
     Elapsed {
-        /// The member's reading of [`Store::lease_clock`](crate::Store::lease_clock) when its wait began, in milliseconds.
+        /// The member's reading of [`Store::lease_clock`](crate::Store::lease_clock) when its wait
+        /// began, in milliseconds.
         since_ms: u64,
-        /// The duration of the wait, in milliseconds. Capped at 1 s, and lower while a lease is about to expire.
+        /// The duration of the wait, in milliseconds. Capped at 1 s, and lower while a lease is
+        /// about to expire.
         waited_ms: u64,
     },
-    /// Ends leases whose TTL has passed, and deletes their keys. A [`LeaseTimer`](crate::LeaseTimer) creates these commands.
+    /// Ends leases whose TTL has passed, and deletes their keys. A
+    /// [`LeaseTimer`](crate::LeaseTimer) creates these commands.
     Expire {
-        /// The lease clock when the member found the leases expired, in milliseconds. A lease that was renewed since then does not end.
+        /// The lease clock when the member found the leases expired, in milliseconds. A lease that
+        /// was renewed since then does not end.
         read_at_ms: u64,
         /// The expired leases.
         leases: Vec<LeaseId>,
@@ -47,7 +54,8 @@ pub enum Command {
 }
 
 impl Command {
-    /// A command that switches leases from log time to monotonic time, without advancing the lease clock.
+    /// A command that switches leases from log time to monotonic time, without advancing the lease
+    /// clock.
     pub const MEASURE: Self = Self::Elapsed {
         since_ms: 0,
         waited_ms: 0,
@@ -63,8 +71,8 @@ pub type Answer = Result<Done, Refusal>;
 pub enum Done {
     /// The result of [`Command::Transaction`].
     Transaction(TransactionAnswer),
-    /// The store's revision after [`Command::Compact`], [`Command::Revoke`], [`Command::Tick`], [`Command::Elapsed`] or
-    /// [`Command::Expire`].
+    /// The store's revision after [`Command::Compact`], [`Command::Revoke`], [`Command::Tick`],
+    /// [`Command::Elapsed`] or [`Command::Expire`].
     Revision(Revision),
     /// The result of [`Command::Grant`].
     Granted {
@@ -79,7 +87,8 @@ pub enum Done {
     Renewed {
         /// The store's revision.
         revision: Revision,
-        /// The TTL of each lease, in seconds, in the order of the request. 0 for a lease that has expired.
+        /// The TTL of each lease, in seconds, in the order of the request. 0 for a lease that has
+        /// expired.
         ttls_seconds: Vec<u64>,
     },
 }

@@ -9,7 +9,8 @@ use crate::key_range::KeyRange;
 use crate::key_value::KeyValue;
 use crate::revision::Revision;
 
-/// A comparison that must hold for each key of a range. A range without keys is treated as a single missing key.
+/// A comparison that must hold for each key of a range. A range without keys is treated as a single
+/// missing key.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Condition {
     pub(crate) range: KeyRange,
@@ -17,7 +18,8 @@ pub struct Condition {
     pub(crate) relation: Relation,
 }
 
-/// The property of a key that is compared, with the operand. For a missing key each number is 0, and every value comparison fails.
+/// The property of a key that is compared, with the operand. For a missing key each number is 0,
+/// and every value comparison fails.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Property {
@@ -66,7 +68,8 @@ impl Condition {
         Self::new(range, Relation::Greater, Property::Version(0))
     }
 
-    /// Creates a condition that holds if the `mod_revision` of each key in `range` equals `revision`.
+    /// Creates a condition that holds if the `mod_revision` of each key in `range` equals
+    /// `revision`.
     pub fn unchanged_since(range: impl Into<KeyRange>, revision: Revision) -> Self {
         Self::new(
             range,

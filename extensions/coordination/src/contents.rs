@@ -18,8 +18,9 @@ use crate::revision::Revision;
 
 /// The keys of a store at every revision since the last compaction.
 ///
-/// Cloning is cheap, because clones share structure. A read therefore clones the contents on the apply path and searches the clone elsewhere.
-/// Each change is stored once, with the previous value. Historical reads, watches and previous values all use that record.
+/// Cloning is cheap, because clones share structure. A read therefore clones the contents on the
+/// apply path and searches the clone elsewhere. Each change is stored once, with the previous
+/// value. Historical reads, watches and previous values all use that record.
 #[derive(Clone, Debug)]
 pub struct Contents {
     revision: Revision,
@@ -27,10 +28,11 @@ pub struct Contents {
     compacted: Revision,
     keys: OrdMap<Bytes, Arc<KeyValue>>,
     history: History,
-    /// The previous value of a key, by key and by the revision that replaced or deleted it. A creation needs no entry: the key's own
-    /// `mod_revision` identifies it.
+    /// The previous value of a key, by key and by the revision that replaced or deleted it. A
+    /// creation needs no entry: the key's own `mod_revision` identifies it.
     replaced: OrdMap<(Bytes, Revision), Arc<KeyValue>>,
-    /// Number of events of the oldest revision in `history` that were already removed from `replaced`.
+    /// Number of events of the oldest revision in `history` that were already removed from
+    /// `replaced`.
     reclaimed: usize,
     /// Total size of the current keys and values.
     live_bytes: u64,
@@ -81,12 +83,14 @@ impl Contents {
         self.live_bytes
     }
 
-    /// Returns the size of the old keys and values that are kept for historical reads, in bytes. A compaction frees them incrementally.
+    /// Returns the size of the old keys and values that are kept for historical reads, in bytes. A
+    /// compaction frees them incrementally.
     pub const fn history_bytes(&self) -> u64 {
         self.history_bytes
     }
 
-    /// Returns the accounted size of the current keys and the uncompacted history. It does not depend on how much is reclaimed.
+    /// Returns the accounted size of the current keys and the uncompacted history. It does not
+    /// depend on how much is reclaimed.
     pub(crate) fn size_bytes(&self) -> u64 {
         let compacted = self
             .history
@@ -136,8 +140,9 @@ impl Contents {
         })
     }
 
-    /// Executes a range query without copying keys or values, for servers. Returns `None` after scanning more than `keys_max` keys. The
-    /// caller can then repeat the query off the latency-critical path.
+    /// Executes a range query without copying keys or values, for servers. Returns `None` after
+    /// scanning more than `keys_max` keys. The caller can then repeat the query off the
+    /// latency-critical path.
     ///
     /// # Errors
     /// [`Refusal::Compacted`] or [`Refusal::Future`] if the requested revision cannot be read.
@@ -192,10 +197,11 @@ impl Contents {
         }))
     }
 
-    /// Returns the first page of a range query, and whether more keys follow. The page ends once it reaches `bytes_max` or the query's limit.
+    /// Returns the first page of a range query, and whether more keys follow. The page ends once it
+    /// reaches `bytes_max` or the query's limit.
     ///
-    /// Pages are always in key order, and the scan stops at the end of the page. For the next page, query the same contents from after the
-    /// last key.
+    /// Pages are always in key order, and the scan stops at the end of the page. For the next page,
+    /// query the same contents from after the last key.
     ///
     /// # Errors
     /// [`Refusal::Compacted`] or [`Refusal::Future`] if the requested revision cannot be read.
@@ -232,7 +238,8 @@ impl Contents {
         Ok((found, more.is_break()))
     }
 
-    /// Returns a hash of all keys at `revision`, with which operators compare replicas. Scans every key.
+    /// Returns a hash of all keys at `revision`, with which operators compare replicas. Scans every
+    /// key.
     ///
     /// # Errors
     /// [`Refusal::Compacted`] or [`Refusal::Future`] if the requested revision cannot be read.
@@ -272,7 +279,8 @@ impl Contents {
         });
     }
 
-    /// Calls `each` for every key of `range` at `revision` until `each` breaks. A key that exists only at other revisions is passed as `None`.
+    /// Calls `each` for every key of `range` at `revision` until `each` breaks. A key that exists
+    /// only at other revisions is passed as `None`.
     pub(crate) fn visit_while(
         &self,
         range: &KeyRange,
@@ -299,7 +307,8 @@ impl Contents {
             let now = live.next_if(|pair| pair.key == key);
             match self.replaced_from(&key, revision.next()).or(now) {
                 Some(pair) => each(if_put_by(pair, revision))?,
-                // Transactions count scanned keys. Skip keys from before the compaction, because replicas reclaim those at different times.
+                // Transactions count scanned keys. Skip keys from before the compaction, because
+                // replicas reclaim those at different times.
                 None if self.replaced_from(&key, self.compacted).is_some() => each(None)?,
                 None => {}
             }
@@ -323,7 +332,8 @@ impl Contents {
         is_within.then(|| key.clone())
     }
 
-    /// Returns the value that `key` had before its first replacement or deletion at or after revision `first`.
+    /// Returns the value that `key` had before its first replacement or deletion at or after
+    /// revision `first`.
     fn replaced_from(&self, key: &Bytes, first: Revision) -> Option<&Arc<KeyValue>> {
         let ((found, _), before) = self.replaced.range((key.clone(), first)..).next()?;
         (found == key).then_some(before)
@@ -426,7 +436,8 @@ impl Contents {
         }
         self.revision = self.revision.next();
         self.events_size_before.push_back(self.events_size_bytes);
-        // In reverse, so that the first event of a key wins: only that event has the value from before the revision.
+        // In reverse, so that the first event of a key wins: only that event has the value from
+        // before the revision.
         for event in events.iter().rev() {
             if let Some(before) = &event.before {
                 self.replaced
@@ -438,7 +449,8 @@ impl Contents {
         self.history.push(self.revision, events.into());
     }
 
-    /// Makes revisions below `revision` unreadable. [`reclaim`](Self::reclaim) frees their memory later.
+    /// Makes revisions below `revision` unreadable. [`reclaim`](Self::reclaim) frees their memory
+    /// later.
     pub(crate) fn compact(&mut self, revision: Revision) -> Result<(), Refusal> {
         self.check_readable(Some(revision))?;
         if revision == self.compacted {
@@ -451,7 +463,8 @@ impl Contents {
         Ok(())
     }
 
-    /// Frees up to `changes_max` compacted events. The limit bounds the latency of the calling command.
+    /// Frees up to `changes_max` compacted events. The limit bounds the latency of the calling
+    /// command.
     pub(crate) fn reclaim(&mut self, changes_max: usize) {
         let mut left = changes_max;
         while left > 0

@@ -22,7 +22,8 @@ use crate::{
 /// TTL of the lease that [`Coordination::lock`] and [`Coordination::elect`] create.
 const DEFAULT_LOCK_TTL: Duration = Duration::from_secs(10);
 
-/// A handle to the store on a running node. Works with any engine, on leaders and followers. Cloning is cheap.
+/// A handle to the store on a running node. Works with any engine, on leaders and followers.
+/// Cloning is cheap.
 ///
 /// ```no_run
 /// use quorate_coordination::{Coordination, Store};
@@ -36,11 +37,13 @@ const DEFAULT_LOCK_TTL: Duration = Duration::from_secs(10);
 /// # Ok(()) }
 /// ```
 ///
-/// While a handle exists, a background task advances the lease clock and compacts the history. The last 5 minutes of history stay readable.
+/// While a handle exists, a background task advances the lease clock and compacts the history. The
+/// last 5 minutes of history stay readable.
 ///
 /// # Errors
 ///
-/// Every request returns a response or an [`Error`]. The error indicates whether the request may have been applied.
+/// Every request returns a response or an [`Error`]. The error indicates whether the request may
+/// have been applied.
 #[derive(Clone, Debug)]
 pub struct Coordination {
     shared: Arc<Shared>,
@@ -61,7 +64,8 @@ impl Drop for Shared {
 }
 
 impl Coordination {
-    /// Creates a handle for `node`. The node keeps running while a handle, or a lease or lock created from it, exists.
+    /// Creates a handle for `node`. The node keeps running while a handle, or a lease or lock
+    /// created from it, exists.
     ///
     /// # Errors
     /// [`Error::NoRuntime`] outside of a tokio runtime.
@@ -103,7 +107,8 @@ impl Coordination {
         Ok(contents.range(&query)?)
     }
 
-    /// Puts a key without a lease, and returns the revision of the change. Use [`Lease::put`] to attach a lease.
+    /// Puts a key without a lease, and returns the revision of the change. Use [`Lease::put`] to
+    /// attach a lease.
     pub async fn put(
         &self,
         key: impl Into<Bytes>,
@@ -134,10 +139,11 @@ impl Coordination {
         }
     }
 
-    /// Watches every change in `range`, starting at revision `first`, or after the current revision if `first` is `None`.
+    /// Watches every change in `range`, starting at revision `first`, or after the current revision
+    /// if `first` is `None`.
     ///
-    /// To continue from a read, pass the revision after that of the read's response. If only the latest value of a key matters, use
-    /// [`observe`](Self::observe).
+    /// To continue from a read, pass the revision after that of the read's response. If only the
+    /// latest value of a key matters, use [`observe`](Self::observe).
     pub async fn watch(
         &self,
         range: impl Into<KeyRange>,
@@ -158,22 +164,26 @@ impl Coordination {
         Observer::new(self.clone(), KeyRange::key(key))
     }
 
-    /// Grants a lease, and renews it in the background until it is dropped. Keys attached to the lease are deleted when it ends.
+    /// Grants a lease, and renews it in the background until it is dropped. Keys attached to the
+    /// lease are deleted when it ends.
     ///
-    /// `ttl` is rounded up to whole seconds, and to at least 2 s. A TTL of 10 s or more survives a leader change.
+    /// `ttl` is rounded up to whole seconds, and to at least 2 s. A TTL of 10 s or more survives a
+    /// leader change.
     pub async fn lease(&self, ttl: Duration) -> Result<Lease, Error> {
         Lease::grant(self.clone(), ttl).await
     }
 
-    /// Acquires the lock `name`, waiting while another client holds it. Waiters are served in request order. Dropping the future leaves the queue.
+    /// Acquires the lock `name`, waiting while another client holds it. Waiters are served in
+    /// request order. Dropping the future leaves the queue.
     ///
     /// The lock's lease has a TTL of 10 s. Use [`Lease::lock`] to supply your own lease.
     pub async fn lock(&self, name: impl Into<Bytes>) -> Result<Lock, Error> {
         self.lease(DEFAULT_LOCK_TTL).await?.lock(name).await
     }
 
-    /// Campaigns in the election `name`, and waits until elected. Candidates become leader in request order. Observers see `value` as the
-    /// leader's identity. Dropping the future withdraws the candidate.
+    /// Campaigns in the election `name`, and waits until elected. Candidates become leader in
+    /// request order. Observers see `value` as the leader's identity. Dropping the future withdraws
+    /// the candidate.
     ///
     /// The leadership's lease has a TTL of 10 s. Use [`Lease::elect`] to supply your own lease.
     pub async fn elect(
@@ -184,8 +194,8 @@ impl Coordination {
         self.lease(DEFAULT_LOCK_TTL).await?.elect(name, value).await
     }
 
-    /// Observes the leader of the election `name`, starting with the current leader. Yields the value that the leader campaigned with or last
-    /// proclaimed.
+    /// Observes the leader of the election `name`, starting with the current leader. Yields the
+    /// value that the leader campaigned with or last proclaimed.
     pub fn observe_leader(&self, name: impl Into<Bytes>) -> Observer {
         Observer::new(self.clone(), Queue::new(&name.into()).range())
     }
@@ -197,7 +207,8 @@ impl Coordination {
         Ok(self.node().propose(command).await??)
     }
 
-    /// Returns this member's applied contents, read at `level`, and the handle for watching later changes.
+    /// Returns this member's applied contents, read at `level`, and the handle for watching later
+    /// changes.
     pub(crate) async fn applied_contents(
         &self,
         level: ReadLevel,

@@ -13,10 +13,12 @@ pub enum Error {
     /// The store rejected the request. **The request was not applied.**
     #[error("{0}; it did not happen")]
     Refused(#[from] Refusal),
-    /// The node returned an error. Check [`Error::may_have_happened`] to see whether the request may have been applied.
+    /// The node returned an error. Check [`Error::may_have_happened`] to see whether the request
+    /// may have been applied.
     #[error(transparent)]
     Node(#[from] consensus_api::Error),
-    /// The lock, leadership or queue position was lost, because its lease ended or its key was deleted. **The request was not applied.**
+    /// The lock, leadership or queue position was lost, because its lease ended or its key was
+    /// deleted. **The request was not applied.**
     #[error(
         "{key} is no longer held: its lease has ended or its key was deleted; it did not happen, acquire it again"
     )]

@@ -7,7 +7,8 @@ use crate::key_value::KeyValue;
 /// A change of a single key, with the previous value.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Event {
-    /// The key-value pair after the change. For a delete, only `key` and `mod_revision` (the revision of the delete) are set.
+    /// The key-value pair after the change. For a delete, only `key` and `mod_revision` (the
+    /// revision of the delete) are set.
     pub now: Arc<KeyValue>,
     /// The key-value pair before the change. `None` if the change created the key.
     pub before: Option<Arc<KeyValue>>,

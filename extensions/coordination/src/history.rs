@@ -9,7 +9,8 @@ use crate::revision::Revision;
 
 /// The events of consecutive revisions. Cloning is cheap.
 ///
-/// Every revision has events, so a vector can be indexed by revision. A map would take 3 times the memory.
+/// Every revision has events, so a vector can be indexed by revision. A map would take 3 times the
+/// memory.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct History {
     /// The revision of `changes[0]`.
@@ -26,8 +27,8 @@ impl History {
         self.changes.push_back(events);
     }
 
-    /// Updates this history to equal `ahead`, a later state of the same history. Copies only the difference: after a clone, the next write
-    /// to `ahead` would copy a whole chunk of revisions.
+    /// Updates this history to equal `ahead`, a later state of the same history. Copies only the
+    /// difference: after a clone, the next write to `ahead` would copy a whole chunk of revisions.
     pub(crate) fn catch_up_to(&mut self, ahead: &Self) {
         if !(self.oldest <= ahead.oldest && ahead.oldest < self.end() && self.end() <= ahead.end())
         {

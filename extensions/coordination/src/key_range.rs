@@ -35,7 +35,8 @@ impl KeyRange {
     /// Creates the range of all keys that start with `prefix`.
     pub fn prefix(prefix: impl Into<Bytes>) -> Self {
         let start = prefix.into();
-        // The exclusive end is the prefix up to its last byte below 0xff, with that byte incremented.
+        // The exclusive end is the prefix up to its last byte below 0xff, with that byte
+        // incremented.
         let end = start
             .iter()
             .rposition(|byte| *byte < u8::MAX)
@@ -82,7 +83,8 @@ impl KeyRange {
         }
     }
 
-    /// Returns the lower and upper bounds. The upper bound of an [empty](Self::is_empty) range may be below its lower bound.
+    /// Returns the lower and upper bounds. The upper bound of an [empty](Self::is_empty) range may
+    /// be below its lower bound.
     pub fn bounds(&self) -> (Bound<&[u8]>, Bound<&[u8]>) {
         let end = match &self.end {
             End::Start => Bound::Included(&self.start[..]),

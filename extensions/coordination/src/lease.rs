@@ -24,14 +24,17 @@ use crate::{
 
 /// Number of renewals that are sent per TTL.
 pub(crate) const RENEWALS_PER_TTL: u32 = 3;
-/// Longest sleep between checks for expiry. tokio's timers may pause while the machine is suspended.
+/// Longest sleep between checks for expiry. tokio's timers may pause while the machine is
+/// suspended.
 const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A lease that is renewed in the background until the last clone is dropped. See [`Coordination::lease`].
+/// A lease that is renewed in the background until the last clone is dropped. See
+/// [`Coordination::lease`].
 ///
-/// **The holder considers the lease lost before the store deletes its keys.** The TTL counts from the time at which a renewal was sent, on
-/// the local clock alone. A lost lease stays lost. However, a paused process notices the loss only when it resumes, and its earlier requests
-/// may arrive late. Protect important writes with a [fencing token](Lock::fencing_token).
+/// **The holder considers the lease lost before the store deletes its keys.** The TTL counts from
+/// the time at which a renewal was sent, on the local clock alone. A lost lease stays lost.
+/// However, a paused process notices the loss only when it resumes, and its earlier requests may
+/// arrive late. Protect important writes with a [fencing token](Lock::fencing_token).
 #[derive(Clone, Debug)]
 pub struct Lease {
     inner: Arc<LeaseInner>,
@@ -148,7 +151,8 @@ impl Lease {
         }
     }
 
-    /// Revokes the lease and deletes its keys. Dropping the last clone revokes the lease in the background.
+    /// Revokes the lease and deletes its keys. Dropping the last clone revokes the lease in the
+    /// background.
     pub async fn revoke(self) -> Result<(), Error> {
         self.inner.renewal_task.abort();
         self.inner.valid_until.send_replace(Time::ZERO);
@@ -210,8 +214,9 @@ async fn revoke(coordination: &Coordination, id: LeaseId) -> Result<(), Error> {
     }
 }
 
-/// Returns the holder's new deadline after the response to a renewal that was sent at `sent_at`, or [`Time::ZERO`] if the lease is lost.
-/// `valid_until` is the previous deadline. `renewed_ttl` is the renewed TTL, or `None` if the store has ended the lease.
+/// Returns the holder's new deadline after the response to a renewal that was sent at `sent_at`, or
+/// [`Time::ZERO`] if the lease is lost. `valid_until` is the previous deadline. `renewed_ttl` is
+/// the renewed TTL, or `None` if the store has ended the lease.
 pub(crate) fn renewed_deadline(
     valid_until: Time,
     mut sent_at: Time,
@@ -239,7 +244,8 @@ async fn renew(
     let mut renewal_timer = interval(ttl / RENEWALS_PER_TTL);
     renewal_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
     renewal_timer.tick().await; // the first tick is immediate
-    // Renewals overlap, because a renewal that is in flight while there is no leader can block for a long time.
+    // Renewals overlap, because a renewal that is in flight while there is no leader can block for
+    // a long time.
     let mut renewals = FuturesUnordered::new();
     loop {
         select! {
@@ -251,13 +257,15 @@ async fn renew(
             Some((sent_at, response)) = renewals.next() => {
                 let Ok(Done::Renewed { ttls_seconds, .. }) = response else { continue };
                 let renewed_ttl = (ttls_seconds != [0]).then_some(ttl);
-                // Read the clock under the channel's lock, so that a lease that was observed as lost stays lost.
+                // Read the clock under the channel's lock, so that a lease that was observed as
+                // lost stays lost.
                 valid_until.send_modify(|valid_until| *valid_until = renewed_deadline(*valid_until, sent_at, renewed_ttl, clock.now()));
             }
         }
         if clock.now() >= *valid_until.borrow() {
             valid_until.send_replace(Time::ZERO);
-            // The store may still have the lease. Revoke it, so that waiters need not wait for its expiry.
+            // The store may still have the lease. Revoke it, so that waiters need not wait for its
+            // expiry.
             let _ = revoke(&coordination, id).await;
             return;
         }

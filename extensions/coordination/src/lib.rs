@@ -1,5 +1,5 @@
-//! A replicated key-value store for service coordination: leader election, service registration and configuration. *Patterns of
-//! Distributed Systems*, "Consistent Core".
+//! A replicated key-value store for service coordination: leader election, service registration and
+//! configuration. *Patterns of Distributed Systems*, "Consistent Core".
 //!
 //! ```
 //! use quorate_coordination::{Coordination, Store};
@@ -15,26 +15,32 @@
 //! }
 //! ```
 //!
-//! [`Store`] is a quorate state machine. It runs on any engine and needs no port of its own. [`Coordination`] is the client API on a node
-//! that runs the store. `docs/coordination.md` has recipes and limits.
+//! [`Store`] is a quorate state machine. It runs on any engine and needs no port of its own.
+//! [`Coordination`] is the client API on a node that runs the store. `docs/coordination.md` has
+//! recipes and limits.
 //!
-//! * **Revisions.** Each request that changes a key creates the next [`Revision`]. Earlier revisions stay readable until they are compacted.
+//! * **Revisions.** Each request that changes a key creates the next [`Revision`]. Earlier
+//!   revisions stay readable until they are compacted.
 //! * **Transactions.** A [`Transaction`] evaluates conditions and executes operations atomically.
-//! * **Watches.** A [`Subscription`] delivers every change of a key range, from any revision that is not compacted. An [`Observer`] delivers
-//!   the latest value of a key.
-//! * **Leases.** A key can be attached to a [`Lease`], which its owner must renew. No lease expires early, even if wall clocks are wrong.
-//! * **Locks and elections.** Each holder has a higher [fencing token](Lock::fencing_token) than the previous holder.
+//! * **Watches.** A [`Subscription`] delivers every change of a key range, from any revision that
+//!   is not compacted. An [`Observer`] delivers the latest value of a key.
+//! * **Leases.** A key can be attached to a [`Lease`], which its owner must renew. No lease expires
+//!   early, even if wall clocks are wrong.
+//! * **Locks and elections.** Each holder has a higher [fencing token](Lock::fencing_token) than
+//!   the previous holder.
 //!
 //! # Using the store without `Coordination`
 //!
-//! A custom server proposes [`Command`]s to a node, reads [`Contents`] and uses [`Watches`]. It must run [`keep_time`] alongside its nodes.
-//! [`Export`] and [`Import`] move keys and their history to and from other kinds of store.
+//! A custom server proposes [`Command`]s to a node, reads [`Contents`] and uses [`Watches`]. It
+//! must run [`keep_time`] alongside its nodes. [`Export`] and [`Import`] move keys and their
+//! history to and from other kinds of store.
 //!
 //! # Semantics
 //!
-//! The store follows etcd's semantics for revisions, versions, leases, event order, the queues of locks and elections, and rejected requests.
-//! There are 2 differences. A lease keeps its remaining TTL across a leader change. The previous value of a put stays available for as long
-//! as the put itself is in the history.
+//! The store follows etcd's semantics for revisions, versions, leases, event order, the queues of
+//! locks and elections, and rejected requests. There are 2 differences. A lease keeps its remaining
+//! TTL across a leader change. The previous value of a put stays available for as long as the put
+//! itself is in the history.
 
 mod command;
 mod condition;

@@ -5,10 +5,12 @@ use bytes::Bytes;
 use crate::queue_head::QueueHead;
 use crate::{Condition, Error, Lease, Transaction, TransactionAnswer};
 
-/// A distributed lock, held until it is dropped or its lease is lost. See [`Coordination::lock`](crate::Coordination::lock).
+/// A distributed lock, held until it is dropped or its lease is lost. See
+/// [`Coordination::lock`](crate::Coordination::lock).
 ///
-/// A paused holder may keep acting after it has lost the lock. Guard writes to the store with [`transaction`](Self::transaction), and writes
-/// to other resources with the [fencing token](Self::fencing_token).
+/// A paused holder may keep acting after it has lost the lock. Guard writes to the store with
+/// [`transaction`](Self::transaction), and writes to other resources with the [fencing
+/// token](Self::fencing_token).
 #[derive(Debug)]
 pub struct Lock(QueueHead);
 
@@ -17,8 +19,9 @@ impl Lock {
         Self(head)
     }
 
-    /// Returns the fencing token, which increases with each holder. Send the token with each request to the protected resource. The
-    /// resource must reject a token below the highest token that it has seen.
+    /// Returns the fencing token, which increases with each holder. Send the token with each
+    /// request to the protected resource. The resource must reject a token below the highest token
+    /// that it has seen.
     pub const fn fencing_token(&self) -> u64 {
         self.0.own.created.0
     }
@@ -31,7 +34,8 @@ impl Lock {
         self.0.transaction(transaction).await
     }
 
-    /// Returns a condition that holds while the lock is held, for transactions that other clients execute.
+    /// Returns a condition that holds while the lock is held, for transactions that other clients
+    /// execute.
     pub fn condition(&self) -> Condition {
         self.0.own.condition()
     }
@@ -46,7 +50,8 @@ impl Lock {
         &self.0.lease
     }
 
-    /// Releases the lock, and returns once the next waiter can acquire it. Dropping the lock releases it in the background.
+    /// Releases the lock, and returns once the next waiter can acquire it. Dropping the lock
+    /// releases it in the background.
     pub async fn release(self) -> Result<(), Error> {
         self.0.release_key().await
     }
@@ -69,7 +74,8 @@ impl Leadership {
         self.0.own.created.0
     }
 
-    /// Publishes a new leader value, which [`observe_leader`](crate::Coordination::observe_leader) delivers.
+    /// Publishes a new leader value, which [`observe_leader`](crate::Coordination::observe_leader)
+    /// delivers.
     ///
     /// # Errors
     /// [`Error::Lost`] if the leadership is lost.
@@ -95,7 +101,8 @@ impl Leadership {
         &self.0.lease
     }
 
-    /// Resigns, and returns once the next candidate can be elected. Dropping the leadership resigns in the background.
+    /// Resigns, and returns once the next candidate can be elected. Dropping the leadership resigns
+    /// in the background.
     pub async fn resign(self) -> Result<(), Error> {
         self.0.release_key().await
     }

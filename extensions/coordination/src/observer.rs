@@ -6,9 +6,11 @@ use crate::coordination::LOCAL_READ;
 use crate::queue::oldest_key_query;
 use crate::{Coordination, Error, KeyRange, KeyValue, Subscription};
 
-/// A stream of the values of a key, or of the leaders of an election. See [`Coordination::observe`] and [`Coordination::observe_leader`].
+/// A stream of the values of a key, or of the leaders of an election. See [`Coordination::observe`]
+/// and [`Coordination::observe_leader`].
 ///
-/// Short-lived values may be skipped, but the latest value is always delivered. Use [`watch`](Coordination::watch) to see every change.
+/// Short-lived values may be skipped, but the latest value is always delivered. Use
+/// [`watch`](Coordination::watch) to see every change.
 #[derive(Debug)]
 pub struct Observer {
     coordination: Coordination,
@@ -27,7 +29,8 @@ impl Observer {
         }
     }
 
-    /// Returns the current value on the first call, and waits for a new value on later calls. `None` means that there is no value. Cancel safe.
+    /// Returns the current value on the first call, and waits for a new value on later calls.
+    /// `None` means that there is no value. Cancel safe.
     ///
     /// # Errors
     /// [`Error::Node`] if there is no leader during the first call, or if the node has stopped.

@@ -19,7 +19,8 @@ use crate::{
 pub enum KeyFormat {
     /// `NAME/LEASE`, as in etcd. All requests under the same lease share a position in the queue.
     PerLease,
-    /// `NAME/LEASE.NUMBER`. Requests under the same lease exclude each other if their numbers differ.
+    /// `NAME/LEASE.NUMBER`. Requests under the same lease exclude each other if their numbers
+    /// differ.
     Numbered(u64),
 }
 
@@ -215,8 +216,8 @@ pub(crate) fn oldest_key_query(range: KeyRange) -> RangeQuery {
         .limit(1)
 }
 
-/// Waits until `key` is deleted after the revision `since`. Also returns if that part of the history
-/// is compacted, so the caller must read the key again.
+/// Waits until `key` is deleted after the revision `since`. Also returns if that part of the
+/// history is compacted, so the caller must read the key again.
 pub(crate) async fn until_deleted(watches: &Watches, key: Bytes, since: Revision) {
     let mut watch = watches.watch(key, Some(since.next()));
     while let Ok(changes) = watch.next().await {

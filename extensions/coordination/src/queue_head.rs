@@ -18,7 +18,8 @@ use crate::{
     Transaction, TransactionAnswer,
 };
 
-/// Ownership of the first position in a queue. Dropping the value, or the future that waits for it, deletes the queue key.
+/// Ownership of the first position in a queue. Dropping the value, or the future that waits for it,
+/// deletes the queue key.
 #[derive(Debug)]
 pub(crate) struct QueueHead {
     pub(crate) lease: Lease,

@@ -100,14 +100,16 @@ impl RangeQuery {
         self
     }
 
-    /// Keeps only keys whose `mod_revision` is in `first..=last`. [`RangeAnswer::count`] ignores this filter.
+    /// Keeps only keys whose `mod_revision` is in `first..=last`. [`RangeAnswer::count`] ignores
+    /// this filter.
     #[must_use]
     pub fn put_within(mut self, first: Revision, last: Revision) -> Self {
         self.mod_revisions = (first, last);
         self
     }
 
-    /// Keeps only keys whose `create_revision` is in `first..=last`. [`RangeAnswer::count`] ignores this filter.
+    /// Keeps only keys whose `create_revision` is in `first..=last`. [`RangeAnswer::count`] ignores
+    /// this filter.
     #[must_use]
     pub fn created_within(mut self, first: Revision, last: Revision) -> Self {
         self.create_revisions = (first, last);
@@ -150,7 +152,8 @@ impl RangeQuery {
 /// The response to a [`RangeQuery`].
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct RangeAnswer {
-    /// The store's revision. The response reflects no later change, so a watch can continue at the next revision.
+    /// The store's revision. The response reflects no later change, so a watch can continue at the
+    /// next revision.
     pub revision: Revision,
     /// The matching key-value pairs.
     pub pairs: Vec<KeyValue>,
@@ -160,7 +163,8 @@ pub struct RangeAnswer {
     pub count: u64,
 }
 
-/// A zero-copy [`RangeAnswer`]. Each pair is an 8-byte pointer into the store, and includes its value regardless of [`Detail`].
+/// A zero-copy [`RangeAnswer`]. Each pair is an 8-byte pointer into the store, and includes its
+/// value regardless of [`Detail`].
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Selection {
     /// The store's revision.

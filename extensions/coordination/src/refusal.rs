@@ -6,7 +6,8 @@ use thiserror::Error;
 use crate::lease_id::LeaseId;
 use crate::revision::Revision;
 
-/// The reason for which the store rejected a request. The request changed nothing, and every replica returns the same reason.
+/// The reason for which the store rejected a request. The request changed nothing, and every
+/// replica returns the same reason.
 #[derive(Clone, PartialEq, Eq, Debug, Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Refusal {
@@ -47,8 +48,8 @@ pub enum Refusal {
     /// A transaction puts a key twice, or both puts and deletes a key.
     #[error("a transaction puts a key twice, or puts and deletes it")]
     ChangedTwice,
-    /// A transaction or a delete exceeds the read limits, which exist because every replica executes it. Other reads are
-    /// unlimited.
+    /// A transaction or a delete exceeds the read limits, which exist because every replica
+    /// executes it. Other reads are unlimited.
     #[error(
         "a delete or a transaction examines at most {keys_max} keys and returns at most {bytes_max} bytes; delete a larger range in \
          parts, such as by longer prefixes, and read it with a separate request"
@@ -65,8 +66,8 @@ pub enum Refusal {
         /// The maximum number of conditions, and of operations per branch.
         max: usize,
     },
-    /// The command would add data to a full store. Only a state machine that limits [`Store::size_bytes`](crate::Store::size_bytes)
-    /// returns this refusal.
+    /// The command would add data to a full store. Only a state machine that limits
+    /// [`Store::size_bytes`](crate::Store::size_bytes) returns this refusal.
     #[error(
         "the store has reached its quota: compact the history, delete keys, or raise the quota"
     )]

@@ -4,8 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The sequence number of a change to the store. A new store is at revision 1, and each request that changes a key increments the revision.
-/// All changes of a request share a revision.
+/// The sequence number of a change to the store. A new store is at revision 1, and each request
+/// that changes a key increments the revision. All changes of a request share a revision.
 #[derive(
     Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Serialize, Deserialize,
 )]

@@ -1,14 +1,17 @@
-//! The accounting of [`Store::size_bytes`](crate::Store::size_bytes): the memory that keys, history and leases take.
+//! The accounting of [`Store::size_bytes`](crate::Store::size_bytes): the memory that keys, history
+//! and leases take.
 //!
-//! The overheads approximate the allocations of a 64-bit build. They are constants, and not measured at run time, because replicas decide
-//! by the size whether to accept a write. **Replicas with different constants diverge**, so a change needs a new state machine version.
+//! The overheads approximate the allocations of a 64-bit build. They are constants, and not
+//! measured at run time, because replicas decide by the size whether to accept a write. **Replicas
+//! with different constants diverge**, so a change needs a new state machine version.
 
 use crate::command::Command;
 use crate::event::Event;
 use crate::key_value::KeyValue;
 use crate::transaction::{Operation, Transaction};
 
-/// Overhead of a current key: its entry in the map, its metadata, and the allocations of the key and the value.
+/// Overhead of a current key: its entry in the map, its metadata, and the allocations of the key
+/// and the value.
 const KEY_BYTES: u64 = 336;
 /// Overhead of attaching a key to a lease.
 const ATTACHMENT_BYTES: u64 = 80;
@@ -35,7 +38,8 @@ impl KeyValue {
 }
 
 impl Event {
-    /// Returns the accounted size of an event in the history. The new value counts as a current key, or with the event that replaces it.
+    /// Returns the accounted size of an event in the history. The new value counts as a current
+    /// key, or with the event that replaces it.
     pub(crate) fn size_bytes(&self) -> u64 {
         let replaced = self
             .before
@@ -46,10 +50,12 @@ impl Event {
 }
 
 impl Command {
-    /// Returns the maximum size of the keys, values and leases that the command adds to a store, with their overheads, in bytes.
+    /// Returns the maximum size of the keys, values and leases that the command adds to a store,
+    /// with their overheads, in bytes.
     ///
-    /// The result is 0 for a command that neither puts nor grants, so that a full store can accept such commands. A delete still adds
-    /// up to 176 bytes for each key to [`Store::size_bytes`](crate::Store::size_bytes), until the delete is compacted.
+    /// The result is 0 for a command that neither puts nor grants, so that a full store can accept
+    /// such commands. A delete still adds up to 176 bytes for each key to
+    /// [`Store::size_bytes`](crate::Store::size_bytes), until the delete is compacted.
     pub fn added_bytes_max(&self) -> u64 {
         match self {
             Self::Transaction(Transaction {

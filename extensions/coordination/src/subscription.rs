@@ -9,8 +9,9 @@ use crate::{Coordination, Error, Revision};
 
 /// A watch on a key range, active until it is dropped. See [`Coordination::watch`].
 ///
-/// Delivers every change exactly once and in order, with all changes of a revision together. A slow subscription delays neither writes nor
-/// other subscriptions. The changes come from the local member's applied state, which may lag.
+/// Delivers every change exactly once and in order, with all changes of a revision together. A slow
+/// subscription delays neither writes nor other subscriptions. The changes come from the local
+/// member's applied state, which may lag.
 #[derive(Debug)]
 pub struct Subscription {
     coordination: Coordination,
@@ -28,9 +29,10 @@ impl Subscription {
     /// Waits for the next changes. Cancel safe.
     ///
     /// # Errors
-    /// * [`Refusal::Compacted`](crate::Refusal::Compacted) if undelivered changes were compacted. Read the keys again, and watch from the
-    ///   revision after that read.
-    /// * [`Error::Node`] if the node has stopped. Watch on another member, from the revision after the last delivered revision.
+    /// * [`Refusal::Compacted`](crate::Refusal::Compacted) if undelivered changes were compacted.
+    ///   Read the keys again, and watch from the revision after that read.
+    /// * [`Error::Node`] if the node has stopped. Watch on another member, from the revision after
+    ///   the last delivered revision.
     pub async fn next(&mut self) -> Result<Changes, Error> {
         select! {
             biased;
@@ -39,7 +41,8 @@ impl Subscription {
         }
     }
 
-    /// Returns the revision up to which all changes were delivered, or `None` while changes are pending.
+    /// Returns the revision up to which all changes were delivered, or `None` while changes are
+    /// pending.
     pub fn progress(&self) -> Option<Revision> {
         self.watch.progress()
     }

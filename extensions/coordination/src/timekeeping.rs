@@ -1,10 +1,13 @@
-//! Background tasks that run alongside a node: [`keep_time`] advances the lease clock, and [`compact_periodically`] compacts the history.
+//! Background tasks that run alongside a node: [`keep_time`] advances the lease clock, and
+//! [`compact_periodically`] compacts the history.
 //!
 //! The lease clock cannot use the node's timers, for 3 reasons:
 //!
-//! * A timer is due in log time, which may jump when wall clocks differ. A lease would then end early.
+//! * A timer is due in log time, which may jump when wall clocks differ. A lease would then end
+//!   early.
 //! * Log time advances while there is no leader, and the lease clock must stand still then.
-//! * A store that measures time records no log time, so a due time cannot be derived from a snapshot.
+//! * A store that measures time records no log time, so a due time cannot be derived from a
+//!   snapshot.
 //!
 //! The store's timer only ends the leases that have already expired by the lease clock.
 
@@ -22,8 +25,9 @@ pub(crate) const HISTORY_RETENTION: Duration = Duration::from_secs(5 * 60);
 /// Read level for this member's applied state, without contacting other members.
 const LOCAL_READ: ReadLevel = ReadLevel::AtLeast(Index::ZERO);
 
-/// Advances the lease clock until the node stops. [`Coordination`](crate::Coordination) runs this task for its node. Without `Coordination`,
-/// **at least 1 node must run it**, and preferably every node. Otherwise leases do not expire on time.
+/// Advances the lease clock until the node stops. [`Coordination`](crate::Coordination) runs this
+/// task for its node. Without `Coordination`, **at least 1 node must run it**, and preferably every
+/// node. Otherwise leases do not expire on time.
 ///
 /// ```no_run
 /// # use quorate_coordination::{Store, keep_time};
@@ -32,9 +36,10 @@ const LOCAL_READ: ReadLevel = ReadLevel::AtLeast(Index::ZERO);
 /// # }
 /// ```
 ///
-/// The leader advances the clock for the whole cluster, and a follower takes over if the leader does not. Nothing is proposed while there are
-/// no leases. The task keeps the node alive: call [`Node::shutdown`], or abort the task. Propose [`Command::MEASURE`] before the first
-/// grant, or the first lease initially counts log time.
+/// The leader advances the clock for the whole cluster, and a follower takes over if the leader
+/// does not. Nothing is proposed while there are no leases. The task keeps the node alive: call
+/// [`Node::shutdown`], or abort the task. Propose [`Command::MEASURE`] before the first grant, or
+/// the first lease initially counts log time.
 pub async fn keep_time<D: 'static>(node: Node<Store, D>) {
     let mut ticker = Ticker::default();
     let start = Instant::now();
@@ -52,10 +57,12 @@ pub async fn keep_time<D: 'static>(node: Node<Store, D>) {
     }
 }
 
-/// The logic of [`keep_time`] without a clock or a node, for custom state machines that contain a [`Store`].
+/// The logic of [`keep_time`] without a clock or a node, for custom state machines that contain a
+/// [`Store`].
 #[derive(Default, Debug)]
 pub struct Ticker {
-    /// The last reading of the lease clock, and the local time at which this member first saw that reading.
+    /// The last reading of the lease clock, and the local time at which this member first saw that
+    /// reading.
     seen: Option<(u64, Duration)>,
     /// The command that the last poll returned.
     proposed: Option<ProposedTick>,
@@ -72,8 +79,8 @@ struct ProposedTick {
 impl ProposedTick {
     /// Returns the part of the command's latency that counts towards the next wait.
     ///
-    /// A lease that was renewed while the command was in flight loses both the command's advance and this time. Its margin is 1 step, so
-    /// the sum must not exceed 1 step.
+    /// A lease that was renewed while the command was in flight loses both the command's advance
+    /// and this time. Its margin is 1 step, so the sum must not exceed 1 step.
     fn counted_latency(self, clock: LeaseClock, now: Duration) -> Duration {
         let advance_ms = clock.now_ms.saturating_sub(self.since_ms);
         if advance_ms == 0 || advance_ms > self.waited_ms {
@@ -85,13 +92,16 @@ impl ProposedTick {
 }
 
 impl Ticker {
-    /// Polling interval. The lease clock advances at this interval while a lease is about to expire, and every 500 ms otherwise.
+    /// Polling interval. The lease clock advances at this interval while a lease is about to
+    /// expire, and every 500 ms otherwise.
     pub const EVERY: Duration = Duration::from_millis(100);
 
-    /// Polls the ticker with this member's [`Store::lease_clock`]. `now` is the member's monotonic clock, read after the store. With a
-    /// leaderless engine, pass `true` for `leads` on every member.
+    /// Polls the ticker with this member's [`Store::lease_clock`]. `now` is the member's monotonic
+    /// clock, read after the store. With a leaderless engine, pass `true` for `leads` on every
+    /// member.
     ///
-    /// If a command is returned, propose it and poll again when the request completes. Otherwise poll again after [`EVERY`](Self::EVERY).
+    /// If a command is returned, propose it and poll again when the request completes. Otherwise
+    /// poll again after [`EVERY`](Self::EVERY).
     pub fn look(
         &mut self,
         clock: Option<LeaseClock>,
@@ -139,7 +149,8 @@ pub(crate) async fn compact_periodically<D: 'static>(node: Node<Store, D>, reten
             continue;
         };
         if let Some(before) = before.replace(newest).filter(|before| *before > compacted) {
-            // The command is rejected if another member has just compacted. After a failure, the next iteration compacts.
+            // The command is rejected if another member has just compacted. After a failure, the
+            // next iteration compacts.
             let _ = node.propose(Command::Compact(before)).await;
         }
     }

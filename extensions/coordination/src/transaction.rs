@@ -14,8 +14,8 @@ use crate::lease_id::LeaseId;
 use crate::range_query::{RangeAnswer, RangeQuery};
 use crate::revision::Revision;
 
-/// An atomic, isolated request that evaluates conditions and executes the matching branch of operations. Each operation sees the writes of
-/// the earlier operations.
+/// An atomic, isolated request that evaluates conditions and executes the matching branch of
+/// operations. Each operation sees the writes of the earlier operations.
 ///
 /// ```
 /// use quorate_coordination::{Condition, Put, Transaction};
@@ -41,8 +41,8 @@ pub enum Operation {
     Put(Put),
     /// Deletes keys.
     Delete(Delete),
-    /// Starts a nested transaction. The operations of its success branch follow, then those of its failure branch. The flat encoding
-    /// prevents client input from overflowing the stack.
+    /// Starts a nested transaction. The operations of its success branch follow, then those of its
+    /// failure branch. The flat encoding prevents client input from overflowing the stack.
     Transaction {
         /// The conditions, all evaluated against the state before the outermost transaction.
         conditions: Vec<Condition>,
@@ -79,7 +79,8 @@ pub struct Delete {
 }
 
 impl Transaction {
-    /// Creates an empty transaction. Without conditions, the operations added by [`then`](Self::then) are executed.
+    /// Creates an empty transaction. Without conditions, the operations added by
+    /// [`then`](Self::then) are executed.
     pub fn new() -> Self {
         Self::default()
     }
@@ -105,14 +106,16 @@ impl Transaction {
         self
     }
 
-    /// Adds a nested transaction to the success branch. The nested conditions see the state before the outermost transaction.
+    /// Adds a nested transaction to the success branch. The nested conditions see the state before
+    /// the outermost transaction.
     #[must_use]
     pub fn then_transaction(mut self, inner: Self) -> Self {
         inner.append_to(&mut self.success);
         self
     }
 
-    /// Adds a nested transaction to the failure branch. The nested conditions see the state before the outermost transaction.
+    /// Adds a nested transaction to the failure branch. The nested conditions see the state before
+    /// the outermost transaction.
     #[must_use]
     pub fn otherwise_transaction(mut self, inner: Self) -> Self {
         inner.append_to(&mut self.failure);
@@ -216,7 +219,8 @@ impl From<Delete> for Operation {
 /// The response to a [`Transaction`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct TransactionAnswer {
-    /// The store's revision after the transaction, which is the revision of the transaction's changes, if any.
+    /// The store's revision after the transaction, which is the revision of the transaction's
+    /// changes, if any.
     pub revision: Revision,
     /// Whether all conditions held.
     pub succeeded: bool,

@@ -20,7 +20,8 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(60);
 const WARN_INTERVAL: Duration = Duration::from_secs(5);
 const RESOLVE_BACKOFF: Duration = Duration::from_millis(200);
 
-/// Returns the seeds normalized, sorted and deduplicated. An item may be a comma-separated list, as in an environment variable.
+/// Returns the seeds normalized, sorted and deduplicated. An item may be a comma-separated list, as
+/// in an environment variable.
 pub(crate) fn seeds(
     given: impl IntoIterator<Item = impl AsRef<str>>,
 ) -> Result<Vec<String>, DiscoveryError> {
@@ -45,7 +46,8 @@ pub(crate) fn seeds(
     Ok(seeds)
 }
 
-/// Returns the address at which other machines reach a socket bound to `local`, both resolved and as the `host:port` to advertise.
+/// Returns the address at which other machines reach a socket bound to `local`, both resolved and
+/// as the `host:port` to advertise.
 pub(crate) async fn advertised_address(
     local: SocketAddr,
     advertised: Option<&str>,
@@ -60,7 +62,8 @@ pub(crate) async fn advertised_address(
     loop {
         let endpoint = match &advertised {
             Some(address) => match resolve(address, local).await.first().copied() {
-                // On Debian, a host's own name resolves locally to a loopback address, which other machines cannot use.
+                // On Debian, a host's own name resolves locally to a loopback address, which other
+                // machines cannot use.
                 Some(resolved) if resolved.ip().is_loopback() && !local.ip().is_loopback() => {
                     ip_towards(seeds, local)
                         .await
@@ -137,7 +140,8 @@ async fn ip_towards(seeds: &[String], local: SocketAddr) -> Option<IpAddr> {
             );
         }
     }
-    // A host's own name may resolve to loopback, and may be the only name that resolves yet. Accept loopback only once all seeds resolve.
+    // A host's own name may resolve to loopback, and may be the only name that resolves yet. Accept
+    // loopback only once all seeds resolve.
     found
         .into_iter()
         .map(|ip| ip.to_canonical())
@@ -154,8 +158,8 @@ async fn resolve(address: &str, local: SocketAddr) -> Vec<SocketAddr> {
     usable(lookup(address).await, local)
 }
 
-/// Returns the addresses that a socket bound to `local` can send to. Returns a single address family, so that a dual-stack machine does not
-/// count twice.
+/// Returns the addresses that a socket bound to `local` can send to. Returns a single address
+/// family, so that a dual-stack machine does not count twice.
 fn usable(mut found: Vec<SocketAddr>, local: SocketAddr) -> Vec<SocketAddr> {
     // A socket at `[::]` also sends over IPv4.
     if local.is_ipv4() || !local.ip().is_unspecified() || found.iter().any(SocketAddr::is_ipv6) {

@@ -24,8 +24,9 @@ use crate::version_vector::Version;
 
 /// Interval between `Hello` messages to seeds without a known live machine.
 const HELLO_INTERVAL: Duration = Duration::from_millis(300);
-/// Delay between reaching a majority of the seeds and proposing a new cluster. The seed machines may have lost their data while the cluster
-/// still runs elsewhere. The delay lets that cluster's members resolve the seeds and contact them.
+/// Delay between reaching a majority of the seeds and proposing a new cluster. The seed machines
+/// may have lost their data while the cluster still runs elsewhere. The delay lets that cluster's
+/// members resolve the seeds and contact them.
 const BOOTSTRAP_DELAY: Duration = Duration::from_millis(2500);
 /// Interval between requests for the bootstrap decision, and between join requests.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(250);
@@ -125,7 +126,8 @@ impl Agent {
         agent
     }
 
-    /// Returns the persistent state. The caller must save it before sending the datagrams from [`take_outbox`](Self::take_outbox).
+    /// Returns the persistent state. The caller must save it before sending the datagrams from
+    /// [`take_outbox`](Self::take_outbox).
     pub(crate) const fn state(&self) -> &State {
         &self.state
     }
@@ -205,7 +207,8 @@ impl Agent {
         }
     }
 
-    /// Makes gossip prefer this process over a clone of its data. Call only while a quorum accepts the local node, which identifies the original.
+    /// Makes gossip prefer this process over a clone of its data. Call only while a quorum accepts
+    /// the local node, which identifies the original.
     pub(crate) fn supersede_clone(&mut self) {
         self.gossip.supersede_clone();
         self.state.start = self.gossip.me().version.start;
@@ -274,7 +277,8 @@ impl Agent {
             }
             let to = leader_machine.unwrap_or(&members[self.rng.random_range(0..members.len())]);
             if self.state.initial.is_none() {
-                // Ask for the bootstrap decision first, because this machine may be an initial member.
+                // Ask for the bootstrap decision first, because this machine may be an initial
+                // member.
                 self.wait_reason =
                     Some("the members have not admitted this machine yet".to_owned());
                 return self.send(now, vec![(to.id, Message::Ask)], None);
@@ -321,7 +325,8 @@ impl Agent {
         }
     }
 
-    /// Returns the reason for which no empty cluster may be bootstrapped, if any: data exists, or the operator has said that it will.
+    /// Returns the reason for which no empty cluster may be bootstrapped, if any: data exists, or
+    /// the operator has said that it will.
     fn objection_to_bootstrap(&self, alive: &[Machine]) -> Option<String> {
         if let Some((node, address)) = alive.iter().find_map(|it| Some((it.node?, &it.address))) {
             return Some(format!(
@@ -342,7 +347,8 @@ impl Agent {
         ))
     }
 
-    /// Copies the bootstrap vote and decision into the persistent state, and queues `outbox`. Replies to `sender` go to its source address.
+    /// Copies the bootstrap vote and decision into the persistent state, and queues `outbox`.
+    /// Replies to `sender` go to its source address.
     fn send(&mut self, now: Duration, outbox: Outbox, sender: Option<(MachineId, SocketAddr)>) {
         self.state.vote.clone_from(self.bootstrap.vote());
         if self.state.initial.is_none() && self.bootstrap.decided().is_some() {
@@ -434,7 +440,8 @@ impl Agent {
                 let outbox = self.bootstrap.receive(machine, message, self.rng.random());
                 self.send(now, outbox, Some((machine, from)));
             }
-            // The sender takes this machine for a member of its own cluster that previously had this address.
+            // The sender takes this machine for a member of its own cluster that previously had
+            // this address.
             Datagram::Join(request) if self.gossip.is_foreign_machine(request.machine) => {}
             Datagram::Join(request) => {
                 let last_node = request.last_node.max(self.state.last_node);
@@ -489,7 +496,8 @@ impl Agent {
         let alive: Vec<_> = alive
             .filter_map(|machine| Some((machine.node?.0, machine.address)))
             .collect();
-        // If moves are not followed, gossip only supplies the addresses that an adopted cluster lacks.
+        // If moves are not followed, gossip only supplies the addresses that an adopted cluster
+        // lacks.
         let fallback = if self.is_adopted() {
             alive.clone()
         } else {
@@ -518,17 +526,20 @@ impl Agent {
     }
 }
 
-/// The adoption of a cluster that discovery has not bootstrapped: a restored cluster, or a cluster that began with a member list.
+/// The adoption of a cluster that discovery has not bootstrapped: a restored cluster, or a cluster
+/// that began with a member list.
 ///
-/// A machine of such a cluster takes its node ID from its log. Its gossip names no cluster until the node reports the log's cluster ID,
-/// from which the machine derives the gossip ID. So the members of a cluster agree without a vote, and 2 restores of the same backup differ.
+/// A machine of such a cluster takes its node ID from its log. Its gossip names no cluster until
+/// the node reports the log's cluster ID, from which the machine derives the gossip ID. So the
+/// members of a cluster agree without a vote, and 2 restores of the same backup differ.
 impl Agent {
     /// Returns true while the machine has a log, but does not know the log's cluster ID.
     const fn is_adopting(&self) -> bool {
         self.state.node.is_some() && self.state.initial.is_none()
     }
 
-    /// Returns true if the machine's cluster is not the result of a bootstrap that the machine knows of.
+    /// Returns true if the machine's cluster is not the result of a bootstrap that the machine
+    /// knows of.
     fn is_adopted(&self) -> bool {
         self.state
             .initial
@@ -589,8 +600,8 @@ impl Agent {
         self.gossip.broadcast();
     }
 
-    /// Takes the cluster's age from the other members. Also takes their gossip ID in place of a derived ID, because a member of a
-    /// bootstrapped cluster may have lost its state file.
+    /// Takes the cluster's age from the other members. Also takes their gossip ID in place of a
+    /// derived ID, because a member of a bootstrapped cluster may have lost its state file.
     fn learn_origin(&mut self, machines: &[Machine]) {
         let own = self.origin();
         let origin_of = |machine: &Machine| {

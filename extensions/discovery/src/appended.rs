@@ -2,8 +2,9 @@
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// An optional value at the very end of a datagram or of the state file. Version 0.1.1 ignores bytes after the fields that it knows. Its
-/// own encodings end before this field, which then decodes as `None`.
+/// An optional value at the very end of a datagram or of the state file. Version 0.1.1 ignores
+/// bytes after the fields that it knows. Its own encodings end before this field, which then
+/// decodes as `None`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Appended<T>(pub(crate) Option<T>);
 

@@ -10,7 +10,8 @@ pub struct Assignment {
     pub node: NodeId,
     /// The initial members, to pass to [`Node::builder`](node::Node::builder).
     pub members: Vec<NodeId>,
-    /// Whether the node was added to an existing cluster, and must start with [`join`](node::Builder::join).
+    /// Whether the node was added to an existing cluster, and must start with
+    /// [`join`](node::Builder::join).
     pub joins: bool,
     /// The members and their addresses, to pass to the transport.
     pub peers: Vec<(NodeId, String)>,

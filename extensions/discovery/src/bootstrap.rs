@@ -1,8 +1,9 @@
 //! [`Bootstrap`]: single-decree Paxos, by which the machines agree on the initial members of their cluster.
 //!
-//! Gossip supplies the acceptors, and the machine with the longest uptime proposes. Safety rests only on the votes, which each machine saves
-//! before sending. A quorum is any `expected` machines that include the machines at a majority of the seeds. Any 2 quorums therefore
-//! intersect, regardless of how many machines are started.
+//! Gossip supplies the acceptors, and the machine with the longest uptime proposes. Safety rests
+//! only on the votes, which each machine saves before sending. A quorum is any `expected` machines
+//! that include the machines at a majority of the seeds. Any 2 quorums therefore intersect,
+//! regardless of how many machines are started.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -56,7 +57,8 @@ pub(crate) enum Message {
 /// A machine that could become an initial member.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Candidate {
-    /// The machine's start time on its own wall clock. A wrong clock is safe: it only changes which machine is preferred.
+    /// The machine's start time on its own wall clock. A wrong clock is safe: it only changes which
+    /// machine is preferred.
     pub(crate) started_at: u64,
     pub(crate) machine: MachineId,
     pub(crate) address: String,
@@ -151,7 +153,8 @@ impl Bootstrap {
         (self.decided, self.proposal) = (Some(cluster), None);
     }
 
-    /// Resends messages, or starts a ballot if this machine has the longest uptime. `random` supplies the backoff and a new cluster's ID.
+    /// Resends messages, or starts a ballot if this machine has the longest uptime. `random`
+    /// supplies the backoff and a new cluster's ID.
     pub(crate) fn tick(&mut self, now: Duration, view: &View, random: u64) -> Outbox {
         if self.is_preempted {
             // A random backoff prevents dueling proposers.
@@ -275,8 +278,8 @@ impl Bootstrap {
             .filter(|proposal| proposal.ballot == ballot)
     }
 
-    /// Starts phase 2 once a quorum has promised. Proposes the value accepted with the highest ballot, or else the best candidates
-    /// that have promised.
+    /// Starts phase 2 once a quorum has promised. Proposes the value accepted with the highest
+    /// ballot, or else the best candidates that have promised.
     fn on_promise(&mut self, random: u64) -> Outbox {
         let Some(proposal) = &mut self.proposal else {
             return Vec::new();
@@ -390,7 +393,8 @@ impl Proposal {
 }
 
 impl View {
-    /// Chooses up to `voters` of the eligible candidates: from as many zones as possible, and otherwise those with the longest uptime.
+    /// Chooses up to `voters` of the eligible candidates: from as many zones as possible, and
+    /// otherwise those with the longest uptime.
     fn best(&self, voters: usize, is_eligible: impl Fn(MachineId) -> bool) -> Vec<&Candidate> {
         let mut candidates: Vec<&Candidate> = self
             .candidates

@@ -72,11 +72,11 @@ pub(crate) enum JoinOutcome {
 pub(crate) const BYTES_MAX: usize = 65_507;
 const NONCE_BYTES: usize = 24;
 
-/// Authenticated encryption of datagrams, with a key derived from the cluster's secret and name. Without a secret, the key is public and only
-/// separates clusters.
+/// Authenticated encryption of datagrams, with a key derived from the cluster's secret and name.
+/// Without a secret, the key is public and only separates clusters.
 ///
-/// The keys are derived for each datagram, so that a reload of the secret takes effect at once. The current secret encrypts, and every accepted
-/// secret decrypts.
+/// The keys are derived for each datagram, so that a reload of the secret takes effect at once. The
+/// current secret encrypts, and every accepted secret decrypts.
 pub(crate) struct Cipher {
     purpose: String,
     secret: Option<Secret>,
@@ -113,7 +113,8 @@ impl Cipher {
         Some([&nonce[..], &ciphertext].concat())
     }
 
-    /// Decrypts and decodes a datagram. Returns `None` if the cluster name or secret differs, or the bytes are not a valid datagram.
+    /// Decrypts and decodes a datagram. Returns `None` if the cluster name or secret differs, or
+    /// the bytes are not a valid datagram.
     pub(crate) fn decrypt(&self, ciphertext: &[u8]) -> Option<Datagram> {
         let (nonce, ciphertext) = ciphertext.split_first_chunk::<NONCE_BYTES>()?;
         let body = self

@@ -1,4 +1,5 @@
-//! The lasting faults that gossip shows, as conditions of the health model, and the explanation of a machine's wait.
+//! The lasting faults that gossip shows, as conditions of the health model, and the explanation of
+//! a machine's wait.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -10,7 +11,8 @@ use node::approximate;
 use crate::agent::Agent;
 use crate::machine::Machine;
 
-/// Time for which a condition must hold before it is reported. Gossip needs a few seconds to settle after a start.
+/// Time for which a condition must hold before it is reported. Gossip needs a few seconds to settle
+/// after a start.
 pub(crate) const REPORT_AFTER: Duration = Duration::from_secs(5);
 /// Maximum number of addresses in a message.
 const LISTED_MAX: usize = 5;
@@ -46,7 +48,8 @@ impl Debounce {
 #[derive(Clone, Debug)]
 pub(crate) struct SeedName {
     pub(crate) name: String,
-    /// Whether the seed has only addresses that the gossip socket cannot send to, because their IP version differs.
+    /// Whether the seed has only addresses that the gossip socket cannot send to, because their IP
+    /// version differs.
     pub(crate) has_other_ip_version: bool,
 }
 
@@ -103,7 +106,8 @@ pub(crate) fn waiting_for(
     Some(parts.join("; "))
 }
 
-/// Describes the seeds at which no machine is known. The text is empty if machines respond at all seeds.
+/// Describes the seeds at which no machine is known. The text is empty if machines respond at all
+/// seeds.
 fn silent_seeds(agent: &Agent, names: &[SeedName]) -> String {
     let mut silent = Vec::new();
     let mut unresolved = Vec::new();
@@ -235,7 +239,8 @@ impl Cluster {
     }
 }
 
-/// Returns a condition if this machine's numbers of expected machines and voters differ from the most common numbers.
+/// Returns a condition if this machine's numbers of expected machines and voters differ from the
+/// most common numbers.
 fn differing_settings(agent: &Agent, machines: &[Machine]) -> Option<Condition> {
     let mut addresses: BTreeMap<(usize, usize), Vec<String>> = BTreeMap::new();
     for machine in machines {

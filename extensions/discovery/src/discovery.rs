@@ -30,8 +30,8 @@ use crate::seeds::Seeds;
 use crate::state_file::{State, StateFile};
 use crate::stopping::awaits_handover;
 
-/// A handle to the background tasks that discover the other machines and assign this machine's node. The tasks run until the last clone is
-/// dropped.
+/// A handle to the background tasks that discover the other machines and assign this machine's
+/// node. The tasks run until the last clone is dropped.
 #[derive(Clone, Debug)]
 pub struct Discovery(Arc<Shared>);
 
@@ -65,14 +65,18 @@ const REQUESTS_MAX: usize = 64;
 impl DiscoveryConfig {
     /// Starts discovery.
     ///
-    /// * `seeds` are the addresses of some machines of the cluster, and must be the same list on each machine. 3 seeds are recommended,
-    ///   because bootstrapping requires machines at a majority of the seeds.
-    /// * `listen` is the UDP address of this machine. The node must listen for TCP connections on the same address and port.
-    /// * `directory` holds the state file `discovery`. Use the directory of the node's log, so that both are lost together. If the
-    ///   directory holds a log that discovery has not assigned, such as a restored log, the machine keeps that log's node ID.
+    /// * `seeds` are the addresses of some machines of the cluster, and must be the same list on
+    ///   each machine. 3 seeds are recommended, because bootstrapping requires machines at a
+    ///   majority of the seeds.
+    /// * `listen` is the UDP address of this machine. The node must listen for TCP connections on
+    ///   the same address and port.
+    /// * `directory` holds the state file `discovery`. Use the directory of the node's log, so that
+    ///   both are lost together. If the directory holds a log that discovery has not assigned, such
+    ///   as a restored log, the machine keeps that log's node ID.
     ///
     /// # Errors
-    /// [`DiscoveryError`] names an invalid option or address, or a file or port that cannot be used.
+    /// [`DiscoveryError`] names an invalid option or address, or a file or port that cannot be
+    /// used.
     pub async fn start(
         self,
         cluster: &str,
@@ -183,7 +187,8 @@ impl DiscoveryConfig {
 }
 
 impl Discovery {
-    /// Waits without a timeout until this machine is assigned a node in the cluster. After a restart, returns the saved assignment within 1 s.
+    /// Waits without a timeout until this machine is assigned a node in the cluster. After a
+    /// restart, returns the saved assignment within 1 s.
     ///
     /// # Errors
     /// [`DiscoveryError`] if the machine's state cannot be saved.
@@ -214,28 +219,32 @@ impl Discovery {
             .ok_or_else(|| DiscoveryError("discovery has ended with its runtime".into()))
     }
 
-    /// Returns what this machine waits for, with the remedy, or `None` if it does not wait. Show the text on a status page until
-    /// [`assignment`](Self::assignment) returns. The log repeats it every 10 s.
+    /// Returns what this machine waits for, with the remedy, or `None` if it does not wait. Show
+    /// the text on a status page until [`assignment`](Self::assignment) returns. The log repeats it
+    /// every 10 s.
     pub fn waiting_for(&self) -> Option<String> {
         self.0.waiting_for.borrow().clone()
     }
 
-    /// Returns the machines known through gossip, including this machine. The information may be stale.
+    /// Returns the machines known through gossip, including this machine. The information may be
+    /// stale.
     pub fn machines(&self) -> Vec<Machine> {
         self.0.machines.borrow().clone()
     }
 
-    /// Returns gauges in Prometheus' text format, for the status page's option `metrics`: the number of machines by state, and the time for
-    /// which each member has been suspected. With the feature `metrics`, the service's exporter has the same gauges.
+    /// Returns gauges in Prometheus' text format, for the status page's option `metrics`: the
+    /// number of machines by state, and the time for which each member has been suspected. With the
+    /// feature `metrics`, the service's exporter has the same gauges.
     pub fn metrics_text(&self) -> String {
         gauges::render(&self.0.cluster, &self.0.machines.borrow())
     }
 
     /// Starts the autopilot for `node`. Call this on every machine, after the node has started.
     ///
-    /// Every node dials members at their new addresses, and adds the faults that gossip shows to its health checks. The leader also adds
-    /// machines that request to join, chooses the voters, and replaces dead members if [`DiscoveryConfig::replace_after`] is set. Each step
-    /// is logged with its reason. A panic in discovery stops the node.
+    /// Every node dials members at their new addresses, and adds the faults that gossip shows to
+    /// its health checks. The leader also adds machines that request to join, chooses the voters,
+    /// and replaces dead members if [`DiscoveryConfig::replace_after`] is set. Each step is logged
+    /// with its reason. A panic in discovery stops the node.
     pub async fn follow<S: StateMachine, D>(&self, node: &Node<S, D>) {
         let (requests, request_receiver) = mpsc::channel(REQUESTS_MAX);
         let Shared {
@@ -268,12 +277,14 @@ impl Discovery {
         }
     }
 
-    /// Prepares the exit of this process. Call it on a termination signal, and then shut `node` down. Returns within 10 s.
+    /// Prepares the exit of this process. Call it on a termination signal, and then shut `node`
+    /// down. Returns within 10 s.
     ///
-    /// If the node is a voter and a standby runs, waits until the leader has moved the vote to a standby. Otherwise the node stays a voter, and
-    /// the leader moves the vote as soon as a standby has caught up, unless the machine has restarted by then. The number of voters never
-    /// changes, so the call suits a restart as well as a replacement. With [`DiscoveryConfig::leave_on_stop`], a node without a vote is
-    /// also removed.
+    /// If the node is a voter and a standby runs, waits until the leader has moved the vote to a
+    /// standby. Otherwise the node stays a voter, and the leader moves the vote as soon as a
+    /// standby has caught up, unless the machine has restarted by then. The number of voters never
+    /// changes, so the call suits a restart as well as a replacement. With
+    /// [`DiscoveryConfig::leave_on_stop`], a node without a vote is also removed.
     pub async fn prepare_stop<S: StateMachine, D>(&self, node: &Node<S, D>) {
         let Shared {
             commands,
@@ -309,8 +320,9 @@ impl Discovery {
         }
     }
 
-    /// Removes this machine's node from the membership, and notifies the other machines, so that they do not suspect it after it exits. A
-    /// standby is promoted in its place. If the machine is restarted, it joins as a learner.
+    /// Removes this machine's node from the membership, and notifies the other machines, so that
+    /// they do not suspect it after it exits. A standby is promoted in its place. If the machine is
+    /// restarted, it joins as a learner.
     ///
     /// # Errors
     /// The errors of [`Node::remove`]. After an error, the machine has not left.
@@ -323,7 +335,8 @@ impl Discovery {
     }
 }
 
-/// Waits for the tasks of discovery. If a task panics, aborts the other tasks and publishes the cause.
+/// Waits for the tasks of discovery. If a task panics, aborts the other tasks and publishes the
+/// cause.
 async fn supervise(mut tasks: JoinSet<()>, assigned: watch::Sender<AssignmentState>) {
     while let Some(ended) = tasks.join_next().await {
         if let Err(error) = ended

@@ -43,13 +43,15 @@ pub(crate) enum Command {
         machine: MachineId,
         outcome: JoinOutcome,
     },
-    /// Reports the node's membership state, whether the node is connected to a quorum of voters, and its cluster ID.
+    /// Reports the node's membership state, whether the node is connected to a quorum of voters,
+    /// and its cluster ID.
     Presence {
         presence: Presence,
         reaches_quorum: bool,
         cluster_id: Option<ClusterId>,
     },
-    /// Reports that the node has removed itself. The driver replies after notifying the other machines.
+    /// Reports that the node has removed itself. The driver replies after notifying the other
+    /// machines.
     Leave(oneshot::Sender<()>),
     /// Requests this machine's assignment, with the currently known addresses.
     Assignment(oneshot::Sender<Option<Assignment>>),
@@ -133,7 +135,8 @@ impl Driver {
                 return;
             }
             self.send().await;
-            // A change of this machine is published before the next command, so `machines` never contradicts `assignment`.
+            // A change of this machine is published before the next command, so `machines` never
+            // contradicts `assignment`.
             let version = self.agent.gossip().me().version;
             if version != published_version || published.elapsed() >= PUBLISH_INTERVAL {
                 (published, published_version) = (Instant::now(), version);
@@ -248,8 +251,9 @@ impl Driver {
         }
     }
 
-    /// Saves the state if it has changed. Votes and the assignment must be durable before they are used. Later changes affect only addresses,
-    /// so an assigned machine continues if saving fails, for example on a full disk.
+    /// Saves the state if it has changed. Votes and the assignment must be durable before they are
+    /// used. Later changes affect only addresses, so an assigned machine continues if saving fails,
+    /// for example on a full disk.
     async fn save(&mut self) -> Result<(), DiscoveryError> {
         if *self.agent.state() == self.saved {
             self.save_failure = None;

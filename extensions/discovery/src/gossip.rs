@@ -1,8 +1,10 @@
 //! [`Gossip`]: disseminates each machine's [`Record`] and detects failed machines. *Patterns of Distributed Systems*, "Gossip Dissemination".
 //!
-//! Failure detection uses SWIM, from the crate `foca`: each machine probes the other machines round-robin, and falls back to indirect probes.
-//! Records spread by anti-entropy: 2 machines compare digests of their [`VersionVector`]s, then the vectors, and then send the missing
-//! records. While nothing changes, the traffic per machine is independent of the number of machines.
+//! Failure detection uses SWIM, from the crate `foca`: each machine probes the other machines
+//! round-robin, and falls back to indirect probes. Records spread by anti-entropy: 2 machines
+//! compare digests of their [`VersionVector`]s, then the vectors, and then send the missing
+//! records. While nothing changes, the traffic per machine is independent of the number of
+//! machines.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -28,11 +30,12 @@ use crate::version_vector::VersionVector;
 pub(crate) enum GossipMessage {
     /// A SWIM message in foca's encoding.
     Swim(Vec<u8>),
-    /// A digest of the versions of the records that the sender disseminates. A receiver with a different digest responds with `Versions`.
-    /// The message also carries profiles, because version 0.1.1 would log a warning about any new kind of message.
+    /// A digest of the versions of the records that the sender disseminates. A receiver with a
+    /// different digest responds with `Versions`. The message also carries profiles, because
+    /// version 0.1.1 would log a warning about any new kind of message.
     Digest(u32, Appended<ProfileMessage>),
-    /// The sender's version vector. The receiver sends the records that the sender lacks. Unless `is_response` is set, a receiver that lacks
-    /// records also responds with its own vector.
+    /// The sender's version vector. The receiver sends the records that the sender lacks. Unless
+    /// `is_response` is set, a receiver that lacks records also responds with its own vector.
     Versions {
         versions: VersionVector,
         #[serde(rename = "is_answer")]
@@ -49,19 +52,23 @@ const EXCHANGE_INTERVAL: Duration = Duration::from_millis(200);
 const RECORDS_MAX: usize = 8;
 /// Maximum number of records per exchange. Remaining records follow in later exchanges.
 const EXCHANGED_MAX: usize = 8 * RECORDS_MAX;
-/// Maximum number of SWIM announcements per exchange, to machines that are known only by their records.
+/// Maximum number of SWIM announcements per exchange, to machines that are known only by their
+/// records.
 const ANNOUNCED_MAX: usize = 3;
 /// Maximum number of profile requests per exchange.
 const PROFILE_REQUESTS_MAX: usize = 3;
-/// Time for which the record of a machine that has left is still disseminated after the machine falls silent.
+/// Time for which the record of a machine that has left is still disseminated after the machine
+/// falls silent.
 const LEFT_SPREAD_MAX: Duration = Duration::from_secs(60);
-/// Extra time for which the record of a dead machine with a reused address is kept, after all machines have stopped disseminating it.
-/// A machine that dropped the record too early would receive it again and treat the dead machine as alive.
+/// Extra time for which the record of a dead machine with a reused address is kept, after all
+/// machines have stopped disseminating it. A machine that dropped the record too early would
+/// receive it again and treat the dead machine as alive.
 const TOMBSTONE_RETENTION: Duration = Duration::from_secs(30);
 /// Duration of silence after which a machine's record is dropped.
 pub(crate) const FORGET_AFTER: Duration = Duration::from_secs(3600);
 
-/// Minimum interval at which 2 processes with the same data that both reach a quorum supersede each other.
+/// Minimum interval at which 2 processes with the same data that both reach a quorum supersede each
+/// other.
 const SUPERSEDE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The failure detector and record store of a single machine. Does no I/O.
@@ -74,11 +81,13 @@ pub(crate) struct Gossip {
     records: Records,
     /// The profiles of the other machines that have a record.
     profiles: BTreeMap<MachineId, VersionedProfile>,
-    /// For each machine that SWIM does not report as alive, the time since which it has been silent.
+    /// For each machine that SWIM does not report as alive, the time since which it has been
+    /// silent.
     silent: BTreeMap<MachineId, Duration>,
     /// The ID of the cluster that this machine belongs to or is about to join.
     cluster: Option<u64>,
-    /// The highest start counter of another process with this machine's data. Cleared when this machine supersedes the clone.
+    /// The highest start counter of another process with this machine's data. Cleared when this
+    /// machine supersedes the clone.
     clone_start: Option<u64>,
     /// No clone is superseded before this time.
     supersede_at: Duration,
@@ -137,7 +146,8 @@ impl Gossip {
         self.swim.identity()
     }
 
-    /// Applies `change` to this machine's record, and increments the record's version if the record changed.
+    /// Applies `change` to this machine's record, and increments the record's version if the record
+    /// changed.
     pub(crate) fn update_own_record(&mut self, change: impl FnOnce(&mut Record)) {
         let before = self.me.clone();
         change(&mut self.me);
@@ -152,7 +162,8 @@ impl Gossip {
         &self.profile
     }
 
-    /// Applies `change` to this machine's profile. A new version of the record makes the other machines request a changed profile.
+    /// Applies `change` to this machine's profile. A new version of the record makes the other
+    /// machines request a changed profile.
     pub(crate) fn update_profile(&mut self, change: impl FnOnce(&mut Profile)) {
         let before = self.profile.clone();
         change(Arc::make_mut(&mut self.profile));
@@ -162,7 +173,8 @@ impl Gossip {
         }
     }
 
-    /// Sends this machine's profile to all machines immediately, because the process may exit before they request it.
+    /// Sends this machine's profile to all machines immediately, because the process may exit
+    /// before they request it.
     pub(crate) fn broadcast_profile(&mut self) {
         let message = self.profile_message(false);
         self.outbox.extend(
@@ -243,7 +255,8 @@ impl Gossip {
         self.cluster = cluster;
     }
 
-    /// Raises this machine's start counter above that of a clone, if any. Other machines keep the record with the highest start counter.
+    /// Raises this machine's start counter above that of a clone, if any. Other machines keep the
+    /// record with the highest start counter.
     pub(crate) fn supersede_clone(&mut self) {
         let Some(start) = self.clone_start.take_if(|_| self.now >= self.supersede_at) else {
             return;
@@ -260,7 +273,8 @@ impl Gossip {
         self.records.get(machine).map(|record| record.endpoint)
     }
 
-    /// Stores the record from a `Hello` or `Here` message, and announces this machine to its sender through SWIM.
+    /// Stores the record from a `Hello` or `Here` message, and announces this machine to its sender
+    /// through SWIM.
     pub(crate) fn add_peer(&mut self, now: Duration, peer: Peer, record: Record) {
         self.now = now;
         self.merge_records(vec![record]);
@@ -308,7 +322,8 @@ impl Gossip {
         }
     }
 
-    /// Drops machines that have long been silent or whose address was reused, and announces this machine to newly learned machines.
+    /// Drops machines that have long been silent or whose address was reused, and announces this
+    /// machine to newly learned machines.
     fn handle_silent_machines(&mut self) {
         let now = self.now;
         let is_replaced = |old: &Record| {
@@ -353,7 +368,8 @@ impl Gossip {
             .map_or(Duration::ZERO, |since| self.now.saturating_sub(*since))
     }
 
-    /// Returns true if `record` is still disseminated. Records of dead machines are not, because a machine that dropped them would relearn them.
+    /// Returns true if `record` is still disseminated. Records of dead machines are not, because a
+    /// machine that dropped them would relearn them.
     fn is_disseminated(&self, record: &Record) -> bool {
         self.silence(record.machine) < dissemination_time(record)
     }
@@ -427,7 +443,8 @@ impl Gossip {
     fn merge_records(&mut self, records: Vec<Record>) {
         for record in records {
             if record.machine == self.me.machine {
-                // The record is from an earlier start of this machine, or from a clone of its data that runs elsewhere.
+                // The record is from an earlier start of this machine, or from a clone of its data
+                // that runs elsewhere.
                 let start = record.version.start;
                 let me = &self.me;
                 if start >= me.version.start
@@ -473,7 +490,8 @@ impl Gossip {
         self.silent.entry(machine).or_insert(since);
     }
 
-    /// Runs `call` on the SWIM state, and collects the resulting messages, timers and notifications.
+    /// Runs `call` on the SWIM state, and collects the resulting messages, timers and
+    /// notifications.
     fn with_swim(
         &mut self,
         call: impl FnOnce(&mut Swim, &mut AccumulatingRuntime<Peer>) -> Result<(), foca::Error>,
@@ -504,14 +522,16 @@ impl Gossip {
         }
     }
 
-    /// Sends this machine's record to all machines immediately, because the process may exit before the next exchange.
+    /// Sends this machine's record to all machines immediately, because the process may exit before
+    /// the next exchange.
     pub(crate) fn broadcast(&mut self) {
         let others = self.swim.iter_members().map(|member| member.id().endpoint);
         self.outbox
             .extend(others.map(|to| (to, GossipMessage::Records(vec![self.me.clone()]))));
     }
 
-    /// Sends `TakenForDead` if the machine at `endpoint` is marked as dead. SWIM ignores that machine until it takes a new incarnation.
+    /// Sends `TakenForDead` if the machine at `endpoint` is marked as dead. SWIM ignores that
+    /// machine until it takes a new incarnation.
     fn notify_if_dead(&mut self, endpoint: SocketAddr) {
         let known = || {
             self.swim
@@ -572,8 +592,9 @@ impl Gossip {
             .collect()
     }
 
-    /// Returns true if `record` may belong to another cluster, and a live machine that matches this machine better has the same node ID. A
-    /// restored machine names no cluster until all its initial members have met.
+    /// Returns true if `record` may belong to another cluster, and a live machine that matches this
+    /// machine better has the same node ID. A restored machine names no cluster until all its
+    /// initial members have met.
     fn is_displaced(&self, record: &Record) -> bool {
         let is_rival = |it: &Record| {
             it.node == record.node

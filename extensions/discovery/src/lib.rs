@@ -1,5 +1,6 @@
-//! Gossip-based discovery for quorate: machines find each other, bootstrap a cluster and replace dead members. Every machine starts with the
-//! same command line, which lists a few seeds instead of the members.
+//! Gossip-based discovery for quorate: machines find each other, bootstrap a cluster and replace
+//! dead members. Every machine starts with the same command line, which lists a few seeds instead
+//! of the members.
 //!
 //! ```no_run
 //! use std::error::Error;
@@ -30,14 +31,16 @@
 //! }
 //! ```
 //!
-//! * **A cluster is bootstrapped once**, when the expected number of machines is running. The machines choose the initial members by Paxos,
-//!   so a network partition never creates 2 clusters.
-//! * **Later machines join** as learners. The leader promotes learners if voters are missing. The other learners are standbys.
-//! * **An existing log is adopted.** A machine whose directory holds a restored log, or the log of a cluster with a member list, keeps its node
-//!   ID, and the other machines join it.
+//! * **A cluster is bootstrapped once**, when the expected number of machines is running. The
+//!   machines choose the initial members by Paxos, so a network partition never creates 2 clusters.
+//! * **Later machines join** as learners. The leader promotes learners if voters are missing. The
+//!   other learners are standbys.
+//! * **An existing log is adopted.** A machine whose directory holds a restored log, or the log of
+//!   a cluster with a member list, keeps its node ID, and the other machines join it.
 //! * **Voters are spread over zones**, and a voter that stops gives its vote to a standby.
-//! * **Gossip is a hint.** Gossip reports addresses and suspected machines, but only the log decides the membership. However, a member that
-//!   is followed to an older image of its disk can lose acknowledged writes: see [`DiscoveryConfig::follow_moves`].
+//! * **Gossip is a hint.** Gossip reports addresses and suspected machines, but only the log
+//!   decides the membership. However, a member that is followed to an older image of its disk can
+//!   lose acknowledged writes: see [`DiscoveryConfig::follow_moves`].
 //!
 //! `docs/discovery.md` has the procedures, and examples for 3 machines and for Kubernetes.
 

@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::profile::Profile;
 
-/// A random ID that a machine generates at its first start and stores with its data. A wiped machine gets a new ID.
+/// A random ID that a machine generates at its first start and stores with its data. A wiped
+/// machine gets a new ID.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct MachineId(pub(crate) u64);
 
@@ -26,7 +27,8 @@ impl fmt::Debug for MachineId {
     }
 }
 
-/// The state of a machine according to gossip. Only a hint: the state may be stale, and the log decides the membership.
+/// The state of a machine according to gossip. Only a hint: the state may be stale, and the log
+/// decides the membership.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Machine {
@@ -36,8 +38,9 @@ pub struct Machine {
     pub address: String,
     /// The ID of the machine's node, once assigned.
     pub node: Option<NodeId>,
-    /// The duration of the machine's silence, if the machine is suspected. A machine is suspected after 2 s without responding to any probe or
-    /// refuting the suspicion. A longer duration makes a failure more likely.
+    /// The duration of the machine's silence, if the machine is suspected. A machine is suspected
+    /// after 2 s without responding to any probe or refuting the suspicion. A longer duration makes
+    /// a failure more likely.
     pub suspected_for: Option<Duration>,
     /// Whether the machine has left the cluster on purpose. Such a machine is never suspected.
     pub has_left: bool,

@@ -4,9 +4,11 @@
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Presence {
     Member,
-    /// The node was removed while it was running, so the removal was intended. The machine stays out until it is restarted.
+    /// The node was removed while it was running, so the removal was intended. The machine stays
+    /// out until it is restarted.
     Left,
-    /// The node was absent and has found no leader since. Members reject a node that they removed meanwhile, so the machine asks to be added
-    /// as a learner. The request has no effect if the node is still a member.
+    /// The node was absent and has found no leader since. Members reject a node that they removed
+    /// meanwhile, so the machine asks to be added as a learner. The request has no effect if the
+    /// node is still a member.
     Returning,
 }

@@ -1,7 +1,8 @@
 //! [`Profile`]: the settings and intentions of a machine.
 //!
-//! A profile is not part of the machine's record, because machines of version 0.1.1 would relay the record without it. Each machine sends
-//! its profile directly, on request and whenever the profile changes.
+//! A profile is not part of the machine's record, because machines of version 0.1.1 would relay the
+//! record without it. Each machine sends its profile directly, on request and whenever the profile
+//! changes.
 
 use std::sync::Arc;
 
@@ -57,13 +58,14 @@ pub(crate) enum Departure {
 pub(crate) struct Origin {
     /// The cluster ID in the node's log, once the node has reported it.
     pub(crate) id: Option<ClusterId>,
-    /// The time at which discovery bootstrapped or adopted the cluster, in milliseconds since the Unix epoch. Unknown for a cluster that
-    /// version 0.1.1 bootstrapped.
+    /// The time at which discovery bootstrapped or adopted the cluster, in milliseconds since the
+    /// Unix epoch. Unknown for a cluster that version 0.1.1 bootstrapped.
     pub(crate) began_at: Option<u64>,
 }
 
 impl Origin {
-    /// Returns the ID under which the machines of an adopted cluster gossip. They derive it, because they have held no vote on it.
+    /// Returns the ID under which the machines of an adopted cluster gossip. They derive it,
+    /// because they have held no vote on it.
     pub(crate) fn derived_gossip_id(&self) -> Option<u64> {
         self.id?.0.first_chunk().copied().map(u64::from_le_bytes)
     }

@@ -58,7 +58,8 @@ impl Seeds {
             .any(|(_, machine)| machine.is_some())
     }
 
-    /// Returns the index of each seed that lacks a machine, with its addresses that have no known machine. An unresolved seed has no addresses.
+    /// Returns the index of each seed that lacks a machine, with its addresses that have no known
+    /// machine. An unresolved seed has no addresses.
     pub(crate) fn silent(&self) -> impl Iterator<Item = (usize, Vec<SocketAddr>)> {
         self.0.iter().enumerate().filter_map(|(seed, found)| {
             let silent: Vec<SocketAddr> = found
@@ -70,8 +71,9 @@ impl Seeds {
         })
     }
 
-    /// Returns the number of seeds that the set `includes` covers, and the total number of seeds. A set covers a seed if it contains the machines at
-    /// a majority of the seed's addresses. Any 2 sets that each cover a majority of the seeds therefore intersect.
+    /// Returns the number of seeds that the set `includes` covers, and the total number of seeds. A
+    /// set covers a seed if it contains the machines at a majority of the seed's addresses. Any 2
+    /// sets that each cover a majority of the seeds therefore intersect.
     pub(crate) fn covered(&self, includes: impl Fn(MachineId) -> bool) -> (usize, usize) {
         let is_covered = |seed: &&Vec<(SocketAddr, Option<MachineId>)>| {
             seed.iter()
@@ -92,7 +94,8 @@ pub(crate) mod tests {
         ([10, 0, 0, machine as u8], 7000).into()
     }
 
-    /// Returns seeds that resolve to the machines in `names`. The machines selected by `has_responded` are known.
+    /// Returns seeds that resolve to the machines in `names`. The machines selected by
+    /// `has_responded` are known.
     pub(crate) fn seeds(names: &[&[u64]], has_responded: impl Fn(u64) -> bool) -> Seeds {
         let mut seeds = Seeds::new(names.len());
         for (seed, machines) in names.iter().enumerate() {

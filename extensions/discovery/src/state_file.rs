@@ -22,7 +22,8 @@ pub(crate) struct State {
     pub(crate) vote: Vote,
     /// The bootstrap decision, once known.
     pub(crate) initial: Option<InitialMembers>,
-    /// The node ID that the leader assigned, or the node ID of an adopted log. `None` for an initial member.
+    /// The node ID that the leader assigned, or the node ID of an adopted log. `None` for an
+    /// initial member.
     pub(crate) node: Option<u64>,
     /// The highest node ID that this machine has seen, including removed nodes.
     pub(crate) last_node: u64,
@@ -43,7 +44,8 @@ impl State {
         self.node.or_else(|| self.initial_node())
     }
 
-    /// Returns the state of a machine whose log belongs to `node`. A state with another node ID is older than the log, and is discarded.
+    /// Returns the state of a machine whose log belongs to `node`. A state with another node ID is
+    /// older than the log, and is discarded.
     pub(crate) fn with_log_of(self, node: u64) -> Self {
         if self.assigned_node() == Some(node) {
             return self;
@@ -69,7 +71,8 @@ pub(crate) struct StateFile {
 }
 
 impl StateFile {
-    /// Creates `directory` if necessary, and reads the state file in it. The state is `None` if the file does not exist.
+    /// Creates `directory` if necessary, and reads the state file in it. The state is `None` if the
+    /// file does not exist.
     pub(crate) fn open(
         directory: &Path,
         owner_only: bool,

@@ -6,7 +6,8 @@ use node::Status;
 use crate::autopilot::task::{is_connected, reaches_quorum};
 use crate::machine::Machine;
 
-/// Returns true if the node should keep running, because its vote is about to move to a standby or another change needs its vote.
+/// Returns true if the node should keep running, because its vote is about to move to a standby or
+/// another change needs its vote.
 pub(crate) fn awaits_handover(status: &Status, machines: &[Machine]) -> bool {
     let members = &status.membership;
     let is_standby = |node: &NodeId| {

@@ -17,7 +17,8 @@ pub(crate) type Swim = Foca<Peer, PostcardCodec, StdRng, NoCustomBroadcast>;
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub(crate) struct Peer {
     pub(crate) machine: MachineId,
-    /// The machine's start counter, and the number of times that it was declared dead since that start.
+    /// The machine's start counter, and the number of times that it was declared dead since that
+    /// start.
     incarnation: (u64, u32),
     pub(crate) endpoint: SocketAddr,
 }

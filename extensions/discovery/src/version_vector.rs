@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::machine::MachineId;
 
-/// The version of a record. Increases with each start of the record's machine and with each change. Only that machine increments the version.
+/// The version of a record. Increases with each start of the record's machine and with each change.
+/// Only that machine increments the version.
 #[derive(
     Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Serialize, Deserialize,
 )]
@@ -25,7 +26,8 @@ impl VersionVector {
         self.0.get(&machine).copied().unwrap_or_default()
     }
 
-    /// Returns a checksum of the vector. Machines with equal checksums skip the comparison of their vectors.
+    /// Returns a checksum of the vector. Machines with equal checksums skip the comparison of their
+    /// vectors.
     pub(crate) fn digest(&self) -> u32 {
         let words = self
             .0

@@ -27,7 +27,8 @@ impl<'a> Zones<'a> {
     }
 }
 
-/// Chooses up to `count` of the `candidates`, each from a zone that has the fewest so far. In a tie, the earlier candidate wins.
+/// Chooses up to `count` of the `candidates`, each from a zone that has the fewest so far. In a
+/// tie, the earlier candidate wins.
 pub(crate) fn spread<'a, T>(
     mut candidates: Vec<&'a T>,
     count: usize,

@@ -20,7 +20,8 @@ use tokio::time::{sleep, timeout};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 
-/// The data directories, ports and configuration of a test's machines. The 3 ports from `first_seed` on are the seeds.
+/// The data directories, ports and configuration of a test's machines. The 3 ports from
+/// `first_seed` on are the seeds.
 struct Fixture {
     directory: TempDir,
     ports: [u16; 8],
@@ -83,7 +84,8 @@ impl Fixture {
             Tcp::listen(&address).await.ok()
         })
         .await;
-        // With `AcceptMoved`, a copied directory behaves like a whole-disk image, which the storage cannot detect.
+        // With `AcceptMoved`, a copied directory behaves like a whole-disk image, which the storage
+        // cannot detect.
         let log = FileLogConfig::default()
             .segment_bytes(1 << 20)
             .confirmed(RecoveryMode::AcceptMoved);

@@ -9,7 +9,8 @@ use crate::flags::{ClientTlsSettings, Settings};
 use crate::listen::listen;
 use crate::self_signed;
 
-/// The file in the data directory with the digest of the accounts with which the member last served.
+/// The file in the data directory with the digest of the accounts with which the member last
+/// served.
 const ACCOUNTS_DIGEST: &str = "accounts.sha256";
 
 /// Ports that listen, and do not accept connections yet.
@@ -39,7 +40,8 @@ impl ClientPorts {
         Ok(Self(ports))
     }
 
-    /// Spawns a task for each port. Probes get responses at once, and other requests as soon as the member has a state to serve.
+    /// Spawns a task for each port. Probes get responses at once, and other requests as soon as the
+    /// member has a state to serve.
     pub fn serve(self, server: &Server, node: &Node<State>, settings: &Settings) -> JoinSet<()> {
         server.hold_requests(settings.data.join(ACCOUNTS_DIGEST));
         let tasks = self.0.into_iter().map(|(incoming, protocols, tls)| {

@@ -8,33 +8,41 @@ options! {
     /// Options of a [`Server`](crate::Server).
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct ServerConfig {
-        /// The node's `election_timeout_min`. After 3 times this duration without a leader, watch streams that require a leader end.
+        /// The node's `election_timeout_min`. After 3 times this duration without a leader, watch
+        /// streams that require a leader end.
         election_timeout: Duration = [1 s] in [2 ms ..= 1_000_000 days],
         /// The time after its last use at which a token expires.
         token_lifetime: Duration = [1 days] in [1 s ..= 1_000_000 days],
         /// The bcrypt cost of password hashes. Each increment doubles the hashing time.
         bcrypt_cost: u32 = [10] in [4 ..= 31],
-        /// The maximum number of connections per port. Further clients wait. Each connection uses a file descriptor, and the log needs some too.
+        /// The maximum number of connections per port. Further clients wait. Each connection uses a
+        /// file descriptor, and the log needs some too.
         connections_max: usize = [65_536] in [1 ..],
-        /// The maximum size of a write request in bytes. The node's `command_bytes_max` must be somewhat higher.
+        /// The maximum size of a write request in bytes. The node's `command_bytes_max` must be
+        /// somewhat higher.
         request_bytes_max: usize = [1536 KiB] in [1 ..= 32 MiB],
-        /// The maximum number of conditions of a transaction, and of operations in each of its branches.
+        /// The maximum number of conditions of a transaction, and of operations in each of its
+        /// branches.
         transaction_operations_max: usize = [128] in [1 ..],
-        /// The maximum memory of the keys, the history and the leases. The lowest quota of all members applies. `None` selects
-        /// [`default_quota_bytes`](Self::default_quota_bytes), and `u64::MAX` disables the quota.
+        /// The maximum memory of the keys, the history and the leases. The lowest quota of all
+        /// members applies. `None` selects [`default_quota_bytes`](Self::default_quota_bytes), and
+        /// `u64::MAX` disables the quota.
         quota_bytes: Option<u64> = [None] in [1 ..],
         /// Whether client ports serve the JSON gateway under `/v3/`.
         grpc_gateway: bool = [true] in [any],
-        /// The origins whose web pages may read the gateway's responses. An empty list, or the entry `*`, allows all origins.
+        /// The origins whose web pages may read the gateway's responses. An empty list, or the
+        /// entry `*`, allows all origins.
         cors_origins: Vec<String> = [Vec::new()] in [any],
-        /// The host names under which the gateway serves requests without TLS. An empty list, or the entry `*`, allows all names.
+        /// The host names under which the gateway serves requests without TLS. An empty list, or
+        /// the entry `*`, allows all names.
         host_whitelist: Vec<String> = [Vec::new()] in [any],
     }
     ignored { busy_poll: bool = true, }
 }
 
 impl ServerConfig {
-    /// Returns the maximum size of a decoded message: the largest request plus some overhead, as in etcd.
+    /// Returns the maximum size of a decoded message: the largest request plus some overhead, as in
+    /// etcd.
     pub(crate) const fn message_bytes_max(&self) -> usize {
         self.request_bytes_max + (512 << 10)
     }

@@ -1,7 +1,8 @@
 //! A replicated store that clients of etcd v3 work with unchanged, on any engine of quorate.
 //!
-//! Most users want the program `quorate-etcd`, which accepts etcd's flags. The crate's README has the commands, and `docs/etcd.md` is the
-//! manual. The program is built from this library. To embed a member, start a node with [`State`] and open a client port with a
+//! Most users want the program `quorate-etcd`, which accepts etcd's flags. The crate's README has
+//! the commands, and `docs/etcd.md` is the manual. The program is built from this library. To embed
+//! a member, start a node with [`State`] and open a client port with a
 //! [`Server`]:
 //!
 //! ```no_run
@@ -30,12 +31,13 @@
 //!                 └─► Watch ◄──────────────────────────── Watches ◄────────────────┘
 //! ```
 //!
-//! The module `server` accepts connections and routes requests to `services`. These share a `member`, which wraps the node, and the
-//! framing and errors in `grpc`. `state` and `accounts` are the state machine, and `snapshot` converts it to and from etcd's file format.
-//! `gateway` translates JSON requests into calls of the same services.
+//! The module `server` accepts connections and routes requests to `services`. These share a
+//! `member`, which wraps the node, and the framing and errors in `grpc`. `state` and `accounts` are
+//! the state machine, and `snapshot` converts it to and from etcd's file format. `gateway`
+//! translates JSON requests into calls of the same services.
 //!
-//! The store has etcd's semantics, so this crate only translates: messages into commands and queries, and errors into etcd's codes and
-//! texts, which clients compare exactly.
+//! The store has etcd's semantics, so this crate only translates: messages into commands and
+//! queries, and errors into etcd's codes and texts, which clients compare exactly.
 
 mod accounts;
 mod compat;

@@ -21,7 +21,8 @@ pub struct Listener {
     pub is_local: bool,
 }
 
-/// Listens on `HOST:PORT` or `unix://PATH`. With `reuses_port`, other sockets may listen on the same TCP port.
+/// Listens on `HOST:PORT` or `unix://PATH`. With `reuses_port`, other sockets may listen on the
+/// same TCP port.
 ///
 /// # Errors
 /// A message that names the address.

@@ -78,7 +78,8 @@ fn parse_and_run() -> Result<(), Explanation> {
     run_all(members)
 }
 
-/// Raises the limit of open files to its maximum, as etcd does, and limits client connections to the descriptors that the members do not need.
+/// Raises the limit of open files to its maximum, as etcd does, and limits client connections to
+/// the descriptors that the members do not need.
 fn limit_connections(members: &mut [Settings]) {
     let files = rlimit::increase_nofile_limit(u64::MAX)
         .ok()
@@ -103,7 +104,8 @@ fn runtime() -> Result<Runtime, Explanation> {
 /// Runs each member on its own thread, until all have stopped or any has failed.
 fn run_all(members: Vec<Settings>) -> Result<(), Explanation> {
     let members = match <[_; 1]>::try_from(members) {
-        // Use the main thread: on other threads, glibc extends the heap with a system call for each page.
+        // Use the main thread: on other threads, glibc extends the heap with a system call for each
+        // page.
         Ok([only]) => return runtime()?.block_on(run::run(only)),
         Err(several) => several,
     };

@@ -1,4 +1,5 @@
-//! The command `restore`: initializes a member of a new cluster from a snapshot of this server or of etcd.
+//! The command `restore`: initializes a member of a new cluster from a snapshot of this server or
+//! of etcd.
 
 use std::fmt::Display;
 use std::fs::{self, File};
@@ -21,7 +22,8 @@ use crate::wal_directory;
 /// Fills the data directory of a member of the new cluster. The directory must be missing or empty.
 ///
 /// # Errors
-/// A message that describes the fault in the snapshot or the flags. The directory is left as it was.
+/// A message that describes the fault in the snapshot or the flags. The directory is left as it
+/// was.
 pub async fn restore(
     file: &Path,
     settings: &Settings,
@@ -55,7 +57,8 @@ pub async fn restore(
     Ok(())
 }
 
-/// A restore in progress. The snapshot goes through a file in quorate's backup format, so that the state is not in memory twice.
+/// A restore in progress. The snapshot goes through a file in quorate's backup format, so that the
+/// state is not in memory twice.
 struct Restore<'a> {
     file: &'a Path,
     settings: &'a Settings,
@@ -95,7 +98,8 @@ impl Restore<'_> {
         Ok(())
     }
 
-    /// Replaces the backup by a backup with the bumped revision. Reads the state through a temporary log, which works for all formats.
+    /// Replaces the backup by a backup with the bumped revision. Reads the state through a
+    /// temporary log, which works for all formats.
     async fn bump_revision(&self) -> Result<(), String> {
         let log = self.directory.new_log();
         let amount = self.flags.revision_bump;
@@ -111,7 +115,8 @@ impl Restore<'_> {
             .map_err(|error| self.write_error(&error))
     }
 
-    /// Creates the member's log at `path` from the backup. Returns the member's origin and the state.
+    /// Creates the member's log at `path` from the backup. Returns the member's origin and the
+    /// state.
     async fn create_log(&self, path: &Path) -> Result<(Origin, State), String> {
         let info = self.describe_backup().await?;
         let origin = Origin::restored(self.settings, info.cluster.as_str(), info.checksum);
@@ -132,7 +137,8 @@ impl Restore<'_> {
         Ok((origin, state))
     }
 
-    /// Creates or truncates the backup. Its name is durable before a log exists, because it marks the restore as incomplete.
+    /// Creates or truncates the backup. Its name is durable before a log exists, because it marks
+    /// the restore as incomplete.
     fn create_backup(&self) -> Result<BufWriter<File>, String> {
         // The file contains password hashes.
         let file = File::options()

@@ -1,4 +1,5 @@
-//! Guards `--wal-dir`. A member whose flag has changed, or whose disk is not mounted, must not start with an empty log.
+//! Guards `--wal-dir`. A member whose flag has changed, or whose disk is not mounted, must not
+//! start with an empty log.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -10,7 +11,8 @@ use program::Explanation;
 /// The file in the data directory that names the log's directory, if that is elsewhere.
 const RECORD: &str = "wal-dir";
 
-/// Checks that the log of the data directory `data` is at `log`, unless there is no log yet. Records a `log` outside of `data`.
+/// Checks that the log of the data directory `data` is at `log`, unless there is no log yet.
+/// Records a `log` outside of `data`.
 ///
 /// # Errors
 /// A message that says where the log was, and how to move it.
@@ -42,7 +44,8 @@ pub fn check(data: &Path, log: &Path) -> Result<(), Explanation> {
     Ok(update_record(data, log, previous)?)
 }
 
-/// Records `log` if it is outside of `data`, and otherwise removes the record. `previous` is the former place of the log.
+/// Records `log` if it is outside of `data`, and otherwise removes the record. `previous` is the
+/// former place of the log.
 fn update_record(data: &Path, log: &Path, previous: Option<String>) -> Result<(), String> {
     let record = data.join(RECORD);
     let problem = |error: io::Error| format!("{}: {error}", record.display());

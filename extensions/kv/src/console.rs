@@ -1,4 +1,5 @@
-//! Output for the operator. Write errors are ignored, because a full disk or a closed pipe must not stop the service.
+//! Output for the operator. Write errors are ignored, because a full disk or a closed pipe must not
+//! stop the service.
 
 use std::fmt::Display;
 use std::io::{Write, stderr, stdout};
@@ -23,7 +24,8 @@ pub(crate) fn warn(message: impl Display) {
     }
 }
 
-/// Prints the error with which the process exits. A JSON log gets a log line, so that all its lines parse.
+/// Prints the error with which the process exits. A JSON log gets a log line, so that all its lines
+/// parse.
 pub(crate) fn fail(error: impl Into<Explanation>) {
     let error: Explanation = error.into();
     if LogFormat::installed() == Some(LogFormat::Json)

@@ -22,7 +22,8 @@ use crate::reload::Reloader;
 /// The command-line options for credentials.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Credentials {
-    /// This member's PEM certificate, for the name node-ID.CLUSTER.quorate. Enables TLS between members.
+    /// This member's PEM certificate, for the name node-ID.CLUSTER.quorate. Enables TLS between
+    /// members.
     #[arg(long, value_name = "FILE", requires_all = ["tls_key", "tls_ca"])]
     pub tls_cert: Option<PathBuf>,
     /// The private key of --tls-cert.
@@ -31,23 +32,26 @@ pub(crate) struct Credentials {
     /// The certificate of the CA that signs the members' certificates. SIGHUP reloads all 3 files.
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     pub tls_ca: Option<PathBuf>,
-    /// Expects the members' certificates to name the host or IP address at which each is dialled, instead of node-ID.CLUSTER.quorate. Use it
-    /// with --seeds, which assigns IDs at run time. Every certificate of --tls-ca then passes as any member's. The same on every member.
+    /// Expects the members' certificates to name the host or IP address at which each is dialled,
+    /// instead of node-ID.CLUSTER.quorate. Use it with --seeds, which assigns IDs at run time.
+    /// Every certificate of --tls-ca then passes as any member's. The same on every member.
     #[arg(long, requires = "tls_cert")]
     pub tls_verify_hosts: bool,
-    /// A file with a secret of at least 16 bytes that all members share. The secret authenticates members, and encrypts only gossip. A further
-    /// line `accept: SECRET` adds an accepted secret, for rotation. SIGHUP reloads the file.
+    /// A file with a secret of at least 16 bytes that all members share. The secret authenticates
+    /// members, and encrypts only gossip. A further line `accept: SECRET` adds an accepted secret,
+    /// for rotation. SIGHUP reloads the file.
     #[arg(long, value_name = "FILE")]
     pub secret_file: Option<PathBuf>,
-    /// The PEM certificate for clients, for the name or IP address at which they reach this member. With it, --client-listen accepts only TLS.
-    /// May be the file of --tls-cert, if that certificate also has this name. SIGHUP reloads the file.
+    /// The PEM certificate for clients, for the name or IP address at which they reach this member.
+    /// With it, --client-listen accepts only TLS. May be the file of --tls-cert, if that
+    /// certificate also has this name. SIGHUP reloads the file.
     #[arg(long, value_name = "FILE", requires_all = ["client_tls_key", "encrypted"])]
     pub client_tls_cert: Option<PathBuf>,
     /// The private key of --client-tls-cert.
     #[arg(long, value_name = "FILE", requires = "client_tls_cert")]
     pub client_tls_key: Option<PathBuf>,
-    /// The certificate of the CA that clients trust. SIGHUP then refuses a --client-tls-cert that this CA has not signed. By default --tls-ca,
-    /// if --client-tls-cert is the file of --tls-cert.
+    /// The certificate of the CA that clients trust. SIGHUP then refuses a --client-tls-cert that
+    /// this CA has not signed. By default --tls-ca, if --client-tls-cert is the file of --tls-cert.
     #[arg(long, value_name = "FILE", requires = "client_tls_cert")]
     pub client_tls_issuer: Option<PathBuf>,
 }
@@ -68,7 +72,8 @@ pub(crate) struct LoadedCredentials {
 #[cfg(feature = "tls")]
 pub(crate) use quorate::client::{ClientTls, ListenerTls};
 
-/// An uninhabited placeholder for `quorate::client::ListenerTls`, in builds without the feature `tls`.
+/// An uninhabited placeholder for `quorate::client::ListenerTls`, in builds without the feature
+/// `tls`.
 #[cfg(not(feature = "tls"))]
 #[derive(Clone, Debug)]
 pub(crate) enum ListenerTls {}
@@ -91,7 +96,8 @@ impl ListenerTls {
     }
 }
 
-/// An uninhabited placeholder for `quorate::client::ClientTls`, in builds without the feature `tls`.
+/// An uninhabited placeholder for `quorate::client::ClientTls`, in builds without the feature
+/// `tls`.
 #[cfg(not(feature = "tls"))]
 #[derive(Clone, Debug)]
 pub(crate) enum ClientTls {}
@@ -242,7 +248,8 @@ impl LoadedCredentials {
         }
     }
 
-    /// Returns the health check that reports failed reloads and the certificate for clients. The transport reports its own certificates.
+    /// Returns the health check that reports failed reloads and the certificate for clients. The
+    /// transport reports its own certificates.
     pub(crate) fn health_check(&self) -> impl Fn(&mut Findings) + Send + Sync + use<> {
         let reloader = self.reloader.clone();
         let client_tls = self.client_tls.clone();

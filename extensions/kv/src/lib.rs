@@ -1,4 +1,5 @@
-//! A replicated, durable key-value store for clients of the Redis protocol. [`run`] is the whole program. `README.md` is its manual.
+//! A replicated, durable key-value store for clients of the Redis protocol. [`run`] is the whole
+//! program. `README.md` is its manual.
 //!
 //! ```text
 //! cargo run --release -p quorate-kv            3 nodes on this machine
@@ -6,22 +7,27 @@
 //! redis-cli -p 6403 get greeting               a GET sees every acknowledged SET
 //! ```
 //!
-//! `kv node` runs a member of a cluster of several machines, and `kv join` runs a member that is added later. `kv admin` (or
-//! `redis-cli ADMIN`) changes the membership, as docs/membership.md describes. `kv restore` bootstraps a cluster from a backup.
-//! `kv unsafely-recover` is for the permanent loss of a majority of the disks, as docs/recovery.md describes. `kv --help` lists the options.
+//! `kv node` runs a member of a cluster of several machines, and `kv join` runs a member that is
+//! added later. `kv admin` (or `redis-cli ADMIN`) changes the membership, as docs/membership.md
+//! describes. `kv restore` bootstraps a cluster from a backup. `kv unsafely-recover` is for the
+//! permanent loss of a majority of the disks, as docs/recovery.md describes. `kv --help` lists the
+//! options.
 //!
 //! # Guarantees
 //!
-//! * Acknowledged writes survive the loss of any minority of the nodes, and a crash of all nodes that leaves their disks intact.
-//! * A query on any node sees every write that was acknowledged before the query was sent. A connection can select a weaker read level with
-//!   READONLY or CLIENT READLEVEL.
+//! * Acknowledged writes survive the loss of any minority of the nodes, and a crash of all nodes
+//!   that leaves their disks intact.
+//! * A query on any node sees every write that was acknowledged before the query was sent. A
+//!   connection can select a weaker read level with READONLY or CLIENT READLEVEL.
 //! * The commands of a connection take effect in the order in which they were sent.
-//! * `-CLUSTERDOWN` means that the command was not applied, and `-TIMEOUT` that it may have been applied. All other errors are Redis' errors.
+//! * `-CLUSTERDOWN` means that the command was not applied, and `-TIMEOUT` that it may have been
+//!   applied. All other errors are Redis' errors.
 //!
 //! # Exactly once
 //!
-//! A Redis client that gets no reply cannot know whether its INCR was applied. `kv client` numbers its commands within a replicated session,
-//! and retries on one member after another until a member responds.
+//! A Redis client that gets no reply cannot know whether its INCR was applied. `kv client` numbers
+//! its commands within a replicated session, and retries on one member after another until a member
+//! responds.
 //!
 //! ```text
 //! kv --client-port 7401

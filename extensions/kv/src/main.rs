@@ -1,6 +1,7 @@
 //! The binary `quorate-kv`: sets the allocator and calls [`quorate_kv::run`].
 
-/// jemalloc returns the memory of deleted keys to the operating system. The system allocator would keep that memory.
+/// jemalloc returns the memory of deleted keys to the operating system. The system allocator would
+/// keep that memory.
 #[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;

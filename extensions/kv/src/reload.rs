@@ -13,8 +13,8 @@ use crate::console;
 
 /// The reloadable credentials of a member. Clones share them.
 ///
-/// Each credential is reloaded independently. A failure is a health problem until the next successful reload, because the next start would
-/// read the same file.
+/// Each credential is reloaded independently. A failure is a health problem until the next
+/// successful reload, because the next start would read the same file.
 #[derive(Clone, Default)]
 pub(crate) struct Reloader(Arc<Shared>);
 
@@ -23,7 +23,8 @@ struct Shared {
     /// Unset while discovery has not assigned an ID.
     node: OnceLock<NodeId>,
     credentials: Mutex<Vec<(&'static str, Box<Reload>)>>,
-    /// The failures of the last reload. Separate from `credentials`, so that a health check never waits for a disk.
+    /// The failures of the last reload. Separate from `credentials`, so that a health check never
+    /// waits for a disk.
     failures: Mutex<Vec<Condition>>,
 }
 
@@ -63,7 +64,8 @@ impl Reloader {
             .extend_from_slice(&lock(&self.0.failures));
     }
 
-    /// Spawns a task that reloads all credentials on every SIGHUP. Fails if the signal handler cannot be installed.
+    /// Spawns a task that reloads all credentials on every SIGHUP. Fails if the signal handler
+    /// cannot be installed.
     pub(crate) fn reload_on_sighup(&self) -> Result<(), String> {
         let mut hangups = signal(SignalKind::hangup())
             .map_err(|error| format!("cannot install a signal handler: {error}"))?;

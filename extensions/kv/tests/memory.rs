@@ -31,7 +31,8 @@ fn allocated_bytes() -> usize {
     stats.bytes_allocated - stats.bytes_deallocated
 }
 
-/// Returns a store with [`KEYS`] keys, which were inserted in a scattered order, as clients would insert them.
+/// Returns a store with [`KEYS`] keys, which were inserted in a scattered order, as clients would
+/// insert them.
 fn filled() -> Store {
     let mut store = Store::default();
     (0..KEYS).for_each(|number| put(&mut store, number * 7_919));

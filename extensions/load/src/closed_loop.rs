@@ -18,14 +18,17 @@ pub struct Outcome {
     pub latency: Latency,
 }
 
-/// The first phase of a closed-loop run. Responses are counted only in the next phase, `MEASURING`. Clients exit in `FINISHED`.
+/// The first phase of a closed-loop run. Responses are counted only in the next phase, `MEASURING`.
+/// Clients exit in `FINISHED`.
 const WARMING_UP: u8 = 0;
 const MEASURING: u8 = 1;
 const FINISHED: u8 = 2;
 
-/// Runs `clients` closed-loop clients for `time`, after a warm-up of a fifth of `time`. Fails if any request fails.
+/// Runs `clients` closed-loop clients for `time`, after a warm-up of a fifth of `time`. Fails if
+/// any request fails.
 ///
-/// Each client times 1 request in `timed`, because reading the clock costs a tenth of an in-memory write. `request` gets the number of the client.
+/// Each client times 1 request in `timed`, because reading the clock costs a tenth of an in-memory
+/// write. `request` gets the number of the client.
 pub async fn closed_loop<F, R, E>(
     clients: usize,
     time: Duration,

@@ -42,8 +42,9 @@ impl Series {
 
 /// A rising sequence of rates that ends at the knee.
 ///
-/// The knee is the first step with an error, a timeout or a median above the latency bound, or the second of 2 consecutive steps that miss
-/// their rate. A high p99 or a single missed rate does not end the ladder, because one stall can cause these at any rate.
+/// The knee is the first step with an error, a timeout or a median above the latency bound, or the
+/// second of 2 consecutive steps that miss their rate. A high p99 or a single missed rate does not
+/// end the ladder, because one stall can cause these at any rate.
 #[derive(Clone, Debug)]
 pub struct Ladder {
     rates: Vec<u32>,
@@ -70,7 +71,8 @@ impl Ladder {
         Self::of(rates.take_while(|rate| *rate < last).chain([last]), bound).bisections(2)
     }
 
-    /// Sets the number of final steps that halve the gap between the highest rate within the bound and the next higher rate.
+    /// Sets the number of final steps that halve the gap between the highest rate within the bound
+    /// and the next higher rate.
     #[must_use]
     pub fn bisections(self, bisections: usize) -> Self {
         Self { bisections, ..self }

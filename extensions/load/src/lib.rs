@@ -1,6 +1,7 @@
 //! Load generators for any async request, with percentiles, tables and plots.
 //!
-//! * [`OpenLoop`] sends requests at an offered rate. Latency counts from the intended send time, so there is no coordinated omission.
+//! * [`OpenLoop`] sends requests at an offered rate. Latency counts from the intended send time, so
+//!   there is no coordinated omission.
 //! * [`Ladder`] raises the rate up to the knee, and collects the [`Step`]s in a [`Series`].
 //! * [`Report`] prints series as a Markdown table, and [`plot`] draws latency against rate.
 //! * [`closed_loop`] runs clients that each wait for a response before the next request.

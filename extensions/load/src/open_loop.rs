@@ -16,7 +16,8 @@ use crate::{Latency, milliseconds, task_output};
 
 /// The share of the offered rate that a step must achieve.
 const ACHIEVED_SHARE_MIN: f64 = 0.95;
-/// The shortest time between 2 ticks of the [`Ticker`]. More ticks would take processor time from the requests.
+/// The shortest time between 2 ticks of the [`Ticker`]. More ticks would take processor time from
+/// the requests.
 const TICK_MIN: Duration = Duration::from_micros(100);
 /// The maximum number of overdue requests that the generator starts before it lets them run.
 const BURST_REQUESTS_MAX: u64 = 256;
@@ -27,13 +28,15 @@ const DURATION_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct OpenLoop {
-    /// The time before the measurement, in which requests are sent but not counted. Default: a fifth of `duration`.
+    /// The time before the measurement, in which requests are sent but not counted. Default: a
+    /// fifth of `duration`.
     pub warm_up: Duration,
     /// The time in which the measured requests are due.
     pub duration: Duration,
     /// How long the run waits for responses after the last request was due. Default: 5 s.
     pub timeout: Duration,
-    /// Maximum number of requests in flight. Further requests are sent late, and the delay counts as latency. Default: 16,384.
+    /// Maximum number of requests in flight. Further requests are sent late, and the delay counts
+    /// as latency. Default: 16,384.
     pub in_flight_max: usize,
 }
 
@@ -53,7 +56,8 @@ pub struct Step {
     pub p999_ms: f64,
     /// The highest latency.
     pub max_ms: f64,
-    /// The 99th percentile of the time from the intended to the actual send time. The latencies include this time.
+    /// The 99th percentile of the time from the intended to the actual send time. The latencies
+    /// include this time.
     pub send_lag_p99_ms: f64,
     /// The number of successful requests.
     pub succeeded: u64,
@@ -85,9 +89,11 @@ impl OpenLoop {
         }
     }
 
-    /// Calls `request` `rate` times per second, and runs each returned future as a task. Dropping the run aborts these tasks.
+    /// Calls `request` `rate` times per second, and runs each returned future as a task. Dropping
+    /// the run aborts these tasks.
     ///
-    /// Fails if `rate`, `duration` or `in_flight_max` is 0, if a duration exceeds a year, or if no thread can be started.
+    /// Fails if `rate`, `duration` or `in_flight_max` is 0, if a duration exceeds a year, or if no
+    /// thread can be started.
     pub async fn run<R, E>(&self, rate: u32, mut request: impl FnMut() -> R) -> io::Result<Step>
     where
         R: Future<Output = Result<(), E>> + Send + 'static,
@@ -180,7 +186,8 @@ impl Schedule {
     }
 }
 
-/// A thread that wakes the generator when a request is due. tokio's timer alone would send each request up to 2 ms late.
+/// A thread that wakes the generator when a request is due. tokio's timer alone would send each
+/// request up to 2 ms late.
 struct Ticker {
     tick: Arc<Notify>,
     /// The thread exits when this sender is dropped.
@@ -206,7 +213,8 @@ impl Ticker {
                     if stopped.recv_timeout(wait) != Err(RecvTimeoutError::Timeout) {
                         return;
                     }
-                    // Read the clock before the tick, so that every request that is due later gets another tick.
+                    // Read the clock before the tick, so that every request that is due later gets
+                    // another tick.
                     earliest = start.elapsed().max(due - start + TICK_MIN);
                     tick.notify_one();
                 }
@@ -275,7 +283,8 @@ impl Tally {
     fn finish(self, rate: u32, requests: u64) -> Step {
         let succeeded = self.latency.count();
         let offered = f64::from(rate);
-        // The span of the responses excludes the latency itself, so a long round trip does not lower the rate.
+        // The span of the responses excludes the latency itself, so a long round trip does not
+        // lower the rate.
         let span = self.span.map_or(0.0, |(first, last)| {
             (last - first).as_secs_f64() + 1.0 / offered
         });

@@ -35,7 +35,8 @@ const PERCENTILES: [Percentile; 3] = [
 type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
 type Drawn = Result<(), DrawingAreaErrorKind<io::Error>>;
 
-/// Returns an SVG image with one row for each report. A row shows p50, p99 and p99.9 against the offered rate, on logarithmic axes.
+/// Returns an SVG image with one row for each report. A row shows p50, p99 and p99.9 against the
+/// offered rate, on logarithmic axes.
 pub fn plot(reports: &[Report]) -> io::Result<String> {
     let mut svg = String::new();
     draw(reports, &mut svg).map_err(io::Error::other)?;
@@ -147,7 +148,8 @@ fn font(size: u32) -> TextStyle<'static> {
     ("sans-serif", size).into_font().color(&FOREGROUND)
 }
 
-/// A logarithmic axis that begins and ends at round values. It holds all round values from end to end, and at least 2.
+/// A logarithmic axis that begins and ends at round values. It holds all round values from end to
+/// end, and at least 2.
 struct LogAxis(Vec<f64>);
 
 impl LogAxis {

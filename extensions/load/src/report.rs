@@ -29,7 +29,8 @@ pub struct Report {
 }
 
 impl Report {
-    /// Creates a report whose summary has the highest rate of each series with a p99 latency of at most `bound`.
+    /// Creates a report whose summary has the highest rate of each series with a p99 latency of at
+    /// most `bound`.
     pub fn new(title: impl Into<String>, bound: Duration, series: Vec<Series>) -> Self {
         Self {
             title: title.into(),
@@ -74,7 +75,8 @@ impl Report {
         )
     }
 
-    /// Returns a list with the highest rate within the bound, and the first error, of each series that has steps.
+    /// Returns a list with the highest rate within the bound, and the first error, of each series
+    /// that has steps.
     pub fn summary(&self) -> String {
         let mut lines = vec![format!(
             "Highest rate with a p99 of at most {} ms:",

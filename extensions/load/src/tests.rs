@@ -36,7 +36,8 @@ async fn step_with_workers(workers: usize, rate: u32) -> Step {
         .expect("valid settings")
 }
 
-/// Runs a step of 10 s after a warm-up of 2 s, against a server that responds at once except for 1 s from `stall`.
+/// Runs a step of 10 s after a warm-up of 2 s, against a server that responds at once except for 1
+/// s from `stall`.
 async fn step_with_stall(stall: Duration, in_flight_max: usize) -> Step {
     let stall = Instant::now() + stall..Instant::now() + stall + ms(1000);
     let request = || {

@@ -42,8 +42,9 @@ impl Router {
         }
     }
 
-    /// Executes `request` on the first host of `group` that can serve it, and returns that host with the response. The request may take up
-    /// to `change_deadline`, as long as the host responds to probes.
+    /// Executes `request` on the first host of `group` that can serve it, and returns that host
+    /// with the response. The request may take up to `change_deadline`, as long as the host
+    /// responds to probes.
     pub(crate) async fn call_any_replica<P: Procedure + Clone>(
         &self,
         map: &Map,

@@ -27,8 +27,9 @@ use crate::statistics::Statistics;
 const COPIES: usize = 3;
 
 impl<S: Partition> Partitions<S> {
-    /// Returns a builder for the partitions of this host. Each partition starts as `S::default()`. The partitions use the host's group 0,
-    /// and the groups from [`Map::FIRST_GROUP`](crate::Map::FIRST_GROUP) on.
+    /// Returns a builder for the partitions of this host. Each partition starts as `S::default()`.
+    /// The partitions use the host's group 0, and the groups from
+    /// [`Map::FIRST_GROUP`](crate::Map::FIRST_GROUP) on.
     pub fn open<D: 'static, E: 'static>(host: &Host<D, E>) -> PartitionsBuilder<S, D, E>
     where
         S: Default,
@@ -36,7 +37,8 @@ impl<S: Partition> Partitions<S> {
         Self::open_with(host, S::default)
     }
 
-    /// Returns a builder like [`open`](Self::open), with a function that creates an empty state machine. Use the same function on all hosts.
+    /// Returns a builder like [`open`](Self::open), with a function that creates an empty state
+    /// machine. Use the same function on all hosts.
     pub fn open_with<D: 'static, E: 'static>(
         host: &Host<D, E>,
         empty: impl Fn() -> S + Send + Sync + 'static,
@@ -63,8 +65,8 @@ impl<S: Partition> Partitions<S> {
     }
 }
 
-/// A builder for [`Partitions`]. Hosts, scheme and replication factor apply only when the cluster is bootstrapped; afterwards the map
-/// determines them.
+/// A builder for [`Partitions`]. Hosts, scheme and replication factor apply only when the cluster
+/// is bootstrapped; afterwards the map determines them.
 pub struct PartitionsBuilder<S, D, E> {
     host: Host<D, E>,
     factory: Factory<S>,
@@ -79,8 +81,9 @@ pub struct PartitionsBuilder<S, D, E> {
 }
 
 impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
-    /// Sets the initial hosts, including this host. Use the same list on each of them, and at every start. The hosts with the lowest ids
-    /// are the voters of the map: 3, or [`copies`](Self::copies) if that is higher.
+    /// Sets the initial hosts, including this host. Use the same list on each of them, and at every
+    /// start. The hosts with the lowest ids are the voters of the map: 3, or
+    /// [`copies`](Self::copies) if that is higher.
     #[must_use]
     pub fn hosts(mut self, hosts: impl IntoIterator<Item = impl Into<NodeId>>) -> Self {
         self.hosts = hosts.into_iter().map(Into::into).collect();
@@ -88,8 +91,9 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
         self
     }
 
-    /// Sets the zone of each initial host, so that the initial partitions and the voters of the map are spread over the zones. Use the same
-    /// list on each initial host. A host that [joins](Self::join) later sets [`NodeConfig::zone`](node::NodeConfig::zone) instead.
+    /// Sets the zone of each initial host, so that the initial partitions and the voters of the map
+    /// are spread over the zones. Use the same list on each initial host. A host that
+    /// [joins](Self::join) later sets [`NodeConfig::zone`](node::NodeConfig::zone) instead.
     #[must_use]
     pub fn zones(
         mut self,
@@ -104,15 +108,16 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
         self
     }
 
-    /// Partitions keys by their [hash](crate::stable_hash) into `count` fixed partitions. The count never changes, so choose about 10 times
-    /// the highest expected number of hosts.
+    /// Partitions keys by their [hash](crate::stable_hash) into `count` fixed partitions. The count
+    /// never changes, so choose about 10 times the highest expected number of hosts.
     #[must_use]
     pub fn by_hash(mut self, count: u32) -> Self {
         self.scheme = Some(Scheme::Hash(count));
         self
     }
 
-    /// Partitions keys by range, with `cuts` as the initial boundaries. `["g", "p"]` gives 3 ranges, and so does `["", "g", "p"]`.
+    /// Partitions keys by range, with `cuts` as the initial boundaries. `["g", "p"]` gives 3
+    /// ranges, and so does `["", "g", "p"]`.
     #[must_use]
     pub fn by_range(mut self, cuts: impl IntoIterator<Item = impl Into<Key>>) -> Self {
         let cuts: BTreeSet<Key> = cuts
@@ -124,15 +129,17 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
         self
     }
 
-    /// Sets the replication factor: the number of replicas of each partition. The default is 3, or the number of hosts if that is lower.
+    /// Sets the replication factor: the number of replicas of each partition. The default is 3, or
+    /// the number of hosts if that is lower.
     #[must_use]
     pub fn copies(mut self, copies: usize) -> Self {
         self.copies = Some(copies);
         self
     }
 
-    /// Joins an existing cluster. The host waits until another host calls [`add_host`](Partitions::add_host), and needs neither a host list
-    /// nor a scheme. Call `join` at every start of this host.
+    /// Joins an existing cluster. The host waits until another host calls
+    /// [`add_host`](Partitions::add_host), and needs neither a host list nor a scheme. Call `join`
+    /// at every start of this host.
     #[must_use]
     pub fn join(mut self) -> Self {
         self.joins = true;
@@ -159,8 +166,8 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
         self
     }
 
-    /// Starts the partitions as tasks of the current tokio runtime, and returns at once. Requests wait until this host has a map, and
-    /// has asked the other hosts for a newer map.
+    /// Starts the partitions as tasks of the current tokio runtime, and returns at once. Requests
+    /// wait until this host has a map, and has asked the other hosts for a newer map.
     ///
     /// # Errors
     /// [`StartError`], whose message names the remedy.
@@ -197,7 +204,8 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
         Ok(launch.start(&runtime)?.with_type())
     }
 
-    /// Checks the zones of the initial hosts, and returns this host's statistics, which know these zones.
+    /// Checks the zones of the initial hosts, and returns this host's statistics, which know these
+    /// zones.
     fn statistics(&self, layout: Option<&Layout>) -> Result<Statistics, OptionError> {
         let statistics = Statistics::new(self.host.id(), self.host.group_config());
         if let Some((layout, zones)) = layout.zip(self.zones.as_ref()) {

@@ -1,4 +1,5 @@
-//! A byte string as a list of chunks, so that a large snapshot needs no contiguous buffer, and can be freed while it is consumed.
+//! A byte string as a list of chunks, so that a large snapshot needs no contiguous buffer, and can
+//! be freed while it is consumed.
 
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
@@ -7,7 +8,8 @@ use std::mem;
 use bytes::{Buf, Bytes};
 use consensus_api::Snapshot;
 
-/// Writes `snapshot` into chunks of `chunk_bytes` bytes. Only the last chunk may be shorter. There is at least 1 chunk.
+/// Writes `snapshot` into chunks of `chunk_bytes` bytes. Only the last chunk may be shorter. There
+/// is at least 1 chunk.
 pub(crate) fn chunks_of(snapshot: impl Snapshot, chunk_bytes: usize) -> io::Result<Vec<Bytes>> {
     let mut writer = ChunkWriter {
         chunk_bytes: chunk_bytes.max(1),

@@ -1,30 +1,40 @@
-//! [`PartitionsConfig`] and [`PlannerConfig`]: the options of one host's partitions, each with its default and its range.
+//! [`PartitionsConfig`] and [`PlannerConfig`]: the options of one host's partitions, each with its
+//! default and its range.
 
 use std::time::Duration;
 
 use consensus_api::{OptionError, options};
 
 options! {
-    /// The options of one host's partitions. The consensus groups themselves use the host's options.
+    /// The options of one host's partitions. The consensus groups themselves use the host's
+    /// options.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct PartitionsConfig {
-        /// Timeout of a request, including all retries. An attempt on a local replica uses that replica's timeout instead.
+        /// Timeout of a request, including all retries. An attempt on a local replica uses that
+        /// replica's timeout instead.
         #[doc(alias = "timeout")]
         request_deadline: Duration = [10 s] in [2 ms ..= 1_000_000 days],
-        /// Time that a caller waits for a split, a move, or the partitions to be ready. The change continues after the timeout.
+        /// Time that a caller waits for a split, a move, or the partitions to be ready. The change
+        /// continues after the timeout.
         change_deadline: Duration = [15 min] in [2 ms ..= 1_000_000 days],
-        /// Time after which a host that does not respond is skipped. Should be well above a round trip.
+        /// Time after which a host that does not respond is skipped. Should be well above a round
+        /// trip.
         probe_timeout: Duration = [500 ms] in [4 ms ..= 1 h],
-        /// Bootstrap timeout of a new group. If the group still waits for a host that does not respond or does not run the group, it is
-        /// bootstrapped again without that host. A split keeps waiting for an unreachable host, unless the host is draining.
+        /// Bootstrap timeout of a new group. If the group still waits for a host that does not
+        /// respond or does not run the group, it is bootstrapped again without that host. A split
+        /// keeps waiting for an unreachable host, unless the host is draining.
         founding_timeout: Duration = [5 s] in [2 ms ..= 1_000_000 days],
-        /// Maximum number of moves that this host drives concurrently. Splits have a separate limit of the same size.
+        /// Maximum number of moves that this host drives concurrently. Splits have a separate limit
+        /// of the same size.
         changes_max: usize = [4] in [1 ..= 1024],
-        /// Maximum bytes per chunk when a split transfers the keys above the split key. Lowered if the new group's command size limit requires it.
+        /// Maximum bytes per chunk when a split transfers the keys above the split key. Lowered if
+        /// the new group's command size limit requires it.
         piece_bytes_max: usize = [256 KiB] in [1 ..= 32 MiB],
-        /// Maximum number of chunks of a split that are in flight. Their total size should cover the bandwidth times 2 round trips.
+        /// Maximum number of chunks of a split that are in flight. Their total size should cover
+        /// the bandwidth times 2 round trips.
         inflight_pieces_max: usize = [32] in [1 ..= 1024],
-        /// Maximum bytes of other hosts' requests in flight on this host. Further requests are rejected, and their routers retry them.
+        /// Maximum bytes of other hosts' requests in flight on this host. Further requests are
+        /// rejected, and their routers retry them.
         served_bytes_max: usize = [64 MiB] in [1 ..],
         /// The options of the planner, which balances, splits and repairs the partitions.
         planner: PlannerConfig = [PlannerConfig::default()] in [any],
@@ -39,7 +49,8 @@ impl PartitionsConfig {
 }
 
 options! {
-    /// The options of the planner. The planner runs on the leader of the map with the options of that host, so use the same values on all hosts.
+    /// The options of the planner. The planner runs on the leader of the map with the options of
+    /// that host, so use the same values on all hosts.
     ///
     /// ```
     /// use quorate_partitions::{PartitionsConfig, PlannerConfig};
@@ -50,24 +61,30 @@ options! {
     pub struct PlannerConfig {
         /// Whether leadership moves so that each host leads about the same number of partitions.
         balance_leaders: bool = [true] in [any],
-        /// Whether replicas move off draining hosts, into different zones, and to hosts with fewer bytes.
+        /// Whether replicas move off draining hosts, into different zones, and to hosts with fewer
+        /// bytes.
         balance_replicas: bool = [false] in [any],
         /// Whether a range above `range_bytes_max` is split.
         split_ranges: bool = [false] in [any],
         /// Size above which a range is split, with `split_ranges`.
         range_bytes_max: u64 = [64 MiB] in [1 ..],
-        /// Time for which a host must be unreachable before it is marked as draining. If this option is set, replicas move off all draining
-        /// hosts. Choose well above the time of a reboot.
+        /// Time for which a host must be unreachable before it is marked as draining. If this
+        /// option is set, replicas move off all draining hosts. Choose well above the time of a
+        /// reboot.
         replace_after: Option<Duration> = [None] in [10 ms ..= 1_000_000 days],
-        /// Maximum number of unreachable hosts at which a host is still replaced. More hosts suggest a fault of the network or of a zone.
+        /// Maximum number of unreachable hosts at which a host is still replaced. More hosts
+        /// suggest a fault of the network or of a zone.
         dead_hosts_max: usize = [1] in [1 ..= 1024],
-        /// Interval between rounds. Each round collects a report from all hosts, and starts the actions that the limits allow.
+        /// Interval between rounds. Each round collects a report from all hosts, and starts the
+        /// actions that the limits allow.
         interval: Duration = [5 s] in [10 ms ..= 24 h],
         /// Maximum number of leadership transfers in a round.
         transfers_max: usize = [128] in [1 ..= 16384],
-        /// Number of groups with a move in progress at which the planner starts no further move. An operator's moves count too.
+        /// Number of groups with a move in progress at which the planner starts no further move. An
+        /// operator's moves count too.
         moves_max: usize = [16] in [1 ..= 1024],
-        /// Number of splits in progress at which the planner starts no further split. An operator's splits count too.
+        /// Number of splits in progress at which the planner starts no further split. An operator's
+        /// splits count too.
         splits_max: usize = [4] in [1 ..= 1024],
     }
 }

@@ -52,12 +52,14 @@ pub(crate) struct HostContext {
     pub(crate) exports: Exports,
 }
 
-/// Rarely changing state that one task passes to another task. Each change wakes the waiters of [`HostContext::map_where`].
+/// Rarely changing state that one task passes to another task. Each change wakes the waiters of
+/// [`HostContext::map_where`].
 #[derive(Default)]
 pub(crate) struct Signals {
     /// The generation of the map in whose log this start is recorded.
     synced_generation: Option<u32>,
-    /// The reason why this host does not serve yet. `None` until the host has asked the other hosts for their maps.
+    /// The reason why this host does not serve yet. `None` until the host has asked the other hosts
+    /// for their maps.
     obstacle: Option<String>,
     /// The hosts that have connected, and have not been asked for their maps since.
     new_connections: BTreeSet<NodeId>,
@@ -67,7 +69,8 @@ pub(crate) struct Signals {
     lost_logs: BTreeMap<GroupId, BTreeSet<NodeId>>,
     /// Whether the reconciler has yet to see an entry of `lost_logs`.
     has_new_lost_logs: bool,
-    /// The epoch of the last map that the replica manager has applied, synced or not, and the groups that failed to start with it.
+    /// The epoch of the last map that the replica manager has applied, synced or not, and the
+    /// groups that failed to start with it.
     replicas_started: Option<(u64, BTreeMap<GroupId, String>)>,
 }
 
@@ -88,8 +91,8 @@ impl HostContext {
         self.latest.wake();
     }
 
-    /// Returns true once this start is recorded in the map's log. From then on, the latest map is at least as new as any map that this host
-    /// has acted on.
+    /// Returns true once this start is recorded in the map's log. From then on, the latest map is
+    /// at least as new as any map that this host has acted on.
     pub(crate) fn is_synced(&self) -> bool {
         self.synced_map().is_some()
     }
@@ -184,7 +187,8 @@ impl HostContext {
         self.signal(|signals| signals.replicas_started = Some((epoch, failures)));
     }
 
-    /// Returns the groups that failed to start, once the replica manager has applied a map with at least this epoch.
+    /// Returns the groups that failed to start, once the replica manager has applied a map with at
+    /// least this epoch.
     pub(crate) fn start_failures(&self, epoch: u64) -> Option<BTreeMap<GroupId, String>> {
         let signals = self.signals();
         signals
@@ -194,7 +198,8 @@ impl HostContext {
             .map(|(_, it)| it.clone())
     }
 
-    /// Returns this host's replica of group 0. Do not keep it, because a recovery of the map replaces it.
+    /// Returns this host's replica of group 0. Do not keep it, because a recovery of the map
+    /// replaces it.
     pub(crate) fn map_replica(&self) -> Node<MapMachine> {
         ignore_poison(self.map_replica.read()).node().clone()
     }
@@ -203,7 +208,8 @@ impl HostContext {
         ignore_poison(self.map_replica.write())
     }
 
-    /// Returns true if the cluster had the ID `id` before a recovery of the map that this process has taken part in.
+    /// Returns true if the cluster had the ID `id` before a recovery of the map that this process
+    /// has taken part in.
     pub(crate) fn had_cluster_id(&self, id: ClusterId) -> bool {
         ignore_poison(self.map_replica.read()).had_cluster_id(id)
     }
@@ -212,8 +218,9 @@ impl HostContext {
         ignore_poison(self.replicas.read()).get(&group).cloned()
     }
 
-    /// Returns true once every host runs this program or a later program. The result never changes back, and an older program can no longer
-    /// join or restart. Only then may a group receive a command, or write a snapshot format, that release 0.1.1 cannot read.
+    /// Returns true once every host runs this program or a later program. The result never changes
+    /// back, and an older program can no longer join or restart. Only then may a group receive a
+    /// command, or write a snapshot format, that release 0.1.1 cannot read.
     pub(crate) fn is_upgraded(&self) -> bool {
         self.latest.is_upgraded()
     }
@@ -258,7 +265,8 @@ impl HostContext {
         }
     }
 
-    /// Returns the state of `group` on a local or remote host, or `None` if the host does not respond.
+    /// Returns the state of `group` on a local or remote host, or `None` if the host does not
+    /// respond.
     pub(crate) async fn presence_at(&self, host: NodeId, group: GroupId) -> Option<Presence> {
         if host == self.id {
             return Some(self.presence(group));
@@ -285,7 +293,8 @@ impl HostContext {
             .collect()
     }
 
-    /// Executes a request on the local replica. Fails at once if the request needs a leader and the replica knows none: another replica may.
+    /// Executes a request on the local replica. Fails at once if the request needs a leader and the
+    /// replica knows none: another replica may.
     pub(crate) async fn execute<R: Request>(
         &self,
         group: GroupId,
@@ -314,7 +323,8 @@ impl HostContext {
         self.map_replica().propose(change).await?
     }
 
-    /// Waits until the latest map satisfies `holds`. The map may be empty or stale. Returns `None` at the deadline.
+    /// Waits until the latest map satisfies `holds`. The map may be empty or stale. Returns `None`
+    /// at the deadline.
     pub(crate) async fn map_where(
         &self,
         deadline: Time,
@@ -335,7 +345,8 @@ impl HostContext {
         }
     }
 
-    /// Returns the newest map that this host has seen, and waits until this host may serve requests.
+    /// Returns the newest map that this host has seen, and waits until this host may serve
+    /// requests.
     pub(crate) async fn known_map(&self, deadline: Time) -> Result<Arc<Map>, Error> {
         self.map_where(deadline, |_| self.is_admitted())
             .await?

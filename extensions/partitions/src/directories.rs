@@ -36,11 +36,12 @@ const SCRATCH: &str = "tmp";
 type OpenFn<D> = dyn Fn(&Path) -> Result<D, DiskError> + Send + Sync;
 
 impl<D: DiskPartition> Partitions<OnDisk<D>> {
-    /// Returns a builder for partitions that keep their states on disk, each replica in a subdirectory of `directory`. This function blocks
-    /// briefly. `directory` is created if it is missing, and belongs together with the host's logs.
+    /// Returns a builder for partitions that keep their states on disk, each replica in a
+    /// subdirectory of `directory`. This function blocks briefly. `directory` is created if it is
+    /// missing, and belongs together with the host's logs.
     ///
-    /// `open` opens the database in the directory that it gets, or creates an empty database there, as for [`OnDisk::open`]. It is called
-    /// for each replica, so give each database a small cache.
+    /// `open` opens the database in the directory that it gets, or creates an empty database there,
+    /// as for [`OnDisk::open`]. It is called for each replica, so give each database a small cache.
     ///
     /// # Errors
     /// An error of the file system. Also fails if another host uses `directory`.
@@ -112,13 +113,15 @@ impl<D: DiskPartition> Directories<D> {
         OnDisk::open(self.path_of(group), move |directory| open(directory)).map_err(failure)
     }
 
-    /// Renames the directory of `group`, if it exists. Data is not deleted: with wrong log files, it may be the only copy.
+    /// Renames the directory of `group`, if it exists. Data is not deleted: with wrong log files,
+    /// it may be the only copy.
     fn set_aside(&self, group: GroupId) -> io::Result<()> {
         let path = self.path_of(group);
         if !path.try_exists()? {
             return Ok(());
         }
-        // A database is created before its log. So a start that fails or is interrupted leaves an empty database.
+        // A database is created before its log. So a start that fails or is interrupted leaves an
+        // empty database.
         if self
             .open_state(group)
             .is_ok_and(|state| database::is_unused(&state))

@@ -5,18 +5,23 @@ use node::{DiskError, DiskQueryable, OnDisk};
 use crate::key::{Key, KeyRange};
 use crate::partition::Partition;
 
-/// The state machine of a partition on disk. Each replica has its own database. Open the partitions with
-/// [`Partitions::open_on_disk`](crate::Partitions::open_on_disk); `docs/partitions-on-disk.md` has an example.
+/// The state machine of a partition on disk. Each replica has its own database. Open the partitions
+/// with [`Partitions::open_on_disk`](crate::Partitions::open_on_disk); `docs/partitions-on-disk.md`
+/// has an example.
 ///
-/// Splits and backups copy a range in [pages](Page), and a split then deletes the range. Both changes are commands of your own command
-/// type, so they are applied in your transactions like any other command.
+/// Splits and backups copy a range in [pages](Page), and a split then deletes the range. Both
+/// changes are commands of your own command type, so they are applied in your transactions like any
+/// other command.
 ///
-/// An implementation must guarantee the following, in addition to the contract of [`DiskStateMachine`](node::DiskStateMachine):
-/// 1. **Declared keys.** A command or a query touches only the keys that [`keys`](Self::keys) and [`query_keys`](Self::query_keys)
-///    return. A query without keys touches only the span that it was made for: during a split, the database also holds other keys.
-/// 2. **Complete pages.** All state belongs to some key. Applying the pages of a range to a new database reproduces the state of its keys,
-///    with their timers and index entries.
-/// 3. **No keys for pages and deletions.** `keys` returns no key for these commands, so a client cannot send them.
+/// An implementation must guarantee the following, in addition to the contract of
+/// [`DiskStateMachine`](node::DiskStateMachine):
+/// 1. **Declared keys.** A command or a query touches only the keys that [`keys`](Self::keys) and
+///    [`query_keys`](Self::query_keys) return. A query without keys touches only the span that it
+///    was made for: during a split, the database also holds other keys.
+/// 2. **Complete pages.** All state belongs to some key. Applying the pages of a range to a new
+///    database reproduces the state of its keys, with their timers and index entries.
+/// 3. **No keys for pages and deletions.** `keys` returns no key for these commands, so a client
+///    cannot send them.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be partitioned on disk",
     note = "implement `DiskPartition` for it: `keys`, `query_keys`, `copy_range` and `delete_range`"
@@ -25,11 +30,13 @@ pub trait DiskPartition: DiskQueryable {
     /// Returns the keys of a command: one key, or several keys of the same partition.
     fn keys(command: &Self::Command) -> impl IntoIterator<Item = impl AsRef<[u8]>>;
 
-    /// Returns the keys of a query: one key, or several keys of the same partition. A query for [`scan`](crate::Partitions::scan) needs none.
+    /// Returns the keys of a query: one key, or several keys of the same partition. A query for
+    /// [`scan`](crate::Partitions::scan) needs none.
     fn query_keys(query: &Self::Query) -> impl IntoIterator<Item = impl AsRef<[u8]>>;
 
-    /// Returns the page with the lowest keys of `range`, or `None` if the database has no key in `range`. A page has at least 1 key, and
-    /// no further key once it has about `bytes_max` bytes. Runs beside [`apply`](node::DiskStateMachine::apply), like a query.
+    /// Returns the page with the lowest keys of `range`, or `None` if the database has no key in
+    /// `range`. A page has at least 1 key, and no further key once it has about `bytes_max` bytes.
+    /// Runs beside [`apply`](node::DiskStateMachine::apply), like a query.
     ///
     /// # Errors
     /// An error of the database. A split tries again, and a backup fails.
@@ -42,13 +49,15 @@ pub trait DiskPartition: DiskQueryable {
     /// Returns the command that deletes the state of all keys in `range`.
     fn delete_range(range: KeyRange) -> Self::Command;
 
-    /// Returns the approximate size of the live data in bytes. It must fall when keys are deleted, which the size of a file may not. With
-    /// the default, `None`, the host reads all pages, and caches their size.
+    /// Returns the approximate size of the live data in bytes. It must fall when keys are deleted,
+    /// which the size of a file may not. With the default, `None`, the host reads all pages, and
+    /// caches their size.
     fn size_bytes(&self) -> Option<u64> {
         None
     }
 
-    /// Returns a key that divides the data into 2 parts of about equal size. With the default, `None`, the host reads pages to find it.
+    /// Returns a key that divides the data into 2 parts of about equal size. With the default,
+    /// `None`, the host reads pages to find it.
     fn split_key(&self) -> Option<Key> {
         None
     }
@@ -59,7 +68,8 @@ pub trait DiskPartition: DiskQueryable {
 pub struct Page<C> {
     /// The command that inserts the state of these keys into another database.
     pub command: C,
-    /// The lowest key of the range that the page lacks, or `None` if the page reaches the end of the range.
+    /// The lowest key of the range that the page lacks, or `None` if the page reaches the end of
+    /// the range.
     pub next: Option<Key>,
 }
 
@@ -72,7 +82,8 @@ impl<D: DiskPartition> Partition for OnDisk<D> {
         D::query_keys(query)
     }
 
-    /// Panics. A partition on disk splits through [`DiskPartition::copy_range`], and never calls this method.
+    /// Panics. A partition on disk splits through [`DiskPartition::copy_range`], and never calls
+    /// this method.
     fn split_off(&mut self, _: &[u8]) -> Self {
         unreachable!(
             "`PartitionsBuilder::start` rejects a state on disk that is opened as a state in memory"

@@ -205,7 +205,8 @@ impl ShardHandle {
         })
     }
 
-    /// Returns a key near the middle at which the replica's range can split, or `None` if no such key is known. Needs no leader.
+    /// Returns a key near the middle at which the replica's range can split, or `None` if no such
+    /// key is known. Needs no leader.
     pub(crate) async fn split_key(&self) -> Result<Option<Key>, Error> {
         let key = self.read_at(LOCAL, |shard| shard.split_key()).await?;
         key.map_err(|failure| Error::unavailable(format!("no split key can be found: {failure}")))

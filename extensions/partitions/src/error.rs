@@ -10,10 +10,11 @@ use thiserror::Error;
 #[error("{}", self.explain())]
 #[non_exhaustive]
 pub enum Error {
-    /// The keys belong to several partitions, or to both sides of a split in progress; [`map`](crate::Partitions::map) already reflects this.
-    /// **The request had no effect.**
+    /// The keys belong to several partitions, or to both sides of a split in progress;
+    /// [`map`](crate::Partitions::map) already reflects this. **The request had no effect.**
     Apart,
-    /// The request cannot be served now. Where retries can help, it was retried until its timeout. **The request had no effect.**
+    /// The request cannot be served now. Where retries can help, it was retried until its timeout.
+    /// **The request had no effect.**
     Unavailable {
         /// The last failure.
         reason: String,
@@ -23,18 +24,20 @@ pub enum Error {
         /// The cause and the remedy.
         reason: String,
     },
-    /// **The command may have taken effect, or may still take effect,** at most once. A read cannot rule that out. Retry only an
-    /// idempotent command.
+    /// **The command may have taken effect, or may still take effect,** at most once. A read cannot
+    /// rule that out. Retry only an idempotent command.
     OutcomeUnknown {
         /// The reason why the outcome is unknown.
         reason: String,
     },
-    /// A change is recorded in the map, but did not complete before the caller's timeout. **The change continues.**
+    /// A change is recorded in the map, but did not complete before the caller's timeout. **The
+    /// change continues.**
     Unfinished {
         /// The incomplete change.
         reason: String,
     },
-    /// The partitions of this host were shut down, or its replica of the map has stopped. **The request had no effect.**
+    /// The partitions of this host were shut down, or its replica of the map has stopped. **The
+    /// request had no effect.**
     Stopped,
 }
 
@@ -109,7 +112,8 @@ impl Error {
     }
 }
 
-/// Converts a replica's error. A fault of one replica becomes `Unavailable`, because another replica may serve the request.
+/// Converts a replica's error. A fault of one replica becomes `Unavailable`, because another
+/// replica may serve the request.
 impl From<consensus_api::Error> for Error {
     fn from(error: consensus_api::Error) -> Self {
         use consensus_api::Error as NodeError;

@@ -1,7 +1,9 @@
-//! Exports the image of a partition, from any host. A replica writes the image after a linearizable read, and keeps it while it is read.
+//! Exports the image of a partition, from any host. A replica writes the image after a linearizable
+//! read, and keeps it while it is read.
 //!
-//! The image states the keys that the group served at that read, and the next export begins where those keys end. Ranges never merge, so
-//! some group always begins there. If a split has sealed those keys, the export waits until the new group serves them.
+//! The image states the keys that the group served at that read, and the next export begins where
+//! those keys end. Ranges never merge, so some group always begins there. If a split has sealed
+//! those keys, the export waits until the new group serves them.
 
 use std::sync::Arc;
 
@@ -29,7 +31,8 @@ pub(crate) struct Export {
     id: ExportId,
 }
 
-/// Exports the partition that follows the keys `after`, or the first partition. Returns `None` after the last partition.
+/// Exports the partition that follows the keys `after`, or the first partition. Returns `None`
+/// after the last partition.
 pub(crate) async fn begin(router: &Router, after: Option<&Span>) -> Result<Option<Export>, Error> {
     let context = &*router.context;
     let attempt = |map: Arc<Map>| async move {
@@ -71,7 +74,8 @@ pub(crate) async fn end(router: &Router, export: &Export) {
         .await;
 }
 
-/// Returns the group whose keys begin where `after` ends. The first key of a group never changes, so even a stale map gives the right group.
+/// Returns the group whose keys begin where `after` ends. The first key of a group never changes,
+/// so even a stale map gives the right group.
 fn group_after(map: &Map, after: Option<&Span>) -> Result<Option<GroupId>, Error> {
     let start = match after {
         None => return Ok(map.partitions().first().map(|first| first.group)),

@@ -1,8 +1,9 @@
 //! The exchange of maps between hosts outside the map's log, which needs no leader.
 //!
-//! * At its start, a host asks all hosts for a newer map before it serves. A host that a recovery has declared lost thereby learns that its
-//!   groups were replaced.
-//! * A running host keeps asking for a map of a later generation, which its replica of group 0 cannot receive.
+//! * At its start, a host asks all hosts for a newer map before it serves. A host that a recovery
+//!   has declared lost thereby learns that its groups were replaced.
+//! * A running host keeps asking for a map of a later generation, which its replica of group 0
+//!   cannot receive.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,10 +20,11 @@ use crate::mutation::mutated;
 use crate::rpc::message::Kind;
 use crate::timer::sleep;
 
-/// Time for which a starting host waits for a host without a connection, in multiples of `probe_timeout`. Also the interval of a running
-/// host's requests.
+/// Time for which a starting host waits for a host without a connection, in multiples of
+/// `probe_timeout`. Also the interval of a running host's requests.
 const WAIT_TIMEOUTS: u32 = 2;
-/// Time for which a starting host waits for a connected host that does not respond, in multiples of `probe_timeout`.
+/// Time for which a starting host waits for a connected host that does not respond, in multiples of
+/// `probe_timeout`.
 const CONNECTED_WAIT_TIMEOUTS: u32 = 10;
 
 /// The task that fetches maps from other hosts.
@@ -30,7 +32,8 @@ pub(crate) struct Gossip {
     context: Arc<HostContext>,
     /// The initial hosts, which a host without a map asks.
     initial_hosts: Vec<NodeId>,
-    /// Whether this host has started with the log of a partition. Otherwise it has no stale data to serve.
+    /// Whether this host has started with the log of a partition. Otherwise it has no stale data to
+    /// serve.
     has_logs: bool,
     /// Returns the connections of the host's transport.
     connections: Box<dyn Fn() -> Vec<PeerConnection> + Send + Sync>,
@@ -167,7 +170,8 @@ impl Gossip {
                  from an earlier cluster, stop this host, and start it with an empty directory"
             ));
         }
-        // A removed host gets no newer map, only refusals. A host that is merely behind stops refusing, unless it runs an old program.
+        // A removed host gets no newer map, only refusals. A host that is merely behind stops
+        // refusing, unless it runs an old program.
         let may_be_removed = self.has_logs && (context.is_upgraded() || !context.is_synced());
         let refuses = |it: &PeerConnection| {
             map.has_host(it.peer)
@@ -187,7 +191,8 @@ impl Gossip {
     }
 }
 
-/// Asks `host` for a map with an epoch above `newer_than`, and publishes that map. Returns true if the host has responded.
+/// Asks `host` for a map with an epoch above `newer_than`, and publishes that map. Returns true if
+/// the host has responded.
 pub(crate) async fn fetch_map(context: &HostContext, host: NodeId, newer_than: u64) -> bool {
     let deadline = context.after(context.config.probe_timeout);
     let required = context.rpc.identity.required();

@@ -29,7 +29,8 @@ pub struct Image {
     pub(crate) span: Span,
     /// The version of the user's state machine that the chunks need.
     pub(crate) version: u32,
-    /// True if each chunk is the command of a [`Page`](crate::Page). Otherwise the chunks together are a snapshot.
+    /// True if each chunk is the command of a [`Page`](crate::Page). Otherwise the chunks together
+    /// are a snapshot.
     pub(crate) is_on_disk: bool,
     pub(crate) chunks: u64,
     pub(crate) bytes: u64,
@@ -147,7 +148,8 @@ impl Spool {
     }
 }
 
-/// The id of an export. The host that requests the export chooses it, so that a duplicate request creates no second export.
+/// The id of an export. The host that requests the export chooses it, so that a duplicate request
+/// creates no second export.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub(crate) struct ExportId {
     host: NodeId,
@@ -214,7 +216,8 @@ impl Exports {
         exported.clone()
     }
 
-    /// Drops the image. The entry stays, so that a late duplicate of the request does not write the image again.
+    /// Drops the image. The entry stays, so that a late duplicate of the request does not write the
+    /// image again.
     pub(crate) fn end(&self, id: ExportId) {
         lock(&self.entries)
             .entry(id)

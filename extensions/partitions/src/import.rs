@@ -1,7 +1,8 @@
-//! Imports an image into an empty partition with the same keys, from any host: [`begin`], [`write`] for each chunk, [`load`], and [`open`].
+//! Imports an image into an empty partition with the same keys, from any host: [`begin`], [`write`]
+//! for each chunk, [`load`], and [`open`].
 //!
-//! The partition serves nothing from `begin` until `open` or [`abort`]. `id` identifies the backup. Each call is idempotent, and is retried
-//! until `request_deadline`.
+//! The partition serves nothing from `begin` until `open` or [`abort`]. `id` identifies the backup.
+//! Each call is idempotent, and is retried until `request_deadline`.
 
 use std::sync::Arc;
 
@@ -24,7 +25,8 @@ use crate::span::Span;
 /// The response of a partition that serves the image of an import.
 const OPENED: Progress = Progress::Import(ImportStage::Opened);
 
-/// Fences the empty partition `span`. If the partition has already begun this import, only returns its stage.
+/// Fences the empty partition `span`. If the partition has already begun this import, only returns
+/// its stage.
 pub(crate) async fn begin(router: &Router, id: u64, span: &Span) -> Result<ImportStage, Error> {
     let index = match send(router, id, span, ImportStep::Watch).await? {
         Progress::Watching(index) => index,
@@ -66,7 +68,8 @@ pub(crate) async fn write(
     }
 }
 
-/// Checks that the partition has received `image` completely, and loads it. The partition stays fenced.
+/// Checks that the partition has received `image` completely, and loads it. The partition stays
+/// fenced.
 pub(crate) async fn load(router: &Router, id: u64, image: &Image) -> Result<(), Error> {
     inspect(
         router,
@@ -82,14 +85,14 @@ pub(crate) async fn load(router: &Router, id: u64, image: &Image) -> Result<(), 
         .map(drop)
 }
 
-/// Makes the partition serve the loaded image. Returns false if the partition serves without this import: the import was aborted, or the
-/// partition is the upper half of a later split.
+/// Makes the partition serve the loaded image. Returns false if the partition serves without this
+/// import: the import was aborted, or the partition is the upper half of a later split.
 pub(crate) async fn open(router: &Router, id: u64, span: &Span) -> Result<bool, Error> {
     Ok(send(router, id, span, ImportStep::Open).await? == OPENED)
 }
 
-/// Makes the partition empty, and lets it serve again. Does nothing if the partition has not begun this import. Does nothing after
-/// [`open`] either, and returns true only in that case.
+/// Makes the partition empty, and lets it serve again. Does nothing if the partition has not begun
+/// this import. Does nothing after [`open`] either, and returns true only in that case.
 pub(crate) async fn abort(router: &Router, id: u64, span: &Span) -> Result<bool, Error> {
     Ok(send(router, id, span, ImportStep::Abort).await? == OPENED)
 }
@@ -149,7 +152,8 @@ fn unusable(span: &Span, cause: impl std::fmt::Display) -> Error {
     ))
 }
 
-/// The request to check the local replica of `group` after a linearizable read. A failed check is [`Error::Refused`].
+/// The request to check the local replica of `group` after a linearizable read. A failed check is
+/// [`Error::Refused`].
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Inspect {
     group: GroupId,

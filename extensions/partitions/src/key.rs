@@ -124,7 +124,8 @@ impl KeyRange {
         }
     }
 
-    /// Splits the range into the keys below `at` and the rest. Returns `None` if either part would be empty.
+    /// Splits the range into the keys below `at` and the rest. Returns `None` if either part would
+    /// be empty.
     pub(crate) fn cut(&self, at: &Key) -> Option<(Self, Self)> {
         (self.start < *at && self.contains(at.as_ref())).then(|| {
             (

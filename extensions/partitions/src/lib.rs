@@ -1,7 +1,8 @@
-//! One state over many consensus groups: each key belongs to a partition, and each partition is a group on some of the hosts.
+//! One state over many consensus groups: each key belongs to a partition, and each partition is a
+//! group on some of the hosts.
 //!
-//! Implement [`Partition`] for a state machine, and open [`Partitions`] on every host. `docs/partitions.md` has an example, the work of
-//! operators, and the limits.
+//! Implement [`Partition`] for a state machine, and open [`Partitions`] on every host.
+//! `docs/partitions.md` has an example, the work of operators, and the limits.
 //!
 //! # Modules
 //!
@@ -24,11 +25,13 @@
 //!
 //! # Invariants
 //!
-//! * **One group per key.** A group's own log determines which keys it serves, and the group gives up a key there before another group
-//!   gets it. A stale map therefore adds latency, but never causes a wrong result.
-//! * **At most once.** A command is retried only if it certainly had no effect. A duplicate frame is not executed again, even after a
-//!   restart.
-//! * **Recorded first.** A split or a move is in the map before its first step, and any host may repeat any step.
+//! * **One group per key.** A group's own log determines which keys it serves, and the group gives
+//!   up a key there before another group gets it. A stale map therefore adds latency, but never
+//!   causes a wrong result.
+//! * **At most once.** A command is retried only if it certainly had no effect. A duplicate frame
+//!   is not executed again, even after a restart.
+//! * **Recorded first.** A split or a move is in the map before its first step, and any host may
+//!   repeat any step.
 
 mod admin;
 mod any_replica;

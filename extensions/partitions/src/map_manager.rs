@@ -1,7 +1,8 @@
 //! [`MapManager`]: runs this host's replica of the map, and replaces the replica after a recovery of the map.
 //!
-//! Each recovery begins a new *generation* of the map: a new cluster in group 0, with a new log on every host. The replicas of 2
-//! generations refuse each other by their cluster IDs. The IDs have the same [`Lineage`], by which the hosts recognize each other.
+//! Each recovery begins a new *generation* of the map: a new cluster in group 0, with a new log on
+//! every host. The replicas of 2 generations refuse each other by their cluster IDs. The IDs have
+//! the same [`Lineage`], by which the hosts recognize each other.
 
 use std::future::pending;
 use std::pin::pin;
@@ -22,12 +23,13 @@ use crate::rpc::identity::IdentityCheck;
 use crate::rpc::message::Incarnation;
 use crate::timer::{sleep, unless};
 
-/// The log of generation `n` has the group number `LOG_BASE + n`, except for generation 0. The map allocates no such number.
+/// The log of generation `n` has the group number `LOG_BASE + n`, except for generation 0. The map
+/// allocates no such number.
 const LOG_BASE: u32 = 3 << 30;
 
-/// Starts this host's replica of the map on the host's engine. The arguments are the initial voters,
-/// the state machine, the group number of the log, and the lineage that a bootstrap continues. A
-/// host that is no initial voter joins.
+/// Starts this host's replica of the map on the host's engine. The arguments are the initial
+/// voters, the state machine, the group number of the log, and the lineage that a bootstrap
+/// continues. A host that is no initial voter joins.
 pub(crate) type StartMap = Box<
     dyn Fn(&[NodeId], MapMachine, GroupId, Option<Lineage>) -> Result<Node<MapMachine>, StartError>
         + Send
@@ -67,7 +69,8 @@ impl MapManager {
             }
         }
         let replica = self.start(newest, None)?;
-        // A log without a map has no lineage: voters that have all lost their disks bootstrap such a log.
+        // A log without a map has no lineage: voters that have all lost their disks bootstrap such
+        // a log.
         let has_data = self.latest.own().is_some() || self.identity.has_logs();
         replica
             .cluster_id()
@@ -86,7 +89,8 @@ impl MapManager {
         logs.map(|group| group.0 - LOG_BASE).collect()
     }
 
-    /// Starts the replica of `generation`. With `first_map`, this host bootstraps that generation alone.
+    /// Starts the replica of `generation`. With `first_map`, this host bootstraps that generation
+    /// alone.
     fn start(
         &mut self,
         generation: u32,
@@ -99,7 +103,8 @@ impl MapManager {
             (None, Some(layout)) if generation == 0 => layout.map_voters().to_vec(),
             (None, _) => Vec::new(),
         };
-        // The only voter agrees on its version at once, which would exclude the hosts that still run release 0.1.2.
+        // The only voter agrees on its version at once, which would exclude the hosts that still
+        // run release 0.1.2.
         let is_amid_upgrade = first_map.is_some() && self.identity.required().is_none();
         let version = if is_amid_upgrade {
             UPGRADED_VERSION
@@ -158,8 +163,9 @@ impl MapManager {
         }
     }
 
-    /// Completes if `replica` has joined an earlier generation. A replica with an empty log joins the first cluster that lists it, and a
-    /// host that has missed the last recovery still runs such a cluster.
+    /// Completes if `replica` has joined an earlier generation. A replica with an empty log joins
+    /// the first cluster that lists it, and a host that has missed the last recovery still runs
+    /// such a cluster.
     async fn wait_until_misjoined(&self, context: &HostContext, replica: &Node<MapMachine>) {
         if self.generation == 0 {
             return pending().await;
@@ -183,7 +189,8 @@ impl MapManager {
         }
     }
 
-    /// Replaces the replica by a replica of the newest generation. The old log stays until the next recovery is complete.
+    /// Replaces the replica by a replica of the newest generation. The old log stays until the next
+    /// recovery is complete.
     async fn replace(&mut self, context: &HostContext, needed: Replacement) -> Result<(), String> {
         let known = self.latest.get().generation().max(self.generation);
         let first_map = context
@@ -194,7 +201,8 @@ impl MapManager {
             return Ok(());
         }
         let old = context.map_replica();
-        // The first log of a new host may get the map just before its replacement. Without a lineage, that host could not be readmitted.
+        // The first log of a new host may get the map just before its replacement. Without a
+        // lineage, that host could not be readmitted.
         self.own_lineage(&old)
             .inspect(|own| self.identity.set_lineage(*own));
         // A graceful shutdown would wait for proposals that can no longer commit.
@@ -203,7 +211,8 @@ impl MapManager {
         ));
         old.shutdown().await;
         if first_map.is_some() || generation == self.generation {
-            // An interrupted recovery, or a replica that has joined an earlier generation, may have left a log.
+            // An interrupted recovery, or a replica that has joined an earlier generation, may have
+            // left a log.
             self.host
                 .remove(log_of(generation))
                 .await
@@ -224,8 +233,8 @@ impl MapManager {
             .map(ClusterId::lineage)
     }
 
-    /// Gives this host the lineage of `replica` whenever the newest map is from that replica. So the host never passes on a map of one
-    /// cluster with the lineage of another cluster.
+    /// Gives this host the lineage of `replica` whenever the newest map is from that replica. So
+    /// the host never passes on a map of one cluster with the lineage of another cluster.
     async fn follow_lineage(
         &self,
         context: &HostContext,
@@ -242,9 +251,11 @@ impl MapManager {
         }
     }
 
-    /// Records this start in the map's log. Once the entry is applied, the local map is at least as new as any map that this host has acted on.
+    /// Records this start in the map's log. Once the entry is applied, the local map is at least as
+    /// new as any map that this host has acted on.
     async fn sync(&self, context: &HostContext, replica: &Node<MapMachine>) -> Result<(), Error> {
-        // If the voters have lost their disks and another host has the map, a layout would begin a second, empty cluster.
+        // If the voters have lost their disks and another host has the map, a layout would begin a
+        // second, empty cluster.
         context
             .map_where(Time::MAX, |map| {
                 map.epoch() > 0 || context.has_asked_hosts()
@@ -288,7 +299,8 @@ impl MapManager {
         }
         context.rpc.set_recorded_incarnation(Incarnation(entry.0));
         context.set_synced(self.generation);
-        // The log that was replaced last stays, so that an operator can examine a recovery that was a mistake.
+        // The log that was replaced last stays, so that an operator can examine a recovery that was
+        // a mistake.
         for old in self
             .later_generations()
             .into_iter()
@@ -303,8 +315,9 @@ impl MapManager {
     }
 }
 
-/// Takes a snapshot soon after each change of the map. A log does not record its commit index promptly, so without a snapshot a host that
-/// restarts while the map has no leader might not find the map.
+/// Takes a snapshot soon after each change of the map. A log does not record its commit index
+/// promptly, so without a snapshot a host that restarts while the map has no leader might not find
+/// the map.
 async fn take_snapshots(context: &HostContext, replica: &Node<MapMachine>) -> Result<(), Error> {
     let mut saved = (0, 0);
     loop {
@@ -320,7 +333,8 @@ async fn take_snapshots(context: &HostContext, replica: &Node<MapMachine>) -> Re
     }
 }
 
-/// Returns true if `group` names the log of a recovered map. Hosts serve the newest of these logs as group 0.
+/// Returns true if `group` names the log of a recovered map. Hosts serve the newest of these logs
+/// as group 0.
 #[doc(hidden)]
 pub const fn is_log_of_recovered_map(group: GroupId) -> bool {
     group.0 > LOG_BASE && group.0 - LOG_BASE <= Map::GENERATIONS_MAX

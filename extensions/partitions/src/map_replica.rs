@@ -16,7 +16,8 @@ pub(crate) struct MapReplica {
     node: Node<MapMachine>,
     /// The added health checks, each with its registration on `node`.
     health_checks: Vec<(Weak<HealthCheck>, HealthCheckGuard)>,
-    /// The cluster IDs of the replicas that this process has replaced. There is at most 1 for each generation of the map.
+    /// The cluster IDs of the replicas that this process has replaced. There is at most 1 for each
+    /// generation of the map.
     former_cluster_ids: Vec<ClusterId>,
 }
 
@@ -42,7 +43,8 @@ impl MapReplica {
         self.node = node;
     }
 
-    /// Adds `check` to the health checks of this replica and of all later replicas, until the last clone of `check` is dropped.
+    /// Adds `check` to the health checks of this replica and of all later replicas, until the last
+    /// clone of `check` is dropped.
     pub(crate) fn add_health_check(&mut self, check: &Arc<HealthCheck>) {
         self.health_checks
             .retain(|(check, _)| check.strong_count() > 0);
@@ -52,7 +54,8 @@ impl MapReplica {
         ));
     }
 
-    /// Returns true if the cluster had the ID `id` before a recovery of the map, as far as this process has seen.
+    /// Returns true if the cluster had the ID `id` before a recovery of the map, as far as this
+    /// process has seen.
     pub(crate) fn had_cluster_id(&self, id: ClusterId) -> bool {
         self.former_cluster_ids.contains(&id)
     }

@@ -1,10 +1,12 @@
 //! [`ReplicaManager`]: starts the replicas that the map assigns to this host, and removes those that it no longer assigns.
 //!
-//! Until this start is recorded in the map's log, the manager may have a map that is older than a map that it has acted on. With such a map
-//! it might remove a log that is needed again, or bootstrap a group a second time after the group has moved away. So until then it only
-//! starts the replicas whose logs have entries, which is safe with any map.
+//! Until this start is recorded in the map's log, the manager may have a map that is older than a
+//! map that it has acted on. With such a map it might remove a log that is needed again, or
+//! bootstrap a group a second time after the group has moved away. So until then it only starts the
+//! replicas whose logs have entries, which is safe with any map.
 //!
-//! A map from another host may start and stop replicas. Only a map from this host's own log removes data.
+//! A map from another host may start and stop replicas. Only a map from this host's own log removes
+//! data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,7 +33,8 @@ pub(crate) type Configure<M, D, E> =
 /// The way in which a replica starts.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Start {
-    /// The replica bootstraps its group with these initial members, unless its log has a membership.
+    /// The replica bootstraps its group with these initial members, unless its log has a
+    /// membership.
     Bootstrap(Vec<NodeId>),
     /// The replica continues with its log, or waits to be added.
     Join,
@@ -227,7 +230,8 @@ impl ReplicaManager {
                 Some(Start::Detached)
             }
             _ if !is_synced => Some(Start::Join),
-            // After the bootstrap, each initial member's log holds the membership. A replica without a log must never bootstrap the group again.
+            // After the bootstrap, each initial member's log holds the membership. A replica
+            // without a log must never bootstrap the group again.
             Stage::Bootstrapping if placement.is_settled_on(me) => {
                 Some(Start::Bootstrap(placement.initial_members()))
             }
@@ -286,7 +290,8 @@ impl ReplicaManager {
         replica.shutdown().await;
     }
 
-    /// Removes the log, and then the directory of a state on disk. A log without its database could not start again.
+    /// Removes the log, and then the directory of a state on disk. A log without its database could
+    /// not start again.
     async fn remove(&mut self, group: GroupId) -> Result<(), String> {
         self.detached.remove(&group);
         let replica = self.context.replicas_mut().remove(&group);

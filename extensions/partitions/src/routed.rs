@@ -147,7 +147,8 @@ impl<S: Partition> Request for Query<S> {
     }
 }
 
-/// An encoded [`Step`](crate::shard::transfer::Step). It has no keys, so its sender names the group.
+/// An encoded [`Step`](crate::shard::transfer::Step). It has no keys, so its sender names the
+/// group.
 pub(crate) struct EncodedStep(pub(crate) Bytes);
 
 impl Request for EncodedStep {

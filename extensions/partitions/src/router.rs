@@ -1,7 +1,7 @@
 //! [`Router`]: finds the partition of a request, and a replica that serves it.
 //!
-//! The router tolerates stale maps: a group that does not serve the keys rejects the request without effect. The router retries only
-//! requests that certainly had no effect.
+//! The router tolerates stale maps: a group that does not serve the keys rejects the request
+//! without effect. The router retries only requests that certainly had no effect.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -38,7 +38,8 @@ pub(crate) struct Router {
     pub(crate) context: Arc<HostContext>,
     /// Leader hints from other hosts, for groups without a local replica.
     leaders: Mutex<BTreeMap<GroupId, NodeId>>,
-    /// Locked while a map is fetched, so that concurrent requests cause one fetch. The value counts the fetches.
+    /// Locked while a map is fetched, so that concurrent requests cause one fetch. The value counts
+    /// the fetches.
     fetching: tokio::sync::Mutex<usize>,
 }
 
@@ -70,10 +71,11 @@ impl Router {
         }
     }
 
-    /// Makes an attempt at an exactly-once command. `command` is the encoding of the user's command.
+    /// Makes an attempt at an exactly-once command. `command` is the encoding of the user's
+    /// command.
     ///
-    /// [`Error::Apart`] is final: no attempt was or will be applied. Any other error describes only this attempt.
-    /// Returns the encoded [`Once`](crate::shard::once::Once).
+    /// [`Error::Apart`] is final: no attempt was or will be applied. Any other error describes only
+    /// this attempt. Returns the encoded [`Once`](crate::shard::once::Once).
     pub(crate) async fn propose_once(&self, id: RequestId, command: &[u8]) -> Result<Bytes, Error> {
         self.wait_for_upgrade(self.context.after(self.context.config.request_deadline))
             .await?;
@@ -141,10 +143,12 @@ impl Router {
         };
         let request = R::decode(bytes.clone()).map_err(Error::unreadable)?;
         if request.is_within(&upper) {
-            // The new group of a split serves as soon as it has the upper half of the range, before the map records that.
+            // The new group of a split serves as soon as it has the upper half of the range, before
+            // the map records that.
             return Box::pin(self.send_to_group(map, new_group, request, bytes, deadline)).await;
         }
-        // The old group has stopped serving the upper half, so no group accepts a command for both halves any more.
+        // The old group has stopped serving the upper half, so no group accepts a command for both
+        // halves any more.
         if R::IS_COMMAND && !request.is_within(&lower) {
             Err(Error::Apart)
         } else {
@@ -152,7 +156,8 @@ impl Router {
         }
     }
 
-    /// Tries the replicas of `group` in order, until a replica serves the request. `bytes` is the encoding of `request`.
+    /// Tries the replicas of `group` in order, until a replica serves the request. `bytes` is the
+    /// encoding of `request`.
     pub(crate) async fn send_to_group<R: Request>(
         &self,
         map: &Map,
@@ -193,7 +198,8 @@ impl Router {
         outcome
     }
 
-    /// Returns the hosts to try, best first. Includes this host only while its replica is joining or leaving.
+    /// Returns the hosts to try, best first. Includes this host only while its replica is joining
+    /// or leaving.
     fn candidate_hosts(&self, group: GroupId, placement: &Placement) -> Vec<NodeId> {
         let context = &*self.context;
         let leader = context
@@ -283,8 +289,8 @@ impl Router {
         }
     }
 
-    /// Backs off until a newer map arrives or `backoff` has passed. This host may be partitioned from the map's leader, so it also fetches
-    /// the map from another host.
+    /// Backs off until a newer map arrives or `backoff` has passed. This host may be partitioned
+    /// from the map's leader, so it also fetches the map from another host.
     fn wait_for_newer<'a>(
         &'a self,
         map: &'a Map,
@@ -321,7 +327,8 @@ impl Router {
     }
 }
 
-/// Groups items by the partitions of their keys, in the order of each group's first item. The halves of a split count as 2 partitions.
+/// Groups items by the partitions of their keys, in the order of each group's first item. The
+/// halves of a split count as 2 partitions.
 pub(crate) fn group_by_partition<T>(
     map: &Map,
     items: impl IntoIterator<Item = T>,

@@ -7,7 +7,8 @@ use crate::key::KeyRange;
 use crate::map::Map;
 use crate::span::Span;
 
-/// Calls `query` for each partition that overlaps `range`, and returns the results in that order. `newest_map` returns the caller's map.
+/// Calls `query` for each partition that overlaps `range`, and returns the results in that order.
+/// `newest_map` returns the caller's map.
 pub(crate) async fn scan<T, M, Q>(
     range: KeyRange,
     newest_map: impl Fn() -> M,
@@ -43,7 +44,8 @@ where
     Ok(results)
 }
 
-/// The position of a scan. The map may change between its steps, and the scan neither skips nor repeats a key.
+/// The position of a scan. The map may change between its steps, and the scan neither skips nor
+/// repeats a key.
 struct ScanCursor {
     /// The keys that are left; `None` once the scan is complete.
     rest: Option<KeyRange>,
@@ -63,7 +65,8 @@ impl ScanCursor {
         self.rest.is_none()
     }
 
-    /// Returns the span to query next: the part of the remaining range that is in a single partition, or the next slot.
+    /// Returns the span to query next: the part of the remaining range that is in a single
+    /// partition, or the next slot.
     fn next_span(&self, map: &Map) -> Option<Span> {
         let rest = self.rest.as_ref()?;
         match &map.partition_of(rest.start.as_ref())?.span {

@@ -222,7 +222,8 @@ impl Server {
         self.admit(call, body_bytes, outcome);
     }
 
-    /// Runs `outcome`, or rejects the call if it exceeds `served_bytes_max`. Returns true if the call runs.
+    /// Runs `outcome`, or rejects the call if it exceeds `served_bytes_max`. Returns true if the
+    /// call runs.
     fn admit(
         &mut self,
         call: Call,

@@ -11,7 +11,8 @@ use crate::key::{Key, KeyRange};
 pub enum Span {
     /// The keys of a range. *Patterns of Distributed Systems*, "Key-Range Partitions".
     Range(KeyRange),
-    /// The keys whose [`stable_hash`] modulo `count` equals `index`. *Patterns of Distributed Systems*, "Fixed Partitions".
+    /// The keys whose [`stable_hash`] modulo `count` equals `index`. *Patterns of Distributed
+    /// Systems*, "Fixed Partitions".
     Slot {
         /// The index of the partition, from 0.
         index: u32,
@@ -53,7 +54,8 @@ impl Span {
         }
     }
 
-    /// Splits the span into the keys below `at` and the rest. Returns `None` unless it is a range with keys on both sides.
+    /// Splits the span into the keys below `at` and the rest. Returns `None` unless it is a range
+    /// with keys on both sides.
     pub(crate) fn cut(&self, at: &Key) -> Option<(Self, Self)> {
         let (lower, upper) = self.range()?.cut(at)?;
         Some((Self::Range(lower), Self::Range(upper)))
@@ -69,8 +71,9 @@ impl fmt::Display for Span {
     }
 }
 
-/// Returns the hash that assigns keys to fixed partitions. Stored data depends on it, so it is the same on every machine and in every
-/// version: 64-bit FNV-1a, then the finalizer of SplitMix64, because the low bits of FNV depend only on the low bits of the key's bytes.
+/// Returns the hash that assigns keys to fixed partitions. Stored data depends on it, so it is the
+/// same on every machine and in every version: 64-bit FNV-1a, then the finalizer of SplitMix64,
+/// because the low bits of FNV depend only on the low bits of the key's bytes.
 pub fn stable_hash(key: &[u8]) -> u64 {
     let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3);
     let hash = key.iter().fold(0xcbf2_9ce4_8422_2325, step);

@@ -15,7 +15,8 @@ const LOAD_WINDOW: Duration = Duration::from_secs(10);
 /// The label that [`NodeConfig::zone`] sets.
 const ZONE_LABEL: &str = "zone";
 
-/// The state of the planner after its last round. The counters start at 0 when a host becomes the leader of the map.
+/// The state of the planner after its last round. The counters start at 0 when a host becomes the
+/// leader of the map.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct PlannerReport {
@@ -86,7 +87,8 @@ impl Load {
 
 /// The zone, the rank, the load and the planner's state of one host.
 pub(crate) struct Statistics {
-    /// The part of the host's rank that its `NodeConfig` determines. `None` if the host places leaders by latency.
+    /// The part of the host's rank that its `NodeConfig` determines. `None` if the host places
+    /// leaders by latency.
     configured_rank: Option<u32>,
     /// The last known zone of each host, including this host.
     zones: Mutex<BTreeMap<NodeId, String>>,
@@ -107,7 +109,8 @@ impl Statistics {
         }
     }
 
-    /// Returns the host's rank, in the order of leader placement: the engine's priority, the preferred zone, the host's priority.
+    /// Returns the host's rank, in the order of leader placement: the engine's priority, the
+    /// preferred zone, the host's priority.
     pub(crate) fn leader_rank(&self, engine_priority: u8) -> Option<u32> {
         self.configured_rank
             .map(|rank| u32::from(engine_priority) << 16 | rank)
@@ -131,7 +134,8 @@ impl Statistics {
         }) += 1;
     }
 
-    /// Returns the length of a period that ends at `now`, and the requests of each group in that period.
+    /// Returns the length of a period that ends at `now`, and the requests of each group in that
+    /// period.
     pub(crate) fn recent_requests(&self, now: Time) -> (Duration, BTreeMap<GroupId, Requests>) {
         let load = self.load_at(now);
         let mut sums = load.previous.clone();

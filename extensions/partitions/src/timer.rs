@@ -16,7 +16,8 @@ pub(crate) async fn sleep(clock: &dyn Clock, time: Duration) {
     sleep_until(clock, clock.now() + time).await;
 }
 
-/// Returns the output of `work`, or `None` if `end` completes first. If both are ready, `work` wins.
+/// Returns the output of `work`, or `None` if `end` completes first. If both are ready, `work`
+/// wins.
 pub(crate) async fn unless<T>(end: impl Future, work: impl Future<Output = T>) -> Option<T> {
     match select(pin!(work), pin!(end)).await {
         Either::Left((outcome, _)) => Some(outcome),

@@ -1,10 +1,12 @@
 //! Parsers for network addresses. They return `host:port`, and resolve nothing.
 //!
-//! The prefixes `tcp://` and `http://` are ignored. `https://` is rejected, because it would promise encryption that only a flag enables.
+//! The prefixes `tcp://` and `http://` are ignored. `https://` is rejected, because it would
+//! promise encryption that only a flag enables.
 
 use consensus_api::Address;
 
-/// Parses an address to listen on. A port alone, such as `7000`, `:7000` or `*:7000`, means all IPv4 interfaces.
+/// Parses an address to listen on. A port alone, such as `7000`, `:7000` or `*:7000`, means all
+/// IPv4 interfaces.
 pub fn listen(text: &str) -> Result<String, String> {
     let text = without_http(text);
     let address = with_host(
@@ -24,7 +26,8 @@ pub fn connect(text: &str) -> Result<String, String> {
     advertised(&with_host(without_http(text), "127.0.0.1"))
 }
 
-/// Parses an address that other machines connect to. It needs a host, because a port alone would mean a different machine to each of them.
+/// Parses an address that other machines connect to. It needs a host, because a port alone would
+/// mean a different machine to each of them.
 pub fn advertised(text: &str) -> Result<String, String> {
     let text = without_http(text);
     if let Some(port) = port_alone(text) {
@@ -39,7 +42,8 @@ pub fn advertised(text: &str) -> Result<String, String> {
 
 /// Parses an address as [`connect`] does, but returns an invalid address unchanged.
 ///
-/// For lists of members, in which an invalid address must not keep a program from using the others. The connection reports the fault.
+/// For lists of members, in which an invalid address must not keep a program from using the others.
+/// The connection reports the fault.
 pub fn connect_or_verbatim(text: &str) -> String {
     connect(text).unwrap_or_else(|_| text.trim().to_owned())
 }

@@ -2,8 +2,8 @@
 //!
 //! * A flag with `value_delimiter = ','` takes any [`list`].
 //! * An environment variable that is empty counts as unset. Whitespace around its value is ignored.
-//! * Whitespace around flags, subcommands, integers and choices is ignored. The last word of a line in a script with Windows line endings
-//!   ends with a carriage return.
+//! * Whitespace around flags, subcommands, integers and choices is ignored. The last word of a line
+//!   in a script with Windows line endings ends with a carriage return.
 //!
 //! Other arguments stay as they are, because whitespace may be part of a path, a password or a key.
 
@@ -15,12 +15,14 @@ use clap::{Arg, Command, Parser};
 
 use crate::list;
 
-/// Parses the arguments and the environment of this process. Exits on `--help`, `--version` and invalid arguments.
+/// Parses the arguments and the environment of this process. Exits on `--help`, `--version` and
+/// invalid arguments.
 pub fn parse<P: Parser>() -> P {
     try_parse(P::command(), env::args_os()).unwrap_or_else(|error| error.exit())
 }
 
-/// Parses `words`, which begin with the program's name, and the environment of this process. `command` must be derived from `P`.
+/// Parses `words`, which begin with the program's name, and the environment of this process.
+/// `command` must be derived from `P`.
 pub fn try_parse<P: Parser>(
     command: Command,
     words: impl IntoIterator<Item = impl Into<OsString>>,
@@ -42,7 +44,8 @@ fn with_clean_environment(command: Command) -> Command {
         match clean_value(&arg, value.trim()) {
             clean if clean.is_empty() => arg.env(None),
             clean if clean == value => arg,
-            // clap cannot be given another value of a variable. A default has the same precedence, and must be static.
+            // clap cannot be given another value of a variable. A default has the same precedence,
+            // and must be static.
             clean => arg.env(None).default_value(&*clean.leak()).required(false),
         }
     };
@@ -51,7 +54,8 @@ fn with_clean_environment(command: Command) -> Command {
         .mut_subcommands(with_clean_environment)
 }
 
-/// Follows `words` through the subcommands, and cleans each word according to its role. Unknown words stay, so that clap reports them.
+/// Follows `words` through the subcommands, and cleans each word according to its role. Unknown
+/// words stay, so that clap reports them.
 fn clean_words(mut command: &Command, mut words: impl Iterator<Item = OsString>) -> Vec<OsString> {
     let mut clean: Vec<OsString> = words.next().into_iter().collect();
     let mut position = 0;

@@ -7,11 +7,13 @@ pub(crate) struct Decimal {
     exponent: i32,
 }
 
-/// Fractional digits beyond this number are dropped. They amount to less than a nanosecond of a week, and less than a byte of a TiB.
+/// Fractional digits beyond this number are dropped. They amount to less than a nanosecond of a
+/// week, and less than a byte of a TiB.
 const FRACTION_DIGITS_MAX: usize = 18;
 
 impl Decimal {
-    /// Parses the number at the start of `text`, such as `10_000`, `1.5`, `.5` or `1e6`. Also returns the rest of `text`.
+    /// Parses the number at the start of `text`, such as `10_000`, `1.5`, `.5` or `1e6`. Also
+    /// returns the rest of `text`.
     pub(crate) fn split(text: &str) -> Option<(Self, &str)> {
         let text = text.strip_prefix('+').unwrap_or(text);
         let (whole, rest) = split_digits(text);

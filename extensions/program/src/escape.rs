@@ -2,7 +2,8 @@
 
 use std::fmt::Write;
 
-/// Returns `text` with its control characters escaped as in JSON, such as `\n` and `\u001b`. The result is a single line.
+/// Returns `text` with its control characters escaped as in JSON, such as `\n` and `\u001b`. The
+/// result is a single line.
 pub fn escaped(text: &str) -> String {
     let mut line = String::with_capacity(text.len());
     for sign in text.chars() {
@@ -19,7 +20,8 @@ pub fn escaped(text: &str) -> String {
     line
 }
 
-/// Returns whether `sign` is a Unicode line separator, or changes the direction of the following text.
+/// Returns whether `sign` is a Unicode line separator, or changes the direction of the following
+/// text.
 const fn changes_layout(sign: char) -> bool {
     matches!(sign, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }

@@ -1,5 +1,5 @@
-//! The parts that the programs of quorate share: one parser for each kind of command-line value, the logging setup, and
-//! [`print_error`] for the message with which a program exits.
+//! The parts that the programs of quorate share: one parser for each kind of command-line value,
+//! the logging setup, and [`print_error`] for the message with which a program exits.
 //!
 //! ```no_run
 //! use std::time::Duration;
@@ -33,8 +33,8 @@
 //! | [`name`] | names with surrounding whitespace |
 //! | [`command_line`] | for clap: lists, empty environment variables, and the carriage return of a script with Windows line endings |
 //!
-//! Every parser ignores surrounding whitespace, and its error shows an accepted form. [`resources`] has the memory limit and the resource
-//! usage of the process.
+//! Every parser ignores surrounding whitespace, and its error shows an accepted form. [`resources`]
+//! has the memory limit and the resource usage of the process.
 
 pub mod address;
 pub mod command_line;

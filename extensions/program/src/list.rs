@@ -2,8 +2,8 @@
 
 /// Splits a list at commas and whitespace, and drops empty items.
 ///
-/// An item `KEY=VALUE` may have whitespace around its `=`. If a word next to such an item has no `=`, it stays part of the item: a key may
-/// contain spaces.
+/// An item `KEY=VALUE` may have whitespace around its `=`. If a word next to such an item has no
+/// `=`, it stays part of the item: a key may contain spaces.
 pub fn split(text: &str) -> Vec<String> {
     let items = |part: &str| {
         let part = part.split('=').map(str::trim).collect::<Vec<_>>().join("=");

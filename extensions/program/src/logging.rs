@@ -34,8 +34,8 @@ pub enum LogFormat {
 }
 
 impl LogFormat {
-    /// Returns the format of this process's log, or `None` before [`Logging::init`]. A program with a
-    /// JSON log should log the error with which it exits, so that all its lines parse.
+    /// Returns the format of this process's log, or `None` before [`Logging::init`]. A program with
+    /// a JSON log should log the error with which it exits, so that all its lines parse.
     pub fn installed() -> Option<Self> {
         INSTALLED_FORMAT.get().copied()
     }
@@ -62,7 +62,8 @@ impl FromStr for LogFormat {
 /// The flag `--log-format`, to be flattened into a program's options.
 #[derive(Clone, Copy, Default, Debug, Args)]
 pub struct LogOptions {
-    /// The format of the log lines on standard error. `RUST_LOG` selects the lines, such as warn or debug; the default is info.
+    /// The format of the log lines on standard error. `RUST_LOG` selects the lines, such as warn or
+    /// debug; the default is info.
     #[arg(long, env = FORMAT_VARIABLE, value_enum, ignore_case = true, default_value = "text", value_name = "FORMAT")]
     pub log_format: LogFormat,
 }
@@ -93,19 +94,23 @@ impl Logging {
         }
     }
 
-    /// Sets the level from a flag, which takes precedence over a level without a target in `RUST_LOG`.
+    /// Sets the level from a flag, which takes precedence over a level without a target in
+    /// `RUST_LOG`.
     pub const fn level(self, level: Option<Level>) -> Self {
         Self { level, ..self }
     }
 
-    /// Passes each line through `rewrite`, for example to replace the name of a Rust type by the name of a flag.
+    /// Passes each line through `rewrite`, for example to replace the name of a Rust type by the
+    /// name of a flag.
     pub const fn rewrite(self, rewrite: fn(String) -> String) -> Self {
         Self { rewrite, ..self }
     }
 
-    /// Installs the global subscriber, unless the process has a subscriber. Logs an error for each invalid part of `RUST_LOG`.
+    /// Installs the global subscriber, unless the process has a subscriber. Logs an error for each
+    /// invalid part of `RUST_LOG`.
     ///
-    /// `RUST_LOG` is a list such as `warn,quorate_transport_tcp=debug`. Targets that it does not name have the level `info`.
+    /// `RUST_LOG` is a list such as `warn,quorate_transport_tcp=debug`. Targets that it does not
+    /// name have the level `info`.
     pub fn init(self) {
         let variable = env::var_os("RUST_LOG")
             .unwrap_or_default()
@@ -168,7 +173,8 @@ pub(crate) fn parse_filter(text: &str) -> (Targets, Vec<String>) {
     (targets, invalid)
 }
 
-/// The writer of all log lines. It escapes control characters, because a line may quote a name that a user or a client has chosen.
+/// The writer of all log lines. It escapes control characters, because a line may quote a name that
+/// a user or a client has chosen.
 struct LineWriter(fn(String) -> String);
 
 impl Write for LineWriter {

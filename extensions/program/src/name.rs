@@ -1,8 +1,10 @@
 //! The parser for names, such as those of clusters and zones.
 
-/// Parses a name. Ignores surrounding whitespace, such as the carriage return of a file with Windows line endings.
+/// Parses a name. Ignores surrounding whitespace, such as the carriage return of a file with
+/// Windows line endings.
 ///
-/// To give a name that really has such whitespace, write it as messages print it: in double quotes, with `\r`, `\n` or `\t`.
+/// To give a name that really has such whitespace, write it as messages print it: in double quotes,
+/// with `\r`, `\n` or `\t`.
 pub fn parse(text: &str) -> String {
     let text = text.trim();
     let quoted = text

@@ -1,4 +1,5 @@
-//! The memory limit and the resource usage of this process. Both come mostly from Linux's `/proc`, and are absent on other systems.
+//! The memory limit and the resource usage of this process. Both come mostly from Linux's `/proc`,
+//! and are absent on other systems.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,8 +8,9 @@ use std::time::Duration;
 /// The unit of the times in `/proc`, in milliseconds. It is the same on all current architectures.
 const CLOCK_TICK_MS: u64 = 10;
 
-/// Returns the memory that this process may use, in bytes: the lowest of the physical memory, the limits of its control group and of the
-/// group's ancestors (version 1 or 2), `RLIMIT_DATA` and `RLIMIT_AS`.
+/// Returns the memory that this process may use, in bytes: the lowest of the physical memory, the
+/// limits of its control group and of the group's ancestors (version 1 or 2), `RLIMIT_DATA` and
+/// `RLIMIT_AS`.
 pub fn memory_limit_bytes() -> Option<u64> {
     system_limit(&read).into_iter().chain(process_limit()).min()
 }
@@ -84,7 +86,8 @@ fn process_limit() -> Option<u64> {
         .min()
 }
 
-/// Returns the lowest of the physical memory and the limits of the control groups. `read` returns the content of a file.
+/// Returns the lowest of the physical memory and the limits of the control groups. `read` returns
+/// the content of a file.
 fn system_limit(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
     let text = |path: &str| read(path.as_ref()).unwrap_or_default();
     let physical =
@@ -102,7 +105,8 @@ fn system_limit(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
         .min()
 }
 
-/// Returns the files below a `mount` of `/proc/self/mountinfo` that may limit the memory of a process in `groups`.
+/// Returns the files below a `mount` of `/proc/self/mountinfo` that may limit the memory of a
+/// process in `groups`.
 fn limit_files(mount: &str, groups: &str) -> Option<Vec<PathBuf>> {
     let (place, file_system) = mount.split_once(" - ")?;
     let has_memory = |list: &str| list.split(',').any(|controller| controller == "memory");

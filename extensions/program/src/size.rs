@@ -7,7 +7,8 @@ const PREFIXES: [char; 4] = ['k', 'm', 'g', 't'];
 
 /// Parses a size in bytes, and rounds it down to a whole byte. Units ignore case.
 ///
-/// As in Redis and Kubernetes, `k`, `M`, `G` and `T` are powers of 1000. `kb` is 1024 as in Redis, and so are `Ki` and `KiB`.
+/// As in Redis and Kubernetes, `k`, `M`, `G` and `T` are powers of 1000. `kb` is 1024 as in Redis,
+/// and so are `Ki` and `KiB`.
 pub fn bytes(text: &str) -> Result<u64, String> {
     let parse = || {
         let (number, unit) = Decimal::split(text.trim())?;

@@ -327,7 +327,8 @@ fn check_any_input(text: &str) {
     );
 }
 
-/// Joins fragments of valid values at random. `QUORATE_FUZZ_SECONDS` continues with further seeds for that time.
+/// Joins fragments of valid values at random. `QUORATE_FUZZ_SECONDS` continues with further seeds
+/// for that time.
 #[test]
 fn fuzz_parsers_keep_their_properties() {
     let fragment = prop_oneof![

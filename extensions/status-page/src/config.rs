@@ -23,33 +23,41 @@ options! {
     /// ```
     #[derive(Clone, Debug)]
     pub struct StatusPageConfig {
-        /// The maximum number of connections. A further connection closes the oldest, so that idle clients cannot block health checks.
+        /// The maximum number of connections. A further connection closes the oldest, so that idle
+        /// clients cannot block health checks.
         connections_max: usize = [256] in [1 ..],
         /// The maximum size of a request, in bytes.
         request_bytes_max: usize = [16 KiB] in [8 KiB ..= 1 MiB],
-        /// The timeout of a connection, from `accept` to the end of the response. Each request uses its own connection.
+        /// The timeout of a connection, from `accept` to the end of the response. Each request uses
+        /// its own connection.
         connection_max: Duration = [10 s] in [100 ms ..= 10 min],
-        /// The timeout of the linearizable read that checks readiness. Must be less than `connection_max`.
+        /// The timeout of the linearizable read that checks readiness. Must be less than
+        /// `connection_max`.
         ready_max: Duration = [1 s] in [10 ms ..= 1 min],
         /// The interval at which the page in a browser polls the status.
         refresh_every: Duration = [1 s] in [100 ms ..= 1 h],
         /// The allowed host names, without a port. IP addresses and `localhost` are always allowed.
         hosts: Vec<String> = [Vec::new()] in [any],
-        /// The password for all paths. `/health` and `/ready` also respond to a request without the password, but then omit the cause of a
-        /// failure. Browsers prompt for the password; programs send it by Basic authentication with any user name, or as a Bearer token.
+        /// The password for all paths. `/health` and `/ready` also respond to a request without the
+        /// password, but then omit the cause of a failure. Browsers prompt for the password;
+        /// programs send it by Basic authentication with any user name, or as a Bearer token.
         password: Option<PagePassword> = [None] in [any],
-        /// The setting of your program that sets the password, such as `--password-file`. The warning about a page without a password
-        /// then names that setting instead of `password`.
+        /// The setting of your program that sets the password, such as `--password-file`. The
+        /// warning about a page without a password then names that setting instead of `password`.
         password_option: Option<String> = [None] in [any],
-        /// TLS for the page, which is then served only over `https://`. Without TLS, the password is sent in plain text.
+        /// TLS for the page, which is then served only over `https://`. Without TLS, the password
+        /// is sent in plain text.
         tls: Option<PageTls> = [None] in [any],
-        /// The URLs of the other members' pages, such as `http://10.0.0.2:8080/`, for this page to link to.
+        /// The URLs of the other members' pages, such as `http://10.0.0.2:8080/`, for this page to
+        /// link to.
         pages: BTreeMap<NodeId, String> = [BTreeMap::new()] in [any],
-        /// The service's admin command, such as `kv admin`. The page then suggests `kv admin remove 3` instead of the call `node.remove(3)`.
-        /// The command must support the subcommands `remove ID` and `address ID ADDRESS`. The page of a host with partitions always
-        /// suggests `quorate partitions`.
+        /// The service's admin command, such as `kv admin`. The page then suggests
+        /// `kv admin remove 3` instead of the call `node.remove(3)`. The command must support the
+        /// subcommands `remove ID` and `address ID ADDRESS`. The page of a host with partitions
+        /// always suggests `quorate partitions`.
         admin_command: Option<String> = [None] in [any],
-        /// The output of the service's own exporter, which `/metrics` serves in addition to the node's status.
+        /// The output of the service's own exporter, which `/metrics` serves in addition to the
+        /// node's status.
         metrics: Option<MetricsText> = [None] in [any],
     }
     fits Self::check_consistency;

@@ -1,4 +1,5 @@
-//! A status page for a member of a quorate cluster. It shows the leader, each member's lag, and any problems with their remedies.
+//! A status page for a member of a quorate cluster. It shows the leader, each member's lag, and any
+//! problems with their remedies.
 //!
 //! ```no_run
 //! # use consensus_api::StateMachine;
@@ -18,13 +19,16 @@
 //! | `/status.json` | the page's data as JSON; the crate's README lists the fields |
 //! | `/partitions.json` | the hosts and partitions as JSON, on a host with partitions |
 //!
-//! The feature `partitions` adds `StatusPageConfig::open_for_partitions`, for a host of `quorate-partitions`.
+//! The feature `partitions` adds `StatusPageConfig::open_for_partitions`, for a host of
+//! `quorate-partitions`.
 //!
-//! All paths are read-only, and open to any client that reaches the port. With a [`PagePassword`], unauthenticated clients learn only
-//! whether the node is healthy and ready, without the causes. [`PageTls`] encrypts the connections.
+//! All paths are read-only, and open to any client that reaches the port. With a [`PagePassword`],
+//! unauthenticated clients learn only whether the node is healthy and ready, without the causes.
+//! [`PageTls`] encrypts the connections.
 //!
-//! Other sites cannot read the page through a visitor's browser. Cross-origin reads are not allowed. To prevent DNS rebinding, a request
-//! must name an IP address, `localhost` or a name in [`StatusPageConfig::hosts`].
+//! Other sites cannot read the page through a visitor's browser. Cross-origin reads are not
+//! allowed. To prevent DNS rebinding, a request must name an IP address, `localhost` or a name in
+//! [`StatusPageConfig::hosts`].
 
 mod config;
 mod members;

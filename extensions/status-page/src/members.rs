@@ -4,11 +4,13 @@ use consensus_api::{ConnectionState, NodeId, Role};
 use node::{Health, Status};
 use serde::Serialize;
 
-/// The state of a member, as seen by the reporting node. The fields are stable, and documented in the crate's README.
+/// The state of a member, as seen by the reporting node. The fields are stable, and documented in
+/// the crate's README.
 #[derive(Clone, PartialEq, Eq, Serialize, Debug)]
 #[non_exhaustive]
 pub struct Member {
-    /// The member's ID. It is a string, because it may exceed the integers that JavaScript represents exactly.
+    /// The member's ID. It is a string, because it may exceed the integers that JavaScript
+    /// represents exactly.
     pub node: String,
     /// The member's address for other members.
     pub address: Option<String>,
@@ -18,13 +20,15 @@ pub struct Member {
     pub connection: Connection,
     /// The index up to which the member's log is known to match the leader's.
     pub matched_index: Option<u64>,
-    /// The number of entries that the member lacks. `None` if neither the member nor the leader has reported it.
+    /// The number of entries that the member lacks. `None` if neither the member nor the leader has
+    /// reported it.
     pub lag_entries: Option<u64>,
     /// The bytes of entries that were sent to the member and are not yet acknowledged.
     pub unacknowledged_bytes: Option<usize>,
     /// Whether the member needs a snapshot, because the entries that it lacks are compacted.
     pub needs_snapshot: bool,
-    /// The URL of the member's status page, from [`StatusPageConfig::pages`](crate::StatusPageConfig::pages).
+    /// The URL of the member's status page, from
+    /// [`StatusPageConfig::pages`](crate::StatusPageConfig::pages).
     pub page: Option<String>,
     /// Whether the member has responded to the health check.
     pub responds: bool,
@@ -65,7 +69,8 @@ impl Member {
         status.membership.members().map(|id| Self::new(id, status))
     }
 
-    /// Returns the member `id`, as seen by the node that reported `status`, with the member's own report from `health`.
+    /// Returns the member `id`, as seen by the node that reported `status`, with the member's own
+    /// report from `health`.
     pub fn with_health(id: NodeId, status: &Status, health: &Health) -> Self {
         let mut member = Self::new(id, status);
         let Some(checked) = health.member(id) else {

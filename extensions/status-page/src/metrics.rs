@@ -10,8 +10,8 @@ use node::{Health, MetricFamily, Status};
 use crate::config::{MetricsText, StatusPageConfig};
 use crate::source::Gauge;
 
-/// Returns the exporter's output, followed by the metrics that `docs/monitoring.md` lists. Omits a metric that the exporter already has,
-/// because a name may occur only once.
+/// Returns the exporter's output, followed by the metrics that `docs/monitoring.md` lists. Omits a
+/// metric that the exporter already has, because a name may occur only once.
 pub(crate) fn render<'a>(
     cluster: &str,
     status: &Status,
@@ -126,7 +126,8 @@ struct Page<'a> {
 impl<'a> Page<'a> {
     /// Creates a page on which each of the node's samples has `labels`.
     fn new(exported: &'a str, labels: &[(&str, &str)]) -> Self {
-        // Samples count, too: an exporter may omit `# TYPE`, or name a counter there without `_total`.
+        // Samples count, too: an exporter may omit `# TYPE`, or name a counter there without
+        // `_total`.
         let lines = exported
             .lines()
             .map(|line| line.strip_prefix("# TYPE ").unwrap_or(line));

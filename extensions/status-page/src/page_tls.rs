@@ -9,8 +9,8 @@ use credentials::RefusalLog;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
-/// A function that performs the TLS handshake for a status page, so that the page can reuse the service's certificate. With the feature
-/// `tls` of `quorate`:
+/// A function that performs the TLS handshake for a status page, so that the page can reuse the
+/// service's certificate. With the feature `tls` of `quorate`:
 ///
 /// ```ignore
 /// let tls = ListenerTls::from_files("node-1.pem", "node-1-key.pem")?;
@@ -29,8 +29,8 @@ pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 impl PageTls {
-    /// Wraps `accept`, which performs the TLS handshake on a new connection, and fails if the client does not use TLS. Failures are
-    /// logged, with a rate limit.
+    /// Wraps `accept`, which performs the TLS handshake on a new connection, and fails if the
+    /// client does not use TLS. Failures are logged, with a rate limit.
     pub fn new<T, F>(accept: impl Fn(TcpStream) -> F + Send + Sync + 'static) -> Self
     where
         T: AsyncRead + AsyncWrite + Send + Unpin + 'static,

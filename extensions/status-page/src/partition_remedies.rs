@@ -1,5 +1,6 @@
-//! The remedies for the groups of a map and of its partitions. These groups refuse direct membership changes, and their hosts cannot be
-//! recovered offline, so the remedies for a single group do not apply.
+//! The remedies for the groups of a map and of its partitions. These groups refuse direct
+//! membership changes, and their hosts cannot be recovered offline, so the remedies for a single
+//! group do not apply.
 
 use consensus_api::NodeId;
 use consensus_api::health::ProblemKind;

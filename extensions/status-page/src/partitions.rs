@@ -24,8 +24,9 @@ use crate::source::{
 /// Time for which a table is cached. A table costs a request to every host.
 const CACHE_TTL: Duration = Duration::from_secs(2);
 
-/// The hosts and partitions of a cluster, as the status page and the program `quorate` show them. IDs of hosts are strings, because they may
-/// exceed the integers that JavaScript represents exactly.
+/// The hosts and partitions of a cluster, as the status page and the program `quorate` show them.
+/// IDs of hosts are strings, because they may exceed the integers that JavaScript represents
+/// exactly.
 #[derive(Clone, PartialEq, Serialize, Debug)]
 #[non_exhaustive]
 pub struct PartitionTable {
@@ -124,7 +125,8 @@ pub struct PartitionRow {
     pub stuck_locks: u64,
     /// The split or move in progress.
     pub work: Option<String>,
-    /// The sort key for "problems first": 0 without a problem or work, and higher for a worse state.
+    /// The sort key for "problems first": 0 without a problem or work, and higher for a worse
+    /// state.
     pub attention: u8,
 }
 
@@ -153,7 +155,8 @@ impl PartitionTable {
         }
     }
 
-    /// Returns the gauges of the cluster, and those of the host `own`. No label names a partition, so the number of series is constant.
+    /// Returns the gauges of the cluster, and those of the host `own`. No label names a partition,
+    /// so the number of series is constant.
     fn gauges(&self, own: NodeId) -> Vec<Gauge> {
         let count = |holds: &dyn Fn(&PartitionRow) -> bool| {
             self.partitions.iter().filter(|it| holds(it)).count() as u64
@@ -335,7 +338,8 @@ impl<S: Partition> PartitionsSource for CachedPartitions<S> {
     }
 }
 
-/// The host's replica of the map. Each call looks the replica up, because a recovery of the map replaces it.
+/// The host's replica of the map. Each call looks the replica up, because a recovery of the map
+/// replaces it.
 struct MapReplica<S: Partition>(Partitions<S>);
 
 impl<S: Partition> StatusSource for MapReplica<S> {
@@ -365,8 +369,8 @@ impl<S: Partition> StatusSource for MapReplica<S> {
 }
 
 impl StatusPageConfig {
-    /// Opens a status page for a host with partitions. The page shows the group of the map, the hosts and the partitions. It holds a clone of
-    /// `partitions`, and so keeps them running.
+    /// Opens a status page for a host with partitions. The page shows the group of the map, the
+    /// hosts and the partitions. It holds a clone of `partitions`, and so keeps them running.
     ///
     /// # Errors
     /// As for [`open`](Self::open).

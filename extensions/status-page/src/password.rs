@@ -37,13 +37,15 @@ impl PagePassword {
     }
 
     /// Reads the password from a file. Surrounding white space and the file's text encoding do not
-    /// matter. Each further line that begins with `accept:` adds a password, so that the password can
-    /// be rotated. Any other line, such as a comment, is part of the password, and causes a warning.
+    /// matter. Each further line that begins with `accept:` adds a password, so that the password
+    /// can be rotated. Any other line, such as a comment, is part of the password, and causes a
+    /// warning.
     ///
     /// Clones share the passwords: keep a clone to [`reload`](Self::reload) them.
     ///
     /// # Errors
-    /// The system's error, with the path; or [`InvalidData`](io::ErrorKind::InvalidData) if the file holds no password.
+    /// The system's error, with the path; or [`InvalidData`](io::ErrorKind::InvalidData) if the
+    /// file holds no password.
     pub fn from_file(path: impl AsRef<Path>) -> io::Result<Self> {
         let path = path.as_ref().to_owned();
         let file = PasswordFile {
@@ -62,8 +64,8 @@ impl PagePassword {
     /// Reads the file again. The next request needs one of the new passwords.
     ///
     /// # Errors
-    /// The errors of [`from_file`](Self::from_file); or [`Unsupported`](io::ErrorKind::Unsupported) if the password did not come from a file.
-    /// Nothing changes then.
+    /// The errors of [`from_file`](Self::from_file); or [`Unsupported`](io::ErrorKind::Unsupported)
+    /// if the password did not come from a file. Nothing changes then.
     pub fn reload(&self) -> io::Result<()> {
         let Some(passwords) = &self.from_file else {
             let problem = "the page's password did not come from a file, so it cannot be reloaded";
@@ -72,7 +74,8 @@ impl PagePassword {
         passwords.reload()
     }
 
-    /// Accepts every password for which `is_right` returns true, for a service with its own passwords. `is_right` should take constant time.
+    /// Accepts every password for which `is_right` returns true, for a service with its own
+    /// passwords. `is_right` should take constant time.
     pub fn verified_by(is_right: impl Fn(&[u8]) -> bool + Send + Sync + 'static) -> Self {
         Self {
             is_right: Arc::new(is_right),
@@ -150,7 +153,8 @@ impl Authenticator {
     }
 }
 
-/// Returns the password in an `Authorization` header: the part after the user name for Basic (RFC 7617), or the Bearer token (RFC 6750).
+/// Returns the password in an `Authorization` header: the part after the user name for Basic (RFC
+/// 7617), or the Bearer token (RFC 6750).
 fn parse_authorization(header: &[u8]) -> Option<Vec<u8>> {
     let (scheme, credentials) = header.split_at(header.iter().position(|byte| *byte == b' ')?);
     let credentials = credentials.trim_ascii();
@@ -162,13 +166,15 @@ fn parse_authorization(header: &[u8]) -> Option<Vec<u8>> {
     Some(decoded.split_off(colon + 1))
 }
 
-/// Decodes base64 (RFC 4648) leniently: ignores any amount of padding, and trailing bits that complete no byte.
+/// Decodes base64 (RFC 4648) leniently: ignores any amount of padding, and trailing bits that
+/// complete no byte.
 fn from_base64(text: &[u8]) -> Option<Vec<u8>> {
     let digits = text
         .iter()
         .rposition(|digit| *digit != b'=')
         .map_or(0, |last| last + 1);
-    // The decoder rejects some incomplete groups, so fill the last group with zero bits and drop the extra bytes.
+    // The decoder rejects some incomplete groups, so fill the last group with zero bits and drop
+    // the extra bytes.
     let mut groups = text[..digits].to_vec();
     groups.resize(digits.next_multiple_of(4), b'A');
     let mut bytes = STANDARD.decode(groups).ok()?;

@@ -39,8 +39,9 @@ pub struct Remedy {
 }
 
 impl Problem {
-    /// Returns the problems of a health check, the most severe first. `readiness` is the latency of a linearizable read on the observer, or
-    /// the reason why the read failed. For `admin_command`, see [`StatusPageConfig::admin_command`](crate::StatusPageConfig::admin_command).
+    /// Returns the problems of a health check, the most severe first. `readiness` is the latency of
+    /// a linearizable read on the observer, or the reason why the read failed. For `admin_command`,
+    /// see [`StatusPageConfig::admin_command`](crate::StatusPageConfig::admin_command).
     pub fn all(
         health: &Health,
         readiness: &Result<Duration, String>,
@@ -51,8 +52,9 @@ impl Problem {
         })
     }
 
-    /// Returns the problems like [`all`](Self::all), for the group of a map of partitions or of a partition. The remedies are commands of
-    /// `quorate partitions`, because these groups refuse direct membership changes.
+    /// Returns the problems like [`all`](Self::all), for the group of a map of partitions or of a
+    /// partition. The remedies are commands of `quorate partitions`, because these groups refuse
+    /// direct membership changes.
     pub fn all_of_partitions(health: &Health, readiness: &Result<Duration, String>) -> Vec<Self> {
         Self::with_advice(health, readiness, |problem| {
             partition_remedies::advice(problem, health)
@@ -104,8 +106,9 @@ impl Problem {
     }
 }
 
-/// Returns the problems that a node's `status` shows, the most severe first. A status lacks the state of the disk, the certificates and the
-/// other members, so prefer [`Problem::all`], which describes the other arguments.
+/// Returns the problems that a node's `status` shows, the most severe first. A status lacks the
+/// state of the disk, the certificates and the other members, so prefer [`Problem::all`], which
+/// describes the other arguments.
 pub fn problems(
     status: &Status,
     readiness: &Result<Duration, String>,
@@ -114,7 +117,8 @@ pub fn problems(
     Problem::all(&health_in(status), readiness, admin_command)
 }
 
-/// Number of entries that a member may be behind in a single status, which cannot show for how long the member has been behind.
+/// Number of entries that a member may be behind in a single status, which cannot show for how long
+/// the member has been behind.
 const LAG_ENTRIES_MAX: u64 = 10_000;
 
 /// Returns the health that follows from a single status.
@@ -126,7 +130,8 @@ pub(crate) fn health_in(status: &Status) -> Health {
     Health::from_status(status, committed, LogTime(now.as_millis() as u64))
 }
 
-/// Returns the commands that fix a problem of a single group, each with the condition under which it applies.
+/// Returns the commands that fix a problem of a single group, each with the condition under which
+/// it applies.
 fn commands(
     problem: &node::Problem,
     health: &Health,

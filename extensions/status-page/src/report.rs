@@ -16,7 +16,8 @@ pub struct Report {
     state: State,
     cluster: String,
     cluster_id: Option<String>,
-    /// The node's ID. IDs are strings, because they may exceed the integers that JavaScript represents exactly.
+    /// The node's ID. IDs are strings, because they may exceed the integers that JavaScript
+    /// represents exactly.
     node: String,
     engine: &'static str,
     role: &'static str,
@@ -50,7 +51,8 @@ enum State {
 }
 
 impl Report {
-    /// Creates the report from a node's `status` alone. Prefer [`from_health`](Self::from_health), which knows all problems.
+    /// Creates the report from a node's `status` alone. Prefer [`from_health`](Self::from_health),
+    /// which knows all problems.
     pub fn new(
         cluster: String,
         status: &Status,
@@ -63,8 +65,8 @@ impl Report {
         }
     }
 
-    /// Creates the report from a node's health check and its status. `readiness` is the latency of a linearizable read on the node, or the
-    /// reason why the node is not ready.
+    /// Creates the report from a node's health check and its status. `readiness` is the latency of
+    /// a linearizable read on the node, or the reason why the node is not ready.
     pub fn from_health(
         health: &Health,
         status: &Status,
@@ -75,7 +77,8 @@ impl Report {
         Self::with_problems(health, status, readiness, config, problems)
     }
 
-    /// Creates the report like [`from_health`](Self::from_health), with the remedies of [`Problem::all_of_partitions`].
+    /// Creates the report like [`from_health`](Self::from_health), with the remedies of
+    /// [`Problem::all_of_partitions`].
     pub fn from_health_of_partitions(
         health: &Health,
         status: &Status,

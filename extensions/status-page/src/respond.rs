@@ -21,7 +21,8 @@ use crate::source::{PartitionsSource, PartitionsState, StatusSource};
 /// The HTML page, with its inline style sheet and script.
 pub(crate) const PAGE: &str = include_str!("page.html");
 
-/// The page's Content Security Policy, which allows only the inline style sheet and script, by SHA-256. A test verifies the hashes.
+/// The page's Content Security Policy, which allows only the inline style sheet and script, by
+/// SHA-256. A test verifies the hashes.
 pub(crate) const PAGE_POLICY: &str = "default-src 'none'; style-src 'sha256-C2yh41VrAnnGvAUO3AoLo/veNav5Drk5NmQKrh8dKYg='; script-src 'sha256-KWXZocWA/+1l0Awe20jeQXzQywDD8Po7Eu+5VVfF5hM='; connect-src 'self'; img-src data:; \
      base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 const DATA_POLICY: &str = "default-src 'none'; frame-ancestors 'none'";
@@ -31,7 +32,8 @@ const NO_PASSWORD: &str =
     "This page needs its password: with any user name, or as `Authorization: Bearer PASSWORD`.\n";
 pub(crate) const NOT_FOUND: &str = "Not found. There are / /health /ready /metrics /status.json\n";
 
-/// Time for which a readiness result and a health check are cached, so that many clients cause no more work than 1 client.
+/// Time for which a readiness result and a health check are cached, so that many clients cause no
+/// more work than 1 client.
 const CACHE_TTL: Duration = Duration::from_millis(250);
 
 /// The latency of a linearizable read, or the reason why the node cannot serve the read.
@@ -158,7 +160,8 @@ impl Responder {
         }
     }
 
-    /// Checks readiness with a linearizable read, unless the node is known to be stopped or leaderless.
+    /// Checks readiness with a linearizable read, unless the node is known to be stopped or
+    /// leaderless.
     async fn readiness(&self) -> Readiness {
         // Held during the read, so that concurrent requests share it.
         let mut cached_readiness = self.cached_readiness.lock().await;
@@ -188,7 +191,8 @@ impl Responder {
     }
 }
 
-/// Checks the host, the method and the password of a request. Returns whether the client may read more than health and readiness, or the refusal.
+/// Checks the host, the method and the password of a request. Returns whether the client may read
+/// more than health and readiness, or the refusal.
 pub(crate) fn screen<B>(
     request: &Request<B>,
     from: Option<SocketAddr>,
@@ -253,7 +257,8 @@ pub(crate) fn new_response(
     response
 }
 
-/// Returns true if the request names an allowed host. This prevents DNS rebinding, in which the browser sends the attacker's domain.
+/// Returns true if the request names an allowed host. This prevents DNS rebinding, in which the
+/// browser sends the attacker's domain.
 fn has_allowed_host<B>(request: &Request<B>, hosts: &[String]) -> bool {
     let mut host_headers = request.headers().get_all(header::HOST).iter().peekable();
     // Browsers always send `Host`. HTTP/1.0, which some load balancers use, does not require it.

@@ -38,8 +38,8 @@ impl StatusPageConfig {
     /// Opens a status page for `node`. With port 0, the system chooses the port.
     ///
     /// # Errors
-    /// The system's error, such as an address in use; or [`InvalidInput`](io::ErrorKind::InvalidInput) for an option outside of its
-    /// range.
+    /// The system's error, such as an address in use; or
+    /// [`InvalidInput`](io::ErrorKind::InvalidInput) for an option outside of its range.
     pub async fn open<S: StateMachine, D: 'static>(
         self,
         address: impl ToSocketAddrs,
@@ -53,7 +53,8 @@ impl StatusPage {
     /// Opens the page with default options. With port 0, the system chooses the port.
     ///
     /// # Errors
-    /// The system's error, such as an address in use. [`StatusPageConfig::open`] opens a page with other options.
+    /// The system's error, such as an address in use. [`StatusPageConfig::open`] opens a page with
+    /// other options.
     pub async fn open<S: StateMachine, D: 'static>(
         address: impl ToSocketAddrs,
         node: Node<S, D>,
@@ -102,7 +103,8 @@ impl StatusPage {
         self.address
     }
 
-    /// Closes the page, and returns once its port is free. Dropping the page frees the port only a little later.
+    /// Closes the page, and returns once its port is free. Dropping the page frees the port only a
+    /// little later.
     pub async fn close(mut self) {
         self.accepting.abort();
         let _ = (&mut self.accepting).await;
@@ -155,7 +157,8 @@ impl Drop for StatusPage {
 
 /// Accepts connections until the future is dropped, which closes all of them.
 async fn accept(listener: TcpListener, responder: Arc<impl Handler>) {
-    // No connection is ever admitted: each serves a single request, so the oldest is most likely idle.
+    // No connection is ever admitted: each serves a single request, so the oldest is most likely
+    // idle.
     let limit = ConnectionLimit::Pending(responder.config().connections_max);
     let mut port = AcceptLoop::new("the status page", listener.into(), limit);
     port.run(move |stream, _| serve(stream, responder.clone()))

@@ -65,11 +65,13 @@ pub(crate) trait StatusSource: Send + Sync + 'static {
 
     fn status(&self) -> Status;
 
-    /// Performs an empty linearizable read, which needs the leader, a majority, and this node's state machine. Also fails while the
-    /// node's disk is full, because the node then refuses writes.
+    /// Performs an empty linearizable read, which needs the leader, a majority, and this node's
+    /// state machine. Also fails while the node's disk is full, because the node then refuses
+    /// writes.
     fn read(&self) -> ReadFuture<'_>;
 
-    /// Wraps `task` so that its panic stops the node. Otherwise probes would report the node as dead while it still votes.
+    /// Wraps `task` so that its panic stops the node. Otherwise probes would report the node as
+    /// dead while it still votes.
     fn supervise(&self, task: Task) -> Task;
 }
 

@@ -1,4 +1,5 @@
-//! The status page of a service whose node has not started yet, for example because it waits for discovery.
+//! The status page of a service whose node has not started yet, for example because it waits for
+//! discovery.
 
 use std::io;
 use std::net::SocketAddr;
@@ -21,11 +22,14 @@ const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; base-uri 'n
 const STYLE: &str = "body{font:1rem/1.5 system-ui,sans-serif;max-width:44rem;margin:2rem auto;padding:0 1rem;overflow-wrap:anywhere}";
 
 impl StatusPageConfig {
-    /// Opens a status page for a service that has no node yet. `reason` returns what the service waits for, and is called for each request.
+    /// Opens a status page for a service that has no node yet. `reason` returns what the service
+    /// waits for, and is called for each request.
     ///
-    /// `/health` responds with 200, so that a supervisor does not restart the process. `/ready` responds with 503 and the reason.
-    /// `/status.json` has the fields `state` (`"waiting"`), `cluster`, `ready` and `waiting_for`. `/metrics` has the gauge `quorate_waiting`.
-    /// Once the node runs, [close](StatusPage::close) this page, and open the node's page at the same address.
+    /// `/health` responds with 200, so that a supervisor does not restart the process. `/ready`
+    /// responds with 503 and the reason. `/status.json` has the fields `state` (`"waiting"`),
+    /// `cluster`, `ready` and `waiting_for`. `/metrics` has the gauge `quorate_waiting`. Once the
+    /// node runs, [close](StatusPage::close) this page, and open the node's page at the same
+    /// address.
     ///
     /// ```no_run
     /// # use quorate_status_page::StatusPageConfig;

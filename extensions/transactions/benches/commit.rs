@@ -1,12 +1,16 @@
-//! Benchmark of a transaction against a plain write: 3 hosts in this process, each with `SharedFileLog` and TCP.
+//! Benchmark of a transaction against a plain write: 3 hosts in this process, each with
+//! `SharedFileLog` and TCP.
 //!
-//! The plain write puts the same key and value into a partitioned map without transactions, on 3 other hosts. The lower bound for a write
-//! is measured too: an addition in a group without partitions.
+//! The plain write puts the same key and value into a partitioned map without transactions, on 3
+//! other hosts. The lower bound for a write is measured too: an addition in a group without
+//! partitions.
 //!
-//! Run `cargo bench -p quorate-transactions --bench commit`; `-- --short` is a smoke test. The workloads are interleaved in short slices,
-//! so that other load on the machine slows all of them equally. Every client runs on the host that leads its groups.
+//! Run `cargo bench -p quorate-transactions --bench commit`; `-- --short` is a smoke test. The
+//! workloads are interleaved in short slices, so that other load on the machine slows all of them
+//! equally. Every client runs on the host that leads its groups.
 //!
-//! The last table compares 120 clients on a hot key with 1 client. `-- --hot-key` runs only that part.
+//! The last table compares 120 clients on a hot key with 1 client. `-- --hot-key` runs only that
+//! part.
 
 use std::error::Error;
 use std::path::Path;
@@ -213,8 +217,8 @@ fn hosts(directory: &Path) -> Result<Vec<Host<Raft>>> {
 /// Number of groups that guarantees that some host leads at least [`GROUPS`].
 const GROUPS_STARTED: u32 = (HOSTS.len() * GROUPS) as u32;
 
-/// Starts partitions on all hosts. Returns the index of the host that leads most partitions, a key in each of [`GROUPS`] partitions that
-/// the host leads, and the handles of all hosts.
+/// Starts partitions on all hosts. Returns the index of the host that leads most partitions, a key
+/// in each of [`GROUPS`] partitions that the host leads, and the handles of all hosts.
 async fn partitioned<S: Partition + Default>(
     hosts: &[Host<Raft>],
 ) -> Result<(usize, Vec<String>, Vec<Partitions<S>>)> {
@@ -259,8 +263,8 @@ async fn counters(hosts: &[Host<Raft>]) -> Result<Vec<Node<Counter>>> {
     Ok(members)
 }
 
-/// Returns a workload on partitions whose history and outcomes are at their size limits, as in a long-running table. Each commit
-/// therefore pays for garbage collection.
+/// Returns a workload on partitions whose history and outcomes are at their size limits, as in a
+/// long-running table. Each commit therefore pays for garbage collection.
 async fn collecting(tablets: &Partitions<Tablet>, keys: &[String], is_short: bool) -> Result<Work> {
     let mut config = TableConfig::default();
     (config.history_bytes_max, config.outcome_bytes_max) = (1 << 20, 1 << 20);
@@ -272,7 +276,8 @@ async fn collecting(tablets: &Partitions<Tablet>, keys: &[String], is_short: boo
     Ok(work)
 }
 
-/// Compares [`CONTENDERS`] clients that increment a hot key with 1 client on each of the same tables in turn.
+/// Compares [`CONTENDERS`] clients that increment a hot key with 1 client on each of the same
+/// tables in turn.
 async fn hot_key(tables: &[Table], hot: &str, rounds: usize, slice_ms: u64) -> Result<()> {
     let access = ClientAccess::default().anonymous(Permission::Write);
     let listeners = try_join_all(
@@ -393,7 +398,8 @@ async fn main() -> Result<()> {
         .await?;
         report(&singles, &writes, &transactions);
     }
-    // Each slice begins without a queue, and every client conflicts twice before it joins the queue. Short slices would measure only that.
+    // Each slice begins without a queue, and every client conflicts twice before it joins the
+    // queue. Short slices would measure only that.
     let (rounds, slice) = if is_short { (1, slice) } else { (2, 4000) };
     hot_key(&tables, &keys[7], rounds, slice).await?;
 
@@ -409,7 +415,8 @@ async fn run_interleaved(mut all: Vec<&mut Series>, rounds: usize, slice_ms: u64
         for series in &mut all {
             series.slice(Duration::from_millis(slice_ms)).await?;
         }
-        // A slice leaves timers and lock resolutions behind, so shuffle to vary which workload inherits them.
+        // A slice leaves timers and lock resolutions behind, so shuffle to vary which workload
+        // inherits them.
         all.sort_by_cached_key(|_| prng.roll());
     }
     for series in all {

@@ -8,7 +8,8 @@ use smallvec::SmallVec;
 use crate::error::Error;
 use crate::protocol::{Access, KEY_BYTES_MAX, Probe, TRANSACTION_BYTES_MAX};
 
-/// Maximum number of keys that one transaction reads or writes, including the keys that its scans return.
+/// Maximum number of keys that one transaction reads or writes, including the keys that its scans
+/// return.
 pub const TRANSACTION_KEYS_MAX: usize = 4096;
 /// Maximum number of scans in one transaction.
 pub(crate) const SCANS_MAX: usize = 64;
@@ -23,7 +24,8 @@ pub(crate) struct AccessSet {
     pub(crate) accesses: Vec<Access>,
     /// The scanned ranges. Each key that existed in them is among the reads.
     pub(crate) ranges: Vec<KeyRange>,
-    /// The reads whose values came from the previous transaction in a queue. Their accesses have no read timestamp.
+    /// The reads whose values came from the previous transaction in a queue. Their accesses have no
+    /// read timestamp.
     pub(crate) inherited: Vec<(Bytes, Option<Bytes>)>,
     /// Bytes of the keys, range bounds and written values.
     pub(crate) bytes: usize,

@@ -1,4 +1,5 @@
-//! Backup and restore of a [`Table`]. A backup holds the value of every key at one timestamp, and no history, locks or outcomes.
+//! Backup and restore of a [`Table`]. A backup holds the value of every key at one timestamp, and
+//! no history, locks or outcomes.
 
 use bytes::Bytes;
 use quorate_partitions::backup::{
@@ -21,19 +22,22 @@ const BATCH_BYTES: usize = 4 << 20;
 const ROW_BYTES: usize = 64;
 
 impl Table {
-    /// Writes a backup of the table to `to`, while transactions, splits and moves continue. Holds 1 page of a scan in memory at a time.
+    /// Writes a backup of the table to `to`, while transactions, splits and moves continue. Holds 1
+    /// page of a scan in memory at a time.
     ///
-    /// The backup is consistent at one timestamp, and includes every commit that was acknowledged before this call. The partitions
-    /// [hold](Self::hold) the versions of that timestamp until the backup ends. If `to` is a file, the caller must sync it.
+    /// The backup is consistent at one timestamp, and includes every commit that was acknowledged
+    /// before this call. The partitions [hold](Self::hold) the versions of that timestamp until the
+    /// backup ends. If `to` is a file, the caller must sync it.
     ///
     /// # Errors
-    /// [`Error::Failed`] if a partition stays unavailable, or if a remote table may not administer. `to` then holds an incomplete backup,
-    /// which a restore refuses.
+    /// [`Error::Failed`] if a partition stays unavailable, or if a remote table may not administer.
+    /// `to` then holds an incomplete backup, which a restore refuses.
     pub async fn backup(&self, to: impl AsyncWrite + Unpin) -> Result<Summary, Error> {
         self.backup_through(&self.admin()?, to).await
     }
 
-    /// Verifies a backup, and restores it onto this table, which must be empty. See [`restore_verified`](Self::restore_verified).
+    /// Verifies a backup, and restores it onto this table, which must be empty. See
+    /// [`restore_verified`](Self::restore_verified).
     ///
     /// # Errors
     /// As for [`Summary::verify`] and [`restore_verified`](Self::restore_verified).
@@ -46,13 +50,16 @@ impl Table {
         Ok(summary)
     }
 
-    /// Restores a backup onto this table, which must be empty. `summary` is the result of [`Summary::verify`].
+    /// Restores a backup onto this table, which must be empty. `summary` is the result of
+    /// [`Summary::verify`].
     ///
-    /// The cluster may have any number of hosts, and any partitions. Ranges are first split at the backup's boundaries, and spread over
-    /// the hosts. No partition serves until the table has as many keys as the backup. The call can be repeated, also after it has succeeded.
+    /// The cluster may have any number of hosts, and any partitions. Ranges are first split at the
+    /// backup's boundaries, and spread over the hosts. No partition serves until the table has as
+    /// many keys as the backup. The call can be repeated, also after it has succeeded.
     ///
     /// # Errors
-    /// [`Error::Failed`] if the table has data. After [`Error::Incomplete`], repeat the call, or call [`abort_restore`](Self::abort_restore).
+    /// [`Error::Failed`] if the table has data. After [`Error::Incomplete`], repeat the call, or
+    /// call [`abort_restore`](Self::abort_restore).
     pub async fn restore_verified(
         &self,
         summary: &Summary,
@@ -61,7 +68,8 @@ impl Table {
         self.restore_with_outcome(summary, backup).await.map(drop)
     }
 
-    /// Restores a backup like [`restore_verified`](Self::restore_verified), and returns whether an earlier call had restored it already.
+    /// Restores a backup like [`restore_verified`](Self::restore_verified), and returns whether an
+    /// earlier call had restored it already.
     ///
     /// # Errors
     /// As for [`restore_verified`](Self::restore_verified).
@@ -73,10 +81,12 @@ impl Table {
         self.restore_through(&self.admin()?, summary, backup).await
     }
 
-    /// Drops the data of an incomplete restore of this backup, so that the table is empty and serves.
+    /// Drops the data of an incomplete restore of this backup, so that the table is empty and
+    /// serves.
     ///
     /// # Errors
-    /// [`Error::Failed`] if a partition has already served restored data. After [`Error::Incomplete`], repeat the call.
+    /// [`Error::Failed`] if a partition has already served restored data. After
+    /// [`Error::Incomplete`], repeat the call.
     pub async fn abort_restore(&self, summary: &Summary) -> Result<(), Error> {
         self.admin()?.check_may_restore(summary).await?;
         let load = self.bulk_load(summary.id());
@@ -148,7 +158,8 @@ impl Table {
         mut writer: Writer<impl AsyncWrite + Unpin>,
         mut scan: Scan,
     ) -> Result<Summary, Error> {
-        // The route's map may be stale. The boundaries only determine how a restore splits the ranges.
+        // The route's map may be stale. The boundaries only determine how a restore splits the
+        // ranges.
         for span in self.known_spans() {
             writer.append(&Record::Span(span)).await?;
         }
@@ -252,7 +263,8 @@ impl RestoreTarget for TableRestore<'_> {
         Ok(count)
     }
 
-    /// Makes a single attempt. After a failed attempt, this caller no longer knows that the partitions have all its entries.
+    /// Makes a single attempt. After a failed attempt, this caller no longer knows that the
+    /// partitions have all its entries.
     async fn serve(&self, keys: u64) -> Result<(), Error> {
         self.table
             .coordinator()

@@ -12,10 +12,12 @@ use crate::error::Error;
 use crate::protocol::{LoadAction, TRANSACTION_BYTES_MAX};
 use crate::time::HybridTime;
 
-/// A load of many entries into an empty table. Create it with [`Table::bulk_load`](crate::Table::bulk_load).
+/// A load of many entries into an empty table. Create it with
+/// [`Table::bulk_load`](crate::Table::bulk_load).
 ///
-/// From [`begin`](Self::begin) to [`finish`](Self::finish), reads and transactions fail with [`Error::Unavailable`], so no client sees
-/// a part of the data. The partitions store the state of the load: every call can be repeated, on any host, also after a crash.
+/// From [`begin`](Self::begin) to [`finish`](Self::finish), reads and transactions fail with
+/// [`Error::Unavailable`], so no client sees a part of the data. The partitions store the state of
+/// the load: every call can be repeated, on any host, also after a crash.
 #[derive(Clone)]
 pub struct BulkLoad {
     coordinator: Arc<Coordinator>,
@@ -27,23 +29,26 @@ impl BulkLoad {
         Self { coordinator, id }
     }
 
-    /// Stops all partitions from serving, and advances their clocks to `timestamp`. Pass the timestamp of the backup, so that later commits
-    /// follow those in the backup. `timestamp` is trusted: it may be ahead of the wall clocks, unless the table uses the clock-bound wait.
+    /// Stops all partitions from serving, and advances their clocks to `timestamp`. Pass the
+    /// timestamp of the backup, so that later commits follow those in the backup. `timestamp` is
+    /// trusted: it may be ahead of the wall clocks, unless the table uses the clock-bound wait.
     /// Transaction names up to `timestamp` get [`Error::Forgotten`] from then on.
     ///
     /// # Errors
-    /// [`Error::Refused`] if the table is not empty, or another load is in progress; the table then serves as before. After any other error
-    /// some partitions may have stopped serving: repeat the call, or [`abort`](Self::abort).
+    /// [`Error::Refused`] if the table is not empty, or another load is in progress; the table then
+    /// serves as before. After any other error some partitions may have stopped serving: repeat the
+    /// call, or [`abort`](Self::abort).
     pub async fn begin(&self, timestamp: HybridTime) -> Result<(), Error> {
         self.coordinator.begin_load(self.id, timestamp).await
     }
 
-    /// Writes keys with encoded values, in any order. Pass several MiB in each call, because its commands run concurrently. A partition
-    /// that has finished the load ignores the entries.
+    /// Writes keys with encoded values, in any order. Pass several MiB in each call, because its
+    /// commands run concurrently. A partition that has finished the load ignores the entries.
     ///
     /// # Errors
-    /// [`Error::TooLarge`] for an entry that no transaction could write; [`Error::Refused`] if the load has not begun; [`Error::Full`];
-    /// [`Error::Unavailable`]. Some of the entries may have been written.
+    /// [`Error::TooLarge`] for an entry that no transaction could write; [`Error::Refused`] if the
+    /// load has not begun; [`Error::Full`]; [`Error::Unavailable`]. Some of the entries may have
+    /// been written.
     pub async fn write(
         &self,
         entries: impl IntoIterator<Item = (Key, Bytes)>,
@@ -60,10 +65,12 @@ impl BulkLoad {
         self.coordinator.write_load(self.id, entries).await
     }
 
-    /// Makes all partitions serve the loaded entries. Call it after every [`write`](Self::write) has succeeded.
+    /// Makes all partitions serve the loaded entries. Call it after every [`write`](Self::write)
+    /// has succeeded.
     ///
     /// # Errors
-    /// [`Error::Refused`] if the load has not begun; [`Error::Unavailable`] if a partition does not respond. Repeat the call then.
+    /// [`Error::Refused`] if the load has not begun; [`Error::Unavailable`] if a partition does not
+    /// respond. Repeat the call then.
     pub async fn finish(&self) -> Result<(), Error> {
         self.coordinator
             .step_load(self.id, LoadAction::Finish)
@@ -73,7 +80,8 @@ impl BulkLoad {
     /// Removes the loaded entries, and makes all partitions serve again.
     ///
     /// # Errors
-    /// [`Error::Refused`] if a partition has already finished the load; [`Error::Unavailable`] if a partition does not respond.
+    /// [`Error::Refused`] if a partition has already finished the load; [`Error::Unavailable`] if a
+    /// partition does not respond.
     pub async fn abort(&self) -> Result<(), Error> {
         self.coordinator.abort_load(self.id).await
     }

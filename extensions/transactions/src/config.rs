@@ -11,33 +11,43 @@ options! {
     /// The options of a [`Table`](crate::Table). Use the same values on all hosts.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct TableConfig {
-        /// Timeout of a transaction or a read, including all retries. A request to a partition that was sent before the timeout gets at
-        /// least `lock_timeout` to complete, and a transaction whose turn on a contended key has begun may finish it.
+        /// Timeout of a transaction or a read, including all retries. A request to a partition that
+        /// was sent before the timeout gets at least `lock_timeout` to complete, and a transaction
+        /// whose turn on a contended key has begun may finish it.
         request_deadline: Duration = [10 s] in [2 ms ..= 24 h],
-        /// Time that a host waits for the lock of an undecided transaction before it aborts that transaction, and for a silent
-        /// host in the queue of a key. Also the interval at which a host checks its memory limits. Must be shorter than
-        /// `request_deadline`, and should be well above the latency of 2 writes.
+        /// Time that a host waits for the lock of an undecided transaction before it aborts that
+        /// transaction, and for a silent host in the queue of a key. Also the interval at which a
+        /// host checks its memory limits. Must be shorter than `request_deadline`, and should be
+        /// well above the latency of 2 writes.
         lock_timeout: Duration = [2 s] in [1 ms ..= 24 h],
-        /// Enables the clock-bound wait (commit wait): commits and reads return only once their timestamp is certainly in the past, which
-        /// orders them in real time. Every host needs this option, and a clock with a [bound](consensus_api::Clock::wall_bound).
+        /// Enables the clock-bound wait (commit wait): commits and reads return only once their
+        /// timestamp is certainly in the past, which orders them in real time. Every host needs
+        /// this option, and a clock with a [bound](consensus_api::Clock::wall_bound).
         clock_bound_wait: bool = [false] in [any],
-        /// Maximum lead of a timestamp over a partition's log time. Does not apply to timestamps that another partition has accepted.
+        /// Maximum lead of a timestamp over a partition's log time. Does not apply to timestamps
+        /// that another partition has accepted.
         clock_ahead_max: Duration = [10 s] in [1 ms ..= 24 h],
         /// Time for which a version is kept after it was replaced.
         history_retention: Duration = [1 min] in [1 ms ..= 10_000 days],
-        /// Maximum bytes of replaced versions in one partition. Above this limit the oldest versions are collected early.
+        /// Maximum bytes of replaced versions in one partition. Above this limit the oldest
+        /// versions are collected early.
         history_bytes_max: u64 = [64 MiB] in [1 KiB ..],
-        /// Time for which the outcome of a transaction is kept. Older transaction names expire. Must be longer than `request_deadline`.
+        /// Time for which the outcome of a transaction is kept. Older transaction names expire.
+        /// Must be longer than `request_deadline`.
         outcome_retention: Duration = [10 min] in [3 ms ..= 10_000 days],
-        /// Maximum bytes of outcomes in one partition. Above this limit the oldest transaction names expire early.
+        /// Maximum bytes of outcomes in one partition. Above this limit the oldest transaction
+        /// names expire early.
         outcome_bytes_max: u64 = [64 MiB] in [1 MiB ..],
-        /// Maximum bytes of replaced versions and outcomes in all replicas on this host together. Above 3/4 of this limit, the host makes
-        /// its largest partitions collect their oldest records early. The last quarter is for the writes between 2 checks.
+        /// Maximum bytes of replaced versions and outcomes in all replicas on this host together.
+        /// Above 3/4 of this limit, the host makes its largest partitions collect their oldest
+        /// records early. The last quarter is for the writes between 2 checks.
         host_retention_bytes_max: u64 = [512 MiB] in [1 KiB ..],
-        /// Bytes of current and held versions in all replicas on this host, above which its partitions reject writes that add data. Such a
-        /// write fails with [`Error::Full`](crate::Error::Full). `None` means no limit.
+        /// Bytes of current and held versions in all replicas on this host, above which its
+        /// partitions reject writes that add data. Such a write fails with
+        /// [`Error::Full`](crate::Error::Full). `None` means no limit.
         host_data_bytes_max: Option<u64> = [None] in [1 KiB ..],
-        /// Seed that replaces the system's random numbers, for simulators. No 2 tables may ever use the same seed, not even after a restart.
+        /// Seed that replaces the system's random numbers, for simulators. No 2 tables may ever use
+        /// the same seed, not even after a restart.
         seed: Option<u64> = [None] in [0 ..],
     }
     fits Self::fits;
@@ -66,7 +76,8 @@ impl TableConfig {
         Ok(())
     }
 
-    /// Returns the time after which a history hold or an alarm ends unless it is renewed. It covers several renewals that time out.
+    /// Returns the time after which a history hold or an alarm ends unless it is renewed. It covers
+    /// several renewals that time out.
     pub(crate) fn lease(&self) -> Duration {
         self.request_deadline * 6
     }

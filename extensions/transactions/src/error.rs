@@ -14,10 +14,11 @@ use crate::time::{ClockAhead, HybridTime};
 /// The reason why a request fails before the first map has arrived.
 pub(crate) const NO_MAP: &str = "the map of partitions is not known yet";
 
-/// The error of a transaction or a read. Only after [`OutcomeUnknown`](Self::OutcomeUnknown) may the call have changed something.
+/// The error of a transaction or a read. Only after [`OutcomeUnknown`](Self::OutcomeUnknown) may
+/// the call have changed something.
 ///
-/// An error describes only the call that returns it. [`Table::outcome`](crate::Table::outcome) returns the outcome of an earlier call
-/// under the same name.
+/// An error describes only the call that returns it. [`Table::outcome`](crate::Table::outcome)
+/// returns the outcome of an earlier call under the same name.
 #[derive(Clone, PartialEq, Eq, Error)]
 #[error("{}", self.explain())]
 #[non_exhaustive]
@@ -29,27 +30,32 @@ pub enum Error {
         /// The last failure.
         reason: String,
     },
-    /// **The transaction may have committed, or may still commit.** On any host, pass its name to [`Table::outcome`](crate::Table::outcome),
-    /// or to [`Table::transact_as`](crate::Table::transact_as) to run it unless it has committed.
+    /// **The transaction may have committed, or may still commit.** On any host, pass its name to
+    /// [`Table::outcome`](crate::Table::outcome), or to
+    /// [`Table::transact_as`](crate::Table::transact_as) to run it unless it has committed.
     OutcomeUnknown {
         /// The name of the transaction.
         name: TransactionName,
     },
-    /// Nothing has committed under this name, and nothing will: its outcome was requested, or its closure failed.
+    /// Nothing has committed under this name, and nothing will: its outcome was requested, or its
+    /// closure failed.
     Withdrawn {
         /// The name of the transaction.
         name: TransactionName,
     },
-    /// The name has expired: its partition keeps no outcomes of that age. An earlier call under the name may have committed.
+    /// The name has expired: its partition keeps no outcomes of that age. An earlier call under the
+    /// name may have committed.
     Forgotten {
         /// The name of the transaction.
         name: TransactionName,
     },
-    /// This host's wall clock, the transaction name or the read timestamp is ahead of a partition's time by more than
-    /// [`clock_ahead_max`](crate::TableConfig::clock_ahead_max). With the clock-bound wait, also returned if a partition's time is ahead of
-    /// this host's clock by more than that limit.
+    /// This host's wall clock, the transaction name or the read timestamp is ahead of a partition's
+    /// time by more than [`clock_ahead_max`](crate::TableConfig::clock_ahead_max). With the
+    /// clock-bound wait, also returned if a partition's time is ahead of this host's clock by more
+    /// than that limit.
     ClockAhead(ClockAhead),
-    /// The table is configured for the [clock-bound wait](crate::TableConfig::clock_bound_wait), and this host's clock has no bound.
+    /// The table is configured for the [clock-bound wait](crate::TableConfig::clock_bound_wait),
+    /// and this host's clock has no bound.
     NoClockBound,
     /// The versions at the read timestamp were garbage collected.
     Collected {
@@ -79,7 +85,8 @@ pub enum Error {
     },
     /// The partitions of this host were shut down.
     Stopped,
-    /// The closure did not return before [`request_deadline`](crate::TableConfig::request_deadline), and no earlier run had failed.
+    /// The closure did not return before
+    /// [`request_deadline`](crate::TableConfig::request_deadline), and no earlier run had failed.
     TimedOut,
     /// The transaction would add data to a partition with a replica on a host that has reached
     /// [`host_data_bytes_max`](crate::TableConfig::host_data_bytes_max).
@@ -221,7 +228,8 @@ impl Error {
         }
     }
 
-    /// Converts a routing error. Drops the fact that the outcome is unknown, so use it only for requests that are harmless either way.
+    /// Converts a routing error. Drops the fact that the outcome is unknown, so use it only for
+    /// requests that are harmless either way.
     pub(crate) fn of_route(error: quorate_partitions::Error) -> Self {
         use quorate_partitions::Error as Cause;
         match error {

@@ -13,13 +13,15 @@ use crate::protocol::HoldScope;
 use crate::scan::Scan;
 use crate::time::HybridTime;
 
-/// A lease that keeps a key range readable at one timestamp, beyond the limits of the history. Create it with
-/// [`Table::hold`](crate::Table::hold).
+/// A lease that keeps a key range readable at one timestamp, beyond the limits of the history.
+/// Create it with [`Table::hold`](crate::Table::hold).
 ///
-/// The partitions keep only the versions that are visible at that timestamp, so a hold costs at most 1 more version of each key in its range. A
-/// background task renews the lease, and releases it when the hold is dropped. If the process dies, the lease expires after 6 times
-/// [`request_deadline`](crate::TableConfig::request_deadline). A hold also ends if its versions would make a host exceed
-/// [`host_data_bytes_max`](crate::TableConfig::host_data_bytes_max). A scan that has lost its hold fails with [`Error::Collected`].
+/// The partitions keep only the versions that are visible at that timestamp, so a hold costs at
+/// most 1 more version of each key in its range. A background task renews the lease, and releases
+/// it when the hold is dropped. If the process dies, the lease expires after 6 times
+/// [`request_deadline`](crate::TableConfig::request_deadline). A hold also ends if its versions
+/// would make a host exceed [`host_data_bytes_max`](crate::TableConfig::host_data_bytes_max). A
+/// scan that has lost its hold fails with [`Error::Collected`].
 pub struct HistoryHold {
     coordinator: Arc<Coordinator>,
     timestamp: HybridTime,
@@ -58,7 +60,8 @@ impl HistoryHold {
                 .renew_hold(id, timestamp, &scope, deadline)
                 .await
             {
-                // A partition collected the timestamp before the hold arrived. The retry chooses a newer timestamp.
+                // A partition collected the timestamp before the hold arrived. The retry chooses a
+                // newer timestamp.
                 Err(Error::Collected { .. }) => {
                     hold.release().await;
                     Err(Error::Conflict)
@@ -69,17 +72,20 @@ impl HistoryHold {
         coordinator.retry(deadline, try_acquire).await
     }
 
-    /// Returns the held timestamp. It includes every commit in the range that was acknowledged before the hold was requested.
+    /// Returns the held timestamp. It includes every commit in the range that was acknowledged
+    /// before the hold was requested.
     pub const fn timestamp(&self) -> HybridTime {
         self.timestamp
     }
 
-    /// Returns a scan of the held range at the held timestamp. Keep the hold until the scan has ended.
+    /// Returns a scan of the held range at the held timestamp. Keep the hold until the scan has
+    /// ended.
     pub fn scan(&self) -> Scan {
         Scan::new(self.coordinator.clone(), self.timestamp, self.range.clone())
     }
 
-    /// Releases the hold, and waits for the partitions. In a partition that does not respond, the lease expires later.
+    /// Releases the hold, and waits for the partitions. In a partition that does not respond, the
+    /// lease expires later.
     pub async fn release(self) {
         drop(self.keep);
         let _ = self.task.await;

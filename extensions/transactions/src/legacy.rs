@@ -1,4 +1,5 @@
-//! The typed cause behind a released error that can carry only a string, converted in both directions.
+//! The typed cause behind a released error that can carry only a string, converted in both
+//! directions.
 
 /// The refusal of a request by the partitions. The `reason` of an
 /// [`Error::Refused`](crate::Error::Refused) carries it, together with its outcome.

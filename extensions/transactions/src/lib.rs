@@ -15,13 +15,15 @@
 //! }
 //! ```
 //!
-//! `docs/transactions.md` is the manual. Start with [`Table`]; the clocks in [`time`] can be used without it.
+//! `docs/transactions.md` is the manual. Start with [`Table`]; the clocks in [`time`] can be used
+//! without it.
 //!
 //! # How it works
 //!
-//! Each partition is a [`Tablet`]: multi-version values, locks, commit decisions and a hybrid clock. All of this state changes only through
-//! the partition's log, so it survives a leader change, a replica move and a split. The partition of a transaction's first key is its
-//! *primary*; the others are *secondaries*.
+//! Each partition is a [`Tablet`]: multi-version values, locks, commit decisions and a hybrid
+//! clock. All of this state changes only through the partition's log, so it survives a leader
+//! change, a replica move and a split. The partition of a transaction's first key is its *primary*;
+//! the others are *secondaries*.
 //!
 //! ```text
 //!  the closure   reads from the nearest replicas, and buffers its writes
@@ -34,15 +36,21 @@
 //!
 //! # Invariants
 //!
-//! * **The first decision in the primary's log is final.** A request that has waited `lock_timeout` for a lock asks the primary to abort
-//!   the holder, and gets the commit instead if that came first.
-//! * **A commit record is kept until every partition has applied the commit**, however long a partition is down.
-//! * **Every timestamp up to a tablet's clock is closed.** Only existing locks can still write at or before it. Any replica whose clock
-//!   has passed a timestamp can therefore serve reads at that timestamp.
-//! * **A duplicate or late command has no effect.** Ended attempts are recorded. Once a record expires, names of that age are rejected.
+//! * **The first decision in the primary's log is final.** A request that has waited `lock_timeout`
+//!   for a lock asks the primary to abort the holder, and gets the commit instead if that came
+//!   first.
+//! * **A commit record is kept until every partition has applied the commit**, however long a
+//!   partition is down.
+//! * **Every timestamp up to a tablet's clock is closed.** Only existing locks can still write at
+//!   or before it. Any replica whose clock has passed a timestamp can therefore serve reads at that
+//!   timestamp.
+//! * **A duplicate or late command has no effect.** Ended attempts are recorded. Once a record
+//!   expires, names of that age are rejected.
 //! * **No transaction waits for a lock while it holds a lock.** There are no deadlocks.
-//! * **A queue only rejects requests.** Transactions take turns on a contended key, but each is validated as if there were no queue.
-//! * **No single clock is trusted.** A timestamp that is too far ahead of log time is rejected, unless another partition has accepted it.
+//! * **A queue only rejects requests.** Transactions take turns on a contended key, but each is
+//!   validated as if there were no queue.
+//! * **No single clock is trusted.** A timestamp that is too far ahead of log time is rejected,
+//!   unless another partition has accepted it.
 
 mod access_set;
 mod backup;

@@ -1,4 +1,5 @@
-//! An operator's view of the locks of a table: [`LockList`], and [`LockPlan`], the dry run of their resolution.
+//! An operator's view of the locks of a table: [`LockList`], and [`LockPlan`], the dry run of their
+//! resolution.
 
 use std::fmt;
 use std::time::Duration;
@@ -27,7 +28,8 @@ pub struct LockInfo {
     pub age: Duration,
     /// True if the locks are older than 10 seconds.
     pub is_stuck: bool,
-    /// True if the locks' partition has no quorum, so that a single replica has listed the locks. The partition may have released them.
+    /// True if the locks' partition has no quorum, so that a single replica has listed the locks.
+    /// The partition may have released them.
     pub is_stale: bool,
     /// The [`Attempt::number`] of the holder.
     pub(crate) attempt: u64,
@@ -76,7 +78,8 @@ pub struct LockList {
     pub locks: Vec<LockInfo>,
     /// True if the table has more locks.
     pub is_truncated: bool,
-    /// The partitions without a quorum whose locks a single replica has listed. That replica may lack the newest locks.
+    /// The partitions without a quorum whose locks a single replica has listed. That replica may
+    /// lack the newest locks.
     pub stale: Vec<Span>,
     /// The partitions of which no replica has responded. Their locks are missing.
     pub unreachable: Vec<Span>,
@@ -94,7 +97,8 @@ pub enum LockDecision {
     Undecided,
     /// The primary no longer keeps outcomes of this age. The resolution discards the writes.
     Expired,
-    /// The primary has no quorum, and no replica that responds has a decision. The resolution discards the writes without a decision.
+    /// The primary has no quorum, and no replica that responds has a decision. The resolution
+    /// discards the writes without a decision.
     Unknown,
 }
 
@@ -118,11 +122,13 @@ pub struct PlannedLock {
     pub lock: LockInfo,
     /// What the primary knows about the holder.
     pub decision: LockDecision,
-    /// True if the resolution discards writes of a transaction that may have committed. Other partitions may have applied its writes.
+    /// True if the resolution discards writes of a transaction that may have committed. Other
+    /// partitions may have applied its writes.
     pub may_lose_atomicity: bool,
 }
 
-/// The result of [`Table::plan_lock_resolution`](crate::Table::plan_lock_resolution). Its `Display` has a line for each lock.
+/// The result of [`Table::plan_lock_resolution`](crate::Table::plan_lock_resolution). Its `Display`
+/// has a line for each lock.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct LockPlan {
@@ -130,12 +136,14 @@ pub struct LockPlan {
     pub locks: Vec<PlannedLock>,
     /// True if the table has more locks than one plan examines. Plan again after the resolution.
     pub is_truncated: bool,
-    /// The partitions without a quorum whose locks a single replica has listed. That replica may lack the newest locks.
+    /// The partitions without a quorum whose locks a single replica has listed. That replica may
+    /// lack the newest locks.
     pub stale: Vec<Span>,
     /// The partitions of which no replica has responded. Their locks are missing.
     pub unreachable: Vec<Span>,
-    /// The lowest last timestamp of the surviving replicas of the `stale` partitions. A later transaction may lose some of its writes when
-    /// these partitions are rebuilt. `None` if no partition is stale, or if a survivor has not reported its timestamp.
+    /// The lowest last timestamp of the surviving replicas of the `stale` partitions. A later
+    /// transaction may lose some of its writes when these partitions are rebuilt. `None` if no
+    /// partition is stale, or if a survivor has not reported its timestamp.
     #[serde(default)]
     pub complete_until: Option<HybridTime>,
 }

@@ -9,18 +9,22 @@ use thiserror::Error;
 
 use crate::time::HybridTime;
 
-/// The idempotency key of a transaction. At most one transaction commits under a name, however often and on whichever hosts it is run.
+/// The idempotency key of a transaction. At most one transaction commits under a name, however
+/// often and on whichever hosts it is run.
 ///
-/// A name comes from [`Table::name`](crate::Table::name) or [`Error::OutcomeUnknown`](crate::Error::OutcomeUnknown), and is valid for
-/// [`outcome_retention`](crate::TableConfig::outcome_retention). It is a serde type, so a client can store it, and send it to another host.
-/// It also [parses](FromStr) from the text that it prints.
+/// A name comes from [`Table::name`](crate::Table::name) or
+/// [`Error::OutcomeUnknown`](crate::Error::OutcomeUnknown), and is valid for
+/// [`outcome_retention`](crate::TableConfig::outcome_retention). It is a serde type, so a client
+/// can store it, and send it to another host. It also [parses](FromStr) from the text that it
+/// prints.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TransactionName {
     /// Creation timestamp. The first field, so that names sort by age.
     #[serde(rename = "born")]
     pub(crate) created_at: HybridTime,
     pub(crate) nonce: u64,
-    /// The primary key: its partition decides the outcome. A key rather than a group, because partitions split.
+    /// The primary key: its partition decides the outcome. A key rather than a group, because
+    /// partitions split.
     #[serde(rename = "home")]
     pub(crate) primary: Bytes,
 }
@@ -60,7 +64,8 @@ impl FromStr for TransactionName {
                 primary: unescape(primary)?,
             })
         };
-        // A text that prints differently, such as a truncated nonce, would silently be another name.
+        // A text that prints differently, such as a truncated nonce, would silently be another
+        // name.
         parse()
             .filter(|name| name.to_string() == text)
             .ok_or(ParseNameError)
@@ -91,7 +96,8 @@ impl fmt::Debug for TransactionName {
     }
 }
 
-/// One attempt to commit a transaction. Locks and aborts belong to an attempt, so that a later attempt can still commit.
+/// One attempt to commit a transaction. Locks and aborts belong to an attempt, so that a later
+/// attempt can still commit.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Attempt {
     pub(crate) name: TransactionName,

@@ -1,4 +1,5 @@
-//! Key ranges across partitions: [`RangePart`], the keys of a range in one partition, and [`Cursor`], which visits all parts of a range.
+//! Key ranges across partitions: [`RangePart`], the keys of a range in one partition, and
+//! [`Cursor`], which visits all parts of a range.
 
 use std::sync::Mutex;
 
@@ -14,8 +15,9 @@ use crate::protocol::{KEY_BYTES_MAX, Keys};
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct RangePart {
     pub(crate) range: KeyRange,
-    /// The routing keys: any key of a hash partition, or the lowest and the highest possible key of `range`. A partition serves a request
-    /// only if it owns all routing keys, so a split cannot hide a key of the part.
+    /// The routing keys: any key of a hash partition, or the lowest and the highest possible key of
+    /// `range`. A partition serves a request only if it owns all routing keys, so a split cannot
+    /// hide a key of the part.
     pub(crate) keys: Keys,
 }
 
@@ -108,8 +110,8 @@ impl SlotKeys {
     }
 }
 
-/// A position in a range. The cursor visits range partitions in key order, and hash partitions in slot order. The position is a key, so
-/// splits and moves do not invalidate it.
+/// A position in a range. The cursor visits range partitions in key order, and hash partitions in
+/// slot order. The position is a key, so splits and moves do not invalidate it.
 #[derive(Clone, Debug)]
 pub(crate) struct Cursor {
     range: KeyRange,
@@ -139,7 +141,8 @@ impl Cursor {
         self.range.end = Some(end);
     }
 
-    /// Returns the unvisited keys of the current partition, or `None` at the end. `span` is the partition of [`position`](Self::position).
+    /// Returns the unvisited keys of the current partition, or `None` at the end. `span` is the
+    /// partition of [`position`](Self::position).
     pub(crate) fn part(&mut self, span: &Span, slot_keys: &SlotKeys) -> Option<RangePart> {
         let mut range = KeyRange {
             start: self.position()?.clone(),

@@ -24,8 +24,9 @@ pub(crate) enum Freshness {
 
 /// The operations on partitions that a coordinator needs.
 pub(crate) trait Route: Send + Sync + 'static {
-    /// Returns the group of `key` by a map that may be stale, or `None` before the first map. The halves of a split count as 2 groups from
-    /// its start, so 2 commands of one attempt may reach the same tablet.
+    /// Returns the group of `key` by a map that may be stale, or `None` before the first map. The
+    /// halves of a split count as 2 groups from its start, so 2 commands of one attempt may reach
+    /// the same tablet.
     fn group_of(&self, key: &[u8]) -> Option<GroupId>;
 
     /// Returns the keys of the group that [`group_of`](Self::group_of) returns.
@@ -44,12 +45,14 @@ pub(crate) trait Route: Send + Sync + 'static {
         self.partitions().map(Partitions::admin)
     }
 
-    /// Returns this host, and a key of each partition that has a replica on it. Returns `None` in a process without replicas.
+    /// Returns this host, and a key of each partition that has a replica on it. Returns `None` in a
+    /// process without replicas.
     fn hosted(&self) -> Option<(NodeId, Vec<Bytes>)> {
         None
     }
 
-    /// Returns the host in whose queues a transaction waits for `key`. Returns `None` if this process has its own queues.
+    /// Returns the host in whose queues a transaction waits for `key`. Returns `None` if this
+    /// process has its own queues.
     fn turn_host(&self, _key: &[u8]) -> Option<Arc<dyn TurnHost>> {
         None
     }
@@ -69,7 +72,8 @@ pub(crate) trait TurnHost: Send + Sync {
     ) -> BoxFuture<'_, Result<TurnResponse, Error>>;
 }
 
-/// Returns the keys of the partition of `key`. The halves of a split count as 2 partitions from its start.
+/// Returns the keys of the partition of `key`. The halves of a split count as 2 partitions from its
+/// start.
 pub(crate) fn span_in(map: &Map, key: &[u8]) -> Option<Span> {
     let partition = map.partition_of(key)?;
     let (Some(split), Span::Range(KeyRange { start, end })) =

@@ -40,15 +40,18 @@ impl Entry {
         V::decode(self.value.clone()).map_err(|problem| Error::of_key(&self.key.0, problem))
     }
 
-    /// Returns the key and the encoded value, as [`BulkLoad::write`](crate::BulkLoad::write) takes them.
+    /// Returns the key and the encoded value, as [`BulkLoad::write`](crate::BulkLoad::write) takes
+    /// them.
     pub fn into_raw(self) -> (Key, Bytes) {
         (self.key, self.value)
     }
 }
 
-/// A read of a key range at one timestamp, one page at a time. It takes no locks, and splits and moves do not affect its result.
+/// A read of a key range at one timestamp, one page at a time. It takes no locks, and splits and
+/// moves do not affect its result.
 ///
-/// With range partitions, the entries are sorted by key. With hash partitions, they come partition by partition, and are sorted within each.
+/// With range partitions, the entries are sorted by key. With hash partitions, they come partition
+/// by partition, and are sorted within each.
 pub struct Scan {
     coordinator: Arc<Coordinator>,
     timestamp: HybridTime,
@@ -73,13 +76,14 @@ impl Scan {
         self.timestamp
     }
 
-    /// Returns the next entries, or `None` at the end of the range. A page has 1 to 1,024 entries, and ends after about 1 MiB.
+    /// Returns the next entries, or `None` at the end of the range. A page has 1 to 1,024 entries,
+    /// and ends after about 1 MiB.
     ///
     /// If the call fails or is cancelled, the next call returns the same page.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] if a partition does not respond. [`Error::Collected`] if the scan has outlasted the history: use
-    /// [`Table::hold`](crate::Table::hold) for a long scan.
+    /// [`Error::Unavailable`] if a partition does not respond. [`Error::Collected`] if the scan has
+    /// outlasted the history: use [`Table::hold`](crate::Table::hold) for a long scan.
     pub async fn next_page(&mut self) -> Result<Option<Vec<Entry>>, Error> {
         let Self {
             coordinator,

@@ -30,12 +30,13 @@ use crate::view::View;
 
 /// A key-value table over many partitions, with serializable transactions. Cheap to clone.
 ///
-/// Keep a `Table` on every host, including hosts that run no transactions. It resolves abandoned locks, collects garbage and
-/// enforces the host's memory limits, until the last clone is dropped.
+/// Keep a `Table` on every host, including hosts that run no transactions. It resolves abandoned
+/// locks, collects garbage and enforces the host's memory limits, until the last clone is dropped.
 #[derive(Clone)]
 pub struct Table {
     coordinator: Arc<Coordinator>,
-    /// The flush task, the sweeper, and the task that serves the queues of contended keys. Dropping the set aborts them.
+    /// The flush task, the sweeper, and the task that serves the queues of contended keys. Dropping
+    /// the set aborts them.
     _tasks: Arc<JoinSet<()>>,
 }
 
@@ -51,7 +52,8 @@ impl Table {
     /// Opens the table in `partitions`, with the given options.
     ///
     /// # Errors
-    /// [`StartError::NoRuntime`] outside a tokio runtime; [`StartError::Options`] for invalid options.
+    /// [`StartError::NoRuntime`] outside a tokio runtime; [`StartError::Options`] for invalid
+    /// options.
     pub fn with_config(
         partitions: Partitions<Tablet>,
         config: TableConfig,
@@ -94,13 +96,15 @@ impl Table {
         &self.coordinator
     }
 
-    /// Runs `work` as a serializable transaction: either all its writes are applied or none. If `work` returns an error, none are.
+    /// Runs `work` as a serializable transaction: either all its writes are applied or none. If
+    /// `work` returns an error, none are.
     ///
-    /// `work` runs again after each conflict, and only its last run counts, so it should have no side effects. An earlier run may read an
-    /// inconsistent state; its result is discarded, even if it is an error. Transactions that keep conflicting on a key take turns, oldest
-    /// first.
+    /// `work` runs again after each conflict, and only its last run counts, so it should have no
+    /// side effects. An earlier run may read an inconsistent state; its result is discarded, even
+    /// if it is an error. Transactions that keep conflicting on a key take turns, oldest first.
     ///
-    /// Dropping the future leaves the outcome unknown, with no name to look it up by: see [`transact_as`](Self::transact_as).
+    /// Dropping the future leaves the outcome unknown, with no name to look it up by: see
+    /// [`transact_as`](Self::transact_as).
     ///
     /// # Errors
     /// The error of `work`, or an [`Error`].
@@ -115,11 +119,12 @@ impl Table {
         self.run(None, work).await?
     }
 
-    /// Runs `work` like [`transact`](Self::transact), but at most once per name. If a transaction has committed under `name` on any host,
-    /// returns its result and changes nothing. A client that got no response retries with the same name.
+    /// Runs `work` like [`transact`](Self::transact), but at most once per name. If a transaction
+    /// has committed under `name` on any host, returns its result and changes nothing. A client
+    /// that got no response retries with the same name.
     ///
-    /// If `work` returns an error, exceeds a limit or has a value that cannot be encoded, the name is withdrawn, so that no earlier call
-    /// can commit afterwards.
+    /// If `work` returns an error, exceeds a limit or has a value that cannot be encoded, the name
+    /// is withdrawn, so that no earlier call can commit afterwards.
     ///
     /// # Errors
     /// As [`transact`](Self::transact), and [`Error::Withdrawn`] or [`Error::Forgotten`].
@@ -136,18 +141,20 @@ impl Table {
         self.run(Some(name), work).await?
     }
 
-    /// Returns a new name for [`transact_as`](Self::transact_as). The partition of the key `primary` decides the outcome. Pass a key that
-    /// the transaction uses; any other key may involve an additional partition.
+    /// Returns a new name for [`transact_as`](Self::transact_as). The partition of the key
+    /// `primary` decides the outcome. Pass a key that the transaction uses; any other key may
+    /// involve an additional partition.
     pub fn name(&self, primary: impl AsRef<[u8]>) -> TransactionName {
         self.coordinator
             .name(Bytes::copy_from_slice(primary.as_ref()))
     }
 
-    /// Returns the result of the transaction that has committed under `name`. `None` is final: the call withdraws the name, so nothing can
-    /// commit under it later.
+    /// Returns the result of the transaction that has committed under `name`. `None` is final: the
+    /// call withdraws the name, so nothing can commit under it later.
     ///
     /// # Errors
-    /// [`Error::OutcomeUnknown`] if the primary partition does not respond; [`Error::Forgotten`] if the name has expired.
+    /// [`Error::OutcomeUnknown`] if the primary partition does not respond; [`Error::Forgotten`] if
+    /// the name has expired.
     pub async fn outcome<T: Payload>(&self, name: &TransactionName) -> Result<Option<T>, Error> {
         self.validate_name(name).await?;
         self.coordinator
@@ -157,8 +164,9 @@ impl Table {
             .transpose()
     }
 
-    /// Reads a consistent snapshot of `keys`. The snapshot includes every commit to them that was acknowledged before this call, on any
-    /// host. The read takes no locks, and concurrent writers do not restart it.
+    /// Reads a consistent snapshot of `keys`. The snapshot includes every commit to them that was
+    /// acknowledged before this call, on any host. The read takes no locks, and concurrent writers
+    /// do not restart it.
     ///
     /// # Errors
     /// [`Error::Unavailable`] if a partition does not respond.
@@ -173,11 +181,13 @@ impl Table {
 
     /// Reads `keys` at `timestamp`. The result is the same on every host and at any time.
     ///
-    /// The nearest replicas serve the read locally if their clocks have passed `timestamp`. Otherwise the read appends an entry in each
-    /// partition, after which nothing commits at or before `timestamp`. With the clock-bound wait, a future `timestamp` is awaited first.
+    /// The nearest replicas serve the read locally if their clocks have passed `timestamp`.
+    /// Otherwise the read appends an entry in each partition, after which nothing commits at or
+    /// before `timestamp`. With the clock-bound wait, a future `timestamp` is awaited first.
     ///
     /// # Errors
-    /// As [`read`](Self::read); [`Error::Collected`] if `timestamp` is too old, [`Error::ClockAhead`] if it is too far in the future.
+    /// As [`read`](Self::read); [`Error::Collected`] if `timestamp` is too old,
+    /// [`Error::ClockAhead`] if it is too far in the future.
     pub async fn read_at(
         &self,
         timestamp: HybridTime,
@@ -188,9 +198,11 @@ impl Table {
             .await
     }
 
-    /// Starts a scan of `range` at a timestamp that includes every commit in the range that was acknowledged before this call, on any host.
+    /// Starts a scan of `range` at a timestamp that includes every commit in the range that was
+    /// acknowledged before this call, on any host.
     ///
-    /// The scan must end before the history at its timestamp is collected. For a long scan, use [`hold`](Self::hold).
+    /// The scan must end before the history at its timestamp is collected. For a long scan, use
+    /// [`hold`](Self::hold).
     ///
     /// # Errors
     /// [`Error::Unavailable`] if a partition of the range does not respond.
@@ -202,15 +214,18 @@ impl Table {
         Ok(self.scan_at(timestamp, range))
     }
 
-    /// Returns a scan of `range` at `timestamp`. Its pages are read as by [`read_at`](Self::read_at).
+    /// Returns a scan of `range` at `timestamp`. Its pages are read as by
+    /// [`read_at`](Self::read_at).
     pub fn scan_at(&self, timestamp: HybridTime, range: KeyRange) -> Scan {
         Scan::new(self.coordinator.clone(), timestamp, range)
     }
 
-    /// Chooses a timestamp as [`scan`](Self::scan) does, and keeps `range` readable at that timestamp until the hold is dropped.
+    /// Chooses a timestamp as [`scan`](Self::scan) does, and keeps `range` readable at that
+    /// timestamp until the hold is dropped.
     ///
     /// # Errors
-    /// As [`scan`](Self::scan); [`Error::Refused`] if a partition already has 16 holds, or a host runs an older version.
+    /// As [`scan`](Self::scan); [`Error::Refused`] if a partition already has 16 holds, or a host
+    /// runs an older version.
     pub async fn hold(&self, range: KeyRange) -> Result<HistoryHold, Error> {
         HistoryHold::acquire(
             &self.coordinator,
@@ -222,13 +237,14 @@ impl Table {
         .await
     }
 
-    /// Returns the handle of the bulk load `id`. The ID must identify the loaded data, because a partition that has finished a load
-    /// ignores later calls with the same ID.
+    /// Returns the handle of the bulk load `id`. The ID must identify the loaded data, because a
+    /// partition that has finished a load ignores later calls with the same ID.
     pub fn bulk_load(&self, id: u64) -> BulkLoad {
         BulkLoad::new(self.coordinator.clone(), id)
     }
 
-    /// Returns the memory and the lock counts of the partition in which `span` begins. The nearest replica responds, even without a leader.
+    /// Returns the memory and the lock counts of the partition in which `span` begins. The nearest
+    /// replica responds, even without a leader.
     ///
     /// # Errors
     /// [`Error::Unavailable`] if no replica responds.
@@ -240,7 +256,8 @@ impl Table {
             .status)
     }
 
-    /// Lists the oldest locks of the table. A partition without a quorum lists its locks from a surviving replica.
+    /// Lists the oldest locks of the table. A partition without a quorum lists its locks from a
+    /// surviving replica.
     ///
     /// # Errors
     /// [`Error::Refused`] if a host runs an older version.
@@ -248,10 +265,12 @@ impl Table {
         self.coordinator.list_locks().await
     }
 
-    /// Returns what [`resolve_locks`](Self::resolve_locks) would do with each stuck lock, and which transactions may lose atomicity.
-    /// Changes nothing. `rebuilt` names the groups that were rebuilt from a replica that may have been stale.
+    /// Returns what [`resolve_locks`](Self::resolve_locks) would do with each stuck lock, and which
+    /// transactions may lose atomicity. Changes nothing. `rebuilt` names the groups that were
+    /// rebuilt from a replica that may have been stale.
     ///
-    /// Call it before you rebuild a lost partition: once that partition serves again, its undecided transactions are aborted within seconds.
+    /// Call it before you rebuild a lost partition: once that partition serves again, its undecided
+    /// transactions are aborted within seconds.
     ///
     /// # Errors
     /// As [`locks`](Self::locks).
@@ -259,27 +278,31 @@ impl Table {
         self.coordinator.plan_lock_resolution(rebuilt).await
     }
 
-    /// Releases the locks of `plan`, and returns their number. Each lock follows the decision of its primary, if any replica has one.
-    /// [Stale](crate::LockInfo#structfield.is_stale) locks are skipped, because their partitions accept no writes.
+    /// Releases the locks of `plan`, and returns their number. Each lock follows the decision of
+    /// its primary, if any replica has one. [Stale](crate::LockInfo#structfield.is_stale) locks are
+    /// skipped, because their partitions accept no writes.
     ///
-    /// **A lock that is planned as [`Unknown`](crate::LockDecision::Unknown) is otherwise rolled back without a decision.** Its transaction
-    /// may then have taken effect in only some partitions. Resolve such locks only if the primary's quorum is permanently lost.
+    /// **A lock that is planned as [`Unknown`](crate::LockDecision::Unknown) is otherwise rolled
+    /// back without a decision.** Its transaction may then have taken effect in only some
+    /// partitions. Resolve such locks only if the primary's quorum is permanently lost.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] if a partition that responded to the plan no longer responds. The other locks are released; plan again.
-    /// [`Error::Refused`] if a remote table may not administer.
+    /// [`Error::Unavailable`] if a partition that responded to the plan no longer responds. The
+    /// other locks are released; plan again. [`Error::Refused`] if a remote table may not
+    /// administer.
     pub async fn resolve_locks(&self, plan: &LockPlan) -> Result<usize, Error> {
         self.coordinator.resolve_locks(plan).await
     }
 
-    /// Returns this host's hybrid time, which is at least the timestamp of every commit that this table has made or seen. Send it with a
-    /// message, and a read at that timestamp includes those commits.
+    /// Returns this host's hybrid time, which is at least the timestamp of every commit that this
+    /// table has made or seen. Send it with a message, and a read at that timestamp includes those
+    /// commits.
     pub fn now(&self) -> HybridTime {
         self.coordinator.now()
     }
 
-    /// Validates a name that may come from a client. The primary observes the name's timestamp, so with the clock-bound wait this
-    /// function waits for that timestamp.
+    /// Validates a name that may come from a client. The primary observes the name's timestamp, so
+    /// with the clock-bound wait this function waits for that timestamp.
     async fn validate_name(&self, name: &TransactionName) -> Result<(), Error> {
         check_key(&name.primary)?;
         self.coordinator
@@ -287,7 +310,8 @@ impl Table {
             .await
     }
 
-    /// Runs `work` and retries it. Clones the closure for each run: with `AsyncFnMut` the compiler cannot prove that a caller's future is `Send`.
+    /// Runs `work` and retries it. Clones the closure for each run: with `AsyncFnMut` the compiler
+    /// cannot prove that a caller's future is `Send`.
     async fn run<T: Payload, E>(
         &self,
         name: Option<&TransactionName>,
@@ -346,8 +370,8 @@ impl Table {
         }
     }
 
-    /// Commits one run of the closure, or validates its reads if there is nothing to commit. `result` is an error if a read or a write
-    /// of the run has failed.
+    /// Commits one run of the closure, or validates its reads if there is nothing to commit.
+    /// `result` is an error if a read or a write of the run has failed.
     async fn commit_or_validate<T: Payload, E>(
         &self,
         name: Option<&TransactionName>,
@@ -376,7 +400,8 @@ impl Table {
             }
             Ok(result) => Ok(result),
         };
-        // The run writes nothing, but it may have read an inconsistent state, or the commit of an earlier call under the same name.
+        // The run writes nothing, but it may have read an inconsistent state, or the commit of an
+        // earlier call under the same name.
         self.coordinator.await_previous_turns(turns).await;
         Box::pin(self.coordinator.validate_reads(&access_set, deadline)).await?;
         turns.release();
@@ -412,11 +437,13 @@ impl Table {
         {
             Ok(commit) if commit.encoded_result == encoded_result => Ok(result),
             Ok(commit) => decode_result(commit),
-            // This host's clock was behind. The response has advanced the clock, and the retry gets a new name.
+            // This host's clock was behind. The response has advanced the clock, and the retry gets
+            // a new name.
             Err(Error::Forgotten { .. }) if given.is_none() => {
                 Err(Error::unavailable("this host's clock is behind"))
             }
-            // This host's clock was ahead. The retry has an earlier timestamp, unless the timestamp came from the given name.
+            // This host's clock was ahead. The retry has an earlier timestamp, unless the timestamp
+            // came from the given name.
             Err(Error::ClockAhead(refused))
                 if given.is_none_or(|name| name.created_at < refused.time)
                     && self.coordinator.has_gone_back(refused) =>

@@ -19,12 +19,14 @@ use crate::route::Freshness;
 use crate::scan::Entry;
 use crate::view::decode;
 
-/// Maximum number of partitions that the scans of one transaction cover. A partition counts once for each scan.
+/// Maximum number of partitions that the scans of one transaction cover. A partition counts once
+/// for each scan.
 const SCANNED_PARTS_MAX: usize = 4096;
 /// Maximum bytes of the values that one scan in a transaction reads.
 const SCAN_BYTES_MAX: usize = 16 << 20;
 
-/// One run of a transaction's closure. It buffers the writes and records the reads; nothing is locked before the commit.
+/// One run of a transaction's closure. It buffers the writes and records the reads; nothing is
+/// locked before the commit.
 pub struct Transaction {
     coordinator: Arc<Coordinator>,
     inheritance: Inheritance,
@@ -36,7 +38,8 @@ pub struct Transaction {
     /// The values that were read, by position.
     values: SmallVec<[Option<Write>; 2]>,
     scanned_parts: usize,
-    /// The first failed read or write. The run cannot commit then, even if the closure ignores the error.
+    /// The first failed read or write. The run cannot commit then, even if the closure ignores the
+    /// error.
     failure: Option<Error>,
 }
 
@@ -60,24 +63,29 @@ impl Transaction {
         }
     }
 
-    /// Returns the value of `key`: this transaction's own write if there is one, else the value in the table.
+    /// Returns the value of `key`: this transaction's own write if there is one, else the value in
+    /// the table.
     ///
     /// # Errors
-    /// [`Error::Encoding`] if the value is not a `V`. After any other error this run of the closure cannot commit: return the error.
+    /// [`Error::Encoding`] if the value is not a `V`. After any other error this run of the closure
+    /// cannot commit: return the error.
     pub async fn get<V: Payload>(&mut self, key: impl AsRef<[u8]>) -> Result<Option<V>, Error> {
         let key = Bytes::copy_from_slice(key.as_ref());
         let value = self.value_of(&key).await;
         decode(&key, self.record_failure(value)?)
     }
 
-    /// Returns the first `limit` entries of `range`, sorted by key, including this transaction's own writes.
+    /// Returns the first `limit` entries of `range`, sorted by key, including this transaction's
+    /// own writes.
     ///
-    /// The transaction conflicts with any other that changes, deletes or inserts a key in the scanned range, so there are no phantoms. If
-    /// `limit` is reached, the scanned range ends with the last returned key. With hash partitions, a scan involves all partitions.
+    /// The transaction conflicts with any other that changes, deletes or inserts a key in the
+    /// scanned range, so there are no phantoms. If `limit` is reached, the scanned range ends with
+    /// the last returned key. With hash partitions, a scan involves all partitions.
     ///
     /// # Errors
-    /// [`Error::TooLarge`] above [`TRANSACTION_KEYS_MAX`] keys, 16 MiB of values in a scan, 64 scans, or 4,096 partitions in all scans. After
-    /// any error this run of the closure cannot commit: return the error.
+    /// [`Error::TooLarge`] above [`TRANSACTION_KEYS_MAX`] keys, 16 MiB of values in a scan, 64
+    /// scans, or 4,096 partitions in all scans. After any error this run of the closure cannot
+    /// commit: return the error.
     pub async fn scan(&mut self, range: KeyRange, limit: usize) -> Result<Vec<Entry>, Error> {
         let entries = self.entries_of(shorten_bounds(range), limit).await;
         self.record_failure(entries)
@@ -124,8 +132,9 @@ impl Transaction {
             .or_else(|| self.values[position].as_ref())
     }
 
-    /// Returns true if an earlier scan has covered `key` without finding it. The key then stays absent for the rest of the run: validation
-    /// accepts any key in a scanned range that was read, so a later read of an inserted key would hide a phantom.
+    /// Returns true if an earlier scan has covered `key` without finding it. The key then stays
+    /// absent for the rest of the run: validation accepts any key in a scanned range that was read,
+    /// so a later read of an inserted key would hide a phantom.
     fn was_absent_in_scan(&self, key: &[u8]) -> bool {
         let mut is_scanned = self.set.ranges.iter().any(|range| range.contains(key));
         is_scanned &= !mutated("transaction/scan-not-repeatable");
@@ -175,7 +184,8 @@ impl Transaction {
             return Ok(Vec::new());
         }
         check_limit(self.set.ranges.len() + 1, SCANS_MAX, "scans")?;
-        // The result begins with the values that this run knows. `stored` has the table's keys, also those that the run has overwritten.
+        // The result begins with the values that this run knows. `stored` has the table's keys,
+        // also those that the run has overwritten.
         let known = self
             .set
             .accesses
@@ -190,7 +200,8 @@ impl Transaction {
             Cursor::new(range.clone()),
         );
         loop {
-            // Each hash partition may have lower keys than the previous partitions, so the end of the range moves down repeatedly.
+            // Each hash partition may have lower keys than the previous partitions, so the end of
+            // the range moves down repeatedly.
             if let Some(end) = result.keys().nth(limit - 1).map(|last| successor(last)) {
                 result.split_off(&end);
                 stored.split_off(&end);
@@ -275,7 +286,8 @@ impl Transaction {
         self.set.check_size_with(0)
     }
 
-    /// Returns the position of the key's access, or else the rank at which to insert it into the index.
+    /// Returns the position of the key's access, or else the rank at which to insert it into the
+    /// index.
     fn position_of(&self, key: &[u8]) -> Result<usize, usize> {
         let rank = self
             .index

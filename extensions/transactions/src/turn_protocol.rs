@@ -1,5 +1,6 @@
-//! The messages with which a remote table waits for contended keys in the queues of a host. They are not stored, but the versions of a
-//! client and a host may differ: add variants at the end, and change nothing else.
+//! The messages with which a remote table waits for contended keys in the queues of a host. They
+//! are not stored, but the versions of a client and a host may differ: add variants at the end, and
+//! change nothing else.
 
 use std::time::Duration;
 
@@ -23,17 +24,19 @@ pub(crate) struct TurnRequest {
 /// The work that a [`TurnRequest`] asks for.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum TurnAction {
-    /// Waits up to `timeout` for the turn of `key`. The `age` of the transaction determines its place, so a repeated request has the same
-    /// place.
+    /// Waits up to `timeout` for the turn of `key`. The `age` of the transaction determines its
+    /// place, so a repeated request has the same place.
     Take {
         key: Bytes,
         claim: Claim,
         age: Duration,
         timeout: Duration,
     },
-    /// Waits for the commits of the previous turns, and asks whether the granted value of the key is still valid.
+    /// Waits for the commits of the previous turns, and asks whether the granted value of the key
+    /// is still valid.
     AwaitPrevious(Bytes),
-    /// Runs a commit attempt with the turns, and gives them up. `accepted` is the highest timestamp that the client has got from a partition.
+    /// Runs a commit attempt with the turns, and gives them up. `accepted` is the highest timestamp
+    /// that the client has got from a partition.
     Commit {
         proposal: Box<Proposal>,
         is_exclusive: bool,
@@ -46,7 +49,8 @@ pub(crate) enum TurnAction {
 /// The response to a [`TurnRequest`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum TurnResponse {
-    /// The host grants no turn for the key, or does not know the run. The request had no other effect.
+    /// The host grants no turn for the key, or does not know the run. The request had no other
+    /// effect.
     NoTurn,
     /// The turn has not begun within the timeout.
     Waiting,
@@ -70,7 +74,8 @@ pub(crate) struct Claim {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Grant {
     pub(crate) ticket: TicketUse,
-    /// The value that the key has once the commits of the previous turns have succeeded, if it is known.
+    /// The value that the key has once the commits of the previous turns have succeeded, if it is
+    /// known.
     pub(crate) value: Option<Write>,
     /// The keys that those commits write; `None` if there are no such commits.
     pub(crate) pending: Option<Vec<Bytes>>,

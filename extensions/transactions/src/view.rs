@@ -9,7 +9,8 @@ use crate::error::Error;
 use crate::protocol::Version;
 use crate::time::HybridTime;
 
-/// A consistent snapshot of some keys. It includes all transactions up to its timestamp, and no later transaction.
+/// A consistent snapshot of some keys. It includes all transactions up to its timestamp, and no
+/// later transaction.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct View {
     moment: HybridTime,
@@ -21,8 +22,9 @@ impl View {
         Self { moment, versions }
     }
 
-    /// Returns the snapshot's timestamp. [`Table::read_at`](crate::Table::read_at) reads more keys at this timestamp, on any host. It may be
-    /// older than acknowledged commits to other keys, because the clock of an idle partition does not advance.
+    /// Returns the snapshot's timestamp. [`Table::read_at`](crate::Table::read_at) reads more keys
+    /// at this timestamp, on any host. It may be older than acknowledged commits to other keys,
+    /// because the clock of an idle partition does not advance.
     pub const fn moment(&self) -> HybridTime {
         self.moment
     }
@@ -30,7 +32,8 @@ impl View {
     /// Returns the value of `key` in the snapshot, or `None` if the key had no value.
     ///
     /// # Errors
-    /// [`Error::Encoding`] if the value is not a `V`; [`Error::Refused`] if the key was not part of the read.
+    /// [`Error::Encoding`] if the value is not a `V`; [`Error::Refused`] if the key was not part of
+    /// the read.
     pub fn get<V: Payload>(&self, key: impl AsRef<[u8]>) -> Result<Option<V>, Error> {
         let key = key.as_ref();
         let unread = || Error::Refused {

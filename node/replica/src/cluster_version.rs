@@ -1,10 +1,12 @@
 //! [`ClusterVersion`]: the version that all members support, agreed through the log.
 //!
-//! A change in replicated behaviour must take effect at one log index, and only once every member supports it. So members exchange the
-//! versions that they run. Once all of them run a version above the agreed version, the lowest is proposed. The new version takes effect
-//! from the next entry on, and never decreases.
+//! A change in replicated behaviour must take effect at one log index, and only once every member
+//! supports it. So members exchange the versions that they run. Once all of them run a version
+//! above the agreed version, the lowest is proposed. The new version takes effect from the next
+//! entry on, and never decreases.
 //!
-//! A member that runs release 0.1.0 reports no version. It counts as version 0, so it never gets an entry or a snapshot of a later version.
+//! A member that runs release 0.1.0 reports no version. It counts as version 0, so it never gets an
+//! entry or a snapshot of a later version.
 
 use std::fmt;
 use std::time::Duration;
@@ -14,8 +16,9 @@ use consensus_api::{Error, Failure, NodeId, wire};
 
 use crate::legacy::texts::Incompatibility;
 
-/// The level of quorate's own replicated behaviour in this build. A change of that behaviour must raise the level, and must depend on the
-/// agreed version ([`Applier::cluster_version`](crate::Applier::cluster_version)).
+/// The level of quorate's own replicated behaviour in this build. A change of that behaviour must
+/// raise the level, and must depend on the agreed version
+/// ([`Applier::cluster_version`](crate::Applier::cluster_version)).
 const CORE: u32 = CLUSTER_IDS;
 
 /// The first level at which a cluster has an ID, and session IDs have a random part.
@@ -25,9 +28,11 @@ const CLUSTER_IDS: u32 = 1;
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 #[non_exhaustive]
 pub struct ClusterVersion {
-    /// The level of quorate's own replicated behaviour, apart from the state machine. Releases 0.1.0 and 0.1.1 have level 0.
+    /// The level of quorate's own replicated behaviour, apart from the state machine. Releases
+    /// 0.1.0 and 0.1.1 have level 0.
     pub core: u32,
-    /// The version of the state machine: see [`StateMachine::machine_version`](consensus_api::StateMachine::machine_version).
+    /// The version of the state machine: see
+    /// [`StateMachine::machine_version`](consensus_api::StateMachine::machine_version).
     pub machine: u32,
 }
 
@@ -73,7 +78,8 @@ impl ClusterVersion {
         }
     }
 
-    /// Fails if a member with this version does not support `agreed`. `what` names the source of `agreed` in the error.
+    /// Fails if a member with this version does not support `agreed`. `what` names the source of
+    /// `agreed` in the error.
     #[doc(hidden)]
     pub fn check(self, agreed: Self, what: &str) -> Result<(), Failure> {
         if self.covers(agreed) {
@@ -125,17 +131,20 @@ impl fmt::Display for ClusterVersion {
 pub struct Upgrade {
     /// The version that all members have agreed on.
     pub agreed: ClusterVersion,
-    /// The version that this member runs. It is higher than `agreed` until the other members are upgraded.
+    /// The version that this member runs. It is higher than `agreed` until the other members are
+    /// upgraded.
     pub own: ClusterVersion,
-    /// The members that run an older version than this member. The version is `None` if the member is unreachable or runs release 0.1.0.
+    /// The members that run an older version than this member. The version is `None` if the member
+    /// is unreachable or runs release 0.1.0.
     pub behind: Vec<(NodeId, Option<ClusterVersion>)>,
-    /// The request timeout, once it has passed without an agreement although no member is known to be behind.
+    /// The request timeout, once it has passed without an agreement although no member is known to
+    /// be behind.
     pub(crate) waited: Option<Duration>,
 }
 
 impl Upgrade {
-    /// Checks whether all members can apply a command that needs version `machine` of the state machine. Returns `None` while the agreement
-    /// is pending.
+    /// Checks whether all members can apply a command that needs version `machine` of the state
+    /// machine. Returns `None` while the agreement is pending.
     #[doc(hidden)]
     pub fn allows(&self, machine: u32) -> Option<Result<(), Error>> {
         if machine <= self.agreed.machine {
@@ -159,7 +168,8 @@ impl Upgrade {
         })
     }
 
-    /// Describes the members that block version `machine` of the state machine. Returns `None` if no such member is known yet.
+    /// Describes the members that block version `machine` of the state machine. Returns `None` if
+    /// no such member is known yet.
     fn describe_blockers(&self, machine: u32) -> Option<String> {
         let parts = self.behind.iter().filter_map(|(node, version)| match version {
             Some(version) if version.machine >= machine => None,

@@ -1,4 +1,5 @@
-//! Deprecated names of earlier releases. [`Options`] is converted to a [`NodeConfig`] before the runtime reads it.
+//! Deprecated names of earlier releases. [`Options`] is converted to a [`NodeConfig`] before the
+//! runtime reads it.
 
 #![allow(deprecated, reason = "this module defines the deprecated items")]
 
@@ -13,7 +14,8 @@ use consensus_api::{
 use crate::config::{ApplyOn, NodeConfig, SnapshotSource};
 use crate::replica::{Replica, ReplicaSetup};
 
-/// The options for snapshots and log compaction in release 0.1.0. Each field is the option of the same name in [`NodeConfig`].
+/// The options for snapshots and log compaction in release 0.1.0. Each field is the option of the
+/// same name in [`NodeConfig`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 #[deprecated(note = "use `NodeConfig`")]
@@ -34,8 +36,8 @@ impl Default for CompactionPolicy {
     }
 }
 
-/// The options of a node in release 0.1.0. Programs construct this struct field by field, so no field can be added. The defaults and ranges
-/// are those of [`NodeConfig`].
+/// The options of a node in release 0.1.0. Programs construct this struct field by field, so no
+/// field can be added. The defaults and ranges are those of [`NodeConfig`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 #[deprecated(note = "use `NodeConfig`")]
@@ -69,8 +71,9 @@ pub struct Options {
     pub compaction: CompactionPolicy,
     /// See [`NodeConfig::snapshot_source`].
     pub snapshot_source: SnapshotSource,
-    /// The place where the state machine runs. `Thread`, the default, counts as not set, so a nonblocking state machine runs on the node's
-    /// task. Use [`NodeConfig::apply_on`] to require a thread.
+    /// The place where the state machine runs. `Thread`, the default, counts as not set, so a
+    /// nonblocking state machine runs on the node's task. Use [`NodeConfig::apply_on`] to require a
+    /// thread.
     pub apply_on: ApplyOn,
     /// See [`NodeConfig::compare_every_entries`].
     #[doc(alias("checksum", "consistency check"))]
@@ -96,7 +99,8 @@ impl Options {
         NodeConfig::from(self).choose(choose).into()
     }
 
-    /// Checks the options, and that they fit a transport whose frames have at most `frame_bytes_max` bytes.
+    /// Checks the options, and that they fit a transport whose frames have at most
+    /// `frame_bytes_max` bytes.
     ///
     /// # Errors
     /// [`StartError::Options`] with the field, its value and its range.

@@ -8,7 +8,8 @@ use consensus_api::{FlowLimits, OptionError, SessionOp, StartError, Timing, opti
 
 /// Bytes of a frame that are reserved for the message header and the entry header.
 pub const FRAME_OVERHEAD_BYTES: usize = 1024;
-/// Smallest frame size that a transport must support. A snapshot is sent with a chunk per frame, so smaller frames would be too slow.
+/// Smallest frame size that a transport must support. A snapshot is sent with a chunk per frame, so
+/// smaller frames would be too slow.
 const FRAME_BYTES_MIN: usize = 64 << 10;
 
 /// Maximum number of labels of a member.
@@ -24,7 +25,8 @@ pub enum ApplyOn {
     /// A worker thread. A slow state machine does not delay heartbeats.
     #[default]
     Thread,
-    /// The node's own task. This saves 2 thread switches per batch, but heartbeats wait for `apply`. Use it only if `apply` is always fast.
+    /// The node's own task. This saves 2 thread switches per batch, but heartbeats wait for
+    /// `apply`. Use it only if `apply` is always fast.
     Inline,
 }
 
@@ -34,21 +36,24 @@ pub enum SnapshotSource {
     /// The leader. This is the default.
     #[default]
     Leader,
-    /// A follower that has a recent snapshot, which saves the leader's disk and network bandwidth. The leader sends the snapshot itself if
-    /// no follower can, or if the chosen follower is unreachable or reports no progress for 4 times `election_timeout_min`. An engine
-    /// without a leader ignores this setting.
+    /// A follower that has a recent snapshot, which saves the leader's disk and network bandwidth.
+    /// The leader sends the snapshot itself if no follower can, or if the chosen follower is
+    /// unreachable or reports no progress for 4 times `election_timeout_min`. An engine without a
+    /// leader ignores this setting.
     Follower,
 }
 
-/// The rule that places leadership among the voters of the highest rank. Zone and priority determine the rank.
+/// The rule that places leadership among the voters of the highest rank. Zone and priority
+/// determine the rank.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
 pub enum LeaderPlacement {
     /// Leadership moves only to a voter of a higher rank. This is the default.
     #[default]
     Rank,
-    /// Leadership also moves to the voter of equal rank with the lowest estimated write latency. The gain must be at least 20 % and 2 ms,
-    /// for 3 times `election_timeout_min`. Each voter then measures its round trips to all members, twice per `election_timeout_min`.
+    /// Leadership also moves to the voter of equal rank with the lowest estimated write latency.
+    /// The gain must be at least 20 % and 2 ms, for 3 times `election_timeout_min`. Each voter then
+    /// measures its round trips to all members, twice per `election_timeout_min`.
     Latency,
 }
 
@@ -76,100 +81,127 @@ options! {
     pub struct NodeConfig {
         /// Interval between a leader's heartbeats.
         heartbeat: Duration = [100 ms] in [1 ms ..= 1_000_000 days],
-        /// Minimum time without a message from the leader before a follower starts an election. It must be at least twice `heartbeat`, and
-        /// should be well above a round trip plus a slow sync.
+        /// Minimum time without a message from the leader before a follower starts an election. It
+        /// must be at least twice `heartbeat`, and should be well above a round trip plus a slow
+        /// sync.
         election_timeout_min: Duration = [1 s] in [2 ms ..= 1_000_000 days],
-        /// Maximum election timeout. Each timeout is drawn at random between `election_timeout_min` and this value.
+        /// Maximum election timeout. Each timeout is drawn at random between `election_timeout_min`
+        /// and this value.
         election_timeout_max: Duration = [2 s] in [2 ms ..= 1_000_000 days],
-        /// Timeout of a request, including the wait for a leader. It must be at least `election_timeout_max`. A proposal that times out in
-        /// flight fails with [`OutcomeUnknown`](consensus_api::Error::OutcomeUnknown). Any other request fails with
-        /// [`NoLeader`](consensus_api::Error::NoLeader), or with [`Lagging`](consensus_api::Error::Lagging) if it waited for the state machine.
+        /// Timeout of a request, including the wait for a leader. It must be at least
+        /// `election_timeout_max`. A proposal that times out in flight fails with
+        /// [`OutcomeUnknown`](consensus_api::Error::OutcomeUnknown). Any other request fails with
+        /// [`NoLeader`](consensus_api::Error::NoLeader), or with
+        /// [`Lagging`](consensus_api::Error::Lagging) if it waited for the state machine.
         #[doc(alias = "timeout")]
         request_deadline: Duration = [5 s] in [2 ms ..= 1_000_000 days],
-        /// Timeout of a membership change, including the catch-up of new members. A change that times out fails with
-        /// [`OutcomeUnknown`](consensus_api::Error::OutcomeUnknown). It also does if the node has no leader for `request_deadline`. Choose
-        /// a value above the engine's own limit.
+        /// Timeout of a membership change, including the catch-up of new members. A change that
+        /// times out fails with [`OutcomeUnknown`](consensus_api::Error::OutcomeUnknown). It also
+        /// does if the node has no leader for `request_deadline`. Choose a value above the engine's
+        /// own limit.
         #[doc(alias = "timeout")]
         change_deadline: Duration = [15 min] in [100 ms ..],
         /// Maximum bytes of requests in flight on this node. Further requests wait.
         request_bytes_max: usize = [64 MiB] in [1 ..],
-        /// Maximum size of a command in bytes. It must not exceed the transport's frame size or `request_bytes_max`.
+        /// Maximum size of a command in bytes. It must not exceed the transport's frame size or
+        /// `request_bytes_max`.
         command_bytes_max: usize = [8 MiB] in [1 ..= 64 MiB],
-        /// Maximum bytes of commands that are batched into an entry. A larger command gets an entry of its own.
+        /// Maximum bytes of commands that are batched into an entry. A larger command gets an entry
+        /// of its own.
         entry_bytes_max: usize = [1 MiB] in [0 ..= 64 MiB],
         /// Size in bytes of the cache of recent entries.
         cache_bytes_max: usize = [32 MiB] in [0 ..],
-        /// Maximum number of unacknowledged frames with entries per peer. The default is high enough that `inflight_bytes_max` is the
-        /// effective limit, so a write does not wait for the acknowledgement of an earlier write.
+        /// Maximum number of unacknowledged frames with entries per peer. The default is high
+        /// enough that `inflight_bytes_max` is the effective limit, so a write does not wait for
+        /// the acknowledgement of an earlier write.
         inflight_frames_max: usize = [4096] in [1 ..],
         /// Maximum bytes of unacknowledged entries per peer.
         inflight_bytes_max: usize = [8 MiB] in [1 ..],
         /// Maximum bytes of entries in a frame. A larger entry is sent in a frame of its own.
         inflight_frame_bytes_max: usize = [1 MiB] in [0 ..= 64 MiB],
-        /// Longest time that a loaded node delays proposals, so that more of them share an entry and a sync. The node waits only while
-        /// further proposals keep arriving, and never with a log in memory. 0 disables the delay.
+        /// Longest time that a loaded node delays proposals, so that more of them share an entry
+        /// and a sync. The node waits only while further proposals keep arriving, and never with a
+        /// log in memory. 0 disables the delay.
         batch_delay_max: Duration = [5 ms] in [0 ms ..= 100 ms],
         /// Maximum bytes of entries that were passed to the state machine and are not applied yet.
         apply_bytes_max: usize = [16 MiB] in [1 ..],
-        /// Maximum bytes of committed entries that are applied before they are durable on this node. With 0, the state machine gets no
-        /// entry that the node could lose. With a higher value, a leader whose disk is slower than its followers' disks keeps responding: a
-        /// quorum has the entries, and sends them again after a restart. A snapshot never runs ahead of the local log. Neither does a state
-        /// machine that persists its own state ([`StateMachine::applied`](consensus_api::StateMachine::applied)).
+        /// Maximum bytes of committed entries that are applied before they are durable on this
+        /// node. With 0, the state machine gets no entry that the node could lose. With a higher
+        /// value, a leader whose disk is slower than its followers' disks keeps responding: a
+        /// quorum has the entries, and sends them again after a restart. A snapshot never runs
+        /// ahead of the local log. Neither does a state machine that persists its own state
+        /// ([`StateMachine::applied`](consensus_api::StateMachine::applied)).
         apply_ahead_bytes_max: usize = [16 MiB] in [0 ..],
         /// The place where the state machine runs. If this is not set, a state machine that [may
-        /// block](consensus_api::StateMachine::may_block) or persists its own state runs on a thread. Any other state machine runs on the
-        /// node's task from its first command. It moves to a thread permanently if a batch takes longer than half a heartbeat.
+        /// block](consensus_api::StateMachine::may_block) or persists its own state runs on a
+        /// thread. Any other state machine runs on the node's task from its first command. It moves
+        /// to a thread permanently if a batch takes longer than half a heartbeat.
         apply_on: Option<ApplyOn> = [None] in [any],
-        /// Maximum skew, in either direction, between this member's wall clock and the median of the members' clocks. Beyond it, the member
-        /// logs a warning and transfers leadership. Log time follows the majority of clocks in any case.
+        /// Maximum skew, in either direction, between this member's wall clock and the median of
+        /// the members' clocks. Beyond it, the member logs a warning and transfers leadership. Log
+        /// time follows the majority of clocks in any case.
         #[doc(alias = "clock skew")]
         clock_ahead_max: Duration = [10 s] in [1 ms ..],
-        /// Bytes of applied log after which the node takes a snapshot. 0 disables all automatic snapshots.
+        /// Bytes of applied log after which the node takes a snapshot. 0 disables all automatic
+        /// snapshots.
         snapshot_every_bytes: u64 = [64 MiB] in [0 ..],
-        /// Number of applied entries (batches) after which the node takes a snapshot. 0 disables this trigger.
+        /// Number of applied entries (batches) after which the node takes a snapshot. 0 disables
+        /// this trigger.
         snapshot_every_entries: u64 = [100_000] in [0 ..],
-        /// Whether a snapshot that is larger than `snapshot_every_bytes` and 64 MiB extends both snapshot intervals in proportion to its
-        /// size. Snapshots then write about as much as the log, and the log grows about as large as the state.
+        /// Whether a snapshot that is larger than `snapshot_every_bytes` and 64 MiB extends both
+        /// snapshot intervals in proportion to its size. Snapshots then write about as much as the
+        /// log, and the log grows about as large as the state.
         snapshot_interval_grows: bool = [true] in [any],
-        /// Bytes of log that are retained behind a snapshot, accurate to 1/16. A follower that was briefly absent then needs no snapshot.
+        /// Bytes of log that are retained behind a snapshot, accurate to 1/16. A follower that was
+        /// briefly absent then needs no snapshot.
         keep_bytes: u64 = [16 MiB] in [0 ..],
-        /// Maximum bytes of log that are retained for a member that is receiving a snapshot or catching up after it. Choose more than the
-        /// cluster writes while a snapshot crosses the slowest link. Otherwise that member needs snapshot after snapshot, and never catches
-        /// up. No log is retained for absent members, and a full disk retains only `keep_bytes`. A value below `keep_bytes` has no effect.
+        /// Maximum bytes of log that are retained for a member that is receiving a snapshot or
+        /// catching up after it. Choose more than the cluster writes while a snapshot crosses the
+        /// slowest link. Otherwise that member needs snapshot after snapshot, and never catches up.
+        /// No log is retained for absent members, and a full disk retains only `keep_bytes`. A
+        /// value below `keep_bytes` has no effect.
         keep_bytes_max: u64 = [1 GiB] in [0 ..],
         /// The node that sends snapshots while this node is the leader.
         snapshot_source: SnapshotSource = [SnapshotSource::Leader] in [any],
-        /// Number of entries between consistency checks, in which the replicas compare digests of their states
-        /// ([`StateMachine::digest`](consensus_api::StateMachine::digest)). A replica that differs from a majority stops, and reports the
-        /// entry. 0 disables the checks. Use the same value on all members, because only digests at the same index are compared.
+        /// Number of entries between consistency checks, in which the replicas compare digests of
+        /// their states ([`StateMachine::digest`](consensus_api::StateMachine::digest)). A replica
+        /// that differs from a majority stops, and reports the entry. 0 disables the checks. Use
+        /// the same value on all members, because only digests at the same index are compared.
         #[doc(alias("checksum", "consistency check"))]
         compare_every_entries: u64 = [0] in [0 ..],
-        /// The labels of this member, such as a client address or a zone: at most 16, with 1 KiB of keys and values in total. The member
-        /// records them in the log. See [`StateMachine::members_changed`](consensus_api::StateMachine::members_changed).
+        /// The labels of this member, such as a client address or a zone: at most 16, with 1 KiB of
+        /// keys and values in total. The member records them in the log. See
+        /// [`StateMachine::members_changed`](consensus_api::StateMachine::members_changed).
         labels: BTreeMap<String, String> = [BTreeMap::new()] in [any],
-        /// The zone that should have the leader. A voter whose label `zone` equals its own `preferred_zone` ranks above all other voters,
-        /// whatever their `leader_priority`. Use the same value on all members. An engine without a leader ignores this option.
+        /// The zone that should have the leader. A voter whose label `zone` equals its own
+        /// `preferred_zone` ranks above all other voters, whatever their `leader_priority`. Use the
+        /// same value on all members. An engine without a leader ignores this option.
         preferred_zone: Option<String> = [None] in [any],
-        /// This member's priority as a leader. Leadership moves to the voter with the highest priority that is reachable and has caught up.
-        /// An engine without a leader ignores this option.
+        /// This member's priority as a leader. Leadership moves to the voter with the highest
+        /// priority that is reachable and has caught up. An engine without a leader ignores this
+        /// option.
         leader_priority: u8 = [0] in [0 ..= 255],
-        /// Whether leadership also moves to where writes are quickest. Use the same value on all members. An engine without a leader ignores
-        /// this option.
+        /// Whether leadership also moves to where writes are quickest. Use the same value on all
+        /// members. An engine without a leader ignores this option.
         leader_placement: LeaderPlacement = [LeaderPlacement::Rank] in [any],
-        /// Interval between the health checks that a node runs by itself. They give each problem its start time, and they update the log
-        /// and the metrics. 0 disables them. A group of a host, other than group 0, checks its health only on request.
+        /// Interval between the health checks that a node runs by itself. They give each problem
+        /// its start time, and they update the log and the metrics. 0 disables them. A group of a
+        /// host, other than group 0, checks its health only on request.
         health_interval: Duration = [2 s] in [0 ms ..= 1_000_000 days],
-        /// Time within which a member must respond to a health check, and must reach the commit index from the start of the check. A member
-        /// that takes longer is unresponsive or lags. Choose a value well above 2 round trips.
+        /// Time within which a member must respond to a health check, and must reach the commit
+        /// index from the start of the check. A member that takes longer is unresponsive or lags.
+        /// Choose a value well above 2 round trips.
         health_timeout: Duration = [1 s] in [1 ms ..= 1 min],
         /// Latency of a sync above which the disk is reported as slow.
         sync_latency_max: Duration = [500 ms] in [1 ms ..],
-        /// Free bytes, in addition to the size of the data, below which the disk is reported as nearly full. A disk with more than 20 % of
-        /// free space is never reported.
+        /// Free bytes, in addition to the size of the data, below which the disk is reported as
+        /// nearly full. A disk with more than 20 % of free space is never reported.
         disk_free_bytes_min: u64 = [2 GiB] in [0 ..],
-        /// Remaining validity below which a certificate is reported. A certificate is reported only in the last quarter of its lifetime.
+        /// Remaining validity below which a certificate is reported. A certificate is reported only
+        /// in the last quarter of its lifetime.
         certificate_validity_min: Duration = [30 days] in [0 ms ..],
-        /// Time for which the members may run different versions before that is reported. Choose more than a rolling upgrade takes.
+        /// Time for which the members may run different versions before that is reported. Choose
+        /// more than a rolling upgrade takes.
         version_skew_max: Duration = [1 h] in [0 ms ..= 1_000_000 days],
         /// Seed for the random election timeouts. By default the seed is random.
         seed: Option<u64> = [None] in [0 ..],
@@ -220,7 +252,8 @@ impl NodeConfig {
         self.preferred_zone.is_some() && self.labels.get(ZONE_LABEL) == self.preferred_zone.as_ref()
     }
 
-    /// Returns the warning about placement options that have no effect. `can_transfer` says whether the engine transfers leadership.
+    /// Returns the warning about placement options that have no effect. `can_transfer` says whether
+    /// the engine transfers leadership.
     pub(crate) fn placement_warning(&self, can_transfer: bool) -> Option<&'static str> {
         if self.has_placement() && !can_transfer {
             Some(
@@ -265,13 +298,15 @@ impl NodeConfig {
         }
     }
 
-    /// Returns the size in bytes of the largest entry: one command, or an atomic batch. Each command has a length prefix of 4 bytes.
+    /// Returns the size in bytes of the largest entry: one command, or an atomic batch. Each
+    /// command has a length prefix of 4 bytes.
     #[doc(hidden)]
     pub fn batch_bytes_max(&self) -> usize {
         self.entry_bytes_max.max(self.command_bytes_max + 4)
     }
 
-    /// Checks the options, and that they fit a transport whose frames have at most `frame_bytes_max` bytes.
+    /// Checks the options, and that they fit a transport whose frames have at most
+    /// `frame_bytes_max` bytes.
     #[doc(hidden)]
     pub fn check_with_transport(&self, frame_bytes_max: usize) -> Result<(), StartError> {
         self.check()?;

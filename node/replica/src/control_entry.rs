@@ -29,7 +29,8 @@ pub struct PendingTimer {
 }
 
 impl PendingTimer {
-    /// Returns the body of the entry that fires this timer. `seen` is the applied index of the state that the timer came from.
+    /// Returns the body of the entry that fires this timer. `seen` is the applied index of the
+    /// state that the timer came from.
     pub(crate) fn entry_body(&self, seen: Index) -> Option<Bytes> {
         let command = self.command.as_ref().ok()?;
         InternalRequest::Timer {
@@ -43,7 +44,8 @@ impl PendingTimer {
 /// A member's announcement of its labels.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Announcement {
-    /// The proposer's applied membership. No entry lists the initial members, so a later member that replays the log learns them from here.
+    /// The proposer's applied membership. No entry lists the initial members, so a later member
+    /// that replays the log learns them from here.
     pub(crate) membership: Membership,
     pub(crate) labels: Labels,
 }

@@ -1,14 +1,18 @@
-//! The synchronous core of a quorate node. It has no clock, no I/O and no async runtime, so the simulator runs the same code as a service.
+//! The synchronous core of a quorate node. It has no clock, no I/O and no async runtime, so the
+//! simulator runs the same code as a service.
 //!
-//! * [`Replica`] owns the engine, the recent log and the pending requests. Its inputs are method calls, and its results are [`Outputs`].
-//! * [`Applier`] owns the state machine and the client sessions. It applies committed entries, and takes and restores snapshots.
+//! * [`Replica`] owns the engine, the recent log and the pending requests. Its inputs are method
+//!   calls, and its results are [`Outputs`].
+//! * [`Applier`] owns the state machine and the client sessions. It applies committed entries, and
+//!   takes and restores snapshots.
 //! * [`NodeConfig`] holds the options, and [`Status`] is what a node reports.
 //!
 //! # One round of a driver
 //!
 //! 1. Pass events to the replica: frames, proposals, reads, and writes that have become durable.
 //! 2. Call [`Replica::advance`] with the current time.
-//! 3. Execute the [`Outputs`]: submit the write to the log, send the frames, and give committed entries to the [`Applier`].
+//! 3. Execute the [`Outputs`]: submit the write to the log, send the frames, and give committed
+//!    entries to the [`Applier`].
 //! 4. Report the results, and set a timer for [`Replica::deadline`].
 //!
 //! Nothing is written or sent before step 2, so the events of one round share a write and a frame.
@@ -17,7 +21,8 @@
 //!
 //! # Stability
 //!
-//! The documented items are stable. Hidden items that are not deprecated serve `quorate-node`, and may change in any release.
+//! The documented items are stable. Hidden items that are not deprecated serve `quorate-node`, and
+//! may change in any release.
 
 mod applier;
 mod cluster_version;
@@ -91,7 +96,8 @@ pub use {
     snapshot_header::SnapshotHeader,
 };
 
-// These traits repeat method names of `StateMachine` and `Database`, so a glob import of the root must not bring them into scope.
+// These traits repeat method names of `StateMachine` and `Database`, so a glob import of the root
+// must not bring them into scope.
 #[doc(hidden)]
 pub mod erased {
     pub use crate::applier::machine::{AnyDatabase, AnyMachine};

@@ -1,6 +1,7 @@
 //! [`Origin`]: the ID of a cluster, and the digest of its initial state.
 //!
-//! A node stores the origin in the hard state of its log and in its snapshots. `docs/dev/store-identity.md` explains how members get it.
+//! A node stores the origin in the hard state of its log and in its snapshots.
+//! `docs/dev/store-identity.md` explains how members get it.
 
 pub(crate) mod initial_state;
 
@@ -21,13 +22,14 @@ pub struct Origin {
     pub(crate) initial: Option<InitialState>,
 }
 
-/// The origin of a node, shared by its replica, its applier and its handles. It is set once, before the first entry that depends on it
-/// is applied.
+/// The origin of a node, shared by its replica, its applier and its handles. It is set once, before
+/// the first entry that depends on it is applied.
 pub type SharedOrigin = Arc<OnceLock<Origin>>;
 
 impl Origin {
-    /// Derives the origin of a new cluster from the initial members' store IDs. Store IDs are random, and all initial members know them. So
-    /// all members derive the same random cluster ID, even after a restart during the bootstrap. The ID begins with `lineage`, if any.
+    /// Derives the origin of a new cluster from the initial members' store IDs. Store IDs are
+    /// random, and all initial members know them. So all members derive the same random cluster ID,
+    /// even after a restart during the bootstrap. The ID begins with `lineage`, if any.
     pub(crate) fn of_bootstrap(
         identity: &Identity,
         members: &Membership,
@@ -56,7 +58,8 @@ impl Origin {
         ))
     }
 
-    /// Returns the index of the first entry that the cluster has written. It is 2 if index 1 is the snapshot of the state that the builder got.
+    /// Returns the index of the first entry that the cluster has written. It is 2 if index 1 is the
+    /// snapshot of the state that the builder got.
     pub fn first_entry(&self) -> Index {
         let is_given = |state: &InitialState| {
             state.index == Index(1) && state.content != [0; 16] && state.stored == [0; 16]

@@ -5,14 +5,17 @@ use std::time::Duration;
 
 use consensus_api::{Generation, NodeId};
 
-/// The state of leader placement, as `Node::leader_placement` returns it. `Display` gives 1 or 2 sentences for an operator.
+/// The state of leader placement, as `Node::leader_placement` returns it. `Display` gives 1 or 2
+/// sentences for an operator.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 #[non_exhaustive]
 pub struct PlacementStatus {
-    /// The reason why the current leader keeps leadership. `None` without a leader, and while the leader has not reported a reason. A
-    /// leader that runs a version without leader placement never reports a reason.
+    /// The reason why the current leader keeps leadership. `None` without a leader, and while the
+    /// leader has not reported a reason. A leader that runs a version without leader placement
+    /// never reports a reason.
     pub reason: Option<PlacementReason>,
-    /// The latest leadership transfer by placement or by an operator that this node knows of. Elections are not moves.
+    /// The latest leadership transfer by placement or by an operator that this node knows of.
+    /// Elections are not moves.
     pub last_move: Option<LeaderMove>,
 }
 

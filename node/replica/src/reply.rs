@@ -89,9 +89,11 @@ impl<'a> ReplySink<'a> {
 pub enum SessionAnswer {
     /// A session was opened.
     Opened(SessionId),
-    /// The command was applied, now or earlier. Holds the state machine's encoded response, which is the same for every retry.
+    /// The command was applied, now or earlier. Holds the state machine's encoded response, which
+    /// is the same for every retry.
     Answered(Bytes),
-    /// The command was applied exactly once, but its response is unavailable: it could not be encoded, or was too large to cache.
+    /// The command was applied exactly once, but its response is unavailable: it could not be
+    /// encoded, or was too large to cache.
     CarriedOut,
     /// The session is closed.
     Closed,

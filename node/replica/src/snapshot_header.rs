@@ -24,16 +24,18 @@ pub struct SnapshotHeader {
     /// The version that the members had agreed on.
     pub version: ClusterVersion,
     pub(crate) origin: Option<Origin>,
-    /// The encoded state of timers and labels, and the skipped commands. Written only together with an origin.
+    /// The encoded state of timers and labels, and the skipped commands. Written only together with
+    /// an origin.
     pub(crate) extension: Bytes,
     /// Whether the sessions follow. True for every snapshot that this release writes.
     pub(crate) has_sessions: bool,
-    /// Whether the state machine's data refers to a database, which only a state on disk can restore.
+    /// Whether the state machine's data refers to a database, which only a state on disk can
+    /// restore.
     pub(crate) is_on_disk: bool,
 }
 
-/// The format of a state on disk. Its layout equals [`WITH_AGREEMENT`]. The number keeps releases without states on disk from passing a
-/// database to `StateMachine::restore`.
+/// The format of a state on disk. Its layout equals [`WITH_AGREEMENT`]. The number keeps releases
+/// without states on disk from passing a database to `StateMachine::restore`.
 const ON_DISK: u64 = 4;
 /// The format with an agreed version and with sessions.
 const WITH_AGREEMENT: u64 = 3;
@@ -102,7 +104,8 @@ impl SnapshotHeader {
         }
     }
 
-    /// Returns the length of the header and the sessions in a snapshot that begins with `bytes`, if `bytes` are enough to know it.
+    /// Returns the length of the header and the sessions in a snapshot that begins with `bytes`, if
+    /// `bytes` are enough to know it.
     pub fn len_with_sessions(bytes: &[u8]) -> Option<u64> {
         let u64_at = |at: usize| {
             bytes

@@ -35,14 +35,17 @@ pub struct Status {
     pub membership: Membership,
     /// The replication progress of each peer. Empty on a follower.
     pub peers: Vec<PeerProgress>,
-    /// The transport's connection to each peer, sorted by ID. Empty if the transport does not report connections.
+    /// The transport's connection to each peer, sorted by ID. Empty if the transport does not
+    /// report connections.
     pub connections: Vec<PeerConnection>,
-    /// Stores (disks) whose messages are rejected because the membership records another store for their node. They are wiped disks or
-    /// copies. The list includes this node's own store if other members reject it. The node then does not vote.
+    /// Stores (disks) whose messages are rejected because the membership records another store for
+    /// their node. They are wiped disks or copies. The list includes this node's own store if other
+    /// members reject it. The node then does not vote.
     pub refused_stores: Vec<StoreRefusal>,
     /// Set if this node has learned that it was removed from the cluster.
     pub removed: Option<Removal>,
-    /// Warnings for the operator, such as repairs at startup and rejected peers. The list holds at most 32, with the newest last.
+    /// Warnings for the operator, such as repairs at startup and rejected peers. The list holds at
+    /// most 32, with the newest last.
     #[doc(alias("warnings", "alerts"))]
     pub notes: Vec<String>,
     /// The cause of the node's stop. `None` while it runs.
@@ -52,8 +55,8 @@ pub struct Status {
 /// The evidence that a node was removed from its cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Removal {
-    /// The index of the entry that removed the node. If another node reported the removal, it is the last committed index that the other
-    /// node had reached.
+    /// The index of the entry that removed the node. If another node reported the removal, it is
+    /// the last committed index that the other node had reached.
     pub at: Index,
     /// The node that reported the removal. `None` if this node found the removal in its own log.
     #[doc(alias = "reported by")]
@@ -127,8 +130,8 @@ impl fmt::Display for StoreRefusal {
 }
 
 impl Status {
-    /// Returns the cause of the last snapshot failure, or `None` once a snapshot has succeeded. Until then the node does not compact its
-    /// log.
+    /// Returns the cause of the last snapshot failure, or `None` once a snapshot has succeeded.
+    /// Until then the node does not compact its log.
     pub fn snapshot_failure(&self) -> Option<&str> {
         let failure = self
             .notes
@@ -137,8 +140,9 @@ impl Status {
         Some(failure.cause)
     }
 
-    /// Explains why this node has no leader, with the remedy. Call it after an [`Error::NoLeader`](consensus_api::Error::NoLeader). Returns
-    /// `None` if the node has a leader or, with a leaderless engine, if it reaches a majority.
+    /// Explains why this node has no leader, with the remedy. Call it after an
+    /// [`Error::NoLeader`](consensus_api::Error::NoLeader). Returns `None` if the node has a leader
+    /// or, with a leaderless engine, if it reaches a majority.
     pub fn why_no_leader(&self) -> Option<String> {
         let has_no_leader = self.leader.is_none() || self.role == Role::Peer;
         if !has_no_leader || self.stopped.is_some() {
@@ -201,7 +205,8 @@ impl Status {
     }
 }
 
-/// Formats an unreachable peer. The reason for a failed handshake is always included, and any other reason only if `is_verbose` is set.
+/// Formats an unreachable peer. The reason for a failed handshake is always included, and any other
+/// reason only if `is_verbose` is set.
 fn describe(peer: &PeerConnection, is_verbose: bool) -> String {
     let PeerConnection {
         peer,

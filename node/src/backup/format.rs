@@ -6,8 +6,9 @@
 //! 1 MiB of the state  crc u32      repeated; the last chunk is shorter
 //! ```
 //!
-//! Each crc is the CRC32C of all preceding bytes except the other crcs. So it also detects a chunk from another backup or another position.
-//! The description holds the length of the state. Chunks have no length fields, because a flipped bit could change them.
+//! Each crc is the CRC32C of all preceding bytes except the other crcs. So it also detects a chunk
+//! from another backup or another position. The description holds the length of the state. Chunks
+//! have no length fields, because a flipped bit could change them.
 
 use std::io;
 use std::sync::Arc;
@@ -23,12 +24,14 @@ const MAGIC: &[u8; 8] = b"QRMBACK\n";
 const VERSION: u32 = 1;
 /// Size in bytes of the magic, the version and the length.
 const PREAMBLE_BYTES: usize = 16;
-/// Upper limit of the description in bytes. The largest part is a membership of 1024 members with addresses.
+/// Upper limit of the description in bytes. The largest part is a membership of 1024 members with
+/// addresses.
 const DESCRIPTION_BYTES_MAX: usize = 1 << 20;
 /// Bytes of the state between 2 checksums.
 pub(crate) const CHUNK_BYTES: usize = 1 << 20;
 const CRC_BYTES: usize = 4;
-/// Maximum characters of the state machine's type name that are stored. The compiler's type names have no length limit.
+/// Maximum characters of the state machine's type name that are stored. The compiler's type names
+/// have no length limit.
 const SERVICE_CHARS_MAX: usize = 250;
 
 /// Writes a backup.
@@ -131,8 +134,8 @@ impl<R: AsyncRead + Unpin> BackupReader<R> {
         })
     }
 
-    /// Returns the next chunk of the state, of at most [`CHUNK_BYTES`]. Returns `None` after the last chunk, and fails if more bytes
-    /// follow.
+    /// Returns the next chunk of the state, of at most [`CHUNK_BYTES`]. Returns `None` after the
+    /// last chunk, and fails if more bytes follow.
     pub(crate) async fn chunk(&mut self) -> Result<Option<Bytes>, BackupError> {
         if self.remaining_bytes > 0 {
             let len = usize::try_from(self.remaining_bytes)
@@ -147,7 +150,8 @@ impl<R: AsyncRead + Unpin> BackupReader<R> {
     }
 }
 
-/// A reader of sections that are each followed by a running checksum. The backups of partitions use it, too.
+/// A reader of sections that are each followed by a running checksum. The backups of partitions use
+/// it, too.
 #[derive(Debug)]
 pub struct CheckedReader<R> {
     from: R,
@@ -157,7 +161,8 @@ pub struct CheckedReader<R> {
 }
 
 impl<R: AsyncRead + Unpin> CheckedReader<R> {
-    /// Reads the preamble, which must start with `magic` and name `version`. Returns the reader, and the length of the description.
+    /// Reads the preamble, which must start with `magic` and name `version`. Returns the reader,
+    /// and the length of the description.
     ///
     /// # Errors
     /// [`BackupError`] with the kind and the position of the fault.

@@ -1,7 +1,9 @@
-//! Backups: a file with the state at a committed index, from which a new cluster can be bootstrapped.
+//! Backups: a file with the state at a committed index, from which a new cluster can be
+//! bootstrapped.
 //!
-//! [`format`](mod@format) has the encoding, which `docs/log-format.md` specifies. [`Node::backup`](crate::Node::backup) writes a backup,
-//! and [`restore_backup`](crate::restore_backup) restores it.
+//! [`format`](mod@format) has the encoding, which `docs/log-format.md` specifies.
+//! [`Node::backup`](crate::Node::backup) writes a backup, and
+//! [`restore_backup`](crate::restore_backup) restores it.
 
 pub(crate) mod format;
 #[cfg(test)]
@@ -27,7 +29,8 @@ pub struct BackupInfo {
     pub cluster: ClusterName,
     /// The engine of the source cluster. A backup can be restored on any engine.
     pub engine: String,
-    /// The compiler's name for the state machine's type. Use it only in messages, because the type may be renamed.
+    /// The compiler's name for the state machine's type. Use it only in messages, because the type
+    /// may be renamed.
     pub service: String,
     /// The index of the last entry that the state includes.
     pub index: Index,
@@ -37,7 +40,8 @@ pub struct BackupInfo {
     pub taken_at: LogTime,
     /// The membership as of `index`.
     pub membership: Membership,
-    /// The agreed cluster version. A program that restores the backup must run this version or a later version.
+    /// The agreed cluster version. A program that restores the backup must run this version or a
+    /// later version.
     pub version: ClusterVersion,
     /// The length in bytes of the state, including the client sessions.
     pub state_bytes: u64,
@@ -46,9 +50,11 @@ pub struct BackupInfo {
 }
 
 impl BackupInfo {
-    /// Reads a whole backup, verifies its checksums, and returns its description. Holds 1 MiB in memory at a time.
+    /// Reads a whole backup, verifies its checksums, and returns its description. Holds 1 MiB in
+    /// memory at a time.
     ///
-    /// This does not prove that the state machine can restore the state. [`restore_backup`](crate::restore_backup) checks that.
+    /// This does not prove that the state machine can restore the state.
+    /// [`restore_backup`](crate::restore_backup) checks that.
     ///
     /// ```no_run
     /// # use quorate_node::{BackupError, BackupInfo};
@@ -64,8 +70,8 @@ impl BackupInfo {
         Self::read_with(backup, |_| ()).await
     }
 
-    /// Reads a backup like [`read`](Self::read), and calls `described` before it reads the state. The description then has the length of
-    /// the state, but its checksum is still 0.
+    /// Reads a backup like [`read`](Self::read), and calls `described` before it reads the state.
+    /// The description then has the length of the state, but its checksum is still 0.
     ///
     /// # Errors
     /// As for [`read`](Self::read).
@@ -126,7 +132,8 @@ impl fmt::Display for Utc {
         let seconds = self.0.0 / 1000;
         let days = seconds / 86400;
         let second = seconds % 86400;
-        // The Gregorian calendar repeats every 400 years of 146097 days. Years begin in March here, so that a leap day comes last.
+        // The Gregorian calendar repeats every 400 years of 146097 days. Years begin in March here,
+        // so that a leap day comes last.
         let since = days + 719_468;
         let era = since / 146_097;
         let day = since % 146_097;

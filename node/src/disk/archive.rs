@@ -1,4 +1,5 @@
-//! The snapshot data of a state on disk: either a checkpoint, or an archive with the files of the database.
+//! The snapshot data of a state on disk: either a checkpoint, or an archive with the files of the
+//! database.
 //!
 //! ```text
 //!  checkpoint   16 bytes of magic
@@ -6,7 +7,8 @@
 //!  manifest     for each file or directory: u16 length and UTF-8 path with `/`, u64 length or u64::MAX for a directory, u32 CRC32C
 //! ```
 //!
-//! Two exports of the same state may differ in their bytes. The checksums also detect a transfer that continued with another export.
+//! Two exports of the same state may differ in their bytes. The checksums also detect a transfer
+//! that continued with another export.
 
 #[cfg(test)]
 mod tests;
@@ -29,10 +31,12 @@ pub(super) const ARCHIVE_MAGIC: &[u8; MAGIC_BYTES] = b"quorate files 1\n";
 const MANIFEST_BYTES_MAX: usize = 64 << 20;
 /// The length that marks a directory.
 const DIRECTORY: u64 = u64::MAX;
-/// Number of bytes between syncs, so that the final sync is short and does not delay the log's syncs.
+/// Number of bytes between syncs, so that the final sync is short and does not delay the log's
+/// syncs.
 const SYNC_BYTES: u64 = 32 << 20;
 
-/// The snapshot data of a checkpoint. It states that the database is durable up to the snapshot's index.
+/// The snapshot data of a checkpoint. It states that the database is durable up to the snapshot's
+/// index.
 pub(crate) struct Checkpoint;
 
 impl Snapshot for Checkpoint {
@@ -59,7 +63,8 @@ pub(super) struct Archive {
 }
 
 impl Archive {
-    /// Lists the files in `directory`, and computes their checksums. The archive begins with `prefix`.
+    /// Lists the files in `directory`, and computes their checksums. The archive begins with
+    /// `prefix`.
     pub(super) fn of(directory: &Path, prefix: Vec<u8>) -> io::Result<Self> {
         let mut items = Vec::new();
         let mut manifest = Vec::new();
@@ -111,7 +116,8 @@ impl Archive {
             .map_or(self.head.len() as u64, |(_, end)| *end)
     }
 
-    /// Reads up to `bytes_max` bytes at `offset`. Returns fewer bytes only at the end of the archive.
+    /// Reads up to `bytes_max` bytes at `offset`. Returns fewer bytes only at the end of the
+    /// archive.
     pub(super) fn read_at(&self, offset: u64, bytes_max: usize) -> io::Result<Bytes> {
         let end = offset.saturating_add(bytes_max as u64).min(self.len());
         let mut bytes = Vec::with_capacity(end.saturating_sub(offset) as usize);
@@ -156,7 +162,8 @@ impl Archive {
     }
 }
 
-/// Appends the items below `directory`, sorted by path. `parent` is the directory's own path in the archive, with a final `/`.
+/// Appends the items below `directory`, sorted by path. `parent` is the directory's own path in the
+/// archive, with a final `/`.
 fn list(directory: &Path, parent: &str, items: &mut Vec<Item>) -> io::Result<()> {
     for name in names_in(directory)? {
         let source = directory.join(&name);
@@ -191,7 +198,8 @@ fn list(directory: &Path, parent: &str, items: &mut Vec<Item>) -> io::Result<()>
     Ok(())
 }
 
-/// Writes the files of an archive to a temporary directory, durably. It takes the bytes that follow the magic.
+/// Writes the files of an archive to a temporary directory, durably. It takes the bytes that follow
+/// the magic.
 #[derive(Debug)]
 pub(super) struct Unpacker {
     /// The file that is being written, with the length and the checksum of its content so far.
@@ -277,7 +285,8 @@ impl Unpacker {
         write().map_err(io_error("write to", self.directory.path()))
     }
 
-    /// Closes the current file if it is complete, and creates the next items up to a file that needs content.
+    /// Closes the current file if it is complete, and creates the next items up to a file that
+    /// needs content.
     fn advance(&mut self) -> io::Result<()> {
         while let Some(item) = self.items.front() {
             let path = self.directory.path().join(&item.path);
@@ -328,7 +337,8 @@ impl Write for Unpacker {
     }
 }
 
-/// Returns the result of a sync in the background. The kernel reports a failed write to only 1 sync, so no result may be dropped.
+/// Returns the result of a sync in the background. The kernel reports a failed write to only 1
+/// sync, so no result may be dropped.
 fn wait_for_sync(sync: Option<JoinHandle<io::Result<()>>>) -> io::Result<()> {
     sync.map_or(Ok(()), |sync| {
         sync.join()

@@ -42,7 +42,8 @@ impl fmt::Debug for DigestView {
 pub struct RowDigest(u128);
 
 impl RowDigest {
-    /// Adds a row, such as a key and its value. In a database with several tables, make the name of the table the first field.
+    /// Adds a row, such as a key and its value. In a database with several tables, make the name of
+    /// the table the first field.
     pub fn add(&mut self, fields: impl IntoIterator<Item = impl AsRef<[u8]>>) {
         let mut row = Digesting::new(());
         for field in fields {

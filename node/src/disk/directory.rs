@@ -8,8 +8,9 @@
 //! tmp-<pid>-<n>/       a copy that is being made, sent or received; removed at startup
 //! ```
 //!
-//! A directory gets its final name by a rename, after its files are durable. A database is never opened under a path that an earlier
-//! database had, because a reader of the earlier database may still be open, and may delete files by name when it closes.
+//! A directory gets its final name by a rename, after its files are durable. A database is never
+//! opened under a path that an earlier database had, because a reader of the earlier database may
+//! still be open, and may delete files by name when it closes.
 
 use std::fs::{self, File, TryLockError};
 use std::io;
@@ -38,7 +39,8 @@ pub(super) fn io_error<'a>(
     }
 }
 
-/// Creates and locks `root`, and removes the leftovers of a crash. Returns the lock, and the number of the database, if there is one.
+/// Creates and locks `root`, and removes the leftovers of a crash. Returns the lock, and the number
+/// of the database, if there is one.
 pub(super) fn open(root: &Path) -> io::Result<(File, Option<u64>)> {
     durable::create_directory(root, Access::OwnerOnly)?;
     let names = names_in(root)?;
@@ -174,7 +176,8 @@ impl OwnedDirectory {
         })
     }
 
-    /// Takes ownership of a directory that stays until [`make_obsolete`](Self::make_obsolete) is called.
+    /// Takes ownership of a directory that stays until [`make_obsolete`](Self::make_obsolete) is
+    /// called.
     pub(super) const fn permanent(path: PathBuf) -> Self {
         Self {
             path,

@@ -1,8 +1,11 @@
-//! A state on disk: [`DiskStateMachine`] connects an embedded database, and [`OnDisk`] makes it a state machine.
+//! A state on disk: [`DiskStateMachine`] connects an embedded database, and [`OnDisk`] makes it a
+//! state machine.
 //!
-//! The log provides durability, so the database commits many entries in 1 transaction, without a sync. The node's own records, such as the
-//! applied index and the client sessions, are part of that transaction. Before the node compacts its log, it flushes the database and writes
-//! a small *checkpoint* in place of a snapshot. The database is copied only for a new or lagging member, and for a backup.
+//! The log provides durability, so the database commits many entries in 1 transaction, without a
+//! sync. The node's own records, such as the applied index and the client sessions, are part of
+//! that transaction. Before the node compacts its log, it flushes the database and writes a small
+//! *checkpoint* in place of a snapshot. The database is copied only for a new or lagging member,
+//! and for a backup.
 
 pub(crate) mod archive;
 mod digest;
@@ -24,21 +27,27 @@ pub use self::on_disk::{DiskSnapshot, OnDisk};
 
 /// An error of the database. `?` converts any error to this type, and keeps its sources.
 ///
-/// Such an error stops the node. Report an invalid command inside the response instead, because all replicas must reject it alike.
+/// Such an error stops the node. Report an invalid command inside the response instead, because all
+/// replicas must reject it alike.
 pub type DiskError = Box<dyn Error + Send + Sync>;
 
-/// A replicated service whose state is in an embedded database. Pass it to the node as an [`OnDisk`].
+/// A replicated service whose state is in an embedded database. Pass it to the node as an
+/// [`OnDisk`].
 ///
-/// All methods take `&self`, because reads run on other threads beside [`apply`](Self::apply). The node calls the methods of this trait from
-/// 1 thread at a time.
+/// All methods take `&self`, because reads run on other threads beside [`apply`](Self::apply). The
+/// node calls the methods of this trait from 1 thread at a time.
 ///
 /// # Contract
 ///
-/// 1. **Deterministic.** The effect and the response of a command depend only on the command, its context and the database.
-/// 2. **Atomic.** After a crash or a power failure, the database holds a prefix of the committed transactions, each of them completely.
-/// 3. **Durable after a flush.** That prefix includes all transactions that were committed before the last [`flush`](Self::flush).
+/// 1. **Deterministic.** The effect and the response of a command depend only on the command, its
+///    context and the database.
+/// 2. **Atomic.** After a crash or a power failure, the database holds a prefix of the committed
+///    transactions, each of them completely.
+/// 3. **Durable after a flush.** That prefix includes all transactions that were committed before
+///    the last [`flush`](Self::flush).
 /// 4. **Isolated.** Reads see only committed transactions.
-/// 5. **Self-contained.** All files of the database are in the directory that it was opened in. They open in another directory too.
+/// 5. **Self-contained.** All files of the database are in the directory that it was opened in.
+///    They open in another directory too.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a state machine on disk",
     note = "implement `DiskStateMachine` for it: a command, a response, `apply`, `record`, `flush` and `export`"
@@ -49,37 +58,43 @@ pub trait DiskStateMachine: Send + Sync + Sized + 'static {
     /// The type of the response to a command.
     type Response: Payload;
 
-    /// Commits a batch in 1 transaction: begin the transaction, call [`ApplyBatch::apply`], store the records that it returns, and commit.
-    /// The commit needs no sync.
+    /// Commits a batch in 1 transaction: begin the transaction, call [`ApplyBatch::apply`], store
+    /// the records that it returns, and commit. The commit needs no sync.
     ///
     /// # Errors
     /// An error of the database. The node stops, and applies the batch again at its next start.
     fn apply(&self, batch: ApplyBatch<'_, Self>) -> Result<(), DiskError>;
 
-    /// Returns the value that [`apply`](Self::apply) stored last for `key`, or `None` if there is no such record.
+    /// Returns the value that [`apply`](Self::apply) stored last for `key`, or `None` if there is
+    /// no such record.
     ///
     /// # Errors
     /// An error of the database.
     fn record(&self, key: u32) -> Result<Option<Vec<u8>>, DiskError>;
 
-    /// Makes all committed transactions durable. The node calls this method before it compacts its log.
+    /// Makes all committed transactions durable. The node calls this method before it compacts its
+    /// log.
     ///
     /// # Errors
-    /// An error of the database. The node stops, because it is unknown which transactions are durable after a failed sync.
+    /// An error of the database. The node stops, because it is unknown which transactions are
+    /// durable after a failed sync.
     fn flush(&self) -> Result<(), DiskError>;
 
-    /// Takes a consistent view of the database, such as a read transaction, and returns the function that copies the view. No command is
-    /// applied during this call, so it should be fast. The copy runs on another thread while commands are applied.
+    /// Takes a consistent view of the database, such as a read transaction, and returns the
+    /// function that copies the view. No command is applied during this call, so it should be fast.
+    /// The copy runs on another thread while commands are applied.
     ///
     /// # Errors
     /// An error of the database. The transfer or the backup fails, and the node keeps running.
     fn export(&self) -> Result<Export, DiskError>;
 
-    /// Takes a consistent view of the database like [`export`](Self::export), and returns the function that reads its rows. Implement this
-    /// method so that `quorate compare` can compare the replicas. Leave out the node's records, which differ between equal replicas.
+    /// Takes a consistent view of the database like [`export`](Self::export), and returns the
+    /// function that reads its rows. Implement this method so that `quorate compare` can compare
+    /// the replicas. Leave out the node's records, which differ between equal replicas.
     ///
     /// # Errors
-    /// An error of the database. The comparison fails, and the node keeps running. The default always fails.
+    /// An error of the database. The comparison fails, and the node keeps running. The default
+    /// always fails.
     fn digest_view(&self) -> Result<DigestView, DiskError> {
         Err(
             "the service's database cannot be compared; implement `DiskStateMachine::digest_view`"
@@ -87,7 +102,8 @@ pub trait DiskStateMachine: Send + Sync + Sized + 'static {
         )
     }
 
-    /// Returns the earliest timer of the state. See [`StateMachine::next_timer`](consensus_api::StateMachine::next_timer).
+    /// Returns the earliest timer of the state. See
+    /// [`StateMachine::next_timer`](consensus_api::StateMachine::next_timer).
     ///
     /// # Errors
     /// An error of the database. The node stops.
@@ -103,7 +119,8 @@ pub trait DiskStateMachine: Send + Sync + Sized + 'static {
     }
 
     /// Returns the newest version of the commands and the schema that this program supports. See
-    /// [`StateMachine::machine_version`](consensus_api::StateMachine::machine_version) and [`ApplyBatch::version`].
+    /// [`StateMachine::machine_version`](consensus_api::StateMachine::machine_version) and
+    /// [`ApplyBatch::version`].
     fn machine_version(&self) -> u32 {
         0
     }
@@ -115,8 +132,9 @@ pub trait DiskStateMachine: Send + Sync + Sized + 'static {
         0
     }
 
-    /// Loads a snapshot into this new, empty database. The snapshot comes from an earlier program of this service, which implemented
-    /// [`StateMachine`](consensus_api::StateMachine) and wrote it for `version`. Implement this method to move such a service to disk.
+    /// Loads a snapshot into this new, empty database. The snapshot comes from an earlier program
+    /// of this service, which implemented [`StateMachine`](consensus_api::StateMachine) and wrote
+    /// it for `version`. Implement this method to move such a service to disk.
     ///
     /// # Errors
     /// An error of the database or of the snapshot. The default always fails.
@@ -126,38 +144,43 @@ pub trait DiskStateMachine: Send + Sync + Sized + 'static {
     }
 }
 
-/// A state on disk that serves the queries of remote clients. See [`Queryable`](consensus_api::Queryable).
+/// A state on disk that serves the queries of remote clients. See
+/// [`Queryable`](consensus_api::Queryable).
 pub trait DiskQueryable: DiskStateMachine {
     /// The type of the queries that clients send.
     type Query: Payload;
     /// The type of the response to a query.
     type Answer: Payload;
 
-    /// Evaluates `query`. Queries run concurrently with each other and with [`apply`](DiskStateMachine::apply).
+    /// Evaluates `query`. Queries run concurrently with each other and with
+    /// [`apply`](DiskStateMachine::apply).
     fn query(&self, query: Self::Query) -> Self::Answer;
 }
 
-/// The commands of 1 or more committed entries, which belong in 1 transaction. A batch may have no commands.
+/// The commands of 1 or more committed entries, which belong in 1 transaction. A batch may have no
+/// commands.
 pub struct ApplyBatch<'a, D: DiskStateMachine> {
     version: u32,
     transaction: Transaction<'a, OnDisk<D>>,
 }
 
 impl<D: DiskStateMachine> ApplyBatch<'_, D> {
-    /// Returns the version that all members have agreed on for the commands of this batch. It rises at the same log position on every
-    /// member, so migrate the schema in the first batch with a new version.
+    /// Returns the version that all members have agreed on for the commands of this batch. It rises
+    /// at the same log position on every member, so migrate the schema in the first batch with a
+    /// new version.
     pub const fn version(&self) -> u32 {
         self.version
     }
 
-    /// Calls `apply` for each command, in order. Returns the node's records as pairs of a key and a value. Store each value under its key
-    /// in the same transaction, and replace an earlier value.
+    /// Calls `apply` for each command, in order. Returns the node's records as pairs of a key and a
+    /// value. Store each value under its key in the same transaction, and replace an earlier value.
     ///
-    /// Replicas divide the log into different batches. So the result of a command must not depend on the other commands in its batch, except
-    /// through the database.
+    /// Replicas divide the log into different batches. So the result of a command must not depend
+    /// on the other commands in its batch, except through the database.
     ///
     /// # Errors
-    /// The first error of `apply`, or the reason why a command cannot be decoded. Return the error without committing.
+    /// The first error of `apply`, or the reason why a command cannot be decoded. Return the error
+    /// without committing.
     pub fn apply(
         self,
         mut apply: impl FnMut(ApplyContext, D::Command) -> Result<D::Response, DiskError>,
@@ -178,16 +201,18 @@ impl<D: DiskStateMachine> fmt::Debug for ApplyBatch<'_, D> {
     }
 }
 
-/// A consistent view of a database, with the function that copies it. See [`DiskStateMachine::export`].
+/// A consistent view of a database, with the function that copies it. See
+/// [`DiskStateMachine::export`].
 pub struct Export(Box<CopyFn>);
 
 type CopyFn = dyn FnOnce(&Path) -> Result<(), DiskError> + Send;
 
 impl Export {
-    /// Creates an export. `copy` gets an empty directory, and creates a closed database with the content of the view in it.
+    /// Creates an export. `copy` gets an empty directory, and creates a closed database with the
+    /// content of the view in it.
     ///
-    /// The directory is on the file system of the database, so `copy` may create hard links to files that never change. The copy needs no
-    /// sync, and need not contain the node's records.
+    /// The directory is on the file system of the database, so `copy` may create hard links to
+    /// files that never change. The copy needs no sync, and need not contain the node's records.
     pub fn new(copy: impl FnOnce(&Path) -> Result<(), DiskError> + Send + 'static) -> Self {
         Self(Box::new(copy))
     }

@@ -18,10 +18,12 @@ use crate::disk::store::{Opened, Store, commit};
 use crate::disk::{DiskError, DiskQueryable, DiskStateMachine};
 use crate::outbox::Outbox;
 
-/// The state machine of a service whose state is in the database `D`. It dereferences to `D`, so a read closure calls the methods of `D`.
+/// The state machine of a service whose state is in the database `D`. It dereferences to `D`, so a
+/// read closure calls the methods of `D`.
 ///
-/// `OnDisk` owns a directory, and opens the database in a subdirectory of it. When a snapshot arrives, `OnDisk` moves the received files into
-/// place and opens them as a new `D`. So keep all connections and caches inside `D`.
+/// `OnDisk` owns a directory, and opens the database in a subdirectory of it. When a snapshot
+/// arrives, `OnDisk` moves the received files into place and opens them as a new `D`. So keep all
+/// connections and caches inside `D`.
 ///
 /// Pass this value to the node itself. It does not work inside another state machine.
 pub struct OnDisk<D> {
@@ -32,11 +34,13 @@ pub struct OnDisk<D> {
 impl<D: DiskStateMachine> OnDisk<D> {
     /// Opens the state in `directory`, which is created if it is missing. This function blocks.
     ///
-    /// `open` opens the database in the directory that it gets, and creates the database if that directory is empty. A new database must have
-    /// the same content on every member. `open` is called again for each copy that is installed, while the previous database is still open.
+    /// `open` opens the database in the directory that it gets, and creates the database if that
+    /// directory is empty. A new database must have the same content on every member. `open` is
+    /// called again for each copy that is installed, while the previous database is still open.
     ///
     /// # Errors
-    /// The error of `open` or of the file system. Also fails if another node uses `directory`, or if it contains foreign files.
+    /// The error of `open` or of the file system. Also fails if another node uses `directory`, or
+    /// if it contains foreign files.
     pub fn open(
         directory: impl AsRef<Path>,
         open: impl Fn(&Path) -> Result<D, DiskError> + Send + Sync + 'static,
@@ -44,13 +48,16 @@ impl<D: DiskStateMachine> OnDisk<D> {
         Store::open(directory.as_ref(), None, Box::new(open)).map(Self::of_store)
     }
 
-    /// Opens the state like [`open`](Self::open), but begins with a copy of the existing database in the directory `initial`. That database
-    /// must be closed, and is never changed. `initial` is ignored once the node has applied an entry.
+    /// Opens the state like [`open`](Self::open), but begins with a copy of the existing database
+    /// in the directory `initial`. That database must be closed, and is never changed. `initial` is
+    /// ignored once the node has applied an entry.
     ///
-    /// All initial members need identical files, and do not bootstrap the cluster otherwise. Later members receive a copy.
+    /// All initial members need identical files, and do not bootstrap the cluster otherwise. Later
+    /// members receive a copy.
     ///
     /// # Errors
-    /// As for [`open`](Self::open). Also fails if `initial` is needed and is not a directory with files.
+    /// As for [`open`](Self::open). Also fails if `initial` is needed and is not a directory with
+    /// files.
     pub fn open_with_initial(
         directory: impl AsRef<Path>,
         initial: impl AsRef<Path>,
@@ -59,8 +66,9 @@ impl<D: DiskStateMachine> OnDisk<D> {
         Store::open(directory.as_ref(), Some(initial.as_ref()), Box::new(open)).map(Self::of_store)
     }
 
-    /// Takes a consistent view of the database, and returns the function that copies the view and stores `records` in the copy. A state
-    /// machine that wraps this state transfers its own records in this way. `version` is the agreed version of the view.
+    /// Takes a consistent view of the database, and returns the function that copies the view and
+    /// stores `records` in the copy. A state machine that wraps this state transfers its own
+    /// records in this way. `version` is the agreed version of the view.
     ///
     /// # Errors
     /// The error of [`DiskStateMachine::export`].
@@ -110,7 +118,8 @@ impl<D: DiskStateMachine> StateMachine for OnDisk<D> {
     type Response = D::Response;
     type Snapshot = DiskSnapshot;
 
-    /// Panics. A node applies commands through [`DiskStateMachine::apply`], and this method has no way to return an error.
+    /// Panics. A node applies commands through [`DiskStateMachine::apply`], and this method has no
+    /// way to return an error.
     fn apply(&mut self, _: ApplyContext, _: D::Command) -> D::Response {
         unreachable!("{NOT_DIRECT}")
     }

@@ -1,7 +1,8 @@
 //! [`DiskSnapshots`]: the snapshots of a state on disk, as transfers and backups see them.
 //!
-//! The log's own snapshot storage holds only a checkpoint. A snapshot for a peer or a backup is exported from the database on demand, and is
-//! deleted after its last reader. The files of a received snapshot are written next to the database, and a checkpoint then refers to them.
+//! The log's own snapshot storage holds only a checkpoint. A snapshot for a peer or a backup is
+//! exported from the database on demand, and is deleted after its last reader. The files of a
+//! received snapshot are written next to the database, and a checkpoint then refers to them.
 
 use std::io::{self, Write};
 use std::ops::Deref;
@@ -35,7 +36,8 @@ pub(crate) struct View {
 /// Takes a view on the thread of the state machine.
 pub(crate) type TakeView = Box<dyn Fn() -> BoxFuture<'static, Result<View, String>> + Send + Sync>;
 
-/// The threads that copy a state on disk. An export may take minutes, so a host runs exports and chunks on different pools.
+/// The threads that copy a state on disk. An export may take minutes, so a host runs exports and
+/// chunks on different pools.
 pub(crate) struct CopyPools {
     pub(crate) exports: Arc<Pool>,
     pub(crate) chunks: Arc<Pool>,
@@ -199,7 +201,8 @@ struct Receiver {
 /// The destination of a snapshot's data.
 enum Body {
     Files(OnPool<Unpacker>),
-    /// The snapshot of a member that still runs the service's earlier `StateMachine`. It is stored as it is, and imported.
+    /// The snapshot of a member that still runs the service's earlier `StateMachine`. It is stored
+    /// as it is, and imported.
     Plain(Box<dyn SnapshotWriter>),
 }
 
@@ -273,7 +276,8 @@ impl SnapshotWriter for Receiver {
         match self.body.take() {
             Some(Body::Plain(writer)) => return writer.finish().await,
             Some(Body::Files(mut unpacker)) => {
-                // The files must be durable under their final name before the checkpoint refers to them.
+                // The files must be durable under their final name before the checkpoint refers to
+                // them.
                 let path = directory::received(&self.context.root, self.mark.index);
                 let keep = move || {
                     unpacker

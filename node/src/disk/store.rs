@@ -15,7 +15,8 @@ use crate::disk::archive::{ARCHIVE_MAGIC, Archive, CHECKPOINT_MAGIC, MAGIC_BYTES
 use crate::disk::directory::{self, OwnedDirectory};
 use crate::disk::{ApplyBatch, DiskError, DiskStateMachine, OnDisk};
 
-/// The key of the record that every database has from its creation on: 1 byte, and then the digest of the initial files, if any.
+/// The key of the record that every database has from its creation on: 1 byte, and then the digest
+/// of the initial files, if any.
 const ORIGIN_KEY: u32 = 0;
 
 /// Opens the database in a directory.
@@ -44,7 +45,8 @@ pub(super) struct Files<D> {
 }
 
 impl<D: DiskStateMachine> Store<D> {
-    /// Opens the newest database in `root`. Creates it first, empty or as a copy of `initial`, if it has no entries yet.
+    /// Opens the newest database in `root`. Creates it first, empty or as a copy of `initial`, if
+    /// it has no entries yet.
     pub(super) fn open(
         root: &Path,
         initial: Option<&Path>,
@@ -171,7 +173,8 @@ impl<D: DiskStateMachine> Files<D> {
         }))
     }
 
-    /// Returns a database with the files of `initial`. `current` has no entries, and is kept if it was created from the same files.
+    /// Returns a database with the files of `initial`. `current` has no entries, and is kept if it
+    /// was created from the same files.
     fn create_from(
         &self,
         initial: &Path,
@@ -204,8 +207,8 @@ impl<D: DiskStateMachine> Files<D> {
         }
     }
 
-    /// Opens the database in `directory`, and stores `records` in it durably. `version` is the agreed version of its content, which the
-    /// state machine may store with every batch.
+    /// Opens the database in `directory`, and stores `records` in it durably. `version` is the
+    /// agreed version of its content, which the state machine may store with every batch.
     pub(super) fn store_records(
         &self,
         directory: &Path,
@@ -220,7 +223,8 @@ impl<D: DiskStateMachine> Files<D> {
 
     /// Stores `records` in the database in `staged`, and makes it the database with this number.
     ///
-    /// The rename is the only step that changes the current database, so a crash leaves either the old or the new database.
+    /// The rename is the only step that changes the current database, so a crash leaves either the
+    /// old or the new database.
     fn install(
         &self,
         staged: &Path,
@@ -259,7 +263,8 @@ impl<D: DiskStateMachine> Files<D> {
     }
 }
 
-/// Describes a database in `root` that is older than the checkpoint at `index`, and that no peer can replace.
+/// Describes a database in `root` that is older than the checkpoint at `index`, and that no peer
+/// can replace.
 pub(crate) fn lacks_entries(root: &Path, index: Index) -> String {
     format!(
         "the database in {} lacks entries up to {index}, which its last checkpoint covers; it was deleted or replaced by an older copy, or \

@@ -1,4 +1,5 @@
-//! Validates the addresses in admin requests with the transport, before they are replicated to all members.
+//! Validates the addresses in admin requests with the transport, before they are replicated to all
+//! members.
 
 use consensus_api::{Engine, Error, Membership, Transport, TransportError};
 use replica::AdminRequest;
@@ -22,7 +23,8 @@ impl<E: Engine> Driver<E> {
     }
 }
 
-/// Validates and normalizes the new addresses in `admin_request`. `current` is the current membership.
+/// Validates and normalizes the new addresses in `admin_request`. `current` is the current
+/// membership.
 fn check(
     admin_request: AdminRequest,
     current: &Membership,

@@ -1,8 +1,10 @@
 //! [`Batcher`]: delays proposals on a loaded runtime, so that more of them share an entry.
 //!
-//! An entry costs a sync on every node and a message to each follower, however few commands it has. On a loaded runtime, many clients are
-//! about to propose in a later poll. So the driver leaves requests in their channel for as long as each pass of the runtime adds several.
-//! No timer is involved: on an idle runtime a pass takes microseconds, and a pass that adds few requests ends the wait.
+//! An entry costs a sync on every node and a message to each follower, however few commands it has.
+//! On a loaded runtime, many clients are about to propose in a later poll. So the driver leaves
+//! requests in their channel for as long as each pass of the runtime adds several. No timer is
+//! involved: on an idle runtime a pass takes microseconds, and a pass that adds few requests ends
+//! the wait.
 
 use std::time::Duration;
 
@@ -18,7 +20,8 @@ const REQUESTS_MAX: usize = 256;
 pub(super) struct Batcher {
     /// Whether the last request was a write. Reads need no sync, so they do not start a wait.
     pub(super) follows_write: bool,
-    /// Whether the last write to the log completed asynchronously. A log in memory has no sync to save.
+    /// Whether the last write to the log completed asynchronously. A log in memory has no sync to
+    /// save.
     pub(super) is_log_async: bool,
     /// [`NodeConfig::batch_delay_max`](crate::NodeConfig::batch_delay_max).
     delay_max: Duration,
@@ -78,7 +81,8 @@ mod tests {
         }
     }
 
-    /// Returns the size of the batch, if each pass of the runtime takes `pass` and adds the next number in `added`.
+    /// Returns the size of the batch, if each pass of the runtime takes `pass` and adds the next
+    /// number in `added`.
     fn batch_size(batcher: &mut Batcher, pass: Duration, added: &[usize]) -> usize {
         let mut requests = 0;
         let mut now = Time::ZERO;

@@ -1,7 +1,8 @@
 //! [`Deadlines`]: fails the requests whose deadline passes while they wait for another thread.
 //!
-//! The replica enforces deadlines until it passes a request to the state machine. A slow state machine may keep the request much longer. So
-//! the driver and the other thread share the request's ticket, and whichever comes first completes it.
+//! The replica enforces deadlines until it passes a request to the state machine. A slow state
+//! machine may keep the request much longer. So the driver and the other thread share the request's
+//! ticket, and whichever comes first completes it.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, Weak};
@@ -15,7 +16,8 @@ use crate::handle::permit::Permit;
 use crate::handle::responder::Responder;
 use crate::handle::ticket::{ProposalTicket, ReadFn, ReadTicket, Waiter};
 
-/// Minimum interval between 2 scans of the pending requests. A request fails at most this long after its deadline.
+/// Minimum interval between 2 scans of the pending requests. A request fails at most this long
+/// after its deadline.
 const SCAN_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The requests that another thread holds.
@@ -28,7 +30,8 @@ pub(crate) struct Deadlines {
 
 /// Requests that can time out.
 trait Expire: Send + Sync {
-    /// Fails the requests whose deadline has passed. `timeout` is the time that each has waited. Returns the next deadline.
+    /// Fails the requests whose deadline has passed. `timeout` is the time that each has waited.
+    /// Returns the next deadline.
     fn expire(&self, now: Time, timeout: Duration) -> Time;
 }
 
@@ -120,7 +123,8 @@ impl Deadlines {
         }
     }
 
-    /// Forgets the completed requests, and fails the requests whose deadline has passed. `timeout` is the request timeout.
+    /// Forgets the completed requests, and fails the requests whose deadline has passed. `timeout`
+    /// is the request timeout.
     #[inline]
     pub(crate) fn expire(&mut self, now: Time, timeout: Duration) {
         while self

@@ -7,7 +7,8 @@ use crate::driver::Driver;
 use crate::driver::snapshot_io::{ChunkRequest, SnapshotIo};
 
 impl<E: Engine> Driver<E> {
-    /// Executes the replica's outputs. Returns whether that gave the replica new input, so that it should advance again.
+    /// Executes the replica's outputs. Returns whether that gave the replica new input, so that it
+    /// should advance again.
     pub(crate) fn execute_outputs(&mut self, now: &mut Time) -> bool {
         let written = self.replica.direct_outputs().write.is_some() && self.write(now);
         let refused = !self.replica.frames().is_empty() && self.send(*now);
@@ -19,7 +20,8 @@ impl<E: Engine> Driver<E> {
         written || refused || applied
     }
 
-    /// Submits the next batch to the log. Returns whether the log reported a result at once, as a log in memory does.
+    /// Submits the next batch to the log. Returns whether the log reported a result at once, as a
+    /// log in memory does.
     fn write(&mut self, now: &mut Time) -> bool {
         let Some((seq, batch)) = self.replica.direct_outputs().write.take() else {
             return false;
@@ -86,7 +88,8 @@ impl<E: Engine> Driver<E> {
         }
     }
 
-    /// Executes the infrequent [`Action`]s: admin responses, transport updates, log reads and snapshot I/O.
+    /// Executes the infrequent [`Action`]s: admin responses, transport updates, log reads and
+    /// snapshot I/O.
     #[cold]
     pub(crate) fn execute_actions(&mut self, now: Time) {
         for action in std::mem::take(&mut self.replica.failures_and_actions().actions) {
@@ -136,7 +139,8 @@ impl<E: Engine> Driver<E> {
         snapshot_io.send(now, request);
     }
 
-    /// Sends the pending frames. Returns whether the transport rejected any frame, which is new input for the replica.
+    /// Sends the pending frames. Returns whether the transport rejected any frame, which is new
+    /// input for the replica.
     pub(super) fn send(&mut self, now: Time) -> bool {
         let mut frames = std::mem::take(self.replica.frames());
         let mut blocked = None;
@@ -144,7 +148,8 @@ impl<E: Engine> Driver<E> {
         for frame in frames.drain(..) {
             let lane = frame.lane;
             let bytes = frame.frame.len();
-            // Once a forwarded proposal needs a retry, send no later proposal, so that they keep their order.
+            // Once a forwarded proposal needs a retry, send no later proposal, so that they keep
+            // their order.
             let sent = match blocked.filter(|_| frame.forwards.is_some()) {
                 Some(error) => Err(error),
                 None => self.transport.send(frame.to, frame.lane, frame.frame),

@@ -20,7 +20,8 @@ pub(crate) struct HealthMonitor {
     service_checks: Vec<Weak<HealthCheckFn>>,
     /// The callers that wait for the check in progress.
     waiting: Vec<oneshot::Sender<Health>>,
-    /// The callers that wait for the next check, because the check in progress may have reports from before their call.
+    /// The callers that wait for the next check, because the check in progress may have reports
+    /// from before their call.
     queued: Vec<oneshot::Sender<Health>>,
     is_checking: bool,
 }
@@ -46,7 +47,8 @@ impl HealthMonitor {
     }
 }
 
-/// Returns the time of the periodic check after `now`. A group of a host has no periodic checks, so that it can quiesce.
+/// Returns the time of the periodic check after `now`. A group of a host has no periodic checks, so
+/// that it can quiesce.
 pub(super) fn next_periodic_check<E: Engine, P, R>(replica: &Replica<E, P, R>, now: Time) -> Time {
     let interval = replica.config().health_interval;
     if interval.is_zero() || replica.is_hosted() {
@@ -82,7 +84,8 @@ impl<E: Engine> Driver<E> {
         }
     }
 
-    /// Starts a check that is due, responds to the queries of other members, and delivers the result of a check that has ended.
+    /// Starts a check that is due, responds to the queries of other members, and delivers the
+    /// result of a check that has ended.
     #[cold]
     pub(super) fn check_health(&mut self, now: Time, wall: LogTime) {
         if now >= self.health.start_at() {

@@ -139,7 +139,8 @@ impl Inputs {
         self.readiness.chunks.force_poll();
     }
 
-    /// Forces a poll of the log even without a wake-up. Call it after a submission, and while the log waits for free space.
+    /// Forces a poll of the log even without a wake-up. Call it after a submission, and while the
+    /// log waits for free space.
     pub(crate) const fn force_log_poll(&mut self) {
         self.readiness.log.force_poll();
     }
@@ -151,8 +152,8 @@ impl Inputs {
         }
     }
 
-    /// Collects new events, and returns whether there are any. Pass `log` only while it writes or waits for free space. Pass `transport`
-    /// only if the replica can accept frames.
+    /// Collects new events, and returns whether there are any. Pass `log` only while it writes or
+    /// waits for free space. Pass `transport` only if the replica can accept frames.
     pub(crate) fn poll(
         &mut self,
         takes_requests: bool,
@@ -251,7 +252,8 @@ fn poll_many<M>(
     source: &mut Readiness,
     items: &mut Vec<M>,
 ) {
-    // A closed channel is detected elsewhere. An empty `FuturesUnordered` also yields `None`, and `load` forces the next poll.
+    // A closed channel is detected elsewhere. An empty `FuturesUnordered` also yields `None`, and
+    // `load` forces the next poll.
     let mut next = |cx: &mut Context<'_>| match from.poll_next_unpin(cx) {
         Poll::Ready(Some(item)) => Poll::Ready(item),
         Poll::Ready(None) | Poll::Pending => Poll::Pending,

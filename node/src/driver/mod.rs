@@ -1,8 +1,9 @@
 //! [`Driver`]: the task that runs a replica. Each node has its own driver: a tokio task, or a job of its host's scheduler.
 //!
-//! All changes to a node go through this task (*Patterns of Distributed Systems*, "Singular Update Queue"). Each *round* collects events,
-//! advances the replica, and executes its outputs. Results that are available at once, such as a write to a log in memory, are handled in
-//! the same round. The hot path has no timer: events that arrive during a round are batched into the next round.
+//! All changes to a node go through this task (*Patterns of Distributed Systems*, "Singular Update
+//! Queue"). Each *round* collects events, advances the replica, and executes its outputs. Results
+//! that are available at once, such as a write to a log in memory, are handled in the same round.
+//! The hot path has no timer: events that arrive during a round are batched into the next round.
 
 mod addresses;
 mod batcher;
@@ -179,7 +180,8 @@ impl<E: Engine> Driver<E> {
             if !has_work {
                 return self.idle(cx);
             }
-            // Read the clocks after collecting events. If the process was paused, an earlier time could make an expired lease look valid.
+            // Read the clocks after collecting events. If the process was paused, an earlier time
+            // could make an expired lease look valid.
             let (mut now, wall) = self.read_clocks();
             self.step(now, wall);
             if now >= self.health_deadline() {
@@ -214,7 +216,8 @@ impl<E: Engine> Driver<E> {
         // A log has something to report only while it writes or waits for free space.
         let log = (self.replica.is_writing() || self.log.room() != DiskSpace::Ample)
             .then_some(&mut self.log);
-        // Backpressure: not every engine waits for this node's disk before sending more. Frames stay in the transport's bounded queue.
+        // Backpressure: not every engine waits for this node's disk before sending more. Frames
+        // stay in the transport's bounded queue.
         let transport = (!self.replica.is_log_behind()).then_some(&mut *self.transport);
         self.inputs.poll(takes_requests, transport, log)
     }
@@ -228,7 +231,8 @@ impl<E: Engine> Driver<E> {
 
     /// Advances the replica and executes its outputs. Returns whether another round is needed.
     fn execute(&mut self, now: &mut Time, wall: LogTime) -> bool {
-        // Some outputs complete at once, such as a write to a log in memory. The replica then advances again.
+        // Some outputs complete at once, such as a write to a log in memory. The replica then
+        // advances again.
         let has_work = (0..ADVANCES_MAX).all(|_| {
             self.replica.advance(*now, wall);
             self.execute_outputs(now)
@@ -297,13 +301,14 @@ impl<E: Engine> Driver<E> {
         (now, self.wall)
     }
 
-    /// Yields once. Clients that just got a response often propose again at once, and their entry carries the commit index. If no entry
-    /// follows, the next poll sends the commit index alone.
+    /// Yields once. Clients that just got a response often propose again at once, and their entry
+    /// carries the commit index. If no entry follows, the next poll sends the commit index alone.
     fn yield_once(&mut self, cx: &mut Context<'_>) {
         self.replica.defer_commit_notice(false);
         // On a host, the scheduler polls the sockets between its rounds.
         if self.batcher.is_log_async && self.hosted.is_none() {
-            // Compared with a disk write, it is cheap to let the runtime send the responses and poll its sockets first.
+            // Compared with a disk write, it is cheap to let the runtime send the responses and
+            // poll its sockets first.
             let _pending = pin!(yield_now()).poll(cx);
         } else {
             cx.waker().wake_by_ref();
@@ -342,7 +347,8 @@ impl<E: Engine> Driver<E> {
         if !self.inputs.feedback.is_empty() {
             self.take_reports(now);
         }
-        // The replica must know of a repair before it gets the error of a read that has found the damage.
+        // The replica must know of a repair before it gets the error of a read that has found the
+        // damage.
         self.replica.set_needed_repair(self.log.needed_repair());
         if self.inputs.has_fetched() {
             self.take_fetched(now);
@@ -383,7 +389,8 @@ impl<E: Engine> Driver<E> {
         }
     }
 
-    /// Passes the log's durability report or error to the replica. Returns whether there was a report.
+    /// Passes the log's durability report or error to the replica. Returns whether there was a
+    /// report.
     fn take_durable(&mut self, now: Time) -> bool {
         match self.inputs.durable.take() {
             Some(Ok(seq)) => {

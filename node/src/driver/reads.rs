@@ -1,4 +1,5 @@
-//! Routes the reads that are ready. A barrier completes on the driver, a read of a state on disk runs on a pool, and the worker runs the rest.
+//! Routes the reads that are ready. A barrier completes on the driver, a read of a state on disk
+//! runs on a pool, and the worker runs the rest.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -34,7 +35,8 @@ impl DiskReads {
         }
     }
 
-    /// Returns the snapshots for transfers and backups. They take their views through `requests`, and do not keep the node alive.
+    /// Returns the snapshots for transfers and backups. They take their views through `requests`,
+    /// and do not keep the node alive.
     pub(crate) fn snapshots(
         &self,
         checkpoints: Arc<dyn SnapshotStorage>,
@@ -93,7 +95,8 @@ fn take_view(applier: &AnyApplier, running: mpsc::WeakSender<()>) -> Result<View
 }
 
 impl<E: Engine> Driver<E> {
-    /// Takes the reads that do not need the worker out of the replica's outputs. The remaining reads keep their deadlines.
+    /// Takes the reads that do not need the worker out of the replica's outputs. The remaining
+    /// reads keep their deadlines.
     pub(super) fn route_reads(&mut self) {
         let applied = self.replica.applied_index();
         let is_inline = self.worker.is_inline();

@@ -18,7 +18,8 @@ use crate::handle::ticket::{ProposalTicket, ReadFn, ReadTicket};
 const LOG_READ_BYTES: usize = 1 << 20;
 
 impl<E: Engine> Driver<E> {
-    /// Returns whether this poll receives requests from their channel. If the batcher waits for more, schedules another poll.
+    /// Returns whether this poll receives requests from their channel. If the batcher waits for
+    /// more, schedules another poll.
     #[inline]
     pub(super) fn takes_requests(&mut self, cx: &mut Context<'_>) -> bool {
         let waits = self
@@ -142,7 +143,8 @@ impl<E: Engine> Driver<E> {
         self.replica.direct_outputs().reads.push(ticket);
     }
 
-    /// Returns a read of the applied entries from `first` on. The caller runs the read, so it never delays the driver.
+    /// Returns a read of the applied entries from `first` on. The caller runs the read, so it never
+    /// delays the driver.
     fn read_log(&self, first: Index) -> LogRead {
         match self.replica.applied_entries(first, LOG_READ_BYTES) {
             AppliedEntries::Compacted(upto) => Err(upto),
@@ -183,7 +185,8 @@ impl<E: Engine> Driver<E> {
         })
     }
 
-    /// During a graceful shutdown, stops the replica once nothing is in flight or the deadline has passed.
+    /// During a graceful shutdown, stops the replica once nothing is in flight or the deadline has
+    /// passed.
     pub(super) fn stop_if_quiet(&mut self, now: Time) {
         if let Some(stopping) = &self.stopping {
             self.replica.refuse_queued(SHUT_DOWN);

@@ -17,7 +17,8 @@ impl<E: Engine> Driver<E> {
     /// Runs the node until it stops.
     pub(crate) async fn run(mut self: Box<Self>) {
         let cause = loop {
-            // Catch panics around a whole poll, because catching them for each message would be too slow.
+            // Catch panics around a whole poll, because catching them for each message would be too
+            // slow.
             match AssertUnwindSafe(poll_fn(|cx| self.poll(cx)))
                 .catch_unwind()
                 .await
@@ -70,7 +71,8 @@ impl<E: Engine> Driver<E> {
         if let Some(disk_reads) = disk_reads {
             disk_reads.end().await;
         }
-        // Closing a log or dropping a large state may be slow. The caller of `shutdown` may reopen the directory only afterwards.
+        // Closing a log or dropping a large state may be slow. The caller of `shutdown` may reopen
+        // the directory only afterwards.
         let (closed, closing) = oneshot::channel::<()>();
         let close = move || drop((worker, log, closed));
         match &hosted {
@@ -82,7 +84,8 @@ impl<E: Engine> Driver<E> {
         for done in waiting {
             let _ = done.send(());
         }
-        // Drop the publisher last, because callers of `shutdown` wait for the status channel to close.
+        // Drop the publisher last, because callers of `shutdown` wait for the status channel to
+        // close.
         drop(publisher);
     }
 
@@ -100,8 +103,8 @@ impl<E: Engine> Driver<E> {
         }
     }
 
-    /// Stops the node after a panic. The replica may be inconsistent, but its requests can still be failed. Returns the stop cause, which
-    /// may be an earlier cause.
+    /// Stops the node after a panic. The replica may be inconsistent, but its requests can still be
+    /// failed. Returns the stop cause, which may be an earlier cause.
     fn fail(&mut self, panic: &(dyn Any + Send)) -> String {
         let cause = format!(
             "a part of it panicked (storage, transport, clock or engine): {}",

@@ -28,7 +28,8 @@ pub(crate) enum ChunkRequest {
     Write(ChunkWrite),
     /// Close the snapshot that was being sent to this peer.
     CloseOutgoing(NodeId),
-    /// Close the snapshot that was being received from this peer. If the peer sends again, the acknowledgement says where to resume.
+    /// Close the snapshot that was being received from this peer. If the peer sends again, the
+    /// acknowledgement says where to resume.
     CloseIncoming(NodeId),
 }
 
@@ -64,7 +65,8 @@ pub(crate) struct SnapshotIo {
     /// Bytes of a frame that are available for a chunk and its membership.
     frame_bytes_max: usize,
     sending: BTreeMap<NodeId, Box<dyn SnapshotReader>>,
-    /// The snapshots that are being opened. Opening copies a state on disk, so it must not delay the other transfers.
+    /// The snapshots that are being opened. Opening copies a state on disk, so it must not delay
+    /// the other transfers.
     opening: FuturesUnordered<BoxFuture<'static, (NodeId, Opened)>>,
     /// The reads that wait for their snapshot to be opened.
     waiting: BTreeMap<NodeId, ChunkRead>,
@@ -94,7 +96,8 @@ impl SnapshotIo {
         }
     }
 
-    /// Spawns the task, and returns its handle and its reports. The task ends when the handle is dropped.
+    /// Spawns the task, and returns its handle and its reports. The task ends when the handle is
+    /// dropped.
     pub(crate) fn spawn(
         snapshots: Arc<dyn SnapshotStorage>,
         frame_bytes_max: usize,
@@ -122,7 +125,8 @@ impl SnapshotIo {
         (SnapshotIoHandle::new(sender, task), reports)
     }
 
-    /// Handles the next request or opened snapshot, and returns its report, if any. Returns `None` once the handle is dropped.
+    /// Handles the next request or opened snapshot, and returns its report, if any. Returns `None`
+    /// once the handle is dropped.
     async fn next(
         &mut self,
         requests: &mut UnboundedReceiver<ChunkRequest>,
@@ -187,7 +191,8 @@ impl SnapshotIo {
         })
     }
 
-    /// Reads a chunk that fits into a frame. The snapshot stays open after the last chunk, because that chunk may be sent again.
+    /// Reads a chunk that fits into a frame. The snapshot stays open after the last chunk, because
+    /// that chunk may be sent again.
     async fn read(&mut self, read: ChunkRead) -> Result<Chunk, String> {
         let ChunkRead { to, index, offset } = read;
         let reader = self.sending.get(&to).ok_or("there is no snapshot")?;
@@ -219,7 +224,8 @@ impl SnapshotIo {
         })
     }
 
-    /// Appends a chunk if it is the next chunk, and reports the length written. Makes the snapshot durable once it is complete.
+    /// Appends a chunk if it is the next chunk, and reports the length written. Makes the snapshot
+    /// durable once it is complete.
     async fn write(&mut self, write: ChunkWrite) -> Result<ChunkReport, StorageError> {
         let ChunkWrite { from, store, chunk } = write;
         let Chunk {
@@ -279,7 +285,8 @@ mod tests {
     use crate::memory_log::MemoryLog;
     use crate::worker::block_on::block_on;
 
-    /// Size in bytes of a chunk's header without the membership: kind, total, offset, index and generation.
+    /// Size in bytes of a chunk's header without the membership: kind, total, offset, index and
+    /// generation.
     const HEAD_BYTES: usize = 1 + 8 + 8 + 8 + 16;
 
     #[test]

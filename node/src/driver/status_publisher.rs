@@ -66,10 +66,12 @@ impl StatusKey {
     }
 }
 
-/// Maximum lag of the published indexes. Changes of role, leader, generation and cluster version are published at once.
+/// Maximum lag of the published indexes. Changes of role, leader, generation and cluster version
+/// are published at once.
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(5);
-/// Minimum interval between refreshes of the fields that change without an entry, such as peer progress and connection errors. The refresh
-/// happens at the next event, such as a leader's heartbeat. It sets no timer.
+/// Minimum interval between refreshes of the fields that change without an entry, such as peer
+/// progress and connection errors. The refresh happens at the next event, such as a leader's
+/// heartbeat. It sets no timer.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(100);
 
 impl StatusPublisher {
@@ -108,7 +110,8 @@ impl StatusPublisher {
         self.connections += 1;
     }
 
-    /// Publishes the status if that is due. Returns whether it was due, in which case the gauges are due too.
+    /// Publishes the status if that is due. Returns whether it was due, in which case the gauges
+    /// are due too.
     pub(crate) fn publish_if_due<E: Engine, P, R>(
         &mut self,
         replica: &Replica<E, P, R>,
@@ -150,9 +153,11 @@ impl StatusPublisher {
         due || refreshes
     }
 
-    /// Updates the published status in place, if only the indexes have changed and no watcher has to be notified. Returns whether it did.
+    /// Updates the published status in place, if only the indexes have changed and no watcher has
+    /// to be notified. Returns whether it did.
     ///
-    /// A group of a host may get one write in [`PUBLISH_INTERVAL`] or fewer. A new status and a timer would then be needed for each write.
+    /// A group of a host may get one write in [`PUBLISH_INTERVAL`] or fewer. A new status and a
+    /// timer would then be needed for each write.
     fn update_indexes<E: Engine, P, R>(
         &mut self,
         replica: &Replica<E, P, R>,
@@ -224,14 +229,16 @@ impl StatusPublisher {
         log_end(replica.identity().node, cause);
     }
 
-    /// Adds the stop cause to the last published status, unless it has a cause. Use it when the replica cannot be read.
+    /// Adds the stop cause to the last published status, unless it has a cause. Use it when the
+    /// replica cannot be read.
     pub(crate) fn end(&self, cause: &str) {
         self.channel.end(cause);
     }
 }
 
 impl StatusChannel {
-    /// Returns whether any receiver exists besides that of the [`SharedStatus`], which never waits for a change.
+    /// Returns whether any receiver exists besides that of the [`SharedStatus`], which never waits
+    /// for a change.
     fn is_watched(&self) -> bool {
         self.status.receiver_count() > 1
     }
@@ -326,9 +333,11 @@ pub(crate) fn status_of<E: Engine, P, R>(
     }
 }
 
-/// Logs a change of role or leader. Recordings of a cluster are built from these fields. `starts` marks the first line of a process.
+/// Logs a change of role or leader. Recordings of a cluster are built from these fields. `starts`
+/// marks the first line of a process.
 fn log_role<E: Engine, P, R>(replica: &Replica<E, P, R>, now: Time, published: Option<StatusKey>) {
-    // When a host fails, thousands of groups change their leader. The other hosts log that once, so groups log at debug level.
+    // When a host fails, thousands of groups change their leader. The other hosts log that once, so
+    // groups log at debug level.
     macro_rules! log {
         ($($line:tt)*) => {
             if replica.is_hosted() { tracing::debug!($($line)*) } else { tracing::info!($($line)*) }

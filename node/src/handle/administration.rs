@@ -1,7 +1,9 @@
-//! The admin methods of [`Node`]: membership changes, leadership transfers and snapshots on request.
+//! The admin methods of [`Node`]: membership changes, leadership transfers and snapshots on
+//! request.
 //!
-//! Each call waits until the change has completed or failed. A follower forwards the request to the leader. A request that certainly had no
-//! effect, for example because there was no leader, is retried until its deadline. No other request is retried.
+//! Each call waits until the change has completed or failed. A follower forwards the request to the
+//! leader. A request that certainly had no effect, for example because there was no leader, is
+//! retried until its deadline. No other request is retried.
 
 use consensus_api::{Error, GroupId, Index, Membership, MembershipError, NodeId, StateMachine};
 use replica::{AdminRequest, NODE_STOPPED, ReadLevel};
@@ -11,12 +13,14 @@ use crate::handle::Node;
 use crate::handle::request::Request;
 
 impl<S: StateMachine, D> Node<S, D> {
-    /// Returns this node's group. It is [`GroupId::ZERO`] unless a [`Host`](crate::Host) started the node in another group.
+    /// Returns this node's group. It is [`GroupId::ZERO`] unless a [`Host`](crate::Host) started
+    /// the node in another group.
     pub fn group(&self) -> GroupId {
         self.shared().group
     }
 
-    /// Returns the membership after a linearizable read. It includes every change that completed before this call.
+    /// Returns the membership after a linearizable read. It includes every change that completed
+    /// before this call.
     ///
     /// # Errors
     /// As for [`read`](Self::read).
@@ -25,11 +29,12 @@ impl<S: StateMachine, D> Node<S, D> {
         self.shared().call(Request::Members).await
     }
 
-    /// Adds a learner, which receives the log but does not vote. `address` is the learner's address, if the transport needs addresses.
+    /// Adds a learner, which receives the log but does not vote. `address` is the learner's
+    /// address, if the transport needs addresses.
     ///
     /// # Errors
-    /// [`Error::Refused`] with the reason, such as another change in progress. [`Error::OutcomeUnknown`] after a timeout: check
-    /// [`members`](Self::members).
+    /// [`Error::Refused`] with the reason, such as another change in progress.
+    /// [`Error::OutcomeUnknown`] after a timeout: check [`members`](Self::members).
     pub async fn add_learner(
         &self,
         node: impl Into<NodeId>,
@@ -42,29 +47,31 @@ impl<S: StateMachine, D> Node<S, D> {
         .await
     }
 
-    /// Promotes a learner to a voter once its log and its state machine have caught up. Until then, quorums do not include it.
+    /// Promotes a learner to a voter once its log and its state machine have caught up. Until then,
+    /// quorums do not include it.
     ///
     /// # Errors
-    /// As for [`add_learner`](Self::add_learner). Also [`Error::Refused`] if the learner does not catch up. The membership is then
-    /// unchanged.
+    /// As for [`add_learner`](Self::add_learner). Also [`Error::Refused`] if the learner does not
+    /// catch up. The membership is then unchanged.
     pub async fn promote(&self, node: impl Into<NodeId>) -> Result<(), Error> {
         self.administer(AdminRequest::Promote { node: node.into() })
             .await
     }
 
-    /// Removes a voter or a learner. A removed leader transfers leadership first. The removed node keeps running, so shut it down
-    /// afterwards.
+    /// Removes a voter or a learner. A removed leader transfers leadership first. The removed node
+    /// keeps running, so shut it down afterwards.
     ///
     /// # Errors
-    /// As for [`add_learner`](Self::add_learner). Also [`Error::Refused`], with the unreachable voters, if no majority of the remaining
-    /// voters responds.
+    /// As for [`add_learner`](Self::add_learner). Also [`Error::Refused`], with the unreachable
+    /// voters, if no majority of the remaining voters responds.
     pub async fn remove(&self, node: impl Into<NodeId>) -> Result<(), Error> {
         self.administer(AdminRequest::Remove { node: node.into() })
             .await
     }
 
-    /// Changes the membership to `membership`, in as many steps as needed. New voters catch up first, and the cluster stays available
-    /// throughout. Members without an address in `membership` keep their addresses.
+    /// Changes the membership to `membership`, in as many steps as needed. New voters catch up
+    /// first, and the cluster stays available throughout. Members without an address in
+    /// `membership` keep their addresses.
     ///
     /// # Errors
     /// As for [`promote`](Self::promote).
@@ -72,8 +79,9 @@ impl<S: StateMachine, D> Node<S, D> {
         self.administer(AdminRequest::Replace { membership }).await
     }
 
-    /// Removes a member even if no majority of the remaining voters responds. [`remove`](Self::remove) rejects such a change, because
-    /// nothing can be committed until enough voters return. Use this only if you know that they will.
+    /// Removes a member even if no majority of the remaining voters responds.
+    /// [`remove`](Self::remove) rejects such a change, because nothing can be committed until
+    /// enough voters return. Use this only if you know that they will.
     ///
     /// # Errors
     /// As for [`add_learner`](Self::add_learner).
@@ -94,8 +102,8 @@ impl<S: StateMachine, D> Node<S, D> {
         self.force_membership(remaining.map_err(refused)?).await
     }
 
-    /// Changes the membership like [`change_membership`](Self::change_membership), even if no majority of the new voters responds. See
-    /// [`force_remove`](Self::force_remove) for the risk.
+    /// Changes the membership like [`change_membership`](Self::change_membership), even if no
+    /// majority of the new voters responds. See [`force_remove`](Self::force_remove) for the risk.
     ///
     /// # Errors
     /// As for [`change_membership`](Self::change_membership).
@@ -120,8 +128,9 @@ impl<S: StateMachine, D> Node<S, D> {
         .await
     }
 
-    /// Gives this node another address at which to try a member. This needs no leader. A wrong address is harmless, because the leader
-    /// records an address only after the member has responded there.
+    /// Gives this node another address at which to try a member. This needs no leader. A wrong
+    /// address is harmless, because the leader records an address only after the member has
+    /// responded there.
     pub fn suggest_address(&self, node: impl Into<NodeId>, address: impl Into<String>) {
         // A stopped node needs no address.
         let _ = self
@@ -129,26 +138,32 @@ impl<S: StateMachine, D> Node<S, D> {
             .send(Request::SuggestAddress(node.into(), address.into()));
     }
 
-    /// Transfers leadership to `to`, or to a member that the leader chooses. Writes wait meanwhile, for at most 1 election timeout.
+    /// Transfers leadership to `to`, or to a member that the leader chooses. Writes wait meanwhile,
+    /// for at most 1 election timeout.
     ///
-    /// A completed transfer suspends [leader placement](Self::leader_placement) for 300 times `election_timeout_min`, or until the leader
-    /// changes again. It does not suspend Raft's own `priority`.
+    /// A completed transfer suspends [leader placement](Self::leader_placement) for 300 times
+    /// `election_timeout_min`, or until the leader changes again. It does not suspend Raft's own
+    /// `priority`.
     ///
     /// # Errors
-    /// [`Error::Refused`] with the reason why the leader stays. [`Error::OutcomeUnknown`] after a timeout.
+    /// [`Error::Refused`] with the reason why the leader stays. [`Error::OutcomeUnknown`] after a
+    /// timeout.
     pub async fn transfer_leadership(&self, to: Option<NodeId>) -> Result<(), Error> {
         self.administer(AdminRequest::Transfer { to }).await
     }
 
-    /// Takes a snapshot of this node's state in the background, regardless of the [`NodeConfig`](crate::NodeConfig). Returns the snapshot's
-    /// last index once it is durable. The snapshot includes at least the entries that this node had applied at the time of the call. If the
-    /// newest snapshot already does, no new snapshot is taken. To include all writes that completed on any node, call [`read`](Self::read)
-    /// first.
+    /// Takes a snapshot of this node's state in the background, regardless of the
+    /// [`NodeConfig`](crate::NodeConfig). Returns the snapshot's last index once it is durable. The
+    /// snapshot includes at least the entries that this node had applied at the time of the call.
+    /// If the newest snapshot already does, no new snapshot is taken. To include all writes that
+    /// completed on any node, call [`read`](Self::read) first.
     ///
-    /// For an [`OnDisk`](crate::OnDisk), the snapshot is a checkpoint: the node flushes the database, and copies nothing.
+    /// For an [`OnDisk`](crate::OnDisk), the snapshot is a checkpoint: the node flushes the
+    /// database, and copies nothing.
     ///
-    /// This needs no other node, so it also works without a leader. It takes as long as writing the state to disk, after any snapshot in
-    /// progress. Dropping the future does not cancel the snapshot.
+    /// This needs no other node, so it also works without a leader. It takes as long as writing the
+    /// state to disk, after any snapshot in progress. Dropping the future does not cancel the
+    /// snapshot.
     ///
     /// ```no_run
     /// # use consensus_api::{Error, StateMachine};
@@ -161,8 +176,8 @@ impl<S: StateMachine, D> Node<S, D> {
     /// ```
     ///
     /// # Errors
-    /// [`Error::Refused`] with the error of the storage or the state machine, or if this node has applied nothing yet. [`Error::Stopped`]
-    /// if the node stops first.
+    /// [`Error::Refused`] with the error of the storage or the state machine, or if this node has
+    /// applied nothing yet. [`Error::Stopped`] if the node stops first.
     pub async fn take_snapshot(&self) -> Result<Index, Error> {
         self.shared().call(Request::Snapshot).await?
     }
@@ -203,7 +218,8 @@ mod tests {
     use crate::handle::shared::{NodeShared, RequestSender, Resources, ServiceType};
     use crate::handle::ticket::ReadFn;
 
-    /// Returns the error of a call whose request the node drops after a panic, before it publishes the cause.
+    /// Returns the error of a call whose request the node drops after a panic, before it publishes
+    /// the cause.
     fn error_of<A, F: Future<Output = Result<A, Error>>>(
         ask: impl FnOnce(Node<Idle>) -> F,
     ) -> Error {

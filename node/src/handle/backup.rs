@@ -17,12 +17,14 @@ use crate::handle::Node;
 use crate::system_clock::SystemClock;
 
 impl<S: StateMachine, D> Node<S, D> {
-    /// Writes a backup of the state at a committed index, including the client sessions. It contains every write that completed on any
-    /// member before this call. [`restore_backup`](crate::restore_backup) bootstraps a new cluster from it, on any engine.
+    /// Writes a backup of the state at a committed index, including the client sessions. It
+    /// contains every write that completed on any member before this call.
+    /// [`restore_backup`](crate::restore_backup) bootstraps a new cluster from it, on any engine.
     ///
-    /// The node takes a snapshot, like [`take_snapshot`](Self::take_snapshot), and copies it to `to`. The node keeps serving meanwhile. A
-    /// slow `to` blocks nothing, and costs at most 2 MiB of memory. An incomplete backup is detected when it is read. If `to` is a file,
-    /// sync it after this call.
+    /// The node takes a snapshot, like [`take_snapshot`](Self::take_snapshot), and copies it to
+    /// `to`. The node keeps serving meanwhile. A slow `to` blocks nothing, and costs at most 2 MiB
+    /// of memory. An incomplete backup is detected when it is read. If `to` is a file, sync it
+    /// after this call.
     ///
     /// ```no_run
     /// # use consensus_api::{Error, StateMachine};
@@ -37,18 +39,21 @@ impl<S: StateMachine, D> Node<S, D> {
     /// ```
     ///
     /// # Errors
-    /// As for [`read`](Self::read) and [`take_snapshot`](Self::take_snapshot). Also [`Error::Refused`] with the error of `to`. Without a
-    /// leader the error is [`Error::NoLeader`]; [`backup_local`](Self::backup_local) needs no leader.
+    /// As for [`read`](Self::read) and [`take_snapshot`](Self::take_snapshot). Also
+    /// [`Error::Refused`] with the error of `to`. Without a leader the error is
+    /// [`Error::NoLeader`]; [`backup_local`](Self::backup_local) needs no leader.
     pub async fn backup(&self, to: impl AsyncWrite + Unpin + Send) -> Result<BackupInfo, Error> {
         self.read_barrier(ReadLevel::Linearizable).await?;
         self.backup_local(to).await
     }
 
-    /// Writes a backup like [`backup`](Self::backup), but of the state that this node has applied. It contacts no other node, so it works
-    /// without a leader. Writes that completed on other nodes may be missing.
+    /// Writes a backup like [`backup`](Self::backup), but of the state that this node has applied.
+    /// It contacts no other node, so it works without a leader. Writes that completed on other
+    /// nodes may be missing.
     ///
     /// # Errors
-    /// As for [`take_snapshot`](Self::take_snapshot). Also [`Error::Refused`] with the error of `to`.
+    /// As for [`take_snapshot`](Self::take_snapshot). Also [`Error::Refused`] with the error of
+    /// `to`.
     pub async fn backup_local(
         &self,
         to: impl AsyncWrite + Unpin + Send,
@@ -59,7 +64,8 @@ impl<S: StateMachine, D> Node<S, D> {
             .snapshots
             .upgrade()
             .ok_or_else(|| self.shared().stopped())?;
-        // An open snapshot stays readable after newer snapshots. Do not keep the storage itself, because the node may stop meanwhile.
+        // An open snapshot stays readable after newer snapshots. Do not keep the storage itself,
+        // because the node may stop meanwhile.
         let newest = read(snapshots.latest()).await;
         drop(snapshots);
         let newest = newest?.filter(|newest| newest.mark().index >= upto);
@@ -119,7 +125,8 @@ async fn read_chunk(snapshot: &dyn SnapshotReader, offset: u64) -> Result<Bytes,
     Ok(chunk)
 }
 
-/// Awaits an operation of the snapshot storage, and converts its errors and panics to [`Error::Refused`].
+/// Awaits an operation of the snapshot storage, and converts its errors and panics to
+/// [`Error::Refused`].
 async fn read<T>(operation: impl Future<Output = Result<T, StorageError>>) -> Result<T, Error> {
     let cause = match AssertUnwindSafe(operation).catch_unwind().await {
         Ok(Ok(done)) => return Ok(done),

@@ -9,16 +9,20 @@ use crate::handle::request::Request;
 use crate::handle::{Encoded, Node};
 
 impl<S: StateMachine, D> Node<S, D> {
-    /// Proposes several commands atomically. They share an entry, so every node applies all of them in order with no other command between
-    /// them, or none of them. The responses have the same order. A follower forwards the batch to the leader.
+    /// Proposes several commands atomically. They share an entry, so every node applies all of them
+    /// in order with no other command between them, or none of them. The responses have the same
+    /// order. A follower forwards the batch to the leader.
     ///
-    /// A batch is also cheaper than separate calls of [`propose`](Self::propose), because it is a single request. Its size limit is the
-    /// larger of [`NodeConfig::entry_bytes_max`](crate::NodeConfig::entry_bytes_max) and
-    /// [`NodeConfig::command_bytes_max`](crate::NodeConfig::command_bytes_max), which is 8 MiB by default. Each command counts 4 bytes more
-    /// than its length. Use several batches for more data.
+    /// A batch is also cheaper than separate calls of [`propose`](Self::propose), because it is a
+    /// single request. Its size limit is the larger of
+    /// [`NodeConfig::entry_bytes_max`](crate::NodeConfig::entry_bytes_max) and
+    /// [`NodeConfig::command_bytes_max`](crate::NodeConfig::command_bytes_max), which is 8 MiB by
+    /// default. Each command counts 4 bytes more than its length. Use several batches for more
+    /// data.
     ///
-    /// As with `propose`, this call queues the batch, in call order. Dropping the future cancels the batch only while it waits for the
-    /// request budget. An empty batch completes at once with no responses.
+    /// As with `propose`, this call queues the batch, in call order. Dropping the future cancels
+    /// the batch only while it waits for the request budget. An empty batch completes at once with
+    /// no responses.
     ///
     /// ```no_run
     /// # use consensus_api::{Error, StateMachine};
@@ -31,7 +35,8 @@ impl<S: StateMachine, D> Node<S, D> {
     /// ```
     ///
     /// # Errors
-    /// The [`Error`] says whether the commands may have been applied. Either all of them were applied, or none.
+    /// The [`Error`] says whether the commands may have been applied. Either all of them were
+    /// applied, or none.
     pub fn propose_batch<I>(
         &self,
         commands: I,
@@ -97,7 +102,8 @@ impl<S: StateMachine, D> Node<S, D> {
     }
 }
 
-/// Appends a command, and returns its length. For the first command, reserves capacity for `expected` commands of the same size.
+/// Appends a command, and returns its length. For the first command, reserves capacity for
+/// `expected` commands of the same size.
 fn push(
     body: &mut BytesMut,
     command: &impl Payload,
@@ -125,7 +131,8 @@ fn push(
     pushed
 }
 
-/// Freezes `body`, and copies it if it has much unused capacity. The bytes stay in the cache, and no budget counts unused capacity.
+/// Freezes `body`, and copies it if it has much unused capacity. The bytes stay in the cache, and
+/// no budget counts unused capacity.
 fn trimmed(body: BytesMut) -> Bytes {
     let unused = body.capacity() - body.len();
     if unused > body.len() / 4 {

@@ -1,6 +1,7 @@
 //! [`Budget`]: limits the bytes of requests in flight on a node, and queues the requests that exceed the limit.
 //!
-//! While capacity is free, a request takes no lock. With a lock, clients on other threads would contend with each other and with the node.
+//! While capacity is free, a request takes no lock. With a lock, clients on other threads would
+//! contend with each other and with the node.
 //!
 //! A request releases its bytes by dropping its [`Permit`](super::permit::Permit).
 
@@ -16,13 +17,15 @@ use tokio::sync::mpsc::{
 
 use crate::handle::host_budget::{HostBudget, HostWaiter};
 
-/// A fair semaphore of bytes. It sends each waiting request `T` to the node as soon as the request's bytes are acquired.
+/// A fair semaphore of bytes. It sends each waiting request `T` to the node as soon as the
+/// request's bytes are acquired.
 pub(crate) struct Budget<T> {
     bytes_max: usize,
     taken: AtomicUsize,
     queue: Mutex<WaitQueue<T>>,
-    /// Length of the wait queue, readable without the lock. A waiter stores it and then checks for capacity. A releaser frees capacity and
-    /// then loads it. With `SeqCst`, at least one of them sees the other's write, so no wake-up is lost.
+    /// Length of the wait queue, readable without the lock. A waiter stores it and then checks for
+    /// capacity. A releaser frees capacity and then loads it. With `SeqCst`, at least one of them
+    /// sees the other's write, so no wake-up is lost.
     queued: AtomicUsize,
     /// The channel to the node. A waiting client has a handle, which keeps it open.
     requests: WeakUnboundedSender<T>,
@@ -66,12 +69,14 @@ impl<T: Send + 'static> Budget<T> {
         (budget, requests, receiver)
     }
 
-    /// Locks the wait queue. Do not drop a request under the lock: that runs user code, which may use this budget.
+    /// Locks the wait queue. Do not drop a request under the lock: that runs user code, which may
+    /// use this budget.
     fn lock(&self) -> MutexGuard<'_, WaitQueue<T>> {
         lock(&self.queue)
     }
 
-    /// Acquires `bytes` until they are [released](Self::release). Fails if capacity is lacking or another request waits.
+    /// Acquires `bytes` until they are [released](Self::release). Fails if capacity is lacking or
+    /// another request waits.
     pub(crate) fn try_take(&self, bytes: usize) -> bool {
         let is_taken = self.queued.load(SeqCst) == 0 && self.take(bytes);
         let Some(host) = self.host.as_ref().filter(|_| is_taken) else {
@@ -84,8 +89,8 @@ impl<T: Send + 'static> Budget<T> {
         is_taken
     }
 
-    /// Acquires `bytes` for the first waiting request. Uses the bytes that the host has `granted` first. If the host lacks capacity, joins
-    /// the host's wait queue.
+    /// Acquires `bytes` for the first waiting request. Uses the bytes that the host has `granted`
+    /// first. If the host lacks capacity, joins the host's wait queue.
     fn take_for_first(&self, bytes: usize, granted: &mut usize) -> bool {
         let Some(host) = &self.host else {
             return self.take(bytes);
@@ -113,8 +118,8 @@ impl<T: Send + 'static> Budget<T> {
         self.taken.fetch_update(SeqCst, SeqCst, with_more).is_ok()
     }
 
-    /// Queues a request, which is sent to the node once capacity is free. Dropping the token before that cancels the request. Returns the
-    /// request if the node has stopped.
+    /// Queues a request, which is sent to the node once capacity is free. Dropping the token before
+    /// that cancels the request. Returns the request if the node has stopped.
     pub(crate) fn wait(self: &Arc<Self>, bytes: usize, request: T) -> Result<WaitToken<T>, T> {
         let mut queue = self.lock();
         if queue.is_closed {
@@ -139,7 +144,8 @@ impl<T: Send + 'static> Budget<T> {
         self.release_own(bytes);
     }
 
-    /// Releases `bytes` of this budget but not of the host's budget, and serves the waiting requests.
+    /// Releases `bytes` of this budget but not of the host's budget, and serves the waiting
+    /// requests.
     fn release_own(&self, bytes: usize) {
         self.taken.fetch_sub(bytes, SeqCst);
         if self.queued.load(SeqCst) > 0 {
@@ -147,7 +153,8 @@ impl<T: Send + 'static> Budget<T> {
         }
     }
 
-    /// Sends waiting requests to the node while capacity lasts. Returns the unused part of the bytes that the host has `granted`.
+    /// Sends waiting requests to the node while capacity lasts. Returns the unused part of the
+    /// bytes that the host has `granted`.
     fn serve(&self, mut queue: MutexGuard<'_, WaitQueue<T>>, mut granted: usize) -> usize {
         let mut unsent = Vec::new();
         while let Some(next) = queue.waiting.first_entry()
@@ -160,7 +167,8 @@ impl<T: Send + 'static> Budget<T> {
                 None => Some(request),
             });
         }
-        // Update the count only after sending, so that no new request overtakes the requests that waited.
+        // Update the count only after sending, so that no new request overtakes the requests that
+        // waited.
         self.queued.store(queue.waiting.len(), SeqCst);
         drop(queue);
         drop(unsent);
@@ -185,7 +193,8 @@ impl<T: Send + 'static> HostWaiter for Budget<T> {
     }
 }
 
-/// A request's place in the wait queue. Dropping the token cancels the request if it is still waiting.
+/// A request's place in the wait queue. Dropping the token cancels the request if it is still
+/// waiting.
 pub(crate) struct WaitToken<T: Send + 'static> {
     budget: Arc<Budget<T>>,
     number: u64,

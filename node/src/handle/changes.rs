@@ -1,6 +1,7 @@
 //! [`Changes`]: the stream of the commands that the state machine has applied.
 //!
-//! The consumer pulls entries from the cache or the log, so the node neither buffers nor waits for it.
+//! The consumer pulls entries from the cache or the log, so the node neither buffers nor waits for
+//! it.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -32,7 +33,8 @@ pub struct Change<C> {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ChangeError {
-    /// This node no longer has the commands at the stream's position. Another member may still have them.
+    /// This node no longer has the commands at the stream's position. Another member may still have
+    /// them.
     #[error(
         "the changes at {wanted} are compacted, and this node has them from {first} on; read the state again, and raise `keep_bytes` to keep more"
     )]
@@ -66,15 +68,18 @@ pub struct Changes<S: StateMachine> {
 }
 
 impl<S: StateMachine, D> Node<S, D> {
-    /// Returns the stream of the commands that are applied at `from` or later. It is the same on every member, including learners, so a
-    /// consumer can resume on another member.
+    /// Returns the stream of the commands that are applied at `from` or later. It is the same on
+    /// every member, including learners, so a consumer can resume on another member.
     ///
-    /// The stream has each applied command once: it omits the retries of client sessions. It includes the commands of timers, and the commands
-    /// that the state machine rejected in its response. It omits the commands of [`StateMachine::members_changed`].
+    /// The stream has each applied command once: it omits the retries of client sessions. It
+    /// includes the commands of timers, and the commands that the state machine rejected in its
+    /// response. It omits the commands of [`StateMachine::members_changed`].
     ///
-    /// A slow consumer neither delays the node nor retains the log, and buffers about 1 MiB. The stream keeps the node alive, like any handle.
+    /// A slow consumer neither delays the node nor retains the log, and buffers about 1 MiB. The
+    /// stream keeps the node alive, like any handle.
     ///
-    /// A restored cluster uses positions again. So a consumer that stores its position calls [`resume_changes`](Self::resume_changes).
+    /// A restored cluster uses positions again. So a consumer that stores its position calls
+    /// [`resume_changes`](Self::resume_changes).
     pub fn changes(&self, from: ChangePosition) -> Changes<S> {
         Changes {
             node: self.of_any_engine(),
@@ -84,8 +89,8 @@ impl<S: StateMachine, D> Node<S, D> {
         }
     }
 
-    /// Continues the stream that has returned `cursor`, like [`changes`](Self::changes). The stream fails with
-    /// [`ChangeError::OtherCluster`] if the cursor comes from another cluster.
+    /// Continues the stream that has returned `cursor`, like [`changes`](Self::changes). The stream
+    /// fails with [`ChangeError::OtherCluster`] if the cursor comes from another cluster.
     pub fn resume_changes(&self, cursor: ChangeCursor) -> Changes<S> {
         if mutated("node/cursor-of-any-cluster") {
             return self.changes(cursor.position);
@@ -98,7 +103,8 @@ impl<S: StateMachine, D> Node<S, D> {
 }
 
 impl<S: StateMachine> Changes<S> {
-    /// Returns the next command, and waits if there is none yet. Dropping the future loses no command.
+    /// Returns the next command, and waits if there is none yet. Dropping the future loses no
+    /// command.
     ///
     /// # Errors
     /// [`ChangeError`]. The position stays, so no command is ever skipped.
@@ -132,7 +138,8 @@ impl<S: StateMachine> Changes<S> {
             .map_or(self.unread, |(position, _)| *position)
     }
 
-    /// Returns the [position](Self::position) with its cluster. Returns `None` while the node has no [cluster ID](Node::cluster_id).
+    /// Returns the [position](Self::position) with its cluster. Returns `None` while the node has
+    /// no [cluster ID](Node::cluster_id).
     pub fn cursor(&self) -> Option<ChangeCursor> {
         let cluster = self.cluster.or_else(|| self.node.cluster_id())?;
         Some(ChangeCursor {
@@ -204,7 +211,8 @@ impl<S: StateMachine> Changes<S> {
         Ok(())
     }
 
-    /// Returns consecutive applied entries, beginning with the entry of `unread`. Returns no entries if the caller has to try again.
+    /// Returns consecutive applied entries, beginning with the entry of `unread`. Returns no
+    /// entries if the caller has to try again.
     async fn read_entries(&self) -> Result<Vec<Entry>, ChangeError> {
         let first = self.unread.index;
         let shared = self.node.shared();
@@ -214,7 +222,8 @@ impl<S: StateMachine> Changes<S> {
             return Err(shared.wait_until_stopped().await.into());
         };
         let Some(reading) = reading.map_err(|upto| self.compacted(upto))? else {
-            // After a restart, Paxos may write an earlier slot again. The log is readable beyond that slot once the write is durable.
+            // After a restart, Paxos may write an earlier slot again. The log is readable beyond
+            // that slot once the write is durable.
             shared.sleep(shared.timing.heartbeat).await;
             return Ok(Vec::new());
         };

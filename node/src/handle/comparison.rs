@@ -11,16 +11,18 @@ use tokio::sync::mpsc;
 
 use crate::handle::Node;
 
-/// Time in which the marked entry must be applied. It includes the time in which the operator's client prepares the other members.
+/// Time in which the marked entry must be applied. It includes the time in which the operator's
+/// client prepares the other members.
 const MARKER_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl<S: StateMachine, D> Node<S, D> {
-    /// Makes this node expect a [no-op write](Self::propose_noop) whose padding is `marker`. The returned future yields the index of that
-    /// write, and the digest of the state after it. The node keeps serving while it computes the digest.
+    /// Makes this node expect a [no-op write](Self::propose_noop) whose padding is `marker`. The
+    /// returned future yields the index of that write, and the digest of the state after it. The
+    /// node keeps serving while it computes the digest.
     ///
     /// # Errors
-    /// [`Error::Stopped`] if the node has stopped. The future also fails with [`Error::Lagging`] if the write is not applied in time, and
-    /// with [`Error::Refused`] if the state cannot be read.
+    /// [`Error::Stopped`] if the node has stopped. The future also fails with [`Error::Lagging`] if
+    /// the write is not applied in time, and with [`Error::Refused`] if the state cannot be read.
     #[doc(hidden)]
     pub async fn prepare_digest(
         &self,

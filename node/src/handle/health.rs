@@ -23,10 +23,12 @@ impl fmt::Debug for HealthCheckGuard {
 }
 
 impl<S: StateMachine, D> Node<S, D> {
-    /// Checks the health of the cluster: asks all members for their state, and returns the problems with their remedies.
+    /// Checks the health of the cluster: asks all members for their state, and returns the problems
+    /// with their remedies.
     ///
-    /// The check needs no leader. It takes about a round trip in a healthy cluster, and at most twice
-    /// [`health_timeout`](crate::NodeConfig#structfield.health_timeout) otherwise. A node that has stopped reports only its stop.
+    /// The check needs no leader. It takes about a round trip in a healthy cluster, and at most
+    /// twice [`health_timeout`](crate::NodeConfig#structfield.health_timeout) otherwise. A node
+    /// that has stopped reports only its stop.
     pub async fn health(&self) -> Health {
         let checked = self
             .shared
@@ -51,7 +53,8 @@ impl<S: StateMachine, D> Node<S, D> {
             .await
     }
 
-    /// Adds the service's own conditions to every health check, until the result is dropped. All members then report the conditions.
+    /// Adds the service's own conditions to every health check, until the result is dropped. All
+    /// members then report the conditions.
     ///
     /// `check` runs on the node's task several times per second, so it must not block.
     ///

@@ -6,19 +6,22 @@ use std::sync::{Mutex, Weak};
 
 use consensus_api::internal::lock;
 
-/// A host-wide semaphore of bytes. A request acquires its group's [`Budget`](super::budget::Budget) first, and then this budget.
+/// A host-wide semaphore of bytes. A request acquires its group's [`Budget`](super::budget::Budget)
+/// first, and then this budget.
 pub(crate) struct HostBudget {
     bytes_max: usize,
     taken: AtomicUsize,
     /// The groups whose first request waits for capacity, with that request's bytes, in FIFO order.
     waiting: Mutex<VecDeque<(usize, Weak<dyn HostWaiter>)>>,
-    /// Length of `waiting`, readable without the lock. It follows the same `SeqCst` protocol as `Budget::queued`.
+    /// Length of `waiting`, readable without the lock. It follows the same `SeqCst` protocol as
+    /// `Budget::queued`.
     queued: AtomicUsize,
 }
 
 /// A group's budget that waits for the host's budget.
 pub(crate) trait HostWaiter: Send + Sync {
-    /// Notifies the group that it has left the queue with `bytes` acquired. Returns the bytes that the group no longer needs.
+    /// Notifies the group that it has left the queue with `bytes` acquired. Returns the bytes that
+    /// the group no longer needs.
     fn grant(&self, bytes: usize) -> usize;
 }
 
@@ -48,7 +51,8 @@ impl HostBudget {
         self.taken.fetch_update(SeqCst, SeqCst, with_more).is_ok()
     }
 
-    /// Acquires `bytes` if capacity is free and no group waits. Otherwise queues `group`, sets `is_queued`, and returns `false`.
+    /// Acquires `bytes` if capacity is free and no group waits. Otherwise queues `group`, sets
+    /// `is_queued`, and returns `false`.
     pub(crate) fn take_or_queue(
         &self,
         bytes: usize,
@@ -73,7 +77,8 @@ impl HostBudget {
         self.taken.fetch_sub(bytes, SeqCst);
         while self.is_contended() {
             let mut waiting = lock(&self.waiting);
-            // If capacity is lacking, requests are in flight, and their release runs this loop again.
+            // If capacity is lacking, requests are in flight, and their release runs this loop
+            // again.
             let next = waiting.front().is_some_and(|(bytes, _)| self.take(*bytes));
             let Some((bytes, group)) = next.then(|| waiting.pop_front()).flatten() else {
                 return;

@@ -10,13 +10,15 @@ use crate::handle::request::Request;
 /// Bytes per read from the log.
 const READ_BYTES: usize = 1 << 20;
 
-/// The end of a member's durable log. The member with the highest `(generation, last)` is the most up to date.
+/// The end of a member's durable log. The member with the highest `(generation, last)` is the most
+/// up to date.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct LogPosition {
     /// The store that holds the log.
     pub store: StoreId,
-    /// The generation of the entry `last`. Zero with an engine that decides each slot independently, because only the length counts there.
+    /// The generation of the entry `last`. Zero with an engine that decides each slot
+    /// independently, because only the length counts there.
     pub generation: Generation,
     /// The index of the last entry before the first gap.
     pub last: Index,
@@ -25,10 +27,12 @@ pub struct LogPosition {
 }
 
 impl<S: StateMachine, D> Node<S, D> {
-    /// Returns the end of this node's log. This reads the uncommitted entries from the storage, and needs no leader.
+    /// Returns the end of this node's log. This reads the uncommitted entries from the storage, and
+    /// needs no leader.
     ///
     /// # Errors
-    /// [`Error::Refused`] with the error of the storage. [`Error::Stopped`] if the node has stopped.
+    /// [`Error::Refused`] with the error of the storage. [`Error::Stopped`] if the node has
+    /// stopped.
     #[doc(hidden)]
     pub async fn log_position(&self) -> Result<LogPosition, Error> {
         let position = self.shared().call(Request::LogPosition).await?.await;
@@ -39,7 +43,8 @@ impl<S: StateMachine, D> Node<S, D> {
 }
 
 impl LogPosition {
-    /// Returns the position of a log that is committed up to `committed`, and has no entry above `end`.
+    /// Returns the position of a log that is committed up to `committed`, and has no entry above
+    /// `end`.
     pub(crate) async fn read(
         (store, has_holes): (StoreId, bool),
         (committed, end): (Index, Index),

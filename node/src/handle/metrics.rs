@@ -7,7 +7,8 @@ use crate::handle::request::Request;
 use crate::metrics::MetricFamily;
 
 impl<S: StateMachine, D> Node<S, D> {
-    /// Returns the metrics that neither the status nor a health check contains, for the status page. They need no exporter.
+    /// Returns the metrics that neither the status nor a health check contains, for the status
+    /// page. They need no exporter.
     ///
     /// # Errors
     /// [`Error::Stopped`] if the node has stopped.

@@ -41,9 +41,11 @@ use crate::handle::request::{Request, WithReceiver};
 use crate::handle::shared::NodeShared;
 use crate::handle::ticket::{ReadFn, WriteResult};
 
-/// A handle to a running node. Clones are cheap. The node stops at [`shutdown`](Self::shutdown), or when the last clone is dropped.
+/// A handle to a running node. Clones are cheap. The node stops at [`shutdown`](Self::shutdown), or
+/// when the last clone is dropped.
 ///
-/// `S` is the state machine. `D` is the default engine of [`builder`](Self::builder). The node itself may run another engine.
+/// `S` is the state machine. `D` is the default engine of [`builder`](Self::builder). The node
+/// itself may run another engine.
 pub struct Node<S: StateMachine, D = ()> {
     shared: Arc<NodeShared>,
     types: PhantomData<fn() -> (S, D)>,
@@ -69,7 +71,8 @@ impl<S: StateMachine, D> Node<S, D> {
         self.shared.node
     }
 
-    /// Returns a handle to the same node without the default engine in its type. Use it to store nodes with different default engines.
+    /// Returns a handle to the same node without the default engine in its type. Use it to store
+    /// nodes with different default engines.
     #[must_use]
     pub fn of_any_engine(&self) -> Node<S> {
         Node {
@@ -88,11 +91,12 @@ impl<S: StateMachine, D> Node<S, D> {
         self.shared.command_bytes_max
     }
 
-    /// Proposes a command, and returns the response of this node's state machine once the command is committed and applied. A follower
-    /// forwards the command to the leader.
+    /// Proposes a command, and returns the response of this node's state machine once the command
+    /// is committed and applied. A follower forwards the command to the leader.
     ///
-    /// This call queues the command, so commands are proposed in call order. If the node's request budget is exhausted, the command waits
-    /// for capacity, and dropping the future cancels it. After that, dropping the future does not cancel the write.
+    /// This call queues the command, so commands are proposed in call order. If the node's request
+    /// budget is exhausted, the command waits for capacity, and dropping the future cancels it.
+    /// After that, dropping the future does not cancel the write.
     ///
     /// # Errors
     /// The [`Error`] says whether the command may have been applied.
@@ -107,8 +111,8 @@ impl<S: StateMachine, D> Node<S, D> {
         )
     }
 
-    /// Proposes a command like [`propose`](Self::propose), and also returns its log index. A read at [`ReadLevel::AtLeast`] with that index
-    /// sees the write on any node.
+    /// Proposes a command like [`propose`](Self::propose), and also returns its log index. A read
+    /// at [`ReadLevel::AtLeast`] with that index sees the write on any node.
     ///
     /// # Errors
     /// As [`propose`](Self::propose).
@@ -123,16 +127,20 @@ impl<S: StateMachine, D> Node<S, D> {
         )
     }
 
-    /// Proposes a request of a client session. The encoded `command` is applied exactly once, however often and on whichever nodes it is
-    /// proposed. Every retry gets the same response. `command` is empty when a session is opened or closed.
+    /// Proposes a request of a client session. The encoded `command` is applied exactly once,
+    /// however often and on whichever nodes it is proposed. Every retry gets the same response.
+    /// `command` is empty when a session is opened or closed.
     ///
-    /// Exactly-once clients are built on this method; see [`SessionOp`]. Two attempts of the same command may be in flight at once.
+    /// Exactly-once clients are built on this method; see [`SessionOp`]. Two attempts of the same
+    /// command may be in flight at once.
     ///
-    /// Open sessions with [`open_session`](Self::open_session). The ID that [`SessionOp::Open`] gets here is its log position, which a
-    /// restored or rebuilt cluster may give to another client.
+    /// Open sessions with [`open_session`](Self::open_session). The ID that [`SessionOp::Open`]
+    /// gets here is its log position, which a restored or rebuilt cluster may give to another
+    /// client.
     ///
     /// # Errors
-    /// As [`propose`](Self::propose), and [`Error::SessionExpired`]. After [`Error::OutcomeUnknown`] the same request may be retried.
+    /// As [`propose`](Self::propose), and [`Error::SessionExpired`]. After
+    /// [`Error::OutcomeUnknown`] the same request may be retried.
     pub fn propose_in_session(
         &self,
         op: SessionOp,
@@ -141,8 +149,8 @@ impl<S: StateMachine, D> Node<S, D> {
         self.propose_in_session_with(op, command, identity)
     }
 
-    /// Opens a session that expires after `idle_max_ms` milliseconds of log time without use. Its ID has a random part, so a client of an
-    /// earlier cluster cannot use it by accident.
+    /// Opens a session that expires after `idle_max_ms` milliseconds of log time without use. Its
+    /// ID has a random part, so a client of an earlier cluster cannot use it by accident.
     ///
     /// # Errors
     /// As [`propose`](Self::propose). A retry opens another session, and an unused session expires.
@@ -164,9 +172,10 @@ impl<S: StateMachine, D> Node<S, D> {
         )
     }
 
-    /// Proposes a session request like [`propose_in_session`](Self::propose_in_session), and passes the response to `keep` before the next
-    /// command is applied. A server uses `keep` to count the response against a budget, or to drop it. `keep` should be fast. If it panics,
-    /// the outcome is unknown.
+    /// Proposes a session request like [`propose_in_session`](Self::propose_in_session), and passes
+    /// the response to `keep` before the next command is applied. A server uses `keep` to count the
+    /// response against a budget, or to drop it. `keep` should be fast. If it panics, the outcome
+    /// is unknown.
     ///
     /// # Errors
     /// As [`propose_in_session`](Self::propose_in_session).
@@ -192,8 +201,9 @@ impl<S: StateMachine, D> Node<S, D> {
         self.submit(checked, request, identity)
     }
 
-    /// Proposes a write that changes nothing, to measure or to probe the cluster. The write is batched, replicated and synced like a command
-    /// of a client session, with `padding` in place of the command. Neither the state machine nor a [change stream](Self::changes) sees it.
+    /// Proposes a write that changes nothing, to measure or to probe the cluster. The write is
+    /// batched, replicated and synced like a command of a client session, with `padding` in place
+    /// of the command. Neither the state machine nor a [change stream](Self::changes) sees it.
     /// Members of every release accept it.
     ///
     /// # Errors
@@ -212,8 +222,9 @@ impl<S: StateMachine, D> Node<S, D> {
         )
     }
 
-    /// Sends a proposal to the node, at once if the budget allows it. `request` builds the request from the command and its cost.
-    /// `map_result` maps the index and the response to the caller's result.
+    /// Sends a proposal to the node, at once if the budget allows it. `request` builds the request
+    /// from the command and its cost. `map_result` maps the index and the response to the caller's
+    /// result.
     pub(crate) fn submit<A, R, B, T>(
         &self,
         command: Result<Encoded, Error>,
@@ -257,7 +268,8 @@ impl<S: StateMachine, D> Node<S, D> {
         let slow_path = match submitted {
             Ok((None, response)) => return response.map(to_result).left_future(),
             Ok((Some(token), response)) => {
-                // A client that waits for the budget holds a handle, so that the node does not stop meanwhile.
+                // A client that waits for the budget holds a handle, so that the node does not stop
+                // meanwhile.
                 let waiting = (token, self.shared.clone());
                 response
                     .inspect(move |_| drop(waiting))
@@ -269,7 +281,8 @@ impl<S: StateMachine, D> Node<S, D> {
         slow_path.right_future()
     }
 
-    /// Proposes a command like [`propose`](Self::propose), but fails with [`Error::Busy`] instead of waiting for the request budget.
+    /// Proposes a command like [`propose`](Self::propose), but fails with [`Error::Busy`] instead
+    /// of waiting for the request budget.
     ///
     /// # Errors
     /// As [`propose`](Self::propose), and [`Error::Busy`].
@@ -302,14 +315,17 @@ impl<S: StateMachine, D> Node<S, D> {
         }
     }
 
-    /// Runs a linearizable read. `read` sees every write that completed on any node before this call.
+    /// Runs a linearizable read. `read` sees every write that completed on any node before this
+    /// call.
     ///
-    /// A state machine in memory applies nothing while `read` runs, so `read` should be fast. For a slow read, return a cheap clone of the
-    /// state. The reads of an [`OnDisk`](crate::OnDisk) run on up to 32 other threads, beside `apply` and beside each other.
+    /// A state machine in memory applies nothing while `read` runs, so `read` should be fast. For a
+    /// slow read, return a cheap clone of the state. The reads of an [`OnDisk`](crate::OnDisk) run
+    /// on up to 32 other threads, beside `apply` and beside each other.
     ///
     /// # Errors
-    /// [`Error::NoLeader`] if no leader confirmed the read in time, and [`Error::Lagging`] if the state machine did not reach the read in
-    /// time. [`Error::Stopped`] if the node has stopped. A read is safe to retry.
+    /// [`Error::NoLeader`] if no leader confirmed the read in time, and [`Error::Lagging`] if the
+    /// state machine did not reach the read in time. [`Error::Stopped`] if the node has stopped. A
+    /// read is safe to retry.
     pub fn read<A, F>(
         &self,
         read: F,
@@ -336,8 +352,10 @@ impl<S: StateMachine, D> Node<S, D> {
     /// ```
     ///
     /// # Errors
-    /// As for [`read`](Self::read). A read at [`ReadLevel::AtLeast`] also fails with [`Error::NoLeader`] if its entry does not arrive in
-    /// time. So does a read at [`ReadLevel::Stale`] if the state may be too old and there is no leader within `election_timeout_max`.
+    /// As for [`read`](Self::read). A read at [`ReadLevel::AtLeast`] also fails with
+    /// [`Error::NoLeader`] if its entry does not arrive in time. So does a read at
+    /// [`ReadLevel::Stale`] if the state may be too old and there is no leader within
+    /// `election_timeout_max`.
     pub fn read_at<A, F>(
         &self,
         level: ReadLevel,
@@ -376,20 +394,22 @@ impl<S: StateMachine, D> Node<S, D> {
         }
     }
 
-    /// Shuts the node down gracefully. The node rejects new requests, waits a limited time for the requests in flight, and closes its log.
-    /// Returns once the data directory can be opened again. No acknowledged write is lost, which also holds if the process is killed.
+    /// Shuts the node down gracefully. The node rejects new requests, waits a limited time for the
+    /// requests in flight, and closes its log. Returns once the data directory can be opened again.
+    /// No acknowledged write is lost, which also holds if the process is killed.
     pub async fn shutdown(&self) {
         let (done, stopped) = oneshot::channel();
         if self.shared.send(Request::Stop(done)).is_ok() {
             let _ = stopped.await;
         }
-        // A failed node accepts no request, but may still be closing its log. Its status channel closes last.
+        // A failed node accepts no request, but may still be closing its log. Its status channel
+        // closes last.
         let mut status = self.watch();
         while status.changed().await.is_ok() {}
     }
 
-    /// Waits until `stop` completes, and then [shuts the node down](Self::shutdown). `stop` is typically a termination signal, and this
-    /// call is the last statement of `main`:
+    /// Waits until `stop` completes, and then [shuts the node down](Self::shutdown). `stop` is
+    /// typically a termination signal, and this call is the last statement of `main`:
     ///
     /// ```no_run
     /// # use consensus_api::{Error, StateMachine};
@@ -399,8 +419,8 @@ impl<S: StateMachine, D> Node<S, D> {
     /// ```
     ///
     /// # Errors
-    /// [`Error::Stopped`] with the cause if the node stops first, for example because its disk fails. The process should then exit, so that
-    /// its supervisor restarts it.
+    /// [`Error::Stopped`] with the cause if the node stops first, for example because its disk
+    /// fails. The process should then exit, so that its supervisor restarts it.
     pub async fn run_until(&self, stop: impl Future) -> Result<(), Error> {
         match select(pin!(stop), pin!(self.shared.wait_until_stopped())).await {
             Either::Left(_) => {
@@ -413,7 +433,8 @@ impl<S: StateMachine, D> Node<S, D> {
 
     fn encode(&self, command: S::Command) -> Result<Encoded, Error> {
         let version = S::version_needed(&command);
-        // A committed command that does not decode would stop every node, at every start. So reject it here.
+        // A committed command that does not decode would stop every node, at every start. So reject
+        // it here.
         let bytes = command.into_bytes().map_err(|error| Error::Refused {
             reason: error.to_string(),
         });

@@ -9,38 +9,44 @@ use tokio::sync::watch;
 use crate::handle::Node;
 
 impl<S: StateMachine, D> Node<S, D> {
-    /// Returns the progress of a rolling upgrade: the agreed version, and the members that run an older version than this node.
+    /// Returns the progress of a rolling upgrade: the agreed version, and the members that run an
+    /// older version than this node.
     pub fn upgrade(&self) -> Upgrade {
         self.shared.status.upgrade(Upgrade::clone)
     }
 
-    /// Returns why the leader is where it is, and how leadership last moved. [`watch`](Self::watch) signals each change.
+    /// Returns why the leader is where it is, and how leadership last moved. [`watch`](Self::watch)
+    /// signals each change.
     ///
-    /// Returns `None` if this node sets none of [`leader_priority`](crate::NodeConfig#structfield.leader_priority), `preferred_zone` and
-    /// `leader_placement`, unless it leads a member that does. Returns `None` with an engine that has no leader.
+    /// Returns `None` if this node sets none of
+    /// [`leader_priority`](crate::NodeConfig#structfield.leader_priority), `preferred_zone` and
+    /// `leader_placement`, unless it leads a member that does. Returns `None` with an engine that
+    /// has no leader.
     pub fn leader_placement(&self) -> Option<PlacementStatus> {
         self.shared.status.placement()
     }
 
-    /// Returns this member's [priority in its engine](consensus_api::Engine::priority), such as Raft's `priority`. Returns 0 until the node's
-    /// task has run for the first time.
+    /// Returns this member's [priority in its engine](consensus_api::Engine::priority), such as
+    /// Raft's `priority`. Returns 0 until the node's task has run for the first time.
     pub fn engine_priority(&self) -> u8 {
         self.shared.status.engine_priority()
     }
 
-    /// Returns the node's status. The role and the leader are current, and the indexes lag by at most 5 ms.
+    /// Returns the node's status. The role and the leader are current, and the indexes lag by at
+    /// most 5 ms.
     pub fn status(&self) -> Status {
         self.shared.status.read(Status::clone)
     }
 
-    /// Returns the random ID of this node's cluster, or of its group on a host. Returns `None` until the node has bootstrapped or joined a
-    /// cluster, and while a member runs a version before 0.1.2.
+    /// Returns the random ID of this node's cluster, or of its group on a host. Returns `None`
+    /// until the node has bootstrapped or joined a cluster, and while a member runs a version
+    /// before 0.1.2.
     pub fn cluster_id(&self) -> Option<ClusterId> {
         self.shared.origin.get().map(|origin| origin.id)
     }
 
-    /// Returns the last error of the database of an [`OnDisk`](crate::OnDisk), with its type and its sources. [`Status::stopped`] has only
-    /// the text of the error.
+    /// Returns the last error of the database of an [`OnDisk`](crate::OnDisk), with its type and
+    /// its sources. [`Status::stopped`] has only the text of the error.
     pub fn database_error(&self) -> Option<Arc<dyn std::error::Error + Send + Sync>> {
         self.shared
             .database_error

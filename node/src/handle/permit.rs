@@ -9,8 +9,8 @@ pub(crate) struct Permit {
     issuer: PermitIssuer,
 }
 
-/// Creates the permits of a budget. The driver creates them when it receives requests. If clients did, their threads would contend on the
-/// reference count.
+/// Creates the permits of a budget. The driver creates them when it receives requests. If clients
+/// did, their threads would contend on the reference count.
 #[derive(Clone)]
 pub(crate) struct PermitIssuer(Arc<Release>);
 
@@ -37,7 +37,8 @@ impl Permit {
         self.issuer.permit(0)
     }
 
-    /// Moves the bytes of all `permits` into a single permit, so that a single access to the budget releases them.
+    /// Moves the bytes of all `permits` into a single permit, so that a single access to the budget
+    /// releases them.
     pub(crate) fn merged<'a>(mut permits: impl Iterator<Item = &'a mut Self>) -> Option<Self> {
         let first = permits.next()?;
         let others: usize = permits.map(|permit| mem::take(&mut permit.bytes)).sum();

@@ -1,4 +1,5 @@
-//! The methods of [`Node`] that read beside the state machine: the read barrier, queries on a view, and the members with their labels.
+//! The methods of [`Node`] that read beside the state machine: the read barrier, queries on a view,
+//! and the members with their labels.
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -16,11 +17,13 @@ use crate::handle::request::Request;
 use crate::handle::ticket::ReadFn;
 
 impl<S: StateMachine, D> Node<S, D> {
-    /// Waits until this node's state is as recent as `level` requires, and returns an index that the state has reached. With
-    /// [`ReadLevel::Linearizable`], the state then has every write that completed on any node before this call.
+    /// Waits until this node's state is as recent as `level` requires, and returns an index that
+    /// the state has reached. With [`ReadLevel::Linearizable`], the state then has every write that
+    /// completed on any node before this call.
     ///
-    /// The barrier does not wait for later commands, and delays no command. Use it before you read the state in another way than through
-    /// [`read`](Self::read), or to find the position for [`changes`](Self::changes).
+    /// The barrier does not wait for later commands, and delays no command. Use it before you read
+    /// the state in another way than through [`read`](Self::read), or to find the position for
+    /// [`changes`](Self::changes).
     ///
     /// # Errors
     /// As for [`read_at`](Self::read_at).
@@ -44,7 +47,8 @@ impl<S: StateMachine, D> Node<S, D> {
         self.submit_read(level, read, receiver).await
     }
 
-    /// Returns the members with their labels, sorted by ID, as of a state at `level`. A member's labels appear soon after it has started.
+    /// Returns the members with their labels, sorted by ID, as of a state at `level`. A member's
+    /// labels appear soon after it has started.
     ///
     /// # Errors
     /// As for [`read_at`](Self::read_at).
@@ -53,8 +57,8 @@ impl<S: StateMachine, D> Node<S, D> {
         self.submit_read(level, read, receiver).await
     }
 
-    /// Evaluates a query at `level`, as for a remote client. The query runs beside the state machine if the state is on disk, or if
-    /// [`Queryable::view_for`] returns a view.
+    /// Evaluates a query at `level`, as for a remote client. The query runs beside the state
+    /// machine if the state is on disk, or if [`Queryable::view_for`] returns a view.
     ///
     /// # Errors
     /// As for [`read_at`](Self::read_at).
@@ -123,7 +127,8 @@ impl<S: StateMachine, D> Node<S, D> {
     ) -> Result<A, Error> {
         let shared = self.shared();
         let waiting = Arc::new(Mutex::new(Some(evaluate)));
-        // The queued job has only a weak reference, so the view is freed as soon as the caller stops waiting.
+        // The queued job has only a weak reference, so the view is freed as soon as the caller
+        // stops waiting.
         let job = Arc::downgrade(&waiting);
         let take = move || job.upgrade().and_then(|waiting| lock(&waiting).take());
         let evaluated = pin!(shared.pool.call(move || take().map(|evaluate| evaluate())));

@@ -13,8 +13,8 @@ use crate::handle::log_position::LogPosition;
 use crate::handle::ticket::{ReadFn, SessionWaiter, Waiter, WriteResult};
 use crate::metrics::Counts;
 
-/// A request to the driver. `bytes` is the part of the budget that the request holds. Large and rare fields are boxed to keep the enum
-/// small.
+/// A request to the driver. `bytes` is the part of the budget that the request holds. Large and
+/// rare fields are boxed to keep the enum small.
 pub(crate) enum Request {
     Propose {
         command: Bytes,
@@ -68,7 +68,8 @@ pub(crate) enum HealthRequest {
     AddCheck(Weak<HealthCheckFn>),
 }
 
-/// A read of applied entries, or the compacted index if the first entry is compacted. `None` if the first entry cannot be read yet.
+/// A read of applied entries, or the compacted index if the first entry is compacted. `None` if the
+/// first entry cannot be read yet.
 pub(crate) type LogRead =
     Result<Option<BoxFuture<'static, Result<Vec<Entry>, StorageError>>>, Index>;
 
@@ -89,7 +90,8 @@ impl Request {
         )
     }
 
-    /// Returns a request to propose `count` commands atomically. `commands` are encoded as in an entry.
+    /// Returns a request to propose `count` commands atomically. `commands` are encoded as in an
+    /// entry.
     pub(crate) fn propose_batch<A: Send + 'static>(
         count: u32,
         commands: Bytes,

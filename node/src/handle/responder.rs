@@ -44,7 +44,8 @@ impl Responder {
         }
     }
 
-    /// Fails the tickets whose deadline has passed, and returns the next deadline. The tickets are in the order of their deadlines.
+    /// Fails the tickets whose deadline has passed, and returns the next deadline. The tickets are
+    /// in the order of their deadlines.
     pub(crate) fn expire(&mut self, now: Time) -> Time {
         let is_expired = |ticket: &ProposalTicket| ticket.deadline <= now;
         if let Some(ticket) = self.unfinished.take_if(|ticket| is_expired(ticket)) {

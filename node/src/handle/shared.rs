@@ -27,7 +27,8 @@ pub(crate) struct NodeShared {
     pub(crate) node: NodeId,
     pub(crate) group: GroupId,
     pub(crate) engine: EngineName,
-    /// The snapshot storage. The reference is weak, so that a handle does not keep the storage open after the node has stopped.
+    /// The snapshot storage. The reference is weak, so that a handle does not keep the storage open
+    /// after the node has stopped.
     pub(crate) snapshots: Weak<dyn SnapshotStorage>,
     requests: UnboundedSender<Request>,
     budget: Arc<Budget<Request>>,
@@ -148,7 +149,8 @@ impl NodeShared {
         machine == 0 || machine <= self.status.upgrade(|upgrade| upgrade.agreed.machine)
     }
 
-    /// Waits until the members have agreed on version `machine` of the state machine. Fails if no agreement is expected soon.
+    /// Waits until the members have agreed on version `machine` of the state machine. Fails if no
+    /// agreement is expected soon.
     pub(crate) async fn wait_until_agreed(&self, machine: u32) -> Result<(), Error> {
         let mut status = self.status.watch();
         let mut allowed = None;
@@ -160,13 +162,14 @@ impl NodeShared {
         allowed.unwrap_or_else(|| Err(self.stopped()))
     }
 
-    /// Returns the bytes of the budget that a payload of `bytes` takes. An oversized request takes the whole budget instead of waiting
-    /// forever.
+    /// Returns the bytes of the budget that a payload of `bytes` takes. An oversized request takes
+    /// the whole budget instead of waiting forever.
     pub(crate) fn cost_of(&self, bytes: usize) -> usize {
         (bytes + REQUEST_OVERHEAD_BYTES).min(self.request_bytes_max)
     }
 
-    /// Sends a request that takes `bytes` of the budget. Fails with [`Error::Busy`] if capacity is lacking or another request waits.
+    /// Sends a request that takes `bytes` of the budget. Fails with [`Error::Busy`] if capacity is
+    /// lacking or another request waits.
     pub(crate) fn try_submit(&self, bytes: usize, request: Request) -> Result<(), Error> {
         if self.budget.try_take(bytes) {
             self.send(request)
@@ -180,7 +183,8 @@ impl NodeShared {
         }
     }
 
-    /// Sends a request as soon as the budget has capacity. Returns a token if the request waits. Dropping the token cancels the request.
+    /// Sends a request as soon as the budget has capacity. Returns a token if the request waits.
+    /// Dropping the token cancels the request.
     pub(crate) fn submit_or_wait(
         &self,
         bytes: usize,
@@ -215,7 +219,8 @@ impl NodeShared {
         }
     }
 
-    /// Waits until the node has published its stop cause, and returns the error. Use it after the node has dropped a request.
+    /// Waits until the node has published its stop cause, and returns the error. Use it after the
+    /// node has dropped a request.
     pub(crate) async fn wait_until_stopped(&self) -> Error {
         let mut status = self.status.watch();
         let _ = status.wait_for(|status| status.stopped.is_some()).await;

@@ -10,9 +10,11 @@ pub(crate) struct StatusDetails {
     pub(crate) engine_priority: u8,
 }
 
-/// Receivers of a node's [`Status`] and [`StatusDetails`]. New details are followed by a new status, so handles watch only the status.
+/// Receivers of a node's [`Status`] and [`StatusDetails`]. New details are followed by a new
+/// status, so handles watch only the status.
 ///
-/// The two channels have separate locks, because a watcher may ask for the details while it borrows the status.
+/// The two channels have separate locks, because a watcher may ask for the details while it borrows
+/// the status.
 pub(crate) struct SharedStatus {
     status: watch::Receiver<Status>,
     details: watch::Receiver<StatusDetails>,

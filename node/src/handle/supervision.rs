@@ -1,4 +1,5 @@
-//! The methods of [`Node`] through which a companion task, such as a listener, reports warnings and failures.
+//! The methods of [`Node`] through which a companion task, such as a listener, reports warnings and
+//! failures.
 
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
@@ -11,21 +12,23 @@ use crate::handle::Node;
 use crate::handle::request::Request;
 
 impl<S: StateMachine, D> Node<S, D> {
-    /// Logs a warning for operators, and adds it to [`Status::notes`](crate::Status::notes). It is meant for tasks that run beside the
-    /// node.
+    /// Logs a warning for operators, and adds it to [`Status::notes`](crate::Status::notes). It is
+    /// meant for tasks that run beside the node.
     pub fn warn(&self, warning: impl Into<String>) {
         // A stopped node needs no warning.
         let _ = self.shared().send(Request::Warn(warning.into()));
     }
 
-    /// Stops the node at once, because a task that it depends on has failed. All pending requests fail.
-    /// [`Status::stopped`](crate::Status::stopped) reports `cause`, unless the node has already stopped.
+    /// Stops the node at once, because a task that it depends on has failed. All pending requests
+    /// fail. [`Status::stopped`](crate::Status::stopped) reports `cause`, unless the node has
+    /// already stopped.
     pub fn fail(&self, cause: String) {
         let _ = self.shared().send(Request::Fail(cause));
     }
 
-    /// Runs a task that the service depends on. If the task panics, the node [fails](Self::fail) with the name `part` and the panic
-    /// message, so that the process can be restarted. The future keeps the node running, like a clone of the handle.
+    /// Runs a task that the service depends on. If the task panics, the node [fails](Self::fail)
+    /// with the name `part` and the panic message, so that the process can be restarted. The future
+    /// keeps the node running, like a clone of the handle.
     ///
     /// ```no_run
     /// # fn start<S: consensus_api::StateMachine>(node: quorate_node::Node<S>, send_mails: impl Future<Output = ()> + Send + 'static) {

@@ -1,4 +1,5 @@
-//! [`ProposalTicket`] and [`ReadTicket`]: the response channel and the budget permit of a pending request.
+//! [`ProposalTicket`] and [`ReadTicket`]: the response channel and the budget permit of a pending
+//! request.
 //!
 //! The tickets do not name the state machine's types, so that the driver is compiled once.
 
@@ -18,7 +19,8 @@ const KEEP_PANICKED: &str = "the caller's `keep` function panicked";
 /// The result of a write: its log index and its response.
 pub(crate) type WriteResult<A> = Result<(Index, A), Error>;
 
-/// The response channel of one or more commands, and the permit that they hold until their entry is applied.
+/// The response channel of one or more commands, and the permit that they hold until their entry is
+/// applied.
 pub(crate) struct ProposalTicket {
     pub(crate) waiter: Waiter,
     pub(crate) permit: Permit,
@@ -61,15 +63,16 @@ impl SessionWaiter {
 }
 
 impl ProposalTicket {
-    /// Delivers a response. The write has taken effect even if the client has stopped waiting. Returns the ticket if it expects more
-    /// responses.
+    /// Delivers a response. The write has taken effect even if the client has stopped waiting.
+    /// Returns the ticket if it expects more responses.
     pub(crate) fn respond(self, index: Index, reply: AnyReply<'_>) -> Option<Self> {
         let Self {
             waiter,
             permit,
             deadline,
         } = self;
-        // The waiter and the entry kind are chosen together, so the reply always has the matching kind.
+        // The waiter and the entry kind are chosen together, so the reply always has the matching
+        // kind.
         match (waiter, reply) {
             (Waiter::Commands(sender), Reply::Answer(response)) => {
                 let sender = sender.respond(index, response)?;

@@ -1,6 +1,8 @@
-//! The encoding of a *bundle*: a transport frame that holds the frames of many groups, and the signals between their hosts.
+//! The encoding of a *bundle*: a transport frame that holds the frames of many groups, and the
+//! signals between their hosts.
 //!
-//! With bundles, any transport can carry groups, and many small messages cost a single frame. The frames of group 0 are not bundled.
+//! With bundles, any transport can carry groups, and many small messages cost a single frame. The
+//! frames of group 0 are not bundled.
 
 use bytes::{Buf, Bytes, BytesMut};
 use consensus_api::internal::{Encoding, Flag, Variants};

@@ -13,11 +13,13 @@ use crate::host::group_transport::GroupRegistration;
 use crate::host::mailbox::Mailbox;
 
 impl<D, E> Host<D, E> {
-    /// Returns a transport to the channels with the same number on the other hosts, over this host's connections. It is meant for layers
-    /// above the groups, such as a router. No group on any host may use the number.
+    /// Returns a transport to the channels with the same number on the other hosts, over this
+    /// host's connections. It is meant for layers above the groups, such as a router. No group on
+    /// any host may use the number.
     ///
     /// # Errors
-    /// [`StartError::Group`] if the number is 0 or is in use on this host, or if the host has stopped.
+    /// [`StartError::Group`] if the number is 0 or is in use on this host, or if the host has
+    /// stopped.
     pub fn channel(&self, number: impl Into<GroupId>) -> Result<HostChannel, StartError> {
         let group = number.into();
         if group == GroupId::ZERO {
@@ -32,8 +34,9 @@ impl<D, E> Host<D, E> {
     }
 }
 
-/// A transport between hosts that belongs to no group. See [`Host::channel`]. It needs no [`attach`](Transport::attach), and may lose
-/// frames like any transport. It keeps the host running, unless the host is shut down.
+/// A transport between hosts that belongs to no group. See [`Host::channel`]. It needs no
+/// [`attach`](Transport::attach), and may lose frames like any transport. It keeps the host
+/// running, unless the host is shut down.
 pub struct HostChannel(GroupRegistration);
 
 impl Transport for HostChannel {

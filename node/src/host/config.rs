@@ -3,29 +3,32 @@
 use consensus_api::options;
 
 options! {
-    /// The options of a [`Host`](crate::Host), which apply to all its groups together. Each group also has a
-    /// [`NodeConfig`](crate::NodeConfig).
+    /// The options of a [`Host`](crate::Host), which apply to all its groups together. Each group
+    /// also has a [`NodeConfig`](crate::NodeConfig).
     ///
     /// ```
     /// let config = quorate_node::HostConfig::default().cache_bytes_max(1 << 30);
     /// ```
     #[derive(Clone, Copy, Debug)]
     pub struct HostConfig {
-        /// Whether idle groups quiesce. A quiescent group sends no heartbeats and frees its buffers, and 1 host heartbeat replaces the
-        /// heartbeats of all such groups. With `false`, this host sends no host heartbeats and ignores those that it receives. Quiescence
-        /// is also off if `election_timeout_min` is below 4 heartbeats.
+        /// Whether idle groups quiesce. A quiescent group sends no heartbeats and frees its
+        /// buffers, and 1 host heartbeat replaces the heartbeats of all such groups. With `false`,
+        /// this host sends no host heartbeats and ignores those that it receives. Quiescence is
+        /// also off if `election_timeout_min` is below 4 heartbeats.
         rests: bool = [true] in [any],
         /// Idle time after which a group quiesces, in heartbeats.
         rest_after_heartbeats: u32 = [10] in [2 ..= 10000],
-        /// Maximum bytes of requests in flight in all groups together. Further requests wait. Each group also has its own limit.
+        /// Maximum bytes of requests in flight in all groups together. Further requests wait. Each
+        /// group also has its own limit.
         request_bytes_max: usize = [256 MiB] in [1 KiB ..= 64 GiB],
-        /// Total size in bytes of the entry caches. The groups that are not quiescent get equal parts, up to their own limits.
+        /// Total size in bytes of the entry caches. The groups that are not quiescent get equal
+        /// parts, up to their own limits.
         cache_bytes_max: usize = [256 MiB] in [0 ..= 64 GiB],
-        /// Maximum bytes of entries that were passed to the state machines and are not applied yet. The groups that are not quiescent get
-        /// equal parts, and at least 1 entry each.
+        /// Maximum bytes of entries that were passed to the state machines and are not applied yet.
+        /// The groups that are not quiescent get equal parts, and at least 1 entry each.
         apply_bytes_max: usize = [128 MiB] in [1 ..= 64 GiB],
-        /// Number of threads for the state machines that do not run on their group's task. 0 means 1 per processor. More threads are added
-        /// while all of them are blocked.
+        /// Number of threads for the state machines that do not run on their group's task. 0 means
+        /// 1 per processor. More threads are added while all of them are blocked.
         threads: usize = [0] in [0 ..= 1024],
     }
     ignored { paces: bool = true, }
@@ -38,7 +41,8 @@ impl HostConfig {
         self.rests(is_enabled)
     }
 
-    /// Sets [`rest_after_heartbeats`](Self#structfield.rest_after_heartbeats): the idle time after which a group quiesces.
+    /// Sets [`rest_after_heartbeats`](Self#structfield.rest_after_heartbeats): the idle time after
+    /// which a group quiesces.
     #[must_use]
     pub fn quiesce_after_heartbeats(self, heartbeats: u32) -> Self {
         self.rest_after_heartbeats(heartbeats)

@@ -9,7 +9,8 @@ use replica::NodeConfig;
 
 use crate::host::group_transport::GroupRegistration;
 
-/// Number of distinct values of each kind that stay interned. A further value replaces the most recent value.
+/// Number of distinct values of each kind that stay interned. A further value replaces the most
+/// recent value.
 const INTERNED_MAX: usize = 64;
 
 /// The resources that a host passes to the builder of a group's node.

@@ -18,8 +18,8 @@ use crate::host::link::GROUPS_MAX;
 use crate::host::mailbox::Mailbox;
 use crate::host::shared::HostShared;
 
-/// The transport of a group. Group 0 uses the host's transport directly, like a plain node, and manages the peer addresses. Other groups
-/// send bundles.
+/// The transport of a group. Group 0 uses the host's transport directly, like a plain node, and
+/// manages the peer addresses. Other groups send bundles.
 #[derive(Clone)]
 pub(crate) struct GroupTransport {
     pub(crate) shared: Arc<HostShared>,
@@ -29,8 +29,8 @@ pub(crate) struct GroupTransport {
     pub(crate) is_detached: bool,
 }
 
-/// The reservation of a group ID on a host. While it exists, the group's frames go to its mailbox, and no other replica of the group can
-/// start.
+/// The reservation of a group ID on a host. While it exists, the group's frames go to its mailbox,
+/// and no other replica of the group can start.
 pub(crate) struct GroupRegistration {
     pub(crate) transport: GroupTransport,
 }
@@ -145,7 +145,8 @@ impl Transport for GroupTransport {
             .saturating_sub(overhead)
     }
 
-    /// Sets a peer's address. An address from a group other than 0 may be stale, so it is only a suggestion if the peer has an address.
+    /// Sets a peer's address. An address from a group other than 0 may be stale, so it is only a
+    /// suggestion if the peer has an address.
     fn set_address(&self, node: NodeId, address: &str) {
         if let Some(peer) = lock(&self.shared.peers)
             .by_node
@@ -182,7 +183,8 @@ impl Transport for GroupTransport {
         self.if_group_zero(|transport| transport.advertised_address())
     }
 
-    /// Removes a peer, if this is group 0. If other groups use the peer, the host's task removes it once they have stopped using it.
+    /// Removes a peer, if this is group 0. If other groups use the peer, the host's task removes it
+    /// once they have stopped using it.
     fn forget(&self, node: NodeId) {
         if self.group == GroupId::ZERO {
             match lock(&self.shared.peers).by_node.get_mut(&node) {

@@ -40,7 +40,8 @@ impl HostState {
         lock(&self.warnings).texts().to_vec()
     }
 
-    /// Returns `Ready` once the host can end. Registers the task's waker for outgoing frames, and for events that may end the host.
+    /// Returns `Ready` once the host can end. Registers the task's waker for outgoing frames, and
+    /// for events that may end the host.
     pub(crate) fn poll_end(&self, cx: &Context<'_>) -> Poll<()> {
         let shared = &self.shared;
         lock(&shared.peers)
@@ -60,7 +61,8 @@ impl HostState {
         Poll::Ready(())
     }
 
-    /// Marks the host as stopped. No group can start afterwards, and the host's task stops the running groups.
+    /// Marks the host as stopped. No group can start afterwards, and the host's task stops the
+    /// running groups.
     pub(crate) fn stop(&self, cause: StopCause) {
         // Hold the lock, so that a group which starts concurrently is either rejected or stopped.
         let mailboxes = lock(&self.shared.mailboxes);

@@ -1,12 +1,13 @@
 //! [`HostedGroup`]: connects a replica with its host, and decides when the replica quiesces.
 //!
-//! * A **leader** quiesces after it has been idle for a while. It stays quiescent while it is idle and the hosts of a quorum echo host
-//!   heartbeats. It sends a quiescence record to the hosts of all members, reachable or not.
-//! * A **follower** is quiescent while it is idle, its state matches the quiescence record, and host heartbeats confirm that record. If its
-//!   state does not match, it asks the leader to wake.
+//! * A **leader** quiesces after it has been idle for a while. It stays quiescent while it is idle
+//!   and the hosts of a quorum echo host heartbeats. It sends a quiescence record to the hosts of
+//!   all members, reachable or not.
+//! * A **follower** is quiescent while it is idle, its state matches the quiescence record, and
+//!   host heartbeats confirm that record. If its state does not match, it asks the leader to wake.
 //!
-//! Safety does not depend on quiescence. A quiescent replica merely gets no ticks, as if its process were paused, and host heartbeats only
-//! delay elections.
+//! Safety does not depend on quiescence. A quiescent replica merely gets no ticks, as if its
+//! process were paused, and host heartbeats only delay elections.
 
 mod records;
 
@@ -46,7 +47,8 @@ pub(crate) struct HostedGroup {
     leads: bool,
     /// Whether the host's counters include this replica as quiescent.
     is_quiescent: bool,
-    /// Whether this replica is the group's preferred first candidate, and has not started its election yet.
+    /// Whether this replica is the group's preferred first candidate, and has not started its
+    /// election yet.
     is_first_candidate: bool,
 }
 
@@ -68,7 +70,8 @@ impl HostedGroup {
         let group = registration.transport.group;
         let me = shared.settings.node;
         let members = replica.engine().membership();
-        // The first candidate rotates with the group ID, so that each host leads about the same number of groups.
+        // The first candidate rotates with the group ID, so that each host leads about the same
+        // number of groups.
         let first = members
             .voters()
             .get(group.0 as usize % members.voters().len().max(1));
@@ -114,13 +117,14 @@ impl HostedGroup {
         &self.shared().pools
     }
 
-    /// Returns the time at which the group needs another round, apart from the replica's own deadline.
+    /// Returns the time at which the group needs another round, apart from the replica's own
+    /// deadline.
     pub(crate) const fn deadline(&self) -> Time {
         self.wake_at
     }
 
-    /// Passes the host's notices, host heartbeats and memory limits to the replica. Call it before the events of a round. Returns whether
-    /// the replica has to shut down.
+    /// Passes the host's notices, host heartbeats and memory limits to the replica. Call it before
+    /// the events of a round. Returns whether the replica has to shut down.
     pub(crate) fn before_events<E: Engine, P, R>(
         &mut self,
         replica: &mut Replica<E, P, R>,
@@ -167,7 +171,8 @@ impl HostedGroup {
         notices.has(Notices::STOP)
     }
 
-    /// Quiesces or wakes the replica. Call it before the replica advances, so that it gets the ticks that are due, and again afterwards.
+    /// Quiesces or wakes the replica. Call it before the replica advances, so that it gets the
+    /// ticks that are due, and again afterwards.
     pub(crate) fn review<E: Engine, P, R>(
         &mut self,
         replica: &mut Replica<E, P, R>,
@@ -221,7 +226,8 @@ impl HostedGroup {
         self.set_quiescent(quiesces.then_some(engine_status.generation));
     }
 
-    /// Records in the mailbox and in the host's counters that the replica is quiescent in `generation`, or awake for `None`.
+    /// Records in the mailbox and in the host's counters that the replica is quiescent in
+    /// `generation`, or awake for `None`.
     fn set_quiescent(&mut self, generation: Option<Generation>) {
         if self.is_quiescent || generation.is_some() {
             self.registration
@@ -235,7 +241,8 @@ impl HostedGroup {
         }
     }
 
-    /// Returns whether the records of all members' hosts are confirmed. If so, this host knows of any quiescent leader.
+    /// Returns whether the records of all members' hosts are confirmed. If so, this host knows of
+    /// any quiescent leader.
     fn are_all_confirmed(&self, members: &Membership) -> bool {
         let HostShared {
             settings, peers, ..
@@ -276,7 +283,8 @@ impl HostedGroup {
         self.registration.transport.mailbox.shrink();
     }
 
-    /// Withdraws the quiescence record and updates the host's counters, once the replica has stopped. Closing the node may take longer.
+    /// Withdraws the quiescence record and updates the host's counters, once the replica has
+    /// stopped. Closing the node may take longer.
     pub(crate) fn end(&mut self) {
         self.withdraw();
         self.set_quiescent(None);

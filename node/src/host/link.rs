@@ -1,9 +1,11 @@
 //! [`Link`]: the protocol by which 2 hosts track the quiescent groups between them. It is pure: it has no clock and no I/O.
 //!
-//! The leader's host is the source of truth. It keeps a [`QuiescenceRecord`] for each quiescent group that it leads, and sends every change
-//! to the other host. Each *host heartbeat* carries a digest of these records. If the digest matches the receiver's copy, the host
-//! heartbeat *confirms* all groups in the copy, and replaces their own heartbeats. If the digests differ, the receiver requests a *full
-//! resync* of the records. So the copy is correct again within a few host heartbeats after any loss, delay, duplication or restart.
+//! The leader's host is the source of truth. It keeps a [`QuiescenceRecord`] for each quiescent
+//! group that it leads, and sends every change to the other host. Each *host heartbeat* carries a
+//! digest of these records. If the digest matches the receiver's copy, the host heartbeat
+//! *confirms* all groups in the copy, and replaces their own heartbeats. If the digests differ, the
+//! receiver requests a *full resync* of the records. So the copy is correct again within a few host
+//! heartbeats after any loss, delay, duplication or restart.
 
 #[cfg(test)]
 mod tests;
@@ -25,17 +27,19 @@ pub(crate) struct QuiescenceRecord {
     pub(crate) commit: Index,
     /// The digest of the leader's command schema and version.
     pub(crate) program: u32,
-    /// The leader's last heartbeat for this member. A restarted member learns the leader and the commit index from it, without waking the
-    /// group.
+    /// The leader's last heartbeat for this member. A restarted member learns the leader and the
+    /// commit index from it, without waking the group.
     pub(crate) heartbeat: Bytes,
 }
 
 /// The periodic message between 2 hosts that replaces the heartbeats of their quiescent groups.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct HostHeartbeat {
-    /// The sequence number. It starts at a random value, so that an echo for an earlier incarnation is not mistaken for a current echo.
+    /// The sequence number. It starts at a random value, so that an echo for an earlier incarnation
+    /// is not mistaken for a current echo.
     pub(crate) number: u64,
-    /// The sequence number of the last host heartbeat that the sender has received from the receiver.
+    /// The sequence number of the last host heartbeat that the sender has received from the
+    /// receiver.
     pub(crate) echo: u64,
     /// The digest of the sender's quiescence records.
     pub(crate) digest: u64,
@@ -93,7 +97,8 @@ pub(crate) struct Link {
     led: RecordSet,
     /// The copy of the peer's records.
     followed: RecordSet,
-    /// During a full resync: the groups in `followed` that the resync has not included yet, in descending order.
+    /// During a full resync: the groups in `followed` that the resync has not included yet, in
+    /// descending order.
     not_resynced: Option<Vec<GroupId>>,
     /// The sequence number of the last host heartbeat that was sent.
     sent: u64,
@@ -103,13 +108,14 @@ pub(crate) struct Link {
     first_after_resync: u64,
     /// The sequence number of the last host heartbeat that was received.
     received: u64,
-    /// Number of consecutive host heartbeats whose digest did not match. A single mismatch may come from a heartbeat that overtook a
-    /// change.
+    /// Number of consecutive host heartbeats whose digest did not match. A single mismatch may come
+    /// from a heartbeat that overtook a change.
     mismatches: u8,
     received_at: Time,
     pub(crate) confirmed_at: Time,
     pub(crate) state: LinkState,
-    /// The time at which an echo last showed that host heartbeats pass in both directions. `None` once that has timed out.
+    /// The time at which an echo last showed that host heartbeats pass in both directions. `None`
+    /// once that has timed out.
     pub(crate) echoed_at: Option<Time>,
     /// Whether the peer's process has ended since its last host heartbeat.
     pub(crate) is_down: bool,
@@ -182,7 +188,8 @@ impl Link {
         Signal::Quiesce(group, record)
     }
 
-    /// Removes the record of a group that this host leads. Returns the signal for the peer, if the record existed.
+    /// Removes the record of a group that this host leads. Returns the signal for the peer, if the
+    /// record existed.
     pub(crate) fn withdraw(&mut self, group: GroupId) -> Option<Signal> {
         self.led.remove(group).then_some(Signal::Awake(group))
     }
@@ -210,8 +217,8 @@ impl Link {
         match signal {
             Signal::HostHeartbeat(heartbeat) => self.handle_heartbeat(now, heartbeat, out),
             Signal::Quiesce(group, record) => {
-                // A full resync is in ascending order. A record that interleaves with it may be dropped, which the next host heartbeat
-                // detects.
+                // A full resync is in ascending order. A record that interleaves with it may be
+                // dropped, which the next host heartbeat detects.
                 while let Some(passed) = self
                     .not_resynced
                     .as_mut()
@@ -268,7 +275,8 @@ impl Link {
         if self.echoed < heartbeat.echo && heartbeat.echo <= self.sent {
             (self.echoed, self.echoed_at) = (heartbeat.echo, Some(now));
         }
-        // Ignore a request that was sent before the last full resync could arrive, because that resync serves it.
+        // Ignore a request that was sent before the last full resync could arrive, because that
+        // resync serves it.
         let resyncs = heartbeat.wants_resync
             && (self.first_after_resync..=self.sent).contains(&heartbeat.echo);
         if resyncs {
@@ -286,7 +294,8 @@ impl Link {
             );
             self.first_after_resync = self.sent + 1;
         }
-        // Respond at once, so that a host which has just started does not wait for the next interval.
+        // Respond at once, so that a host which has just started does not wait for the next
+        // interval.
         if resyncs || had_timed_out {
             out.push(LinkAction::Send(self.next_heartbeat()));
         }

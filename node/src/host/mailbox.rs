@@ -9,16 +9,19 @@ use bytes::Bytes;
 use consensus_api::internal::lock;
 use consensus_api::{Generation, GroupId, NodeId, Time, TransportEvent};
 
-/// Maximum bytes of frames in a mailbox. Further frames are dropped, so a stalled group does not block other groups.
+/// Maximum bytes of frames in a mailbox. Further frames are dropped, so a stalled group does not
+/// block other groups.
 const BYTES_MAX: usize = 64 << 20;
 /// Maximum bytes of frames in all mailboxes of a host.
 const ALL_BYTES_MAX: usize = 512 << 20;
 /// Bytes that a mailbox accepts even if the host's limit is reached.
 const BYTES_MIN: usize = 4 << 10;
-/// Queue length from which frame heads are copied. An uncopied head keeps its whole bundle in memory, which no limit counts.
+/// Queue length from which frame heads are copied. An uncopied head keeps its whole bundle in
+/// memory, which no limit counts.
 const SLICES_MAX: usize = 8;
 
-/// The mailboxes of a host. A hash map has better locality than a tree, whose nodes would lie in different pages.
+/// The mailboxes of a host. A hash map has better locality than a tree, whose nodes would lie in
+/// different pages.
 pub(crate) type Mailboxes = HashMap<GroupId, Arc<Mailbox>>;
 
 /// Returns the mailboxes in ascending group order. A simulation needs the same order in every run.
@@ -65,7 +68,8 @@ struct MailboxState {
     waker: Option<Waker>,
     /// Whether the receiver has been woken since it last found the queue empty.
     is_woken: bool,
-    /// The leader that has removed the group's quiescence record, and the time at which that leader was last confirmed.
+    /// The leader that has removed the group's quiescence record, and the time at which that leader
+    /// was last confirmed.
     removed_record: Option<(NodeId, Time)>,
     /// The generation in which the replica is quiescent.
     quiescent: Option<Generation>,
@@ -83,8 +87,9 @@ fn cost(arrival: &TransportEvent) -> usize {
 }
 
 impl Mailbox {
-    /// Queues a transport event, unless the limits are exceeded. Drops connection events for a quiescent replica, which has nothing in
-    /// flight. `all_bytes` counts the bytes in all mailboxes of the host.
+    /// Queues a transport event, unless the limits are exceeded. Drops connection events for a
+    /// quiescent replica, which has nothing in flight. `all_bytes` counts the bytes in all
+    /// mailboxes of the host.
     pub(crate) fn deliver(&self, mut arrival: TransportEvent, all_bytes: &AtomicUsize) {
         let mut state = lock(&self.state);
         let bytes = cost(&arrival);

@@ -38,13 +38,15 @@ use crate::host::host_state::HostState;
 use crate::host::mailbox::{Mailbox, Notices};
 use crate::host::shared::HostShared;
 
-/// A process that is a member of many groups. [`Host::builder`] starts a host, and [`group`](Self::group) starts its replicas.
+/// A process that is a member of many groups. [`Host::builder`] starts a host, and
+/// [`group`](Self::group) starts its replicas.
 ///
-/// Each replica is a full [`Node`](crate::Node). The replicas share the host's connections, log syncs, threads and budgets. An idle group
-/// quiesces: it sends no messages, and frees its buffers. `E` is the engine of all groups. `D` is the second type parameter of their nodes.
+/// Each replica is a full [`Node`](crate::Node). The replicas share the host's connections, log
+/// syncs, threads and budgets. An idle group quiesces: it sends no messages, and frees its buffers.
+/// `E` is the engine of all groups. `D` is the second type parameter of their nodes.
 ///
-/// A clone is another handle to the same host. The host ends at [`shutdown`](Self::shutdown), or once all its handles are dropped and all
-/// its groups have stopped.
+/// A clone is another handle to the same host. The host ends at [`shutdown`](Self::shutdown), or
+/// once all its handles are dropped and all its groups have stopped.
 pub struct Host<D = (), E = D> {
     pub(crate) inner: Arc<HostInner>,
     pub(crate) engines: PhantomData<fn() -> (D, E)>,
@@ -82,7 +84,8 @@ pub struct HostStatus {
     pub resting: usize,
     /// The transport's connections to the other hosts.
     pub connections: Vec<PeerConnection>,
-    /// Warnings about the storage and the transport, with the newest last. Each group also has its own warnings.
+    /// Warnings about the storage and the transport, with the newest last. Each group also has its
+    /// own warnings.
     pub notes: Vec<String>,
     /// The cause of the host's stop. It is set as soon as the host begins to stop.
     pub stopped: Option<Arc<str>>,
@@ -118,12 +121,14 @@ impl<D, E> Host<D, E> {
         self.shared().clock.clone()
     }
 
-    /// Returns the options that groups get by default: see [`HostBuilder::group_config`](crate::HostBuilder::group_config).
+    /// Returns the options that groups get by default: see
+    /// [`HostBuilder::group_config`](crate::HostBuilder::group_config).
     pub fn group_config(&self) -> &NodeConfig {
         &self.inner.group_config
     }
 
-    /// Returns the groups that have a log on this host, running or not, in ascending order. Start these groups after a restart.
+    /// Returns the groups that have a log on this host, running or not, in ascending order. Start
+    /// these groups after a restart.
     pub fn groups(&self) -> Vec<GroupId> {
         lock(&self.inner.state.storage)
             .as_ref()
@@ -131,9 +136,10 @@ impl<D, E> Host<D, E> {
             .unwrap_or_default()
     }
 
-    /// Returns whether the log of `group` has, or has had, an entry. The group must be among [`groups`](Self::groups), and must not be running.
-    /// A replica that is started with
-    /// [`join`](crate::GroupBuilder::join) on a log without entries can no longer bootstrap its group.
+    /// Returns whether the log of `group` has, or has had, an entry. The group must be among
+    /// [`groups`](Self::groups), and must not be running. A replica that is started with
+    /// [`join`](crate::GroupBuilder::join) on a log without entries can no longer bootstrap its
+    /// group.
     ///
     /// # Errors
     /// [`StartError`] if the group is running, or if the storage has failed.
@@ -170,15 +176,16 @@ impl<D, E> Host<D, E> {
         }
     }
 
-    /// Returns the generation in which the replica of `group` is quiescent, which also identifies the leader. Returns `None` if the replica
-    /// is awake or does not run on this host.
+    /// Returns the generation in which the replica of `group` is quiescent, which also identifies
+    /// the leader. Returns `None` if the replica is awake or does not run on this host.
     pub fn resting(&self, group: impl Into<GroupId>) -> Option<Generation> {
         lock(&self.shared().mailboxes)
             .get(&group.into())?
             .quiescent()
     }
 
-    /// Sets the address of a host that is new or has moved. If group 0 runs on this host, its membership sets the addresses of its members.
+    /// Sets the address of a host that is new or has moved. If group 0 runs on this host, its
+    /// membership sets the addresses of its members.
     ///
     /// # Errors
     /// [`Error::Refused`] if the address is invalid for the transport.
@@ -195,13 +202,15 @@ impl<D, E> Host<D, E> {
             })
     }
 
-    /// Stops the replica of `group` if it runs, and permanently deletes its log and its snapshots on this host.
-    /// [Remove](crate::Node::remove) the member from its group first, unless the whole group is being deleted. A replica that is started
-    /// here afterwards has a new log, which the other members reject until it is added again.
+    /// Stops the replica of `group` if it runs, and permanently deletes its log and its snapshots
+    /// on this host. [Remove](crate::Node::remove) the member from its group first, unless the
+    /// whole group is being deleted. A replica that is started here afterwards has a new log, which
+    /// the other members reject until it is added again.
     ///
     /// # Errors
-    /// [`Error::Refused`] for group 0, whose log is deleted only with the storage, and for the number of a channel. [`Error::Stopped`] if
-    /// the host has stopped. [`Error::OutcomeUnknown`] if the storage fails meanwhile.
+    /// [`Error::Refused`] for group 0, whose log is deleted only with the storage, and for the
+    /// number of a channel. [`Error::Stopped`] if the host has stopped. [`Error::OutcomeUnknown`]
+    /// if the storage fails meanwhile.
     pub async fn remove(&self, group: impl Into<GroupId>) -> Result<(), Error> {
         let group = group.into();
         let shared = self.shared();
@@ -243,8 +252,8 @@ impl<D, E> Host<D, E> {
         })
     }
 
-    /// Shuts down all groups like [`Node::shutdown`](crate::Node::shutdown), and closes the transport and the storage. Afterwards the data
-    /// directory can be opened again.
+    /// Shuts down all groups like [`Node::shutdown`](crate::Node::shutdown), and closes the
+    /// transport and the storage. Afterwards the data directory can be opened again.
     pub async fn shutdown(&self) {
         self.inner.state.stop(StopCause::ShutDown);
         self.ended().await;

@@ -53,7 +53,8 @@ impl Outbox {
         }
     }
 
-    /// Returns an empty outbox for the same peer, whose frames count towards the limits of this outbox. See [`append`](Self::append).
+    /// Returns an empty outbox for the same peer, whose frames count towards the limits of this
+    /// outbox. See [`append`](Self::append).
     pub(crate) fn child(&self) -> Self {
         Self {
             lanes: Default::default(),
@@ -62,7 +63,8 @@ impl Outbox {
         }
     }
 
-    /// Moves the frames of `child` behind the frames and signals of this outbox. Returns whether there were any.
+    /// Moves the frames of `child` behind the frames and signals of this outbox. Returns whether
+    /// there were any.
     pub(crate) fn append(&mut self, child: &mut Self) -> bool {
         let mut has_moved = false;
         for lane in LANES {
@@ -79,7 +81,8 @@ impl Outbox {
         self.backlog.is_unreachable.store(is_unreachable, Relaxed);
     }
 
-    /// Returns the open bundle of `lane`. Starts a new bundle first if `bytes` more would exceed the size of a bundle.
+    /// Returns the open bundle of `lane`. Starts a new bundle first if `bytes` more would exceed
+    /// the size of a bundle.
     fn open_bundle(&mut self, lane: Lane, bytes: usize) -> &mut BytesMut {
         if self.lanes[lane as usize].open.len() + bytes > self.bundle_bytes_max {
             self.close(lane, Bytes::new());
@@ -130,7 +133,8 @@ impl Outbox {
         Ok(())
     }
 
-    /// Queues a signal. If the lane is full the signal is dropped, which later host heartbeats detect.
+    /// Queues a signal. If the lane is full the signal is dropped, which later host heartbeats
+    /// detect.
     pub(crate) fn signal(&mut self, signal: &Signal) {
         // The limit is large enough for a full resync of all groups.
         if self.backlog.bytes[Lane::Control as usize].load(Relaxed) < 4 * LANE_BYTES_MAX {
@@ -138,7 +142,8 @@ impl Outbox {
         }
     }
 
-    /// Passes the bundles to the transport. Returns whether bundles remain because the transport's queue is full.
+    /// Passes the bundles to the transport. Returns whether bundles remain because the transport's
+    /// queue is full.
     pub(crate) fn flush(
         &mut self,
         mut send: impl FnMut(Lane, Frame) -> Result<(), SendError>,

@@ -1,13 +1,15 @@
 //! [`Scheduler`]: runs the replicas of a host on a few tokio tasks, its *workers*.
 //!
-//! Each worker has a FIFO queue of ready replicas. In a *round*, a worker polls the replicas that are ready when the round begins, once
-//! each. Their frames and log writes accumulate meanwhile. The host's task is woken [after the round](after_round), and so sends once and
-//! syncs once for all of them.
+//! Each worker has a FIFO queue of ready replicas. In a *round*, a worker polls the replicas that
+//! are ready when the round begins, once each. Their frames and log writes accumulate meanwhile.
+//! The host's task is woken [after the round](after_round), and so sends once and syncs once for
+//! all of them.
 //!
-//! * **No lost wake-up.** A worker registers its waker before it looks at the queues for the last time. A replica is queued before an
-//!   idle worker is looked for.
-//! * **No starvation.** A round serves the worker's own queue and one other queue, in rotation. A worker takes one replica at a time. So a
-//!   replica that blocks its worker holds no other replica, as long as another worker exists.
+//! * **No lost wake-up.** A worker registers its waker before it looks at the queues for the last
+//!   time. A replica is queued before an idle worker is looked for.
+//! * **No starvation.** A round serves the worker's own queue and one other queue, in rotation. A
+//!   worker takes one replica at a time. So a replica that blocks its worker holds no other
+//!   replica, as long as another worker exists.
 //!
 //! The scheduler has no clock, and measures no load.
 
@@ -31,12 +33,14 @@ use tokio::task::{unconstrained, yield_now};
 
 use crate::prefetch::Region;
 
-/// Maximum number of replicas that a round takes from one queue. It bounds the time that frames and log writes wait for the round's end.
+/// Maximum number of replicas that a round takes from one queue. It bounds the time that frames and
+/// log writes wait for the round's end.
 const ROUND_JOBS_MAX: usize = 256;
 
 /// The bit of [`Job::state`] that says that the job has been woken since its last poll began.
 const WOKEN: u8 = 1;
-/// The bit of [`Job::state`] that says that a worker polls the job. It stays set once the job has ended.
+/// The bit of [`Job::state`] that says that a worker polls the job. It stays set once the job has
+/// ended.
 const RUNNING: u8 = 2;
 
 thread_local! {
@@ -47,7 +51,8 @@ thread_local! {
 /// The run queues of a host's workers, and the futures of its replicas.
 pub(crate) struct Scheduler {
     slots: Box<[Slot]>,
-    /// Number of workers whose waker is registered. It spares a busy host the search for an idle worker.
+    /// Number of workers whose waker is registered. It spares a busy host the search for an idle
+    /// worker.
     idle: AtomicUsize,
     /// Number of jobs that were queued again after their poll. Such a job wakes no worker.
     requeued: AtomicUsize,
@@ -66,7 +71,8 @@ struct Slot {
     waker: Mutex<Option<Waker>>,
 }
 
-/// The future of a replica, and the target of its waker. A job is in its queue exactly while its state is [`WOKEN`].
+/// The future of a replica, and the target of its waker. A job is in its queue exactly while its
+/// state is [`WOKEN`].
 struct Job {
     state: AtomicU8,
     /// `None` once the job has ended. Only [`Scheduler::close`] can contend for the lock.
@@ -92,7 +98,8 @@ impl Wake for Job {
 }
 
 impl Scheduler {
-    /// Returns a scheduler for `workers` workers, and at least 1. Run each of them with [`Worker::run`].
+    /// Returns a scheduler for `workers` workers, and at least 1. Run each of them with
+    /// [`Worker::run`].
     pub(crate) fn new(workers: usize) -> Arc<Self> {
         Arc::new(Self {
             slots: (0..workers.max(1)).map(|_| Slot::default()).collect(),
@@ -120,12 +127,13 @@ impl Scheduler {
 
     /// Returns the number of the worker whose queue `group` uses.
     pub(crate) fn home(&self, group: GroupId) -> usize {
-        // Leaders rotate with the group ID, so the plain remainder could give one worker all the leaders of a host.
+        // Leaders rotate with the group ID, so the plain remainder could give one worker all the
+        // leaders of a host.
         ((u64::from(group.0.wrapping_mul(0x9E37_79B9)) * self.slots.len() as u64) >> 32) as usize
     }
 
-    /// Runs `future` until it completes or panics. Drops it if the scheduler is closed, like a runtime that has shut down. `state` is the
-    /// memory that most polls of `future` use.
+    /// Runs `future` until it completes or panics. Drops it if the scheduler is closed, like a
+    /// runtime that has shut down. `state` is the memory that most polls of `future` use.
     pub(crate) fn spawn(
         self: &Arc<Self>,
         group: GroupId,
@@ -216,7 +224,8 @@ impl Scheduler {
         }
     }
 
-    /// Polls a job that was taken from its queue. A job that is woken meanwhile goes to the end of the queue.
+    /// Polls a job that was taken from its queue. A job that is woken meanwhile goes to the end of
+    /// the queue.
     fn poll(&self, job: Arc<Job>) {
         job.state.swap(RUNNING, AcqRel);
         let waker = Waker::from(job.clone());
@@ -236,8 +245,9 @@ impl Scheduler {
 
     /// Returns whether any job may be ready.
     ///
-    /// The queues are read one after another. Meanwhile a worker may requeue its job in a queue that was read, take the last job from
-    /// a later queue, and block in that job. The lock of the later queue then makes the new value of `requeued` visible.
+    /// The queues are read one after another. Meanwhile a worker may requeue its job in a queue
+    /// that was read, take the last job from a later queue, and block in that job. The lock of the
+    /// later queue then makes the new value of `requeued` visible.
     fn has_ready_job(&self) -> bool {
         let requeued = self.requeued.load(Relaxed);
         self.slots.iter().any(|slot| !lock(&slot.queue).is_empty())
@@ -245,7 +255,8 @@ impl Scheduler {
     }
 }
 
-/// A worker of a [`Scheduler`]. Dropping it closes the scheduler, so that the replicas end with their runtime.
+/// A worker of a [`Scheduler`]. Dropping it closes the scheduler, so that the replicas end with
+/// their runtime.
 pub(crate) struct Worker {
     scheduler: Arc<Scheduler>,
     number: usize,
@@ -262,7 +273,8 @@ impl Worker {
         let rounds = poll_fn(|cx| {
             is_first_poll = !is_first_poll;
             if is_first_poll {
-                // Tokio polls a woken task before the other ready tasks. Queue behind them, so that their requests and frames share the round.
+                // Tokio polls a woken task before the other ready tasks. Queue behind them, so that
+                // their requests and frames share the round.
                 self.resume();
                 cx.waker().wake_by_ref();
             } else if self.round(cx.waker()) {
@@ -275,18 +287,21 @@ impl Worker {
                 Poll::Pending
             }
         });
-        // Tokio's budget is meant for one replica. Here it would make the later replicas of a round miss their events.
+        // Tokio's budget is meant for one replica. Here it would make the later replicas of a round
+        // miss their events.
         unconstrained(rounds).await;
     }
 
-    /// Marks this worker as not idle. If it was woken for a new replica although it has a backlog, passes the wake-up on.
+    /// Marks this worker as not idle. If it was woken for a new replica although it has a backlog,
+    /// passes the wake-up on.
     fn resume(&self) {
         if self.scheduler.take_waker(self.number).is_none() && self.has_backlog {
             self.scheduler.wake_idle_worker(self.number);
         }
     }
 
-    /// Runs a round, and then registers `waker` for the next replica that becomes ready. Returns whether any replica is ready already.
+    /// Runs a round, and then registers `waker` for the next replica that becomes ready. Returns
+    /// whether any replica is ready already.
     fn round(&mut self, waker: &Waker) -> bool {
         let scheduler = &*self.scheduler;
         let slots = &self.scheduler.slots;
@@ -319,9 +334,11 @@ impl Drop for Worker {
     }
 }
 
-/// Returns a waker for `task` that takes effect at the end of the round, if it is used during a round, and otherwise at once.
+/// Returns a waker for `task` that takes effect at the end of the round, if it is used during a
+/// round, and otherwise at once.
 ///
-/// That also keeps `task` independent of a replica that blocks: tokio reserves the task that a thread has woken last for that thread.
+/// That also keeps `task` independent of a replica that blocks: tokio reserves the task that a
+/// thread has woken last for that thread.
 pub(crate) fn after_round(task: Waker) -> Waker {
     Arc::new(AfterRound(task)).into()
 }

@@ -87,12 +87,14 @@ pub(crate) struct Peers {
     random: Prng,
 }
 
-/// A host that shares a group other than 0 with this host. Other peers get no bundles, because they may be plain nodes.
+/// A host that shares a group other than 0 with this host. Other peers get no bundles, because they
+/// may be plain nodes.
 #[derive(Debug)]
 pub(crate) struct Peer {
     pub(crate) outbox: Outbox,
     pub(crate) link: Link,
-    /// Set once group 0 has removed the peer: the time since which no other group has used the peer.
+    /// Set once group 0 has removed the peer: the time since which no other group has used the
+    /// peer.
     pub(crate) unused_since: Option<Time>,
     /// Whether a group has sent to the peer since the last host heartbeat.
     pub(crate) is_used: bool,
@@ -108,7 +110,8 @@ impl Peers {
         }
     }
 
-    /// Returns a peer in order to send to it, and wakes the host's task. Creates the peer if needed, and queues its first host heartbeat.
+    /// Returns a peer in order to send to it, and wakes the host's task. Creates the peer if
+    /// needed, and queues its first host heartbeat.
     pub(crate) fn for_sending(&mut self, node: NodeId) -> &mut Peer {
         self.waker.take().into_iter().for_each(Waker::wake);
         self.by_node.entry(node).or_insert_with(|| {
@@ -135,8 +138,8 @@ impl Peers {
     }
 }
 
-/// The frames of the groups that share a worker's queue, by peer. So a send takes no lock that the whole host shares, and a group's frames
-/// keep their order whichever worker polls the group.
+/// The frames of the groups that share a worker's queue, by peer. So a send takes no lock that the
+/// whole host shares, and a group's frames keep their order whichever worker polls the group.
 #[derive(Default)]
 #[repr(align(128))]
 pub(crate) struct Staged {
@@ -157,7 +160,8 @@ impl Staged {
         }
     }
 
-    /// Drops the outbox for a peer that is being removed. Call it while [`HostShared::peers`] is locked.
+    /// Drops the outbox for a peer that is being removed. Call it while [`HostShared::peers`] is
+    /// locked.
     pub(crate) fn remove(&mut self, node: NodeId) {
         self.outboxes.remove(&node);
     }

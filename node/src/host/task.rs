@@ -26,7 +26,8 @@ use crate::timer::DriverTimer;
 const ARRIVALS_MAX: usize = 256;
 /// Interval at which bundles are offered again to a transport that is full.
 const RETRY_INTERVAL: Duration = Duration::from_micros(500);
-/// Time after which a peer that group 0 has removed is forgotten if no other group uses it, in multiples of `election_timeout_max`.
+/// Time after which a peer that group 0 has removed is forgotten if no other group uses it, in
+/// multiples of `election_timeout_max`.
 const UNUSED_TIMEOUTS: u32 = 10;
 
 /// The state of a host's task.
@@ -54,7 +55,8 @@ impl Task {
         }
     }
 
-    /// Runs the host until it ends, and then closes its transport and its storage. A panic stops all groups.
+    /// Runs the host until it ends, and then closes its transport and its storage. A panic stops
+    /// all groups.
     pub(crate) async fn run(mut self) {
         let state = self.state.clone();
         let shared = self.state.shared.clone();
@@ -153,16 +155,16 @@ impl Task {
         self.arrivals = arrivals;
     }
 
-    /// Returns whether `peer` echoes host heartbeats. If it does not, each of its frames wakes the receiving group, which then keeps
-    /// sending its own heartbeats.
+    /// Returns whether `peer` echoes host heartbeats. If it does not, each of its frames wakes the
+    /// receiving group, which then keeps sending its own heartbeats.
     fn echoes_heartbeats(&self, peer: NodeId) -> bool {
         lock(&self.state.shared.peers)
             .link(peer)
             .is_some_and(|link| link.echoed_at.is_some())
     }
 
-    /// Passes a connection event to the groups other than 0. With host heartbeats on, groups get `Connected` only after the peer's
-    /// quiescence records are confirmed.
+    /// Passes a connection event to the groups other than 0. With host heartbeats on, groups get
+    /// `Connected` only after the peer's quiescence records are confirmed.
     fn report_connection(&self, node: NodeId, arrival: &TransportEvent, mailboxes: &Mailboxes) {
         let shared = &self.state.shared;
         let mut peers = lock(&shared.peers);
@@ -183,7 +185,8 @@ impl Task {
         }
     }
 
-    /// Reports to the groups other than 0 that the process of `node` has ended. Quiescent groups learn it from the link.
+    /// Reports to the groups other than 0 that the process of `node` has ended. Quiescent groups
+    /// learn it from the link.
     fn report_down(&mut self, node: NodeId, mailboxes: &Mailboxes) {
         if let Some(peer) = lock(&self.state.shared.peers).by_node.get_mut(&node) {
             peer.link.record_down(&mut self.actions);
@@ -207,7 +210,8 @@ impl Task {
         echoes |= mutated("host/quiesces-without-host-heartbeats");
         for item in Items::of(bundle) {
             match item {
-                // Frames for a group that does not run here are dropped. Engines tolerate lost frames.
+                // Frames for a group that does not run here are dropped. Engines tolerate lost
+                // frames.
                 Ok(Item::Frame(group, frame)) => {
                     let Some(mailbox) = mailboxes.get(&group) else {
                         continue;
@@ -276,8 +280,8 @@ impl Task {
         self.actions = actions;
     }
 
-    /// Sends a host heartbeat to each peer, and removes unused peers. Also checks the links' timeouts, unless `has_backlog` says that host
-    /// heartbeats may be waiting in the transport.
+    /// Sends a host heartbeat to each peer, and removes unused peers. Also checks the links'
+    /// timeouts, unless `has_backlog` says that host heartbeats may be waiting in the transport.
     fn send_heartbeats(&mut self, now: Time, has_backlog: bool) {
         let state = self.state.clone();
         let shared = &state.shared;
@@ -316,7 +320,8 @@ impl Task {
         }
     }
 
-    /// Passes the bundles of all workers to the transport. Returns whether bundles remain, because the transport is full.
+    /// Passes the bundles of all workers to the transport. Returns whether bundles remain, because
+    /// the transport is full.
     fn flush(&self) -> bool {
         let shared = &self.state.shared;
         let mut peers = lock(&shared.peers);
@@ -334,7 +339,8 @@ impl Task {
         is_blocked == Some(true)
     }
 
-    /// Lets the storage write the submitted batches, and asks the groups that block its compaction to take a snapshot.
+    /// Lets the storage write the submitted batches, and asks the groups that block its compaction
+    /// to take a snapshot.
     fn drive_storage(&mut self, cx: &mut Context<'_>) {
         let state = self.state.clone();
         let mut overdue = Vec::new();
@@ -383,7 +389,8 @@ fn notify(group: GroupId, notices: Notices, mailboxes: &Mailboxes) {
 }
 
 impl Drop for Task {
-    /// Closes the storage even if the runtime was dropped. A remaining handle must not keep the data directory locked.
+    /// Closes the storage even if the runtime was dropped. A remaining handle must not keep the
+    /// data directory locked.
     fn drop(&mut self) {
         let shared = &self.state.shared;
         self.state.stop(StopCause::RuntimeGone);

@@ -19,7 +19,8 @@ macro_rules! counters {
             $($($series,)+)+
         }
 
-        /// Each series of each counter, with the labels that it has in addition to those of its node.
+        /// Each series of each counter, with the labels that it has in addition to those of its
+        /// node.
         pub(super) const COUNTERS: &[(Description, &[Label])] = &[
             $($((Description { name: $name, help: $help }, &[$((stringify!($label), $value))?]),)+)+
         ];

@@ -11,7 +11,8 @@ static WRITE_BUCKETS: Buckets<13> = Buckets::new([
     0.0001, 0.000_25, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.5, 1.0, 5.0,
 ]);
 
-/// The counters and the histogram of a node. A host has a value for each group, so the type is small and allocates nothing.
+/// The counters and the histogram of a node. A host has a value for each group, so the type is
+/// small and allocates nothing.
 #[derive(Clone, Debug)]
 pub(crate) struct Counts {
     counters: [u64; COUNTERS.len()],

@@ -16,7 +16,8 @@ use replica::Health;
 use crate::metrics::Gauges;
 use crate::metrics::catalog::{self, CACHED_BYTES, COUNTERS, Series, WRITE_SECONDS};
 
-/// A node's handles of the `metrics` crate. Every handle is registered once, so that counting is an atomic addition.
+/// A node's handles of the `metrics` crate. Every handle is registered once, so that counting is an
+/// atomic addition.
 pub(super) struct Exporter {
     counters: [Counter; COUNTERS.len()],
     write_seconds: Histogram,
@@ -27,7 +28,8 @@ pub(super) struct Exporter {
     labels: Vec<Label>,
 }
 
-/// Interval at which every metric is touched. An exporter may drop an idle metric, and its handle would then stay disconnected.
+/// Interval at which every metric is touched. An exporter may drop an idle metric, and its handle
+/// would then stay disconnected.
 const TOUCH_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A function that selects the value of a gauge.
@@ -76,7 +78,8 @@ const GAUGES: [(&str, &str, GaugeValue); 8] = [
 ];
 
 impl Exporter {
-    /// Registers the metrics of a node, labelled with its cluster and its ID. On a host they are also labelled with the group.
+    /// Registers the metrics of a node, labelled with its cluster and its ID. On a host they are
+    /// also labelled with the group.
     pub(super) fn new(identity: &Identity, group: Option<GroupId>) -> Self {
         let mut labels = vec![
             Label::new("cluster", identity.cluster.to_string()),

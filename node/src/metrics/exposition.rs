@@ -7,8 +7,8 @@ use crate::metrics::family::MetricSample;
 /// The name and the value of a label.
 type Label<'a> = (&'a str, &'a str);
 
-/// A page in Prometheus' text format. It escapes the values of labels. Names and descriptions must be
-/// constants that need no escaping.
+/// A page in Prometheus' text format. It escapes the values of labels. Names and descriptions must
+/// be constants that need no escaping.
 #[derive(Default, Debug)]
 pub struct Exposition {
     text: String,
@@ -27,7 +27,8 @@ impl Exposition {
         }
     }
 
-    /// Begins a metric, to which the result adds samples. `kind` is `counter`, `gauge` or `histogram`.
+    /// Begins a metric, to which the result adds samples. `kind` is `counter`, `gauge` or
+    /// `histogram`.
     pub fn family<'a>(&'a mut self, name: &'a str, kind: &str, help: &str) -> Family<'a> {
         // Writing to a string cannot fail.
         let _ = writeln!(self.text, "# HELP {name} {help}\n# TYPE {name} {kind}");

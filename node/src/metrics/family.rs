@@ -18,7 +18,8 @@ pub struct MetricFamily {
 #[derive(Clone, PartialEq, Debug)]
 #[non_exhaustive]
 pub struct MetricSample {
-    /// The suffix of the metric's name: `_bucket`, `_sum` or `_count` in a histogram, and empty otherwise.
+    /// The suffix of the metric's name: `_bucket`, `_sum` or `_count` in a histogram, and empty
+    /// otherwise.
     pub suffix: &'static str,
     /// The labels in addition to `cluster` and `node`.
     pub labels: Vec<(&'static str, &'static str)>,

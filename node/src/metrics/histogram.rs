@@ -10,7 +10,8 @@ use crate::metrics::family::MetricSample;
 pub struct Buckets<const N: usize> {
     /// The inclusive upper bound of each bucket in seconds, in ascending order.
     bounds: [f64; N],
-    /// The bounds as values of the label `le`. They are kept, because a [`MetricSample`] owns no text.
+    /// The bounds as values of the label `le`. They are kept, because a [`MetricSample`] owns no
+    /// text.
     labels: OnceLock<[String; N]>,
 }
 

@@ -1,7 +1,7 @@
 //! [`Metrics`]: the counters and gauges of a node. `docs/monitoring.md` lists them.
 //!
-//! A node always keeps its own [`Counts`], which the status page exports. With the feature `metrics`, every update also goes to the
-//! `metrics` crate, and so to the process's exporter.
+//! A node always keeps its own [`Counts`], which the status page exports. With the feature
+//! `metrics`, every update also goes to the `metrics` crate, and so to the process's exporter.
 
 mod catalog;
 mod counts;
@@ -47,7 +47,8 @@ pub(crate) struct Metrics {
     exporter: Exporter,
     /// The sequence number and the submission time of each write in flight, oldest first.
     in_flight: VecDeque<(WriteSeq, Time)>,
-    /// The state at the last update of the gauges, from which elections and leader changes are derived.
+    /// The state at the last update of the gauges, from which elections and leader changes are
+    /// derived.
     is_candidate: bool,
     leader: Option<NodeId>,
 }

@@ -19,11 +19,13 @@ use crate::start::launch::{ErasedParts, Settings, launch};
 use crate::worker::block_on::run_on_thread;
 
 impl<S: StateMachine, D> Node<S, D> {
-    /// Returns a builder for a node. The arguments are the cluster's name, this node's ID, the IDs of all initial members including this
-    /// node, and the state machine. Set a storage and a transport before [`start`](Builder::start).
+    /// Returns a builder for a node. The arguments are the cluster's name, this node's ID, the IDs
+    /// of all initial members including this node, and the state machine. Set a storage and a
+    /// transport before [`start`](Builder::start).
     ///
-    /// A new cluster starts with the state of `machine`, such as a restored backup, so give all initial members the same state. They
-    /// compare its digest, and store it as a snapshot before they vote. Later members receive that snapshot.
+    /// A new cluster starts with the state of `machine`, such as a restored backup, so give all
+    /// initial members the same state. They compare its digest, and store it as a snapshot before
+    /// they vote. Later members receive that snapshot.
     #[doc(alias = "bootstrap")]
     pub fn builder(
         cluster: impl Into<String>,
@@ -49,7 +51,8 @@ pub struct Builder<S, D, E, L, T> {
     machine: S,
     storage: L,
     transport: T,
-    /// Dropped after the log, because a host may start the group again once its registration is dropped.
+    /// Dropped after the log, because a host may start the group again once its registration is
+    /// dropped.
     settings: Settings,
     engines: PhantomData<fn() -> (D, E)>,
 }
@@ -89,8 +92,8 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         builder
     }
 
-    /// Selects the engine on behalf of a program that named none. When the node starts with a new log, it logs this choice, because the log
-    /// then belongs to that engine.
+    /// Selects the engine on behalf of a program that named none. When the node starts with a new
+    /// log, it logs this choice, because the log then belongs to that engine.
     #[must_use]
     pub fn engine_by_default<E2>(self) -> Builder<S, D, E2, L, T> {
         let mut builder = self.engine();
@@ -98,7 +101,8 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         builder
     }
 
-    /// Rebuilds the builder with another engine type, and with the storage and the transport that `parts` returns.
+    /// Rebuilds the builder with another engine type, and with the storage and the transport that
+    /// `parts` returns.
     fn map_parts<E2, L2, T2>(
         self,
         parts: impl FnOnce(L, T) -> (L2, T2),
@@ -145,12 +149,14 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         self
     }
 
-    /// Makes the node join an existing cluster instead of bootstrapping. The node waits until [`Node::add_learner`] is called on any
-    /// member, and votes once it is promoted. The members passed to [`Node::builder`] are ignored.
+    /// Makes the node join an existing cluster instead of bootstrapping. The node waits until
+    /// [`Node::add_learner`] is called on any member, and votes once it is promoted. The members
+    /// passed to [`Node::builder`] are ignored.
     ///
-    /// Use `join` at every start of this node. Once it has been added, its log lists the members. Give its transport the address of at
-    /// least 1 member, and preferably several; they report the other addresses. While any member runs release 0.1.0, give it all addresses,
-    /// because a node accepts no connection from a peer whose address it lacks.
+    /// Use `join` at every start of this node. Once it has been added, its log lists the members.
+    /// Give its transport the address of at least 1 member, and preferably several; they report the
+    /// other addresses. While any member runs release 0.1.0, give it all addresses, because a node
+    /// accepts no connection from a peer whose address it lacks.
     #[must_use]
     #[doc(alias = "learner")]
     pub fn join(mut self) -> Self {
@@ -165,8 +171,9 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         self
     }
 
-    /// Verifies snapshots above 8 MiB too, also in a release build, by reading them back with [`StateMachine::proofread`]. This runs in the
-    /// background, and takes as much time and memory as a restore.
+    /// Verifies snapshots above 8 MiB too, also in a release build, by reading them back with
+    /// [`StateMachine::proofread`]. This runs in the background, and takes as much time and memory
+    /// as a restore.
     #[must_use]
     pub fn verify_snapshots(mut self) -> Self {
         self.settings.verifies_snapshots = true;
@@ -180,10 +187,12 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         self
     }
 
-    /// Starts the node as a task on the current tokio runtime. Any runtime works; a single-threaded runtime is fastest on small machines.
-    /// Returns once the log is recovered and the state machine is restored. A leader may not be elected yet.
+    /// Starts the node as a task on the current tokio runtime. Any runtime works; a single-threaded
+    /// runtime is fastest on small machines. Returns once the log is recovered and the state
+    /// machine is restored. A leader may not be elected yet.
     ///
-    /// This call blocks the thread meanwhile. Use [`start_async`](Self::start_async) if the runtime has other work.
+    /// This call blocks the thread meanwhile. Use [`start_async`](Self::start_async) if the runtime
+    /// has other work.
     ///
     /// # Errors
     /// [`StartError`] with the problem and the remedy.
@@ -197,8 +206,9 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         E::start(self)
     }
 
-    /// Starts the node like [`start`](Self::start), but recovers the log and the state on another thread, so that the runtime keeps running.
-    /// If the future is dropped, the node stops as soon as it has started.
+    /// Starts the node like [`start`](Self::start), but recovers the log and the state on another
+    /// thread, so that the runtime keeps running. If the future is dropped, the node stops as soon
+    /// as it has started.
     ///
     /// # Errors
     /// As for [`start`](Self::start).

@@ -12,15 +12,18 @@ use crate::start::reconcile::is_checkpoint;
 use crate::worker::block_on::{block_on, run_on_thread};
 use crate::worker::fallback_runtime::FallbackRuntime;
 
-/// Initializes the log `new` for the engine `New`, from the newest snapshot in the log `old` of the engine `Old`. Each log is paired with
-/// the ID of its node. The old log is only read. Returns the snapshot's last index.
+/// Initializes the log `new` for the engine `New`, from the newest snapshot in the log `old` of the
+/// engine `Old`. Each log is paired with the ID of its node. The old log is only read. Returns the
+/// snapshot's last index.
 ///
-/// Entries after that snapshot are not migrated. `docs/engines.md` explains how to ensure that there are none. All members of the new
-/// cluster must start from the same snapshot. The members, the sessions, log time and the log indexes carry over.
+/// Entries after that snapshot are not migrated. `docs/engines.md` explains how to ensure that
+/// there are none. All members of the new cluster must start from the same snapshot. The members,
+/// the sessions, log time and the log indexes carry over.
 ///
 /// # Errors
-/// [`StartError`] if a log belongs to another node or cannot be read or written, if there is no snapshot, if the state is on disk, if a
-/// membership change was in progress, or if the new log is not empty. After an interrupted attempt, empty the new log's directory before you retry.
+/// [`StartError`] if a log belongs to another node or cannot be read or written, if there is no
+/// snapshot, if the state is on disk, if a membership change was in progress, or if the new log is
+/// not empty. After an interrupted attempt, empty the new log's directory before you retry.
 pub async fn change_engine<Old: Engine, New: Engine>(
     cluster: &str,
     old: (NodeId, impl LogStorage),
@@ -91,7 +94,8 @@ pub(crate) async fn attach_empty(
     engine: EngineName,
     new: &mut impl LogStorage,
 ) -> Result<(), StartError> {
-    // An interrupted attempt may have left a snapshot without a log. The node would start from that snapshot.
+    // An interrupted attempt may have left a snapshot without a log. The node would start from that
+    // snapshot.
     if new.attach(&identity(cluster, node, engine))?.outline == LogSummary::default()
         && new.snapshots().latest().await?.is_none()
     {
@@ -103,7 +107,8 @@ pub(crate) async fn attach_empty(
     ))
 }
 
-/// Initializes a new log to follow a snapshot that is already stored. Returns the snapshot's last index.
+/// Initializes a new log to follow a snapshot that is already stored. Returns the snapshot's last
+/// index.
 pub(crate) async fn begin_after_snapshot(
     new: &mut impl LogStorage,
     mark: SnapshotMark,
@@ -122,8 +127,8 @@ pub(crate) fn refuse(node: NodeId, problem: String) -> StartError {
     StartError::Log { node, problem }
 }
 
-/// Returns the snapshot's members and addresses without their store IDs, because the stores are new. Returns `None` during a membership
-/// change.
+/// Returns the snapshot's members and addresses without their store IDs, because the stores are
+/// new. Returns `None` during a membership change.
 fn members_without_stores(mark: &SnapshotMark) -> Option<Membership> {
     let old = &mark.membership;
     let is_over = !old.is_joint()

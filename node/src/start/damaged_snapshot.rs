@@ -1,7 +1,8 @@
 //! [`DamagedSnapshot`]: starts a node whose newest snapshot is damaged or missing.
 //!
-//! The log is not changed, so no vote and no entry is lost. The snapshot is verified before it is restored, because a restore that fails
-//! halfway would leave the state machine in a state that never existed.
+//! The log is not changed, so no vote and no entry is lost. The snapshot is verified before it is
+//! restored, because a restore that fails halfway would leave the state machine in a state that
+//! never existed.
 
 use consensus_api::internal::Explain;
 use consensus_api::{
@@ -25,7 +26,8 @@ pub(super) struct DamagedSnapshot {
 }
 
 impl DamagedSnapshot {
-    /// Reads the newest snapshot completely, if the storage reports damage. Returns the damage that the storage has found.
+    /// Reads the newest snapshot completely, if the storage reports damage. Returns the damage that
+    /// the storage has found.
     pub(super) fn find(
         storage: &impl LogStorage,
         snapshots: &dyn SnapshotStorage,
@@ -60,7 +62,8 @@ impl DamagedSnapshot {
         }))
     }
 
-    /// Returns an applier that has restored no snapshot, the mark to create the replica with, and the snapshot size 0.
+    /// Returns an applier that has restored no snapshot, the mark to create the replica with, and
+    /// the snapshot size 0.
     pub(super) fn open_applier(
         &self,
         machine: Box<dyn StartingMachine>,
@@ -85,7 +88,8 @@ impl DamagedSnapshot {
             .map_or(self.index, |mark| mark.index.max(self.index))
     }
 
-    /// Makes `replica` get the state from a peer, unless a database has that state. Fails if no peer can have it.
+    /// Makes `replica` get the state from a peer, unless a database has that state. Fails if no
+    /// peer can have it.
     pub(super) fn replace<E: Engine, P, R>(
         self,
         replica: &mut Replica<E, P, R>,

@@ -1,8 +1,11 @@
-//! The *deferred replay*: a recovery from a lost quorum by a program that lacks the service's state machine.
+//! The *deferred replay*: a recovery from a lost quorum by a program that lacks the service's state
+//! machine.
 //!
-//! That program cannot apply the survivor's entries. So it stores them, with the survivor's snapshot, in place of the new cluster's first
-//! snapshot. At its first start, the node replays them and replaces the file atomically. From then on the log is the same as after a
-//! recovery with the state machine, and no other part of the node sees this format. `docs/log-format.md` specifies it.
+//! That program cannot apply the survivor's entries. So it stores them, with the survivor's
+//! snapshot, in place of the new cluster's first snapshot. At its first start, the node replays
+//! them and replaces the file atomically. From then on the log is the same as after a recovery with
+//! the state machine, and no other part of the node sees this format. `docs/log-format.md`
+//! specifies it.
 
 use std::io::{self, Read, Write};
 use std::thread;
@@ -21,7 +24,8 @@ use crate::start::replay::Replay;
 use crate::worker::block_on::ReadSnapshot;
 use crate::worker::fallback_runtime::FallbackRuntime;
 
-/// Takes the place of a snapshot's format number, so that releases without deferred replays refuse the file.
+/// Takes the place of a snapshot's format number, so that releases without deferred replays refuse
+/// the file.
 const MAGIC: &[u8; 8] = b"QRMREPL\n";
 
 /// The description of the survivor, which precedes its snapshot and its entries.
@@ -113,7 +117,8 @@ fn read_field(from: &mut dyn Read) -> io::Result<Bytes> {
     }
 }
 
-/// Returns the mark of a deferred replay up to `last`. It has no members, so it differs from the mark of the snapshot that replaces it.
+/// Returns the mark of a deferred replay up to `last`. It has no members, so it differs from the
+/// mark of the snapshot that replaces it.
 pub(super) fn mark_of(last: Index) -> SnapshotMark {
     SnapshotMark {
         index: last,
@@ -134,7 +139,8 @@ pub(super) fn is_deferred(snapshot: &dyn SnapshotReader, fallback: &FallbackRunt
 /// A state machine with the survivor's state, and the snapshot of that state.
 type Completed = (Box<dyn StartingMachine>, Box<dyn SnapshotReader>);
 
-/// Replays `deferred` into `machine`, and replaces it with a snapshot that has the members of `mark`. Blocks.
+/// Replays `deferred` into `machine`, and replaces it with a snapshot that has the members of
+/// `mark`. Blocks.
 pub(super) fn complete(
     machine: Box<dyn StartingMachine>,
     deferred: Box<dyn SnapshotReader>,

@@ -2,7 +2,8 @@
 
 use consensus_api::{Capabilities, Engine, EngineName};
 
-/// The name and the capabilities of an engine. A restore and a recovery need nothing else of it, so a program can select it at run time.
+/// The name and the capabilities of an engine. A restore and a recovery need nothing else of it, so
+/// a program can select it at run time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct EngineKind {

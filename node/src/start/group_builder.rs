@@ -19,7 +19,8 @@ use crate::start::choice::Choice;
 use crate::worker::block_on::run_on_thread;
 
 impl<D, E> Host<D, E> {
-    /// Returns a random number that differs at each call, also across restarts. In a simulation it derives from the seed.
+    /// Returns a random number that differs at each call, also across restarts. In a simulation it
+    /// derives from the seed.
     ///
     /// # Errors
     /// [`StartError`] if the system has no source of randomness.
@@ -31,11 +32,12 @@ impl<D, E> Host<D, E> {
             .map_or_else(random_u64, |random| Ok(lock(random).roll()))
     }
 
-    /// Returns a builder for this host's replica of a group. The arguments are the group's ID, the IDs of all its initial members including
-    /// this host, and its state machine. The groups of a host may have different state machines.
+    /// Returns a builder for this host's replica of a group. The arguments are the group's ID, the
+    /// IDs of all its initial members including this host, and its state machine. The groups of a
+    /// host may have different state machines.
     ///
-    /// Start the group with this call at every start of the process. A new group is bootstrapped once all its initial members have started
-    /// it.
+    /// Start the group with this call at every start of the process. A new group is bootstrapped
+    /// once all its initial members have started it.
     pub fn group<S: StateMachine>(
         &self,
         group: impl Into<GroupId>,
@@ -74,15 +76,17 @@ pub struct GroupBuilder<S, D, E> {
 }
 
 impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
-    /// Makes the replica wait until a member adds it, instead of bootstrapping the group. See [`Builder::join`].
+    /// Makes the replica wait until a member adds it, instead of bootstrapping the group. See
+    /// [`Builder::join`].
     #[must_use]
     pub const fn join(mut self) -> Self {
         self.joins = true;
         self
     }
 
-    /// Starts the replica without contact to other members, and applies all entries of its log, including uncommitted entries. **The log
-    /// must never be used in its group again.** Use this to read the state of a survivor after its group has lost its quorum.
+    /// Starts the replica without contact to other members, and applies all entries of its log,
+    /// including uncommitted entries. **The log must never be used in its group again.** Use this
+    /// to read the state of a survivor after its group has lost its quorum.
     #[doc(hidden)]
     #[must_use]
     pub const fn unsafe_detach(mut self) -> Self {
@@ -90,8 +94,9 @@ impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
         self
     }
 
-    /// Makes group 0 use the log of the otherwise unused group `log`. The own log of group 0 cannot be removed, so this is how group 0 begins
-    /// again as a new cluster. Other groups ignore this setting.
+    /// Makes group 0 use the log of the otherwise unused group `log`. The own log of group 0 cannot
+    /// be removed, so this is how group 0 begins again as a new cluster. Other groups ignore this
+    /// setting.
     #[doc(hidden)]
     #[must_use]
     pub fn replacement_log(mut self, log: GroupId) -> Self {
@@ -108,8 +113,9 @@ impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
         self
     }
 
-    /// Sets the options of this group, instead of the host's [`group_config`](crate::HostBuilder::group_config). The heartbeat and the
-    /// election timeouts must equal those of the host.
+    /// Sets the options of this group, instead of the host's
+    /// [`group_config`](crate::HostBuilder::group_config). The heartbeat and the election timeouts
+    /// must equal those of the host.
     #[must_use]
     pub fn config(mut self, config: NodeConfig) -> Self {
         self.config = config;
@@ -126,8 +132,9 @@ impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
         self
     }
 
-    /// Starts the replica on the host's runtime. Returns once its state machine is restored. A leader may not be elected yet. The
-    /// replica stops like any node: at [`Node::shutdown`], or when its last handle is dropped.
+    /// Starts the replica on the host's runtime. Returns once its state machine is restored. A
+    /// leader may not be elected yet. The replica stops like any node: at [`Node::shutdown`], or
+    /// when its last handle is dropped.
     ///
     /// # Errors
     /// [`StartError`] with the problem and the remedy.
@@ -201,7 +208,8 @@ impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
             .map_err(|error| error.in_group(group))
     }
 
-    /// Starts the replica like [`start`](Self::start), but restores its state on another thread, so that the runtime keeps running.
+    /// Starts the replica like [`start`](Self::start), but restores its state on another thread, so
+    /// that the runtime keeps running.
     ///
     /// # Errors
     /// As for [`start`](Self::start).

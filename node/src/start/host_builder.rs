@@ -32,12 +32,14 @@ use crate::system_clock::SystemClock;
 
 /// Number of threads that write snapshots.
 const SNAPSHOT_THREADS: usize = 2;
-/// Minimum number of heartbeats per election timeout for quiescence. With fewer, a single late host heartbeat would wake all groups.
+/// Minimum number of heartbeats per election timeout for quiescence. With fewer, a single late host
+/// heartbeat would wake all groups.
 const HEARTBEATS_MIN: u32 = 4;
 
 impl<D> Host<D, D> {
-    /// Returns a builder for a host. The arguments are the cluster's name, and the node ID that this process has in all its groups. Set a
-    /// storage and a transport before [`start`](HostBuilder::start).
+    /// Returns a builder for a host. The arguments are the cluster's name, and the node ID that
+    /// this process has in all its groups. Set a storage and a transport before
+    /// [`start`](HostBuilder::start).
     pub fn builder(
         cluster: impl Into<String>,
         node: impl Into<NodeId>,
@@ -91,7 +93,8 @@ impl<D, E, G, T> HostBuilder<D, E, G, T> {
         }
     }
 
-    /// Sets the transport to the other hosts. Any transport works, because the host multiplexes the groups.
+    /// Sets the transport to the other hosts. Any transport works, because the host multiplexes the
+    /// groups.
     #[must_use]
     pub fn transport<T2>(self, transport: T2) -> HostBuilder<D, E, G, T2> {
         HostBuilder {
@@ -127,15 +130,16 @@ impl<D, E, G, T> HostBuilder<D, E, G, T> {
         self
     }
 
-    /// Sets the default options of the groups. The heartbeat and the election timeouts apply to all groups.
+    /// Sets the default options of the groups. The heartbeat and the election timeouts apply to all
+    /// groups.
     #[must_use]
     pub fn group_config(mut self, config: NodeConfig) -> Self {
         self.setup.group_config = config;
         self
     }
 
-    /// Makes the host deterministic, for a simulator. It starts no threads, and derives all randomness from `seed`, which must differ at
-    /// each start.
+    /// Makes the host deterministic, for a simulator. It starts no threads, and derives all
+    /// randomness from `seed`, which must differ at each start.
     #[doc(hidden)]
     #[must_use]
     pub const fn simulated(mut self, seed: u64) -> Self {
@@ -143,7 +147,8 @@ impl<D, E, G, T> HostBuilder<D, E, G, T> {
         self
     }
 
-    /// Starts the host as a task on the current tokio runtime. Returns once the storage is recovered. No group runs yet.
+    /// Starts the host as a task on the current tokio runtime. Returns once the storage is
+    /// recovered. No group runs yet.
     ///
     /// # Errors
     /// [`StartError`] with the problem and the remedy.
@@ -174,7 +179,8 @@ impl<D, E, G, T> HostBuilder<D, E, G, T> {
     }
 }
 
-/// Attaches the storage and the transport, and spawns the host's task. It is not generic, so it is compiled once.
+/// Attaches the storage and the transport, and spawns the host's task. It is not generic, so it is
+/// compiled once.
 fn start(
     setup: HostSetup,
     engine: consensus_api::EngineName,
@@ -291,7 +297,8 @@ fn start(
     })
 }
 
-/// Spawns a worker for each thread of `runtime`. A simulation has one thread, so its seed selects the number of workers.
+/// Spawns a worker for each thread of `runtime`. A simulation has one thread, so its seed selects
+/// the number of workers.
 fn start_workers(runtime: &Handle, simulation_seed: Option<u64>) -> Arc<Scheduler> {
     let count = simulation_seed.map_or_else(
         || runtime.metrics().num_workers(),

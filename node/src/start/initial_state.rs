@@ -1,4 +1,5 @@
-//! Restores a starting node's newest snapshot, or saves the initial state of a cluster with a single member.
+//! Restores a starting node's newest snapshot, or saves the initial state of a cluster with a
+//! single member.
 
 use consensus_api::{
     Engine, Failure, Index, Membership, NodeId, SnapshotMark, SnapshotStorage, StartError,
@@ -14,8 +15,8 @@ use crate::start::reconcile::is_database_outdated;
 use crate::worker::fallback_runtime::FallbackRuntime;
 use crate::worker::{restore, write_snapshot};
 
-/// Writes the snapshot of the initial state, if this node is the only initial member. Such a node waits for no peer, so its initial state
-/// is durable when `start` returns.
+/// Writes the snapshot of the initial state, if this node is the only initial member. Such a node
+/// waits for no peer, so its initial state is durable when `start` returns.
 pub(super) fn save_initial_state<E: Engine, P, R>(
     replica: &mut Replica<E, P, R>,
     applier: &mut AnyApplier,
@@ -49,8 +50,8 @@ pub(super) fn save_initial_state<E: Engine, P, R>(
     })
 }
 
-/// Returns the applier of a starting node, and the mark and the size of the newest snapshot. The applier has restored that snapshot,
-/// unless its database is [outdated](is_database_outdated).
+/// Returns the applier of a starting node, and the mark and the size of the newest snapshot. The
+/// applier has restored that snapshot, unless its database is [outdated](is_database_outdated).
 pub(super) fn recover_applier(
     machine: Box<dyn StartingMachine>,
     members: &Membership,

@@ -197,7 +197,8 @@ pub(super) fn launch<E: Engine>(
     save_initial_state(&mut replica, &mut applier, &*snapshots, &fallback)?;
     transport.attach(&identity)?;
     replica.advertise(transport.advertised_address());
-    // A host may have connected before this replica starts, and sends it no event for those connections.
+    // A host may have connected before this replica starts, and sends it no event for those
+    // connections.
     replica.connections_changed(clock.now(), &transport.peers());
     let parts = Parts {
         replica,
@@ -213,7 +214,8 @@ pub(super) fn launch<E: Engine>(
     parts.start(service, group_setup, &runtime)
 }
 
-/// Returns the span that names the node in its log lines, including those of the threads and tasks that start in the span.
+/// Returns the span that names the node in its log lines, including those of the threads and tasks
+/// that start in the span.
 fn node_span(identity: &Identity, group: Option<u32>) -> Span {
     tracing::info_span!(parent: None, "node", id = log_field(identity.node), cluster = %identity.cluster, group)
 }

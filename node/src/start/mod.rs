@@ -1,4 +1,5 @@
-//! The ways to start a node or a host: from a builder, from a backup, from a survivor of a lost quorum, or from another engine's log.
+//! The ways to start a node or a host: from a builder, from a backup, from a survivor of a lost
+//! quorum, or from another engine's log.
 
 pub(crate) mod assembly;
 pub(crate) mod builder;

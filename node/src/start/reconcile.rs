@@ -1,6 +1,7 @@
 //! [`Reconciliation`]: the rule for a starting node whose log, snapshot and database do not fit together.
 //!
-//! The log has the node's votes, so nothing here changes it. A state that does not fit the log is fetched from a peer.
+//! The log has the node's votes, so nothing here changes it. A state that does not fit the log is
+//! fetched from a peer.
 //!
 //! | finding | action |
 //! |---|---|
@@ -33,7 +34,8 @@ pub(super) struct Reconciliation {
     snapshot: Index,
     /// Whether the log has replaced a quarantined log, however long ago.
     is_substitute: bool,
-    /// Whether the node runs in a simulation. No database is lost there, so a fetch would hide a `flush` that is not durable.
+    /// Whether the node runs in a simulation. No database is lost there, so a fetch would hide a
+    /// `flush` that is not durable.
     is_simulated: bool,
 }
 
@@ -67,7 +69,8 @@ impl Reconciliation {
         let last = replica.standing().last;
         let members = replica.engine().membership();
         let has_peers = !members.members().eq([node]);
-        // A node gets its vote back only after its state has caught up, so the log of a voter is never behind the database.
+        // A node gets its vote back only after its state has caught up, so the log of a voter is
+        // never behind the database.
         let has_vote =
             members.is_voter(node) && members.store(node) == Some(replica.identity().store);
         let is_rejoining = self.is_substitute && !has_vote;
@@ -82,7 +85,8 @@ impl Reconciliation {
         let Some(database) = applier.database().filter(|_| applied < self.snapshot) else {
             return Ok(());
         };
-        // A cluster that is not bootstrapped would begin with an empty state in place of its initial state.
+        // A cluster that is not bootstrapped would begin with an empty state in place of its
+        // initial state.
         if !has_peers || replica.is_bootstrapping() || self.is_simulated {
             return Err(refuse(
                 node,
@@ -114,7 +118,8 @@ pub(super) fn check_persisted_index(
     Err(StartError::Log { node, problem })
 }
 
-/// Returns whether `snapshot` is a checkpoint that refers to a database which this node no longer has. Blocks.
+/// Returns whether `snapshot` is a checkpoint that refers to a database which this node no longer
+/// has. Blocks.
 pub(super) fn is_database_outdated(
     applier: &AnyApplier,
     snapshot: &dyn SnapshotReader,

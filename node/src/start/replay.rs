@@ -18,8 +18,8 @@ pub(super) struct Replay<'a> {
 }
 
 impl<'a> Replay<'a> {
-    /// Begins a replay up to the entry `last`. `applier` was opened with the first membership of the old
-    /// cluster, which has this origin.
+    /// Begins a replay up to the entry `last`. `applier` was opened with the first membership of
+    /// the old cluster, which has this origin.
     pub(super) fn new(
         applier: &'a mut AnyApplier,
         node: NodeId,
@@ -37,12 +37,14 @@ impl<'a> Replay<'a> {
         })
     }
 
-    /// Applies all remaining entries. `read` gets the next index, and returns entries from that index on.
+    /// Applies all remaining entries. `read` gets the next index, and returns entries from that
+    /// index on.
     pub(super) fn apply(
         &mut self,
         mut read: impl FnMut(Index) -> Result<Vec<Entry>, StartError>,
     ) -> Result<(), StartError> {
-        // A database holds only committed entries, so it may supply those that a truncated log has lost.
+        // A database holds only committed entries, so it may supply those that a truncated log has
+        // lost.
         if self.applier.database().is_none() || !self.applier.has_stored_cluster_id() {
             check_persisted_index(self.node, self.applier.persisted_index(), self.last)?;
         }
@@ -59,8 +61,8 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    /// Writes the state as the first snapshot of the new cluster. Returns its mark: `planned`, with a higher index if the database was
-    /// ahead of the log.
+    /// Writes the state as the first snapshot of the new cluster. Returns its mark: `planned`, with
+    /// a higher index if the database was ahead of the log.
     pub(super) fn save(
         self,
         snapshots: &dyn SnapshotStorage,

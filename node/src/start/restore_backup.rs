@@ -1,4 +1,5 @@
-//! [`restore_backup`] and [`OpenBackup`]: initialize the log of a new cluster's member from a backup.
+//! [`restore_backup`] and [`OpenBackup`]: initialize the log of a new cluster's member from a
+//! backup.
 
 use std::any::type_name;
 use std::fmt;
@@ -23,15 +24,17 @@ use crate::start::engine_kind::EngineKind;
 use crate::start::unsafe_recovery::{NewCluster, cluster_name};
 use crate::worker::block_on::{Owner, block_on, block_on_owned, run_on_thread};
 
-/// Initializes the log of `node`, an initial member of a new cluster, from a backup of `cluster`. Call it once for each initial member,
-/// with the same backup. Usually there is 1 initial member, and the others are added later. `machine` must be in its initial state, and is
-/// returned with the state of the backup.
+/// Initializes the log of `node`, an initial member of a new cluster, from a backup of `cluster`.
+/// Call it once for each initial member, with the same backup. Usually there is 1 initial member,
+/// and the others are added later. `machine` must be in its initial state, and is returned with the
+/// state of the backup.
 ///
-/// The new cluster may run another engine than the old cluster. The client sessions, log time and the log indexes carry over. The old
-/// members and their addresses do not, so the old cluster may keep running.
+/// The new cluster may run another engine than the old cluster. The client sessions, log time and
+/// the log indexes carry over. The old members and their addresses do not, so the old cluster may
+/// keep running.
 ///
-/// The log stays empty until the whole backup has been read and verified, and `machine` has restored it. Dropping the future before that
-/// also leaves the log empty.
+/// The log stays empty until the whole backup has been read and verified, and `machine` has
+/// restored it. Dropping the future before that also leaves the log empty.
 ///
 /// ```no_run
 /// # use consensus_api::{Engine, LogStorage, NodeId, StateMachine};
@@ -47,7 +50,8 @@ use crate::worker::block_on::{Owner, block_on, block_on_owned, run_on_thread};
 /// ```
 ///
 /// # Errors
-/// [`BackupError`] with the fault in the backup and its position, or with the reason why the new cluster cannot start.
+/// [`BackupError`] with the fault in the backup and its position, or with the reason why the new
+/// cluster cannot start.
 pub async fn restore_backup<E: Engine, S: StateMachine>(
     cluster: &str,
     backup: impl AsyncRead + Unpin + Send + 'static,
@@ -63,8 +67,8 @@ pub async fn restore_backup<E: Engine, S: StateMachine>(
         .await
 }
 
-/// A backup whose description has been read, and whose state has not. A program can select the engine from the description, even if the
-/// backup is a stream.
+/// A backup whose description has been read, and whose state has not. A program can select the
+/// engine from the description, even if the backup is a stream.
 pub struct OpenBackup(Source);
 
 impl OpenBackup {
@@ -122,9 +126,10 @@ impl OpenBackup {
             .await
     }
 
-    /// Initializes the log of `node` like [`restore`](Self::restore), but without the state machine. All checksums are verified. If the
-    /// service cannot read the state, the node refuses to start. Nothing checks that the service has the same commands. Returns the
-    /// description, with the checksum.
+    /// Initializes the log of `node` like [`restore`](Self::restore), but without the state
+    /// machine. All checksums are verified. If the service cannot read the state, the node refuses
+    /// to start. Nothing checks that the service has the same commands. Returns the description,
+    /// with the checksum.
     ///
     /// # Errors
     /// As for [`restore_backup`].
@@ -144,7 +149,8 @@ impl OpenBackup {
         .await
     }
 
-    /// Initializes the log on another thread. `prepare` runs before the log is attached, and `read` copies the state into the snapshot.
+    /// Initializes the log on another thread. `prepare` runs before the log is attached, and `read`
+    /// copies the state into the snapshot.
     async fn copy<P, T: Send + 'static>(
         self,
         engine: EngineKind,
@@ -257,7 +263,8 @@ struct CopyingReader {
 }
 
 impl CopyingReader {
-    /// Restores the state into `applier`, and finishes the snapshot if the whole backup is valid. Blocks.
+    /// Restores the state into `applier`, and finishes the snapshot if the whole backup is valid.
+    /// Blocks.
     fn restore<S: StateMachine>(
         mut self,
         mut applier: Applier<S>,
@@ -272,7 +279,8 @@ impl CopyingReader {
         self.finish().map(|_| applier.into_machine())
     }
 
-    /// Copies the rest of the state, and finishes the snapshot if the whole backup is valid. Blocks.
+    /// Copies the rest of the state, and finishes the snapshot if the whole backup is valid.
+    /// Blocks.
     fn finish(mut self) -> Result<BackupInfo, BackupError> {
         while self.advance()? {}
         block_on(self.copy.finish())?;
@@ -305,7 +313,8 @@ impl Read for CopyingReader {
     }
 }
 
-/// Blocks on a read of the backup, unless the caller of [`restore_backup`] drops its future. A connection may never deliver the rest.
+/// Blocks on a read of the backup, unless the caller of [`restore_backup`] drops its future. A
+/// connection may never deliver the rest.
 fn unless_abandoned<T>(
     owner: &mut Owner,
     read: impl Future<Output = Result<T, BackupError>>,

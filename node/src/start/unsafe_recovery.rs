@@ -1,12 +1,14 @@
 //! [`UnsafeRecovery`]: bootstraps a new cluster from a surviving member of a cluster that has permanently lost its quorum.
 //!
-//! **This can lose data.** A majority of stores holds every acknowledged write. A minority may lack some writes, and it is impossible to
-//! know which. So nothing here is automatic: the operator first reads the `Display` output of [`UnsafeRecovery`], and accepts the loss by
-//! naming the survivor's store.
+//! **This can lose data.** A majority of stores holds every acknowledged write. A minority may lack
+//! some writes, and it is impossible to know which. So nothing here is automatic: the operator
+//! first reads the `Display` output of [`UnsafeRecovery`], and accepts the loss by naming the
+//! survivor's store.
 //!
-//! The survivor's log is not changed. Its content becomes a snapshot, from which a *new* cluster with its own name, stores and members
-//! starts, as after an engine change. So no promise or later message of the lost members counts. Transports reject nodes of another
-//! cluster, and members reject a known node ID with an unknown store.
+//! The survivor's log is not changed. Its content becomes a snapshot, from which a *new* cluster
+//! with its own name, stores and members starts, as after an engine change. So no promise or later
+//! message of the lost members counts. Transports reject nodes of another cluster, and members
+//! reject a known node ID with an unknown store.
 
 use std::cmp::Ordering;
 use std::marker::PhantomData;
@@ -30,8 +32,9 @@ use crate::worker::block_on::{ReadSnapshot, WriteSnapshot, block_on, run_on_thre
 use crate::worker::fallback_runtime::FallbackRuntime;
 use crate::worker::restore;
 
-/// The log of a stopped member (the *survivor*), opened for inspection and for comparison with other survivors. Its `Display` output
-/// describes the log, and what may be lost if a cluster is bootstrapped from this log alone.
+/// The log of a stopped member (the *survivor*), opened for inspection and for comparison with
+/// other survivors. Its `Display` output describes the log, and what may be lost if a cluster is
+/// bootstrapped from this log alone.
 #[derive(Debug)]
 pub struct UnsafeRecovery<E, L> {
     log: L,
@@ -55,10 +58,11 @@ pub struct UnsafeRecovery<E, L> {
 /// The name and the initial members of a new cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NewCluster {
-    /// The cluster's name. It must differ from the old name, so that returning members of the old cluster are rejected.
+    /// The cluster's name. It must differ from the old name, so that returning members of the old
+    /// cluster are rejected.
     pub name: String,
-    /// The initial members, which all start from the same state. Usually there is 1, and the others are added later. With an engine that
-    /// cannot change its membership, list all members.
+    /// The initial members, which all start from the same state. Usually there is 1, and the others
+    /// are added later. With an engine that cannot change its membership, list all members.
     pub members: Vec<NodeId>,
 }
 
@@ -69,14 +73,16 @@ impl<E: Engine, L: LogStorage> UnsafeRecovery<E, L> {
     /// Opens and inspects the log of `node`, which must be stopped. The log is only read.
     ///
     /// # Errors
-    /// [`StartError`] if the log belongs to another node or is damaged, or if its snapshot is missing.
+    /// [`StartError`] if the log belongs to another node or is damaged, or if its snapshot is
+    /// missing.
     pub async fn open(cluster: &str, node: impl Into<NodeId>, log: L) -> Result<Self, StartError> {
         Self::open_for(EngineKind::of::<E>(), cluster, node.into(), log).await
     }
 }
 
 impl<L: LogStorage> UnsafeRecovery<EngineKind, L> {
-    /// Opens the log like [`open`](UnsafeRecovery::open), for an engine that is selected at run time.
+    /// Opens the log like [`open`](UnsafeRecovery::open), for an engine that is selected at run
+    /// time.
     ///
     /// # Errors
     /// As for [`open`](UnsafeRecovery::open).
@@ -103,7 +109,8 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
             .map_err(|failure| refuse(node, failure.0))?
     }
 
-    /// Attaches the log, and determines its last index, its commit index and its membership. Blocks.
+    /// Attaches the log, and determines its last index, its commit index and its membership.
+    /// Blocks.
     fn read(
         kind: EngineKind,
         name: ClusterName,
@@ -171,7 +178,8 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
         })
     }
 
-    /// Returns the survivor's store ID, which [`unsafe_bootstrap`](Self::unsafe_bootstrap) requires as confirmation.
+    /// Returns the survivor's store ID, which [`unsafe_bootstrap`](Self::unsafe_bootstrap) requires
+    /// as confirmation.
     pub const fn store(&self) -> StoreId {
         self.store
     }
@@ -181,7 +189,8 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
         self.last
     }
 
-    /// Returns the highest index that the survivor knows to be committed. Acknowledged writes may have higher indexes.
+    /// Returns the highest index that the survivor knows to be committed. Acknowledged writes may
+    /// have higher indexes.
     pub const fn committed(&self) -> Index {
         self.committed
     }
@@ -191,15 +200,18 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
         &self.membership
     }
 
-    /// Returns whether the log continues the database of a [state on disk](crate::OnDisk), and so does not hold the whole state.
+    /// Returns whether the log continues the database of a [state on disk](crate::OnDisk), and so
+    /// does not hold the whole state.
     pub const fn needs_database(&self) -> bool {
         self.needs_database
     }
 
-    /// Compares 2 survivors. Returns `Greater` if this survivor is more up to date, and so is the better choice.
+    /// Compares 2 survivors. Returns `Greater` if this survivor is more up to date, and so is the
+    /// better choice.
     ///
-    /// With a single leader, the log whose last entry has the higher generation (term) wins, and then the longer log, as in an election
-    /// (Ongaro and Ousterhout 2014, section 5.4.1). If each slot is decided independently, the longer log wins.
+    /// With a single leader, the log whose last entry has the higher generation (term) wins, and
+    /// then the longer log, as in an election (Ongaro and Ousterhout 2014, section 5.4.1). If each
+    /// slot is decided independently, the longer log wins.
     pub fn compare(&self, other: &Self) -> Ordering {
         let rank = |survivor: &Self| {
             (
@@ -214,17 +226,20 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
         rank(self).cmp(&rank(other))
     }
 
-    /// Initializes the log of `node`, an initial member of a new cluster, with all entries of this survivor. **This can lose data**: the
-    /// survivor's `Display` output says what may be lost. Call it once for each initial member, with the same survivor. `machine` must be
-    /// in its initial state, and is returned with the survivor's state. For an [`OnDisk`](crate::OnDisk), open a **copy** of the
-    /// survivor's directory, because the log alone does not hold that state.
+    /// Initializes the log of `node`, an initial member of a new cluster, with all entries of this
+    /// survivor. **This can lose data**: the survivor's `Display` output says what may be lost.
+    /// Call it once for each initial member, with the same survivor. `machine` must be in its
+    /// initial state, and is returned with the survivor's state. For an [`OnDisk`](crate::OnDisk),
+    /// open a **copy** of the survivor's directory, because the log alone does not hold that state.
     ///
-    /// `loss_accepted_of` must be [the survivor's store ID](Self::store). It confirms that the operator has inspected this log, and
-    /// prevents a script from recovering another log by accident.
+    /// `loss_accepted_of` must be [the survivor's store ID](Self::store). It confirms that the
+    /// operator has inspected this log, and prevents a script from recovering another log by
+    /// accident.
     ///
     /// # Errors
-    /// [`StartError`] if the store ID differs, if the new cluster has the old name or invalid members, if the new log is not empty, or if
-    /// reading, applying or writing fails. The survivor's log is unchanged, so you can retry with another directory.
+    /// [`StartError`] if the store ID differs, if the new cluster has the old name or invalid
+    /// members, if the new log is not empty, or if reading, applying or writing fails. The
+    /// survivor's log is unchanged, so you can retry with another directory.
     pub async fn unsafe_bootstrap<S: StateMachine>(
         &self,
         new_cluster: &NewCluster,
@@ -246,11 +261,13 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
             .map_err(|failure| refuse(node, failure.0))?
     }
 
-    /// Initializes the log of `node` like [`unsafe_bootstrap`](Self::unsafe_bootstrap), but without the state machine. The new log holds
-    /// the survivor's snapshot and entries, and the node applies them at its first start. Start a state on disk with a **copy** of the
-    /// survivor's directory.
+    /// Initializes the log of `node` like [`unsafe_bootstrap`](Self::unsafe_bootstrap), but without
+    /// the state machine. The new log holds the survivor's snapshot and entries, and the node
+    /// applies them at its first start. Start a state on disk with a **copy** of the survivor's
+    /// directory.
     ///
-    /// The new storage must replace a snapshot by a later snapshot of the same index with another mark, as `FileLog` does.
+    /// The new storage must replace a snapshot by a later snapshot of the same index with another
+    /// mark, as `FileLog` does.
     ///
     /// # Errors
     /// As for [`unsafe_bootstrap`](Self::unsafe_bootstrap).
@@ -269,7 +286,8 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
             let deferred = block_on(new.snapshots().begin(&deferred_replay::mark_of(mark.index)))?;
             let mut copy = WriteSnapshot::new(deferred, owned);
             survivor_log.copy_to(&mut copy)?;
-            // The log comes first: a node refuses a log without its snapshot, but would start from a snapshot without a log.
+            // The log comes first: a node refuses a log without its snapshot, but would start from
+            // a snapshot without a log.
             block_on(begin_after_snapshot(&mut new, mark))?;
             Ok(copy.finish()?)
         };
@@ -278,7 +296,8 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
             .map_err(|failure| refuse(node, failure.0))?
     }
 
-    /// Checks the arguments of a bootstrap. Returns the new cluster's name, and the mark of its first snapshot.
+    /// Checks the arguments of a bootstrap. Returns the new cluster's name, and the mark of its
+    /// first snapshot.
     fn first_mark(
         &self,
         new_cluster: &NewCluster,
@@ -310,7 +329,8 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
         }
     }
 
-    /// Checks the operator's confirmation and the new cluster's name, and that the survivor has entries.
+    /// Checks the operator's confirmation and the new cluster's name, and that the survivor has
+    /// entries.
     fn check(&self, new_cluster: &NewCluster, loss_accepted_of: StoreId) -> Result<(), StartError> {
         if loss_accepted_of != self.store {
             let store = self.store;
@@ -331,7 +351,8 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
         Ok(())
     }
 
-    /// Returns the old members' addresses without their store IDs, because the new members have new stores.
+    /// Returns the old members' addresses without their store IDs, because the new members have new
+    /// stores.
     fn addresses(&self) -> Membership {
         without_stores(&self.membership)
     }
@@ -415,7 +436,8 @@ impl<R: LogReader> SurvivorLog<R> {
     }
 }
 
-/// Checks that a cluster can begin with a survivor's snapshot. Returns whether the snapshot only refers to a database. Blocks.
+/// Checks that a cluster can begin with a survivor's snapshot. Returns whether the snapshot only
+/// refers to a database. Blocks.
 fn check_snapshot(node: NodeId, snapshot: &dyn SnapshotReader) -> Result<bool, StartError> {
     if deferred_replay::is_deferred(snapshot, &FallbackRuntime::not_needed()) {
         let problem = "it was recovered, and has not run since; start it, or recover from the same survivor again";
@@ -424,14 +446,16 @@ fn check_snapshot(node: NodeId, snapshot: &dyn SnapshotReader) -> Result<bool, S
     is_checkpoint(snapshot, node, &FallbackRuntime::not_needed())
 }
 
-/// Returns the index and the generation of the last entry after the snapshot and before the first gap.
+/// Returns the index and the generation of the last entry after the snapshot and before the first
+/// gap.
 fn last_contiguous(
     engine: EngineKind,
     summary: &LogSummary,
     snapshot: Option<&SnapshotMark>,
 ) -> (Index, Generation) {
     let mark = snapshot.cloned().unwrap_or_default();
-    // If the node stopped before its log was adapted to a newer snapshot, entries of a divergent history may follow. Ignore them.
+    // If the node stopped before its log was adapted to a newer snapshot, entries of a divergent
+    // history may follow. Ignore them.
     let continues = engine.capabilities.holes
         || mark.index == Index::ZERO
         || summary.generation_at(mark.index) == Some(mark.generation);

@@ -13,11 +13,13 @@ use tokio::io::AsyncWrite;
 use crate::backup::BackupInfo;
 use crate::backup::format::BackupWriter;
 
-/// Writes a backup of a state that no node holds, such as data imported from another system. [`restore_backup`](crate::restore_backup)
-/// bootstraps a cluster from it, under another name than `cluster`.
+/// Writes a backup of a state that no node holds, such as data imported from another system.
+/// [`restore_backup`](crate::restore_backup) bootstraps a cluster from it, under another name than
+/// `cluster`.
 ///
-/// The backup has no sessions and no timestamps, so equal snapshots give equal backups. A program that restores it needs the machine's
-/// [version](StateMachine::machine_version). This function blocks. It serializes the snapshot twice, the first time to measure it.
+/// The backup has no sessions and no timestamps, so equal snapshots give equal backups. A program
+/// that restores it needs the machine's [version](StateMachine::machine_version). This function
+/// blocks. It serializes the snapshot twice, the first time to measure it.
 ///
 /// # Errors
 /// The error of `out` or of the snapshot.

@@ -28,7 +28,8 @@ impl Wake for Unpark {
     }
 }
 
-/// Blocks the thread until `future` completes. The thread must not be a runtime thread, because the future may need the runtime.
+/// Blocks the thread until `future` completes. The thread must not be a runtime thread, because the
+/// future may need the runtime.
 pub(crate) fn block_on<F: Future>(future: F) -> F::Output {
     let waker = Waker::from(Arc::new(Unpark(thread::current())));
     let mut future = pin!(future);
@@ -111,7 +112,8 @@ impl Read for ReadSnapshot<'_> {
     }
 }
 
-/// A channel that closes when the node that needs a snapshot is dropped. The writing thread then stops waiting for the storage.
+/// A channel that closes when the node that needs a snapshot is dropped. The writing thread then
+/// stops waiting for the storage.
 pub(crate) type Owner = watch::Receiver<()>;
 
 /// Adapts a snapshot writer to [`Write`].
@@ -161,7 +163,8 @@ impl WriteSnapshot {
             panicked,
         } = self;
         let chunk = chunk.split().freeze();
-        // Record the panic here. The state machine's serializer may catch it, or would be blamed for it.
+        // Record the panic here. The state machine's serializer may catch it, or would be blamed
+        // for it.
         caught(|| wait_for(owner, snapshot.append(chunk))).unwrap_or_else(|message| {
             *panicked = Some(message);
             Err(StorageError::Poisoned)

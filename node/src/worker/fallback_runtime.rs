@@ -11,13 +11,15 @@ use tokio::sync::oneshot;
 
 use crate::worker::block_on::{block_on, block_on_timeout};
 
-/// Timeout for the storage on the blocked runtime. After it, the operation is repeated on the fallback runtime.
+/// Timeout for the storage on the blocked runtime. After it, the operation is repeated on the
+/// fallback runtime.
 const TIMEOUT: Duration = Duration::from_millis(250);
-/// Timeout for the storage on the fallback runtime. A storage that needs a task of the blocked runtime never responds.
+/// Timeout for the storage on the fallback runtime. A storage that needs a task of the blocked
+/// runtime never responds.
 const TIMEOUT_MAX: Duration = Duration::from_secs(300);
 
-/// Waits for a snapshot storage while a node starts. Starting is synchronous, and blocks the calling thread. On a single-threaded runtime,
-/// no timer fires and no socket is polled meanwhile.
+/// Waits for a snapshot storage while a node starts. Starting is synchronous, and blocks the
+/// calling thread. On a single-threaded runtime, no timer fires and no socket is polled meanwhile.
 pub(crate) struct FallbackRuntime {
     is_needed: bool,
     started: OnceCell<Started>,
@@ -31,7 +33,8 @@ struct Started {
 }
 
 impl FallbackRuntime {
-    /// Returns a fallback for a node that starts on `runtime`. It is used only if `runtime` has a single worker thread.
+    /// Returns a fallback for a node that starts on `runtime`. It is used only if `runtime` has a
+    /// single worker thread.
     pub(crate) fn at_start(runtime: &Handle) -> Self {
         Self {
             is_needed: runtime.metrics().num_workers() < 2,
@@ -64,7 +67,8 @@ impl FallbackRuntime {
             .ok_or_else(|| Failure(STORAGE_TIMED_OUT.to_owned()))
     }
 
-    /// Runs `work`, which blocks on the storage and cannot be repeated, in the context of the fallback runtime.
+    /// Runs `work`, which blocks on the storage and cannot be repeated, in the context of the
+    /// fallback runtime.
     ///
     /// # Errors
     /// [`Failure`] if the fallback runtime cannot be started.

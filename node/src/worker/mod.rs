@@ -161,8 +161,8 @@ impl Worker {
         }
     }
 
-    /// Executes `works`, and appends the reports to `feedback`. Consecutive batches of entries are applied together, so that a state on disk
-    /// commits its whole backlog at once.
+    /// Executes `works`, and appends the reports to `feedback`. Consecutive batches of entries are
+    /// applied together, so that a state on disk commits its whole backlog at once.
     pub(crate) fn execute_all(
         &mut self,
         works: impl Iterator<Item = Work>,
@@ -185,7 +185,8 @@ impl Worker {
         self.applier.database().is_some()
     }
 
-    /// Executes `works` in order, and appends the reports to `feedback`. Does nothing after a failure, because the node is about to stop.
+    /// Executes `works` in order, and appends the reports to `feedback`. Does nothing after a
+    /// failure, because the node is about to stop.
     pub(crate) fn apply_all(
         &mut self,
         mut works: impl Iterator<Item = ApplyWork<ProposalTicket>>,
@@ -259,7 +260,8 @@ impl Worker {
         self.commit(&entries, responders)
     }
 
-    /// Applies `entries` to a state on disk. The clients get their responses after the commit, so that their next reads see their writes.
+    /// Applies `entries` to a state on disk. The clients get their responses after the commit, so
+    /// that their next reads see their writes.
     fn commit(&mut self, entries: &[Entry], responders: Vec<Responder>) -> Result<(), Failure> {
         let replies = self
             .applier
@@ -295,7 +297,8 @@ impl Worker {
             ApplyWork::Entry { entry, mut tickets } => {
                 release_budget(&mut tickets);
                 if entry.index <= self.applier.applied() {
-                    // The restored snapshot was newer than the requested snapshot, and includes this entry.
+                    // The restored snapshot was newer than the requested snapshot, and includes
+                    // this entry.
                     return Ok(());
                 }
                 if tickets.is_empty() {
@@ -378,7 +381,8 @@ impl Worker {
         }
     }
 
-    /// Waits for the snapshot in progress. It must not appear in the data directory after another node has opened that directory.
+    /// Waits for the snapshot in progress. It must not appear in the data directory after another
+    /// node has opened that directory.
     pub(crate) async fn wait_for_snapshot(&mut self) {
         if let Some(writing) = self.writing.take() {
             let _ = writing.await;
@@ -391,7 +395,8 @@ impl Worker {
     }
 }
 
-/// Releases the budget of an entry's requests. Call it before responding, because a client may send its next request at once.
+/// Releases the budget of an entry's requests. Call it before responding, because a client may send
+/// its next request at once.
 fn release_budget(tickets: &mut Tickets<ProposalTicket>) {
     drop(Permit::merged(
         tickets
@@ -401,8 +406,8 @@ fn release_budget(tickets: &mut Tickets<ProposalTicket>) {
     ));
 }
 
-/// Restores the newest snapshot, which must not be older than `mark`. Blocks. Returns the size in bytes that the next snapshot is expected
-/// to have.
+/// Restores the newest snapshot, which must not be older than `mark`. Blocks. Returns the size in
+/// bytes that the next snapshot is expected to have.
 pub(crate) fn restore(
     applier: &mut AnyApplier,
     snapshots: &dyn SnapshotStorage,
@@ -443,7 +448,8 @@ impl From<SnapshotError> for Failure {
     }
 }
 
-/// Writes a snapshot to the storage. Blocks, and fails if `owner` closes first. Returns the mark and the size in bytes.
+/// Writes a snapshot to the storage. Blocks, and fails if `owner` closes first. Returns the mark
+/// and the size in bytes.
 pub(crate) fn write_snapshot<T: Snapshot>(
     point: PointInTime<T>,
     snapshots: &dyn SnapshotStorage,

@@ -7,8 +7,9 @@ use replica::erased::AnyMachine;
 
 /// The place where a state machine runs.
 ///
-/// Unless an option sets the placement, a nonblocking state machine runs on the node's task from its first command. It moves to a thread
-/// permanently after a batch that takes longer than half a heartbeat, or once [`may_block`](consensus_api::StateMachine::may_block) returns `true`.
+/// Unless an option sets the placement, a nonblocking state machine runs on the node's task from
+/// its first command. It moves to a thread permanently after a batch that takes longer than half a
+/// heartbeat, or once [`may_block`](consensus_api::StateMachine::may_block) returns `true`.
 #[derive(Debug)]
 pub(crate) struct Placement {
     on: ApplyOn,
@@ -17,7 +18,8 @@ pub(crate) struct Placement {
 }
 
 impl Placement {
-    /// Returns the initial placement of `machine`. `configured` is [`NodeConfig::apply_on`](crate::NodeConfig::apply_on).
+    /// Returns the initial placement of `machine`. `configured` is
+    /// [`NodeConfig::apply_on`](crate::NodeConfig::apply_on).
     pub(crate) fn of(
         machine: &dyn AnyMachine,
         configured: Option<ApplyOn>,

@@ -15,8 +15,8 @@ use crate::pool::Pools;
 use crate::worker::block_on::{block_on, run_on_thread};
 use crate::worker::{Feedback, Work, Worker, WorkerSetup};
 
-/// Maximum number of commands in a batch on the node's task. A larger batch runs on a thread, because it would delay heartbeats even if
-/// each command is fast.
+/// Maximum number of commands in a batch on the node's task. A larger batch runs on a thread,
+/// because it would delay heartbeats even if each command is fast.
 const COMMANDS_MAX: u32 = 5000;
 
 /// The driver's handle to its worker. It moves the worker between the node's task and threads.
@@ -44,7 +44,8 @@ enum Executor {
         work: mpsc::Sender<Work>,
         returned: oneshot::Receiver<Returned>,
     },
-    /// The worker is on the host's pool, which returns it after each job. So a busy state machine does not monopolize a thread.
+    /// The worker is on the host's pool, which returns it after each job. So a busy state machine
+    /// does not monopolize a thread.
     Pool {
         returned: oneshot::Receiver<Box<Worker>>,
         waiting: Vec<Work>,
@@ -61,7 +62,8 @@ struct Returned {
 }
 
 impl WorkerPort {
-    /// Returns a port whose worker is on the node's task, and the receiver of the reports that the worker sends from other threads.
+    /// Returns a port whose worker is on the node's task, and the receiver of the reports that the
+    /// worker sends from other threads.
     pub(crate) fn new(setup: WorkerSetup, threads: Threads) -> (Self, UnboundedReceiver<Feedback>) {
         let (feedback, reports) = unbounded();
         let writers = if let Threads::Shared(pools) = &threads {
@@ -109,7 +111,8 @@ impl WorkerPort {
         matches!(&self.executor, Executor::Inline(worker) if worker.placement.on() == ApplyOn::Inline)
     }
 
-    /// Drains `works` into the worker. An inline worker appends its reports to `feedback` at once. Returns `false` if the worker is lost.
+    /// Drains `works` into the worker. An inline worker appends its reports to `feedback` at once.
+    /// Returns `false` if the worker is lost.
     pub(crate) fn apply(
         &mut self,
         works: &mut Vec<ApplyWork<ProposalTicket>>,
@@ -122,7 +125,8 @@ impl WorkerPort {
                 worker.run_timed(|worker| worker.apply_all(works.drain(..), feedback));
                 true
             }
-            // Send only the snapshot to a thread. From there, each response to a preceding command would have to wake the runtime.
+            // Send only the snapshot to a thread. From there, each response to a preceding command
+            // would have to wake the runtime.
             Executor::Inline(_) if matches!(works[..], [_, .., ApplyWork::Snapshot]) => {
                 let snapshot = Work::Apply(works.split_off(works.len() - 1));
                 self.apply(works, feedback) && self.dispatch(snapshot, feedback)
@@ -131,7 +135,8 @@ impl WorkerPort {
         }
     }
 
-    /// Drains `reads` into the worker, like [`apply`](Self::apply). Returns `false` if the worker is lost.
+    /// Drains `reads` into the worker, like [`apply`](Self::apply). Returns `false` if the worker
+    /// is lost.
     pub(crate) fn read(
         &mut self,
         reads: &mut Vec<ReadTicket>,
@@ -146,8 +151,8 @@ impl WorkerPort {
         }
     }
 
-    /// Takes the worker back if a thread has returned it, and dispatches the work that queued meanwhile. Returns `false` if the worker is
-    /// lost.
+    /// Takes the worker back if a thread has returned it, and dispatches the work that queued
+    /// meanwhile. Returns `false` if the worker is lost.
     pub(crate) fn resume(&mut self, feedback: &mut Vec<Feedback>) -> bool {
         let returned = match &mut self.executor {
             Executor::Thread { returned, .. } => returned
@@ -173,7 +178,8 @@ impl WorkerPort {
         }
     }
 
-    /// Runs or queues `work`, and first moves the worker to a thread if needed. Returns `false` if the worker is lost.
+    /// Runs or queues `work`, and first moves the worker to a thread if needed. Returns `false` if
+    /// the worker is lost.
     fn dispatch(&mut self, work: Work, feedback: &mut Vec<Feedback>) -> bool {
         let needs_thread = matches!(&work, Work::Apply(works) if takes_long(works));
         let moves_to_thread = matches!(&self.executor, Executor::Inline(worker) if needs_thread || worker.placement.on() == ApplyOn::Thread);
@@ -207,7 +213,8 @@ impl WorkerPort {
         true
     }
 
-    /// Moves the worker to a new dedicated thread. Returns the worker with the error if the thread cannot be spawned.
+    /// Moves the worker to a new dedicated thread. Returns the worker with the error if the thread
+    /// cannot be spawned.
     fn move_to_thread(&mut self, worker: Box<Worker>) -> Result<(), (io::Error, Box<Worker>)> {
         let (work, works) = mpsc::channel();
         let (return_to, returned) = oneshot::channel();
@@ -235,7 +242,8 @@ impl WorkerPort {
         Ok(())
     }
 
-    /// Waits until the worker has finished its work. Returns the worker if it is still alive, because dropping its state may be slow.
+    /// Waits until the worker has finished its work. Returns the worker if it is still alive,
+    /// because dropping its state may be slow.
     pub(crate) async fn end(mut self) -> Option<Box<Worker>> {
         while let Executor::Pool { returned, waiting } = &mut self.executor {
             let worker = returned.await.ok()?;
@@ -277,7 +285,8 @@ fn run_on_pool(pools: &Pools, mut worker: Box<Worker>, works: Vec<Work>) -> Exec
         let reports = worker.feedback.clone();
         let mut feedback = Vec::new();
         let result = caught(|| worker.execute_all(works.into_iter(), &mut feedback));
-        // Return the worker before reporting, and always report. A report wakes the driver, which then takes the worker back.
+        // Return the worker before reporting, and always report. A report wakes the driver, which
+        // then takes the worker back.
         feedback.push(result.map_or_else(panicked, |()| worker.progress()));
         drop(return_to.send(worker));
         feedback
@@ -290,7 +299,8 @@ fn run_on_pool(pools: &Pools, mut worker: Box<Worker>, works: Vec<Work>) -> Exec
     }
 }
 
-/// The main loop of a dedicated thread. Runs work until the worker's placement is inline, or the node has ended.
+/// The main loop of a dedicated thread. Runs work until the worker's placement is inline, or the
+/// node has ended.
 fn run(mut worker: Box<Worker>, works: mpsc::Receiver<Work>, return_to: oneshot::Sender<Returned>) {
     let reports = worker.feedback.clone();
     let runtime = worker.runtime.clone();
@@ -317,7 +327,8 @@ fn run(mut worker: Box<Worker>, works: mpsc::Receiver<Work>, return_to: oneshot:
         false
     });
     if result == Ok(true) {
-        // Return the worker before reporting, and always report. A report wakes the driver, which then takes the worker back.
+        // Return the worker before reporting, and always report. A report wakes the driver, which
+        // then takes the worker back.
         feedback.push(worker.progress());
         drop(return_to.send(Returned { worker, works }));
         return report(&mut feedback);
@@ -342,7 +353,8 @@ fn takes_long<P>(works: &[ApplyWork<P>]) -> bool {
     })
 }
 
-/// Returns whether `works` restore a snapshot. A restore blocks on the snapshot storage, which may need the blocked runtime.
+/// Returns whether `works` restore a snapshot. A restore blocks on the snapshot storage, which may
+/// need the blocked runtime.
 fn restores<P>(works: &[ApplyWork<P>]) -> bool {
     works
         .iter()

@@ -2,7 +2,8 @@
 
 use consensus_api::{Index, NodeId};
 
-/// The highest commit index reported by another member, and the state of the catch-up request to that member.
+/// The highest commit index reported by another member, and the state of the catch-up request to
+/// that member.
 #[derive(Clone, Hash, Default, Debug)]
 pub(crate) struct Learner {
     /// The highest reported commit index.
@@ -28,14 +29,16 @@ impl Learner {
         }
     }
 
-    /// Returns the member to ask for the slots above this member's `commit`, or `None` if no higher slot is known to be chosen.
+    /// Returns the member to ask for the slots above this member's `commit`, or `None` if no higher
+    /// slot is known to be chosen.
     pub(crate) fn ask(&mut self, commit: Index) -> Option<NodeId> {
         self.is_request_in_flight = commit < self.chosen_elsewhere;
         self.is_request_in_flight.then_some(self.source)
     }
 
-    /// Handles chosen entries from a member whose commit index is `reported`. If the entries advanced this member's commit index from
-    /// `before` to `commit`, returns the member to ask for more.
+    /// Handles chosen entries from a member whose commit index is `reported`. If the entries
+    /// advanced this member's commit index from `before` to `commit`, returns the member to ask for
+    /// more.
     pub(crate) fn on_entries(
         &mut self,
         from: NodeId,
@@ -53,14 +56,16 @@ impl Learner {
         }
     }
 
-    /// Returns true if this member's commit index has advanced since the last [`catch_up`](Self::catch_up).
+    /// Returns true if this member's commit index has advanced since the last
+    /// [`catch_up`](Self::catch_up).
     pub(crate) fn has_moved(&self, commit: Index) -> bool {
         self.last_commit != commit
     }
 
-    /// Detects a stalled catch-up; called periodically. If more is chosen elsewhere but `commit` has not advanced since the last call, a
-    /// message was lost, and this returns the member to ask again. That member may have lost its commit index in a crash, so its report is
-    /// discarded. Members that still have a higher commit index will report it again.
+    /// Detects a stalled catch-up; called periodically. If more is chosen elsewhere but `commit`
+    /// has not advanced since the last call, a message was lost, and this returns the member to ask
+    /// again. That member may have lost its commit index in a crash, so its report is discarded.
+    /// Members that still have a higher commit index will report it again.
     pub(crate) fn catch_up(&mut self, commit: Index) -> Option<NodeId> {
         if self.has_moved(commit) {
             self.last_commit = commit;

@@ -5,7 +5,8 @@ use consensus_api::{Effects, EntryRange, Generation, Index, NodeId, TrackedLog};
 
 use crate::log::Ballots as _;
 
-/// The pending sends of all members, sorted by node id. `A` identifies a proposer's request for accepted values.
+/// The pending sends of all members, sorted by node id. `A` identifies a proposer's request for
+/// accepted values.
 #[derive(Clone, Hash, Debug)]
 pub(crate) struct PendingSends<A>(Vec<PendingSend<A>>);
 
@@ -79,7 +80,8 @@ impl<A> PendingSends<A> {
             .filter(|pending| pending.loading.is_none())
     }
 
-    /// Records that the requested range was sent to member `to`, and returns the kind of that range.
+    /// Records that the requested range was sent to member `to`, and returns the kind of that
+    /// range.
     pub(crate) fn record_sent(&mut self, to: NodeId) -> Option<Purpose> {
         let pending = self.get_or_insert(to);
         let purpose = pending.loading.take();
@@ -92,7 +94,8 @@ impl<A> PendingSends<A> {
         purpose
     }
 
-    /// Handles a request for the chosen entries from `slot` on. Any member responds. Compacted entries are replaced by a snapshot.
+    /// Handles a request for the chosen entries from `slot` on. Any member responds. Compacted
+    /// entries are replaced by a snapshot.
     pub(crate) fn on_ask<M>(
         &mut self,
         from: NodeId,
@@ -113,7 +116,8 @@ impl<A> PendingSends<A> {
 }
 
 impl<A> PendingSend<A> {
-    /// Requests the next run of chosen entries with the same ballot, if the member lacks any. `message` builds the message for that ballot.
+    /// Requests the next run of chosen entries with the same ballot, if the member lacks any.
+    /// `message` builds the message for that ballot.
     pub(crate) fn send_chosen<M>(
         &mut self,
         log: &TrackedLog,

@@ -1,4 +1,5 @@
-//! Replication of a leader's proposals: as log entries, or as first and last slot for a long range of no-ops.
+//! Replication of a leader's proposals: as log entries, or as first and last slot for a long range
+//! of no-ops.
 
 use consensus_api::mutation::mutated;
 use consensus_api::record::HEADER_BYTES;
@@ -9,12 +10,14 @@ use super::proposer::Leadership;
 use super::{Body, Message, MultiPaxos, State};
 use crate::chosen::Purpose;
 
-/// Minimum number of consecutive no-ops that are sent as a range. Shorter runs are sent as entries, together with their neighbours.
-/// Otherwise holes that alternate with values would cause many small frames.
+/// Minimum number of consecutive no-ops that are sent as a range. Shorter runs are sent as entries,
+/// together with their neighbours. Otherwise holes that alternate with values would cause many
+/// small frames.
 const NOOPS_MIN: u64 = 64;
 
 impl MultiPaxos {
-    /// Sends all that is due at the end of a proposer's step: read heartbeats, phase 1 requests, catch-up entries and proposals.
+    /// Sends all that is due at the end of a proposer's step: read heartbeats, phase 1 requests,
+    /// catch-up entries and proposals.
     pub(super) fn send_due_messages(&mut self, effects: &mut Effects<Message>) {
         if matches!(&self.state, State::Proposing(leading) if leading.reads.is_round_due()) {
             self.send_heartbeats(effects);
@@ -23,7 +26,8 @@ impl MultiPaxos {
         self.propose_open_slots(effects); // this member's own report needs no message
         self.send_past_entries();
         self.send_requested_entries(effects);
-        // Without a quorum of promises the ballot may not even be durable here, so it must not be sent.
+        // Without a quorum of promises the ballot may not even be durable here, so it must not be
+        // sent.
         if self.has_promises() {
             self.send_accepts(effects);
         }
@@ -95,7 +99,8 @@ impl MultiPaxos {
                             body,
                         },
                     );
-                    // The receiver expands the range into entries, so flow control counts the size of those entries.
+                    // The receiver expands the range into entries, so flow control counts the size
+                    // of those entries.
                     peer.record_sent(
                         first,
                         last,
@@ -143,7 +148,8 @@ impl MultiPaxos {
     }
 }
 
-/// Returns the maximum number of no-ops in one message: as many as would fit into a frame as entries.
+/// Returns the maximum number of no-ops in one message: as many as would fit into a frame as
+/// entries.
 fn slots_max(limits: &FlowLimits) -> u64 {
     ((limits.frame_bytes_max / HEADER_BYTES) as u64).clamp(1, NOOPS_MAX)
 }

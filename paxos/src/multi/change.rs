@@ -6,17 +6,20 @@
 //!               if there are any)         they have caught up)              the new voters decide)    below on disk
 //! ```
 //!
-//! A membership is proposed only when all lower slots are chosen. A later leader may still adopt a value that a failed leader left. If that
-//! value were a membership in a lower slot, the new membership would record the wrong previous voters. So at most one undecided slot holds a
+//! A membership is proposed only when all lower slots are chosen. A later leader may still adopt a
+//! value that a failed leader left. If that value were a membership in a lower slot, the new
+//! membership would record the wrong previous voters. So at most one undecided slot holds a
 //! membership at any time.
 //!
-//! Only one change is in progress at a time. So at most 2 memberships govern open slots, and the membership entry records both
-//! ([`super::configurations`]). A change that keeps the voters is complete as soon as it is chosen. If the leader fails, the next leader
-//! fills the window; only the catch-up progress of new voters and the pending request are lost.
+//! Only one change is in progress at a time. So at most 2 memberships govern open slots, and the
+//! membership entry records both ([`super::configurations`]). A change that keeps the voters is
+//! complete as soon as it is chosen. If the leader fails, the next leader fills the window; only
+//! the catch-up progress of new voters and the pending request are lost.
 //!
-//! A quorum of the new voters must persist a commit index that covers all slots of the old voters. Only the old voters may have accepted
-//! those values, and the commit index is otherwise kept in memory. An operator may shut the old voters down as soon as the change is
-//! complete, and a power failure may follow.
+//! A quorum of the new voters must persist a commit index that covers all slots of the old voters.
+//! Only the old voters may have accepted those values, and the commit index is otherwise kept in
+//! memory. An operator may shut the old voters down as soon as the change is complete, and a power
+//! failure may follow.
 
 use consensus_api::mutation::mutated;
 use consensus_api::{
@@ -75,8 +78,9 @@ impl MultiPaxos {
         Ok(())
     }
 
-    /// Records in the log the store id of a member that has none yet. The entry is never proposed between two steps of a membership change,
-    /// but may precede the step that promotes a member to voter.
+    /// Records in the log the store id of a member that has none yet. The entry is never proposed
+    /// between two steps of a membership change, but may precede the step that promotes a member to
+    /// voter.
     pub(super) fn record_store(&mut self, member: NodeId, store: StoreId) {
         let State::Proposing(leading) = &self.state else {
             return;
@@ -96,7 +100,8 @@ impl MultiPaxos {
         }
     }
 
-    /// Returns true if a membership is waiting to be proposed, is not known to be chosen, or does not yet govern all open slots.
+    /// Returns true if a membership is waiting to be proposed, is not known to be chosen, or does
+    /// not yet govern all open slots.
     pub(super) fn is_change_open(&self) -> bool {
         let is_queued =
             matches!(&self.state, State::Proposing(leading) if leading.membership.is_some());
@@ -116,8 +121,9 @@ impl MultiPaxos {
         }
     }
 
-    /// Proposes the queued membership if all slots below the next slot are chosen. The new voters take over one window later, because a
-    /// proposer that does not know this membership cannot propose that far.
+    /// Proposes the queued membership if all slots below the next slot are chosen. The new voters
+    /// take over one window later, because a proposer that does not know this membership cannot
+    /// propose that far.
     fn place_membership(&mut self, effects: &mut Effects<Message>) {
         let commit = self.commit;
         let window = self.window;
@@ -151,7 +157,8 @@ impl MultiPaxos {
         self.propose_queued(effects);
     }
 
-    /// Updates the leader's peers after the membership has changed, and requires promises from new voters.
+    /// Updates the leader's peers after the membership has changed, and requires promises from new
+    /// voters.
     pub(super) fn refresh_peers(&mut self) {
         let members = self.configurations.members();
         let voters = self.configurations.voters();
@@ -199,8 +206,9 @@ impl MultiPaxos {
         }
     }
 
-    /// Applies a pending change of voters after the commit index has advanced from `before`: restarts read confirmation when the new voters
-    /// take over, and drops the old voters once they govern no open slot.
+    /// Applies a pending change of voters after the commit index has advanced from `before`:
+    /// restarts read confirmation when the new voters take over, and drops the old voters once they
+    /// govern no open slot.
     pub(super) fn follow_configurations(&mut self, before: Index) {
         let Some(first) = self.configurations.takes_effect_at() else {
             return;
@@ -216,7 +224,8 @@ impl MultiPaxos {
         }
     }
 
-    /// Advances the membership change if its previous step is complete. Called at the end of a proposer's step.
+    /// Advances the membership change if its previous step is complete. Called at the end of a
+    /// proposer's step.
     pub(super) fn drive_change(&mut self, effects: &mut Effects<Message>) {
         let State::Proposing(leading) = &self.state else {
             return;
@@ -274,7 +283,8 @@ impl MultiPaxos {
         )
     }
 
-    /// Returns true if quorums of both phases among the newest voters have persisted a commit index that covers the old voters' slots.
+    /// Returns true if quorums of both phases among the newest voters have persisted a commit index
+    /// that covers the old voters' slots.
     fn is_settled(&self) -> bool {
         let State::Proposing(leading) = &self.state else {
             return false;

@@ -1,10 +1,11 @@
 //! [`Configurations`]: the voters of each slot (Lamport, Malkhi, Zhou 2009, "Reconfiguring a State Machine", section 2: the configuration
 //! chosen at a slot governs from a fixed number of slots later).
 //!
-//! A membership chosen in slot `s` governs the slots from `s + window` on, and the previous membership governs all lower slots. No member
-//! proposes more than `window` slots above its commit index. So a proposer knows every value chosen `window` or more slots below its
-//! proposal, and therefore the membership that governs the proposal's slot. By induction over slots, all proposers of a slot count quorums
-//! of the same voters, and each slot is ordinary Paxos.
+//! A membership chosen in slot `s` governs the slots from `s + window` on, and the previous
+//! membership governs all lower slots. No member proposes more than `window` slots above its commit
+//! index. So a proposer knows every value chosen `window` or more slots below its proposal, and
+//! therefore the membership that governs the proposal's slot. By induction over slots, all
+//! proposers of a slot count quorums of the same voters, and each slot is ordinary Paxos.
 
 use consensus_api::mutation::mutated;
 use consensus_api::{Index, Membership, MembershipError, NodeId};
@@ -13,11 +14,13 @@ use consensus_api::{Index, Membership, MembershipError, NodeId};
 #[derive(Clone, Hash, Debug)]
 pub(super) struct Configurations {
     newest: Membership,
-    /// The first slot that `newest` governs. Zero if `newest` has the same voters as the previous membership.
+    /// The first slot that `newest` governs. Zero if `newest` has the same voters as the previous
+    /// membership.
     effective_from: Index,
     /// The membership that is being replaced.
     previous: Option<Box<Membership>>,
-    /// The newest membership. While `previous` is set, it includes the outgoing voters, as in the log entry.
+    /// The newest membership. While `previous` is set, it includes the outgoing voters, as in the
+    /// log entry.
     in_force: Membership,
     /// True if this member is a voter of `in_force`. Cached, because every step reads it.
     has_vote: bool,
@@ -26,7 +29,8 @@ pub(super) struct Configurations {
 }
 
 impl Configurations {
-    /// Derives the configurations of `node` from `chosen`, the newest chosen membership as stored in the log.
+    /// Derives the configurations of `node` from `chosen`, the newest chosen membership as stored
+    /// in the log.
     pub(super) fn new(
         node: NodeId,
         chosen: Membership,
@@ -66,7 +70,8 @@ impl Configurations {
         &self.in_force
     }
 
-    /// Returns the membership that governs `slot`. The slot must be open, or be the newest chosen slot.
+    /// Returns the membership that governs `slot`. The slot must be open, or be the newest chosen
+    /// slot.
     pub(super) fn at(&self, slot: Index) -> &Membership {
         let mut decide = slot < self.effective_from;
         decide &= !mutated("paxos/change-in-force-at-once");
@@ -85,17 +90,20 @@ impl Configurations {
         }
     }
 
-    /// Returns the first slot that the newest membership governs, or zero if the voters did not change.
+    /// Returns the first slot that the newest membership governs, or zero if the voters did not
+    /// change.
     pub(super) const fn effective_from(&self) -> Index {
         self.effective_from
     }
 
-    /// Returns [`effective_from`](Self::effective_from) until the commit index has reached that slot.
+    /// Returns [`effective_from`](Self::effective_from) until the commit index has reached that
+    /// slot.
     pub(super) fn takes_effect_at(&self) -> Option<Index> {
         self.previous.as_ref().map(|_| self.effective_from)
     }
 
-    /// Records a new commit index. Returns true if the previous membership has thereby stopped governing open slots.
+    /// Records a new commit index. Returns true if the previous membership has thereby stopped
+    /// governing open slots.
     pub(super) fn advance_commit(&mut self, commit: Index) -> bool {
         let is_over = self.previous.is_some() && self.effective_from <= commit;
         if is_over {

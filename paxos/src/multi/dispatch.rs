@@ -1,7 +1,8 @@
 //! Dispatch of messages.
 //!
-//! The sender need not be a member. Otherwise a member that was offline while all other members were replaced could never learn the new
-//! membership. This is safe, because a promise or an acceptance counts only if its sender is a voter for the slot concerned.
+//! The sender need not be a member. Otherwise a member that was offline while all other members
+//! were replaced could never learn the new membership. This is safe, because a promise or an
+//! acceptance counts only if its sender is a voter for the slot concerned.
 
 use consensus_api::{After, Effects, Entry, NodeId};
 

@@ -1,5 +1,6 @@
-//! Elections: pre-vote and the start of a ballot. A quorum must first confirm that it has no active leader. Unlike in Raft, the candidate's
-//! log need not be up to date, because phase 1 recovers the missing values.
+//! Elections: pre-vote and the start of a ballot. A quorum must first confirm that it has no active
+//! leader. Unlike in Raft, the candidate's log need not be up to date, because phase 1 recovers the
+//! missing values.
 
 use consensus_api::mutation::mutated;
 use consensus_api::{After, Effects, Generation, Index, Membership, NodeId};
@@ -13,7 +14,8 @@ use crate::quorum_config::QuorumConfig;
 /// The state of a pre-vote.
 #[derive(Clone, Hash, Debug)]
 pub(super) struct PreVote {
-    /// Identifies the pre-vote, so that late responses to earlier pre-votes do not count. This ballot is not promised.
+    /// Identifies the pre-vote, so that late responses to earlier pre-votes do not count. This
+    /// ballot is not promised.
     pub(super) ballot: Generation,
     /// The members that granted the pre-vote, including the candidate.
     pub(super) agreed: Vec<NodeId>,
@@ -22,7 +24,8 @@ pub(super) struct PreVote {
 }
 
 impl MultiPaxos {
-    /// Starts a pre-vote after an election timeout without a leader's message, or early if there has been no leader since the start.
+    /// Starts a pre-vote after an election timeout without a leader's message, or early if there
+    /// has been no leader since the start.
     pub(super) fn on_election_due(&mut self, effects: &mut Effects<Message>) {
         let needs_all = self.timers.take_early();
         if !needs_all {
@@ -56,7 +59,8 @@ impl MultiPaxos {
         self.count_pre_votes(effects);
     }
 
-    /// Schedules an early campaign, staggered by this member's position among the voters, if the member has no active leader.
+    /// Schedules an early campaign, staggered by this member's position among the voters, if the
+    /// member has no active leader.
     pub(super) fn schedule_early_campaign(&mut self) {
         let position = self
             .configurations
@@ -74,8 +78,9 @@ impl MultiPaxos {
         }
     }
 
-    /// Exchanges commit indices with the other members when a non-voter's leader has timed out. This member may have become a voter without
-    /// knowing it. If it is the only voter left, no other member could start a ballot.
+    /// Exchanges commit indices with the other members when a non-voter's leader has timed out.
+    /// This member may have become a voter without knowing it. If it is the only voter left, no
+    /// other member could start a ballot.
     fn exchange_commits(&mut self, effects: &mut Effects<Message>) {
         let Some(ballot) = self.acceptor.next_ballot(self.node) else {
             return;
@@ -105,7 +110,8 @@ impl MultiPaxos {
             .any(|member| member != self.node)
     }
 
-    /// Responds to a pre-vote request. The promise does not change (omnipaxos #1: ballots that spread by gossip depose healthy leaders).
+    /// Responds to a pre-vote request. The promise does not change (omnipaxos #1: ballots that
+    /// spread by gossip depose healthy leaders).
     pub(super) fn on_pre_vote(
         &mut self,
         from: NodeId,
@@ -123,8 +129,9 @@ impl MultiPaxos {
         self.on_peer_commit(from, commit, effects);
     }
 
-    /// Returns true if a candidate or proposer has the same [`QuorumConfig`] as this member. Other senders get no response, so a
-    /// misconfigured minority never starts a ballot and never persists its settings.
+    /// Returns true if a candidate or proposer has the same [`QuorumConfig`] as this member. Other
+    /// senders get no response, so a misconfigured minority never starts a ballot and never
+    /// persists its settings.
     pub(super) fn has_same_config(
         &mut self,
         from: NodeId,
@@ -141,8 +148,8 @@ impl MultiPaxos {
             })
     }
 
-    /// Returns true if a leader's message arrived within the minimum election timeout. On the leader, returns true if a quorum responded
-    /// within that time.
+    /// Returns true if a leader's message arrived within the minimum election timeout. On the
+    /// leader, returns true if a quorum responded within that time.
     fn has_live_leader(&mut self) -> bool {
         match &self.state {
             State::Following(following) => following.leader_active && self.timers.is_leader_live(),
@@ -170,7 +177,8 @@ impl MultiPaxos {
         }
     }
 
-    /// Starts a ballot once quorums of both phases have granted the pre-vote. A leader needs phase 1 to be elected, and phase 2 to stay.
+    /// Starts a ballot once quorums of both phases have granted the pre-vote. A leader needs phase
+    /// 1 to be elected, and phase 2 to stay.
     fn count_pre_votes(&mut self, effects: &mut Effects<Message>) {
         let State::PreVote(pre_vote) = &self.state else {
             return;
@@ -188,8 +196,9 @@ impl MultiPaxos {
         }
     }
 
-    /// Starts phase 1 with a new ballot. The ballot is sent only once this member's own promise is durable, so no ballot is started twice,
-    /// even after a crash (phxpaxos #145). `after` is the ballot whose leader transfers leadership to this member, or zero.
+    /// Starts phase 1 with a new ballot. The ballot is sent only once this member's own promise is
+    /// durable, so no ballot is started twice, even after a crash (phxpaxos #145). `after` is the
+    /// ballot whose leader transfers leadership to this member, or zero.
     pub(super) fn begin_ballot(&mut self, after: Generation, effects: &mut Effects<Message>) {
         let ballot = self
             .acceptor
@@ -231,8 +240,9 @@ impl MultiPaxos {
         voters
     }
 
-    /// Steps down because another member has promised a higher ballot. The next ballot follows after a random timeout, and starts with
-    /// phase 1. A leader that merely raised its ballot would propose in slots for which it has no promises.
+    /// Steps down because another member has promised a higher ballot. The next ballot follows
+    /// after a random timeout, and starts with phase 1. A leader that merely raised its ballot
+    /// would propose in slots for which it has no promises.
     pub(super) fn on_nack(
         &mut self,
         ballot: Generation,
@@ -266,7 +276,8 @@ impl MultiPaxos {
         self.state = State::Following(Following::default());
     }
 
-    /// Rejects pending reads and ends any membership change or leadership transfer, if this member is a proposer.
+    /// Rejects pending reads and ends any membership change or leadership transfer, if this member
+    /// is a proposer.
     pub(super) fn stop_proposing(&mut self, effects: &mut Effects<Message>) {
         if let State::Proposing(leading) = &mut self.state {
             leading.reads.refuse_all(effects);

@@ -1,6 +1,7 @@
 //! The acceptor's message handlers: promises, acceptances, and the leader's commit index.
 //!
-//! A *report* lists the values that an acceptor has accepted. The *barrier* is the no-op after which a leader's own proposals start.
+//! A *report* lists the values that an acceptor has accepted. The *barrier* is the no-op after
+//! which a leader's own proposals start.
 
 use consensus_api::mutation::mutated;
 use consensus_api::{After, Effects, Entry, Generation, Index, NodeId, ReadRound};
@@ -35,10 +36,11 @@ impl Following {
 }
 
 impl MultiPaxos {
-    /// Handles a phase 1 request for a promise, or for the next part of the report of accepted values.
+    /// Handles a phase 1 request for a promise, or for the next part of the report of accepted
+    /// values.
     ///
-    /// The promise covers all slots. The reported entries need not be durable. They are read after the promise is made, and from then on only
-    /// the promised ballot can change them.
+    /// The promise covers all slots. The reported entries need not be durable. They are read after
+    /// the promise is made, and from then on only the promised ballot can change them.
     pub(super) fn on_prepare(
         &mut self,
         from: NodeId,
@@ -67,7 +69,8 @@ impl MultiPaxos {
         let part = self.report(slot);
         match (self.acceptor.unsynced(), part.accepted == Generation::ZERO) {
             (None, false) => self.pending_sends.get_or_insert(from).accepted = Some((ballot, slot)),
-            // A message with entries cannot wait for a write, so the first response has none, and the proposer asks again.
+            // A message with entries cannot wait for a write, so the first response has none, and
+            // the proposer asks again.
             (Some(seq), false) => {
                 let empty_part = Part {
                     upto: part.from.prev(),
@@ -87,8 +90,9 @@ impl MultiPaxos {
         }
     }
 
-    /// Returns the part of the phase 1 report that starts at `from`: a run of one ballot, or the hole before the next run. Slots up to the
-    /// commit index are skipped, because the promise contains the commit index.
+    /// Returns the part of the phase 1 report that starts at `from`: a run of one ballot, or the
+    /// hole before the next run. Slots up to the commit index are skipped, because the promise
+    /// contains the commit index.
     pub(super) fn report(&self, from: Index) -> Part {
         let from = from.max(self.reported_commit().next());
         let last = self.log.last();
@@ -149,8 +153,8 @@ impl MultiPaxos {
         effects.send(to, After::Now, Message { ballot, body });
     }
 
-    /// Validates and records a message from the leader of `ballot`, which has a quorum of promises. Returns `false` if the message must
-    /// not be processed further.
+    /// Validates and records a message from the leader of `ballot`, which has a quorum of promises.
+    /// Returns `false` if the message must not be processed further.
     pub(super) fn on_leader_message(
         &mut self,
         from: NodeId,
@@ -201,8 +205,9 @@ impl MultiPaxos {
         true
     }
 
-    /// Handles a phase 2 request. Each slot is accepted independently of lower and higher slots (Lamport 2001, section 2.2, P1a). A slot that
-    /// is known to be chosen stays unchanged, and the commit index in the response reports it as chosen.
+    /// Handles a phase 2 request. Each slot is accepted independently of lower and higher slots
+    /// (Lamport 2001, section 2.2, P1a). A slot that is known to be chosen stays unchanged, and the
+    /// commit index in the response reports it as chosen.
     pub(super) fn on_accept(
         &mut self,
         from: NodeId,
@@ -222,8 +227,8 @@ impl MultiPaxos {
                     .put(self.timers.now, Entry { body, ..*entry }, effects);
             }
         }
-        // Acknowledge only entries of this message that the log holds at exactly this ballot. That now includes all entries above the
-        // commit index.
+        // Acknowledge only entries of this message that the log holds at exactly this ballot. That
+        // now includes all entries above the commit index.
         let holds = |entry: &Entry| entry.index > commit || self.holds_at(entry, ballot);
         let mut acknowledged = false;
         for chunk in entries.chunk_by(|a, b| holds(a) == holds(b)) {
@@ -256,7 +261,8 @@ impl MultiPaxos {
         }
     }
 
-    /// Handles a phase 2 request for a range of no-ops, exactly like a request with one no-op entry per slot.
+    /// Handles a phase 2 request for a range of no-ops, exactly like a request with one no-op entry
+    /// per slot.
     pub(super) fn on_accept_noops(
         &mut self,
         from: NodeId,
@@ -287,8 +293,9 @@ impl MultiPaxos {
         self.log.ballot_at(entry.index) == Some(ballot)
     }
 
-    /// Advances the commit index towards the index that the leader announced. A slot counts as chosen only if it holds *this* leader's
-    /// proposal, because a value of an earlier ballot may differ from the chosen value.
+    /// Advances the commit index towards the index that the leader announced. A slot counts as
+    /// chosen only if it holds *this* leader's proposal, because a value of an earlier ballot may
+    /// differ from the chosen value.
     pub(super) fn follow_commit(&mut self, effects: &mut Effects<Message>) {
         let State::Following(Following { announced, .. }) = self.state else {
             return;

@@ -1,5 +1,6 @@
-//! The invariants of Multi-Paxos, as assertions on a state, on a step and on a whole cluster. Each check returns the number of assertions
-//! evaluated. An engine knows the ballots in its log but not the values; the simulator checks that equal ballots mean equal values.
+//! The invariants of Multi-Paxos, as assertions on a state, on a step and on a whole cluster. Each
+//! check returns the number of assertions evaluated. An engine knows the ballots in its log but not
+//! the values; the simulator checks that equal ballots mean equal values.
 
 use consensus_api::{Index, Invariants, Membership, ReadQueue};
 
@@ -261,7 +262,8 @@ fn check_leading_step(
             later.is_some() || peer.leaving.is_some(),
             "only removed members are forgotten",
         );
-        // Among several memberships committed in one step, a peer may have been removed and then added again with the same disk.
+        // Among several memberships committed in one step, a peer may have been removed and then
+        // added again with the same disk.
         let mut disks = chosen.iter().map(|membership| membership.store(peer.id));
         let has_its_disk = !disks.any(|store| peer.has_another_disk(store));
         let confirmed = later.filter(|later| has_its_disk && !peer.has_another_disk(later.store));
@@ -291,7 +293,8 @@ pub(super) fn check_cluster(members: &[&MultiPaxos]) -> u64 {
     invariants.0
 }
 
-/// Checks that two members with the same commit index agree on the voters of every open slot, unless either is waiting to be added.
+/// Checks that two members with the same commit index agree on the voters of every open slot,
+/// unless either is waiting to be added.
 fn check_configurations(one: &MultiPaxos, other: &MultiPaxos, invariants: &mut Invariants) {
     let knows_no_voters = |member: &MultiPaxos| member.configurations.newest().voters().is_empty();
     if one.commit != other.commit || knows_no_voters(one) || knows_no_voters(other) {

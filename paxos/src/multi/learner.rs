@@ -1,4 +1,5 @@
-//! Catch-up: requests chosen entries from any member that has them, and stores the entries received.
+//! Catch-up: requests chosen entries from any member that has them, and stores the entries
+//! received.
 
 use consensus_api::{After, Effects, Entry, Generation, Index, NodeId};
 
@@ -9,7 +10,8 @@ use crate::log::{Ballots as _, are_chosen};
 impl MultiPaxos {
     /// Handles the commit index that another member has reported.
     ///
-    /// A follower with an active leader waits for the entries in flight. Any other member requests missing entries at once.
+    /// A follower with an active leader waits for the entries in flight. Any other member requests
+    /// missing entries at once.
     pub(super) fn on_peer_commit(
         &mut self,
         from: NodeId,
@@ -53,8 +55,9 @@ impl MultiPaxos {
         }
     }
 
-    /// Sends entries that were chosen before this ballot to the peers that lack them, because a leader does not propose those again. The
-    /// peers then request the rest without waiting for a heartbeat.
+    /// Sends entries that were chosen before this ballot to the peers that lack them, because a
+    /// leader does not propose those again. The peers then request the rest without waiting for a
+    /// heartbeat.
     pub(super) fn send_past_entries(&mut self) {
         let State::Proposing(leading) = &mut self.state else {
             return;
@@ -84,8 +87,9 @@ impl MultiPaxos {
 
     /// Stores chosen entries, as far as they extend the commit index without a gap.
     ///
-    /// `ballot` is at or above the ballot at which the entries were chosen. A slot that holds a value of `ballot` or higher already holds the
-    /// chosen value, because every later ballot proposes that value.
+    /// `ballot` is at or above the ballot at which the entries were chosen. A slot that holds a
+    /// value of `ballot` or higher already holds the chosen value, because every later ballot
+    /// proposes that value.
     pub(super) fn on_learn(
         &mut self,
         from: NodeId,
@@ -111,7 +115,8 @@ impl MultiPaxos {
                 .ballot_at(entry.index)
                 .is_none_or(|accepted| accepted < ballot)
             {
-                // Storing a value promises its ballot. A proposer with a lower ballot thereby steps down.
+                // Storing a value promises its ballot. A proposer with a lower ballot thereby steps
+                // down.
                 if ballot > self.acceptor.promised() {
                     self.promise(ballot, effects);
                 }

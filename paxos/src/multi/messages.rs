@@ -21,12 +21,13 @@ pub struct Message {
 pub struct LeaderInfo {
     /// The leader's commit index.
     pub commit: Index,
-    /// The slot of the no-op after which the leader's own proposals start. [`Index::ZERO`] while the leader is still recovering the values
-    /// of earlier ballots, and accepts no proposals.
+    /// The slot of the no-op after which the leader's own proposals start. [`Index::ZERO`] while
+    /// the leader is still recovering the values of earlier ballots, and accepts no proposals.
     pub barrier: Index,
     /// The newest read confirmation round.
     pub round: ReadRound,
-    /// The leader's quorum configuration. A quorum shares this configuration, because a quorum has promised the ballot.
+    /// The leader's quorum configuration. A quorum shares this configuration, because a quorum has
+    /// promised the ballot.
     pub sizes: QuorumConfig,
 }
 
@@ -37,12 +38,14 @@ pub enum Body {
     PreElect {
         /// The sender's commit index.
         commit: Index,
-        /// The sender's quorum configuration. A member with a different configuration does not respond.
+        /// The sender's quorum configuration. A member with a different configuration does not
+        /// respond.
         sizes: QuorumConfig,
     },
     /// Pre-vote response to [`PreElect`](Self::PreElect).
     PreElectAck {
-        /// True if the pre-vote is granted: the sender has no active leader, and has granted no lease that is still valid.
+        /// True if the pre-vote is granted: the sender has no active leader, and has granted no
+        /// lease that is still valid.
         agreed: bool,
         /// The sender's commit index.
         commit: Index,
@@ -53,14 +56,16 @@ pub enum Body {
     Prepare {
         /// The first slot to report.
         from: Index,
-        /// The ballot whose leader has transferred leadership to the sender, or [`Generation::ZERO`]. A lease granted at that ballot does
-        /// not block the promise.
+        /// The ballot whose leader has transferred leadership to the sender, or
+        /// [`Generation::ZERO`]. A lease granted at that ballot does not block the promise.
         after: Generation,
-        /// The sender's quorum configuration. A member with a different configuration does not promise.
+        /// The sender's quorum configuration. A member with a different configuration does not
+        /// promise.
         sizes: QuorumConfig,
     },
-    /// Phase 1 response to [`Prepare`](Self::Prepare): the ballot is durably promised for all slots. Carries one part of the report: either
-    /// accepted entries, or a range of slots in which nothing was accepted.
+    /// Phase 1 response to [`Prepare`](Self::Prepare): the ballot is durably promised for all
+    /// slots. Carries one part of the report: either accepted entries, or a range of slots in which
+    /// nothing was accepted.
     Promise {
         /// The first slot of this part of the report.
         from: Index,
@@ -80,7 +85,8 @@ pub enum Body {
     },
     /// Phase 2 request: asks the receiver to accept the attached entries.
     Accept(LeaderInfo),
-    /// Phase 2 request for a range of at most [`NOOPS_MAX`] slots. Equivalent to [`Accept`](Self::Accept) with one no-op entry per slot.
+    /// Phase 2 request for a range of at most [`NOOPS_MAX`] slots. Equivalent to
+    /// [`Accept`](Self::Accept) with one no-op entry per slot.
     AcceptNoops {
         /// The leader state, as in [`Accept`](Self::Accept).
         tidings: LeaderInfo,
@@ -89,7 +95,8 @@ pub enum Body {
         /// The last slot.
         last: Index,
     },
-    /// Phase 2 response to [`Accept`](Self::Accept) and [`AcceptNoops`](Self::AcceptNoops): the slots durably hold this ballot's proposals.
+    /// Phase 2 response to [`Accept`](Self::Accept) and [`AcceptNoops`](Self::AcceptNoops): the
+    /// slots durably hold this ballot's proposals.
     Accepted {
         /// The first accepted slot.
         first: Index,
@@ -113,22 +120,24 @@ pub enum Body {
     },
     /// Announces a new commit index when no pending entries would carry it. Has no response.
     Commit(LeaderInfo),
-    /// Transfers leadership: the receiver starts a ballot at once. Corresponds to Raft's `TimeoutNow`.
+    /// Transfers leadership: the receiver starts a ballot at once. Corresponds to Raft's
+    /// `TimeoutNow`.
     TakeOver,
     /// Catch-up request for chosen entries.
     Ask {
         /// The first requested slot.
         from: Index,
     },
-    /// Catch-up response to [`Ask`](Self::Ask): the attached entries are chosen. The message carries the ballot of the entries.
+    /// Catch-up response to [`Ask`](Self::Ask): the attached entries are chosen. The message
+    /// carries the ballot of the entries.
     Learn {
         /// The sender's commit index.
         commit: Index,
     },
 }
 
-/// Maximum number of slots in a [`Body::AcceptNoops`], so that a tiny message cannot cause an unbounded write. As entries, these slots take
-/// 1.1 MiB.
+/// Maximum number of slots in a [`Body::AcceptNoops`], so that a tiny message cannot cause an
+/// unbounded write. As entries, these slots take 1.1 MiB.
 pub const NOOPS_MAX: u64 = 16_384;
 
 impl consensus_api::Message for Message {

@@ -66,7 +66,8 @@ pub struct MultiPaxos {
     /// Voters whose quorum configuration differs from this member's.
     mismatched: Mismatched,
     log: TrackedLog,
-    /// The commit index. All slots up to it are chosen, and hold the chosen value unless they are compacted.
+    /// The commit index. All slots up to it are chosen, and hold the chosen value unless they are
+    /// compacted.
     commit: Index,
     applied: Index,
     learner: Learner,
@@ -78,11 +79,13 @@ pub struct MultiPaxos {
     /// The membership change that this leader is executing.
     change: MembershipChange,
     transfer: Handover,
-    /// Entries to send. A request for a phase 1 report consists of the proposer's ballot and the first slot.
+    /// Entries to send. A request for a phase 1 report consists of the proposer's ballot and the
+    /// first slot.
     pending_sends: PendingSends<(Generation, Index)>,
     timers: ElectionTimers,
-    /// Expiry of the lease granted to the current leader. Until then, only that leader gets a promise. The next promise ends the grant,
-    /// because a proposer that gets the promise, or has a quorum of promises elsewhere, violates no lease.
+    /// Expiry of the lease granted to the current leader. Until then, only that leader gets a
+    /// promise. The next promise ends the grant, because a proposer that gets the promise, or has a
+    /// quorum of promises elsewhere, violates no lease.
     lease_granted_until: Time,
     /// Scratch buffer for quorum arithmetic.
     scratch: Vec<u64>,
@@ -95,7 +98,8 @@ enum State {
     Following(Following),
     /// Runs a pre-vote.
     PreVote(PreVote),
-    /// Collects promises, recovers the values of earlier ballots, and then serves clients as the leader.
+    /// Collects promises, recovers the values of earlier ballots, and then serves clients as the
+    /// leader.
     Proposing(Box<Leadership>),
 }
 
@@ -192,7 +196,8 @@ impl Engine for MultiPaxos {
     fn still_true(&self, message: &Message) -> bool {
         match message.body {
             Body::Prepare { .. } => self.leads(message.ballot),
-            // Once a higher ballot is promised, its proposer relies on the report that came with that promise.
+            // Once a higher ballot is promised, its proposer relies on the report that came with
+            // that promise.
             Body::Promise { .. } | Body::Accepted { .. } => {
                 message.ballot == self.acceptor.promised()
             }
@@ -325,13 +330,14 @@ impl Engine for MultiPaxos {
 }
 
 impl MultiPaxos {
-    /// Returns true if this member knows that the value in `slot` is chosen. Slots may be chosen out of order, so the slot may be above
-    /// [`EngineStatus::commit`].
+    /// Returns true if this member knows that the value in `slot` is chosen. Slots may be chosen
+    /// out of order, so the slot may be above [`EngineStatus::commit`].
     pub fn is_chosen(&self, slot: Index) -> bool {
         slot <= self.commit || self.has_quorum_at(slot)
     }
 
-    /// Returns the ballot at which this member last accepted a value in `slot`, or `None` if the slot is empty or compacted.
+    /// Returns the ballot at which this member last accepted a value in `slot`, or `None` if the
+    /// slot is empty or compacted.
     pub fn accepted_at(&self, slot: Index) -> Option<Generation> {
         self.log.ballot_at(slot)
     }
@@ -341,7 +347,8 @@ impl MultiPaxos {
         self.acceptor.promised()
     }
 
-    /// Advances all work of a proposer after an event: phase 1, the commit index, reads, membership change, transfer and replication.
+    /// Advances all work of a proposer after an event: phase 1, the commit index, reads, membership
+    /// change, transfer and replication.
     fn finish_proposer_step(&mut self, effects: &mut Effects<Message>) {
         self.propose_open_slots(effects);
         while self.advance_chosen(effects) {}
@@ -394,8 +401,9 @@ impl MultiPaxos {
         self.forget_earlier_ballots(effects);
     }
 
-    /// Reports the outcome of earlier ballots' proposals as unknown, once the current ballot's barrier is committed. All lower slots are
-    /// decided then. A later leader may still adopt an unreported value that an earlier ballot proposed above the barrier.
+    /// Reports the outcome of earlier ballots' proposals as unknown, once the current ballot's
+    /// barrier is committed. All lower slots are decided then. A later leader may still adopt an
+    /// unreported value that an earlier ballot proposed above the barrier.
     fn forget_earlier_ballots(&mut self, effects: &mut Effects<Message>) {
         let ballot = self.acceptor.promised();
         if ballot == self.forgotten_below {

@@ -17,11 +17,13 @@ pub(super) struct Peer {
     pub(super) id: NodeId,
     /// The id of the disk that this progress applies to, if known.
     pub(super) store: Option<StoreId>,
-    /// The slots above the leader's commit index in which the peer has durably accepted this ballot's proposals.
+    /// The slots above the leader's commit index in which the peer has durably accepted this
+    /// ballot's proposals.
     pub(super) acked: Slots,
     /// The next slot to send.
     pub(super) next: Index,
-    /// True from the request for a range of proposals until the node reports whether it sent the range.
+    /// True from the request for a range of proposals until the node reports whether it sent the
+    /// range.
     pub(super) loading: bool,
     /// Flow control for the frames in flight.
     pub(super) window: Window,
@@ -29,7 +31,8 @@ pub(super) struct Peer {
     oldest_at_heartbeat: Option<Index>,
     /// True if the oldest frame in flight was unacknowledged at the last 2 heartbeats.
     stalled: bool,
-    /// True while the peer is unreachable. No entries are sent until the peer responds to a heartbeat.
+    /// True while the peer is unreachable. No entries are sent until the peer responds to a
+    /// heartbeat.
     paused: bool,
     /// The peer's commit index.
     pub(super) commit: Index,
@@ -45,7 +48,8 @@ pub(super) struct Peer {
     pub(super) contact: UnhashedTime,
     /// Arrival time of the peer's last message.
     pub(super) last_response: UnhashedTime,
-    /// For a removed member: the time of the removal, and the commit index at which the member knows of the removal.
+    /// For a removed member: the time of the removal, and the commit index at which the member
+    /// knows of the removal.
     pub(super) leaving: Option<(UnhashedTime, Index)>,
 }
 
@@ -93,8 +97,8 @@ impl Peer {
         !self.paused && !self.window.is_full(limits)
     }
 
-    /// Returns the next range of this ballot's entries to send. Slots up to the peer's commit index are skipped, because the peer may have
-    /// compacted them and would never acknowledge them.
+    /// Returns the next range of this ballot's entries to send. Slots up to the peer's commit index
+    /// are skipped, because the peer may have compacted them and would never acknowledge them.
     pub(super) fn next_range(
         &self,
         log: &TrackedLog,
@@ -108,12 +112,14 @@ impl Peer {
         )
     }
 
-    /// Returns true if `commit` has not been sent to the peer, and no pending proposals will carry it.
+    /// Returns true if `commit` has not been sent to the peer, and no pending proposals will carry
+    /// it.
     pub(super) fn lacks_commit(&self, commit: Index) -> bool {
         self.commit_sent < commit && !self.loading
     }
 
-    /// Returns true if proposals up to `last` still have to be requested from the log for this peer.
+    /// Returns true if proposals up to `last` still have to be requested from the log for this
+    /// peer.
     pub(super) fn lacks_proposals(&self, last: Index) -> bool {
         self.next <= last && !self.loading
     }
@@ -124,7 +130,8 @@ impl Peer {
         self.next = last.next();
     }
 
-    /// Records the peer's acceptance of `first..=last`. Only slots above the leader's `commit` are kept.
+    /// Records the peer's acceptance of `first..=last`. Only slots above the leader's `commit` are
+    /// kept.
     pub(super) fn record_accepted(&mut self, mut first: Index, last: Index, commit: Index) {
         if mutated("paxos/ack-over-a-gap") {
             first = commit.next();
@@ -153,7 +160,8 @@ impl Peer {
         }
     }
 
-    /// Returns the slot after the peer's commit index, unless that index is unknown or catch-up entries were already sent.
+    /// Returns the slot after the peer's commit index, unless that index is unknown or catch-up
+    /// entries were already sent.
     pub(super) fn past_from(&self) -> Option<Index> {
         (self.past == PastEntries::Reported).then_some(self.commit.next())
     }
@@ -169,8 +177,9 @@ impl Peer {
         self.window.frames().next().map(|frame| frame.first)
     }
 
-    /// Handles a heartbeat response. The peer is reachable, so a frame that is unacknowledged for a whole heartbeat interval counts as lost.
-    /// A younger frame may wait for the peer's disk, or the response may belong to a read round that began before the frame was sent.
+    /// Handles a heartbeat response. The peer is reachable, so a frame that is unacknowledged for a
+    /// whole heartbeat interval counts as lost. A younger frame may wait for the peer's disk, or
+    /// the response may belong to a read round that began before the frame was sent.
     pub(super) fn on_heartbeat_response(&mut self) {
         self.paused = false;
         if self.stalled && self.oldest_in_flight() == self.oldest_at_heartbeat {
@@ -192,7 +201,8 @@ impl Peer {
         (self.oldest_at_heartbeat, self.stalled) = (None, false);
     }
 
-    /// Returns true if the peer was removed, and either knows that or has had `timeout` to learn it.
+    /// Returns true if the peer was removed, and either knows that or has had `timeout` to learn
+    /// it.
     pub(super) fn is_gone(&self, now: Time, timeout: Duration) -> bool {
         self.leaving
             .is_some_and(|(since, removal)| self.commit >= removal || now.since(since.0) >= timeout)
@@ -203,7 +213,8 @@ impl Peer {
         !self.paused && self.window.is_empty() && self.next >= next
     }
 
-    /// Returns the match index: the last slot up to which the peer's log is known to match the leader's log.
+    /// Returns the match index: the last slot up to which the peer's log is known to match the
+    /// leader's log.
     pub(super) fn matched(&self, commit: Index) -> Index {
         self.commit
             .max(self.acked.contiguous_end(self.commit.min(commit)))

@@ -1,5 +1,5 @@
-//! Sending of entries that other members have requested: phase 1 reports and chosen entries. A leader's proposals have separate flow
-//! control, in [`super::accepts`].
+//! Sending of entries that other members have requested: phase 1 reports and chosen entries. A
+//! leader's proposals have separate flow control, in [`super::accepts`].
 
 use consensus_api::{Effects, EntryRange, Generation, Index, NodeId, Sent};
 
@@ -17,7 +17,8 @@ impl MultiPaxos {
         }
     }
 
-    /// Records that the node did not send a requested range. The end of this step requests the range again if it is still needed.
+    /// Records that the node did not send a requested range. The end of this step requests the
+    /// range again if it is still needed.
     pub(super) fn on_loaded(&mut self, to: NodeId) {
         self.pending_sends.get_or_insert(to).loading = None;
         if let Some(peer) = self.peer_mut(to) {

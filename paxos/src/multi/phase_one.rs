@@ -1,8 +1,9 @@
 //! [`PhaseOne`]: phase 1, in which a new leader adopts the values of earlier ballots (Lamport 2001, section 2.2, P2c; section 3, on the gaps
 //! that a new leader fills).
 //!
-//! A *report* lists the values that a voter has accepted. The leader requests each report in parts, and asks for the next part when the
-//! previous part arrives. So a report of any length comes in frames of bounded size, and a lost part is requested again.
+//! A *report* lists the values that a voter has accepted. The leader requests each report in parts,
+//! and asks for the next part when the previous part arrives. So a report of any length comes in
+//! frames of bounded size, and a lost part is requested again.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +20,8 @@ use crate::quorum::Phase;
 pub(super) struct PhaseOne {
     /// The progress of each voter's report, sorted by node id.
     reports: Vec<Report>,
-    /// The reported value with the highest ballot, for each slot in which this ballot has not proposed yet.
+    /// The reported value with the highest ballot, for each slot in which this ballot has not
+    /// proposed yet.
     values: BTreeMap<Index, Entry>,
     /// Total size of `values`, in bytes.
     bytes: usize,
@@ -39,7 +41,8 @@ struct Report {
     is_requested: bool,
 }
 
-/// One part of a phase 1 report. It covers the slots from `from` to the last attached entry, or to `upto` if there are no entries.
+/// One part of a phase 1 report. It covers the slots from `from` to the last attached entry, or to
+/// `upto` if there are no entries.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Part {
     pub(super) from: Index,
@@ -51,7 +54,8 @@ pub(super) struct Part {
 }
 
 impl PhaseOne {
-    /// Creates the state before any promise. `last` is the highest slot in which this member itself has accepted a value.
+    /// Creates the state before any promise. `last` is the highest slot in which this member itself
+    /// has accepted a value.
     pub(super) fn new(voters: Vec<NodeId>, last: Index) -> Self {
         let report = |voter| Report {
             voter,
@@ -119,7 +123,8 @@ impl PhaseOne {
         }
     }
 
-    /// Marks this member's own report as not yet requested. That report has to wait until this member's promise is durable.
+    /// Marks this member's own report as not yet requested. That report has to wait until this
+    /// member's promise is durable.
     pub(super) fn expect_own_report(&mut self, node: NodeId) {
         if let Some(report) = self.report_mut(node) {
             report.is_requested = false;
@@ -133,8 +138,9 @@ impl PhaseOne {
             .for_each(|report| report.is_requested = false);
     }
 
-    /// Keeps a reported value unless its slot has a value of a higher ballot. Only the highest *accepted* ballot in *that* slot counts
-    /// (frankenpaxos' CASPaxos took the lowest; OCons PR #21 chose per log, not per slot).
+    /// Keeps a reported value unless its slot has a value of a higher ballot. Only the highest
+    /// *accepted* ballot in *that* slot counts (frankenpaxos' CASPaxos took the lowest; OCons PR
+    /// #21 chose per log, not per slot).
     fn adopt(&mut self, entry: &Entry) {
         let known = self.values.get(&entry.index).map(|known| known.generation);
         let mut is_higher = known.is_none_or(|known| known < entry.generation);
@@ -222,15 +228,16 @@ impl MultiPaxos {
         });
         phase_one.chosen = phase_one.chosen.max(commit);
         phase_one.last = phase_one.last.max(part.last);
-        // Values below the next slot, and values of this ballot, were already adopted from earlier reports.
+        // Values below the next slot, and values of this ballot, were already adopted from earlier
+        // reports.
         let open = entries
             .iter()
             .filter(|entry| entry.index >= next && entry.generation < ballot);
         open.for_each(|entry| phase_one.adopt(entry));
     }
 
-    /// Requests the missing parts of the reports, within the slot window and a budget in bytes. The part that the next slot depends on is
-    /// exempt from the budget.
+    /// Requests the missing parts of the reports, within the slot window and a budget in bytes. The
+    /// part that the next slot depends on is exempt from the budget.
     pub(super) fn pull_reports(&mut self, effects: &mut Effects<Message>) {
         let commit = self.commit;
         let window = self.window;
@@ -291,7 +298,8 @@ impl MultiPaxos {
         }
     }
 
-    /// Reads this member's own report from the log, like the report of any other voter. This member's promise must be durable.
+    /// Reads this member's own report from the log, like the report of any other voter. This
+    /// member's promise must be durable.
     fn report_to_self(&mut self, ballot: Generation, from: Index) {
         let part = self.report(from);
         if part.accepted == Generation::ZERO {
@@ -301,8 +309,8 @@ impl MultiPaxos {
         }
     }
 
-    /// Proposes recovered values, no-ops and queued entries. Called after every step of a proposer, so that the advancing window never
-    /// frees a slot that phase 1 has not covered.
+    /// Proposes recovered values, no-ops and queued entries. Called after every step of a proposer,
+    /// so that the advancing window never frees a slot that phase 1 has not covered.
     #[inline]
     pub(super) fn propose_open_slots(&mut self, effects: &mut Effects<Message>) {
         let State::Proposing(leading) = &self.state else {
@@ -321,15 +329,18 @@ impl MultiPaxos {
             && leading.next <= leading.free_upto
     }
 
-    /// Proposes the values of earlier ballots again, in slot order, as far as a quorum's reports and the window reach.
+    /// Proposes the values of earlier ballots again, in slot order, as far as a quorum's reports
+    /// and the window reach.
     ///
     /// 1. A chosen value is not proposed again, but learnt.
     /// 2. Among the values reported for a slot, the value with the highest ballot is proposed.
     /// 3. A slot below the highest reported slot gets a no-op if a quorum reports nothing for it.
-    /// 4. The first slot above all reported slots gets the barrier, also a no-op. This leader's own proposals follow the barrier.
+    /// 4. The first slot above all reported slots gets the barrier, also a no-op. This leader's own
+    ///    proposals follow the barrier.
     ///
-    /// Slots of new voters are checked again, against the reports of those voters. While a change of voters waits to take effect, no-ops
-    /// fill the slots up to the first slot of the new voters.
+    /// Slots of new voters are checked again, against the reports of those voters. While a change
+    /// of voters waits to take effect, no-ops fill the slots up to the first slot of the new
+    /// voters.
     #[cold]
     fn fill_open_slots(&mut self, effects: &mut Effects<Message>) {
         loop {
@@ -382,7 +393,8 @@ impl MultiPaxos {
             let mut is_free = left.is_none() && slot > phase_one.last;
             is_free |= mutated("paxos/window-frees-slots") && slot > Index(*window);
             let noop = Entry::noop(Generation::ZERO, slot);
-            // A free slot needs complete reports from a quorum. The first free slot gets the barrier; later free slots are left to clients.
+            // A free slot needs complete reports from a quorum. The first free slot gets the
+            // barrier; later free slots are left to clients.
             let entry = match left {
                 _ if is_free && covered < Index(u64::MAX) => return,
                 _ if is_free

@@ -7,7 +7,8 @@ use super::proposer::Leadership;
 use super::{Message, MultiPaxos, State};
 
 impl MultiPaxos {
-    /// Accepts a client entry for the next free slot, or rejects it if this member is not a serving leader.
+    /// Accepts a client entry for the next free slot, or rejects it if this member is not a serving
+    /// leader.
     pub(super) fn on_propose(&mut self, entry: Entry, effects: &mut Effects<Message>) {
         let proposal = entry.proposal;
         let ballot = self.acceptor.promised();
@@ -30,8 +31,9 @@ impl MultiPaxos {
         effects.proposals.push((proposal, outcome));
     }
 
-    /// Proposes queued entries in order while the window has free slots. Entries that have to wait for the window or for a membership are
-    /// queued instead of rejected, because later entries of the same member could overtake a rejected entry.
+    /// Proposes queued entries in order while the window has free slots. Entries that have to wait
+    /// for the window or for a membership are queued instead of rejected, because later entries of
+    /// the same member could overtake a rejected entry.
     pub(super) fn propose_queued(&mut self, effects: &mut Effects<Message>) {
         while let State::Proposing(leading) = &self.state
             && leading.membership.is_none()
@@ -44,8 +46,9 @@ impl MultiPaxos {
         }
     }
 
-    /// Returns true if a new value could be proposed at once. The next slot must be free and within the window, because the voters of higher
-    /// slots are not known yet. Nothing is proposed during a leadership transfer.
+    /// Returns true if a new value could be proposed at once. The next slot must be free and within
+    /// the window, because the voters of higher slots are not known yet. Nothing is proposed during
+    /// a leadership transfer.
     pub(super) fn may_propose(&self, leading: &Leadership) -> bool {
         let is_next = leading.queue.is_empty() && leading.membership.is_none();
         is_next

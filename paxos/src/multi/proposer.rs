@@ -27,24 +27,29 @@ pub(super) struct Leadership {
     pub(super) next: Index,
     /// The voters' reports on the open slots.
     pub(super) phase_one: PhaseOne,
-    /// The slot of the barrier: the no-op that follows all recovered values. Client proposals are accepted once this is set.
+    /// The slot of the barrier: the no-op that follows all recovered values. Client proposals are
+    /// accepted once this is set.
     barrier: Option<Index>,
-    /// The last slot that is free for new values, because a quorum of its voters has reported no value.
+    /// The last slot that is free for new values, because a quorum of its voters has reported no
+    /// value.
     pub(super) free_upto: Index,
     /// The slots above the commit index that this member has durably accepted at this ballot.
     pub(super) own_votes: Slots,
-    /// This member's pending writes as (write, first slot, last slot), oldest first. Each write counts as a vote once it is durable.
+    /// This member's pending writes as (write, first slot, last slot), oldest first. Each write
+    /// counts as a vote once it is durable.
     pending_writes: VecDeque<(WriteSeq, Index, Index)>,
     pub(super) reads: ReadQueue,
     /// The uncompacted slots in which this ballot has proposed no-ops.
     pub(super) noops: Slots,
     /// Time of the next heartbeat.
     pub(super) heartbeat: UnhashedTime,
-    /// The last time at which no chosen slot was missing. See [`is_stuck_on_chosen_slot`](MultiPaxos::is_stuck_on_chosen_slot).
+    /// The last time at which no chosen slot was missing. See
+    /// [`is_stuck_on_chosen_slot`](MultiPaxos::is_stuck_on_chosen_slot).
     complete_at: UnhashedTime,
     /// The ballot whose leader transferred leadership to this proposer, or zero.
     pub(super) after: Generation,
-    /// A membership to propose in the next slot once all lower slots are chosen. Nothing else is proposed until then.
+    /// A membership to propose in the next slot once all lower slots are chosen. Nothing else is
+    /// proposed until then.
     pub(super) membership: Option<Box<(ProposalId, Membership)>>,
     /// Entries that wait for a slot. Bounded by the members' limits on proposals in flight.
     pub(super) queue: VecDeque<Entry>,
@@ -87,12 +92,14 @@ impl Leadership {
         }
     }
 
-    /// Returns the slot of the barrier no-op, or `None` while this leader accepts no client proposals.
+    /// Returns the slot of the barrier no-op, or `None` while this leader accepts no client
+    /// proposals.
     pub(super) const fn barrier(&self) -> Option<Index> {
         self.barrier
     }
 
-    /// Marks the slots `slot..=upto` as free. Returns `true` on the first call, when the caller must propose the barrier in `slot`.
+    /// Marks the slots `slot..=upto` as free. Returns `true` on the first call, when the caller
+    /// must propose the barrier in `slot`.
     pub(super) fn mark_free(&mut self, slot: Index, upto: Index) -> bool {
         self.free_upto = upto;
         let is_first = self.barrier.is_none();
@@ -104,7 +111,8 @@ impl Leadership {
         self.peers.iter().find(|peer| peer.id == id)
     }
 
-    /// Returns the newest read confirmation round that `member` has acknowledged. `node` is this leader's id.
+    /// Returns the newest read confirmation round that `member` has acknowledged. `node` is this
+    /// leader's id.
     pub(super) fn round_of(&self, node: NodeId, member: NodeId) -> u64 {
         if member == node {
             return self.reads.newest().0;
@@ -112,7 +120,8 @@ impl Leadership {
         self.peer(member).map_or(0, |peer| peer.round.0)
     }
 
-    /// Returns the slots above the commit index that `member` has durably accepted at this ballot. `node` is this leader's id.
+    /// Returns the slots above the commit index that `member` has durably accepted at this ballot.
+    /// `node` is this leader's id.
     pub(super) fn votes(&self, node: NodeId, member: NodeId) -> Option<&Slots> {
         if member == node {
             Some(&self.own_votes)
@@ -131,7 +140,8 @@ impl Leadership {
                 .count()
     }
 
-    /// Discards the votes up to the new commit index `index`, and the no-op ranges up to `compacted`.
+    /// Discards the votes up to the new commit index `index`, and the no-op ranges up to
+    /// `compacted`.
     pub(super) fn discard_votes_upto(&mut self, index: Index, compacted: Index) {
         self.noops.drop_upto(compacted);
         self.own_votes.drop_upto(index);
@@ -140,7 +150,8 @@ impl Leadership {
             .for_each(|peer| peer.acked.drop_upto(index));
     }
 
-    /// Returns true if `commit` covers a slot in which this leader has not proposed, which proves that another leader has replaced it.
+    /// Returns true if `commit` covers a slot in which this leader has not proposed, which proves
+    /// that another leader has replaced it.
     pub(super) fn is_overtaken(&self, commit: Index) -> bool {
         self.barrier().is_some() && commit >= self.next
     }
@@ -168,7 +179,8 @@ impl MultiPaxos {
         leading.peers.iter_mut().find(|peer| peer.id == id)
     }
 
-    /// Proposes a value in the next slot at this ballot. This member accepts the value first, and writes it in parallel with replication.
+    /// Proposes a value in the next slot at this ballot. This member accepts the value first, and
+    /// writes it in parallel with replication.
     pub(super) fn propose(&mut self, mut entry: Entry, effects: &mut Effects<Message>) {
         let State::Proposing(leading) = &mut self.state else {
             return;
@@ -218,8 +230,9 @@ impl MultiPaxos {
             .holds(Phase::Two, self.configurations.at(slot), accepted)
     }
 
-    /// Advances the commit index over the consecutive slots that a quorum has accepted at this ballot. Returns true if the index advanced
-    /// but not to the end of the log. The caller then calls again, because the next slots may have a quorum of different voters.
+    /// Advances the commit index over the consecutive slots that a quorum has accepted at this
+    /// ballot. Returns true if the index advanced but not to the end of the log. The caller then
+    /// calls again, because the next slots may have a quorum of different voters.
     pub(super) fn advance_chosen(&mut self, effects: &mut Effects<Message>) -> bool {
         let node = self.node;
         let commit = self.commit;
@@ -284,8 +297,9 @@ impl MultiPaxos {
         }
     }
 
-    /// Records that a member has durably accepted this ballot's proposals in `first..=last`. Each slot counts individually: a gap between
-    /// two acknowledgements is not acknowledged (oxia #1239).
+    /// Records that a member has durably accepted this ballot's proposals in `first..=last`. Each
+    /// slot counts individually: a gap between two acknowledgements is not acknowledged (oxia
+    /// #1239).
     pub(super) fn on_accepted(
         &mut self,
         from: NodeId,
@@ -340,7 +354,8 @@ impl MultiPaxos {
         }
     }
 
-    /// Handles a new connection to a peer. A leader sends a heartbeat at once, and a member without a leader may campaign early.
+    /// Handles a new connection to a peer. A leader sends a heartbeat at once, and a member without
+    /// a leader may campaign early.
     pub(super) fn on_connected(&mut self, id: NodeId, effects: &mut Effects<Message>) {
         self.schedule_early_campaign();
         let State::Proposing(leading) = &self.state else {
@@ -359,8 +374,8 @@ impl MultiPaxos {
         }
     }
 
-    /// Sends heartbeats, or steps down if no quorum has responded within an election timeout (omnipaxos 0.2.4), if the disk hangs, or if a
-    /// chosen slot stays missing.
+    /// Sends heartbeats, or steps down if no quorum has responded within an election timeout
+    /// (omnipaxos 0.2.4), if the disk hangs, or if a chosen slot stays missing.
     pub(super) fn on_heartbeat_due(&mut self, effects: &mut Effects<Message>) {
         let is_disk_hung = self.log.is_disk_hung(self.timers.now, &self.timers.timing);
         if !self.has_quorum_contact() || is_disk_hung {
@@ -369,7 +384,8 @@ impl MultiPaxos {
         if self.is_stuck_on_chosen_slot() {
             self.step_down(effects);
             if self.learner.knows_of(self.commit.next()) {
-                // Delay the next election, so that a member that has the slot starts the next ballot.
+                // Delay the next election, so that a member that has the slot starts the next
+                // ballot.
                 self.timers.election =
                     self.timers.election + self.timers.timing.election_timeout_max;
             }
@@ -393,13 +409,16 @@ impl MultiPaxos {
         self.send_heartbeats(effects);
     }
 
-    /// Returns true if a slot that a member reported as chosen has been missing for an election timeout. Nothing can be applied without the
-    /// slot, while this proposer's heartbeats keep the other members from electing a new leader. There are 2 causes:
+    /// Returns true if a slot that a member reported as chosen has been missing for an election
+    /// timeout. Nothing can be applied without the slot, while this proposer's heartbeats keep the
+    /// other members from electing a new leader. There are 2 causes:
     ///
-    /// * No member knows any more that the slot is chosen, because the commit index is kept in memory and lost in crashes. The values are
-    ///   still in the logs, and a new ballot adopts them. The current ballot cannot, even if it has proposed in the slot: the leader does not
+    /// * No member knows any more that the slot is chosen, because the commit index is kept in
+    ///   memory and lost in crashes. The values are still in the logs, and a new ballot adopts
+    ///   them. The current ballot cannot, even if it has proposed in the slot: the leader does not
     ///   send the slot to the member that reported it as chosen.
-    /// * The slot does not arrive, because this member's disk is full or it needs a large snapshot. The member catches up as a follower.
+    /// * The slot does not arrive, because this member's disk is full or it needs a large snapshot.
+    ///   The member catches up as a follower.
     fn is_stuck_on_chosen_slot(&mut self) -> bool {
         let slot = self.commit.next();
         let is_catching_up = self.learner.knows_of(slot) && self.learner.has_moved(self.commit);
@@ -414,7 +433,8 @@ impl MultiPaxos {
         self.timers.is_long_ago(leading.complete_at.0)
     }
 
-    /// Returns true once a phase 1 quorum has promised. No heartbeat, commit index or proposal is sent before that.
+    /// Returns true once a phase 1 quorum has promised. No heartbeat, commit index or proposal is
+    /// sent before that.
     pub(super) fn has_promises(&self) -> bool {
         let State::Proposing(leading) = &self.state else {
             return false;
@@ -444,7 +464,8 @@ impl MultiPaxos {
         leading.reads.was_asked(leading.reads.newest());
         let info = leading.info(self.commit, self.acceptor.quorum_config());
         for peer in &mut leading.peers {
-            // Do not announce slots whose proposals have not been sent yet. The peer would treat them as lost, and request them.
+            // Do not announce slots whose proposals have not been sent yet. The peer would treat
+            // them as lost, and request them.
             let commit = if peer.loading {
                 info.commit.min(peer.next.prev())
             } else {
@@ -463,7 +484,8 @@ impl MultiPaxos {
         }
     }
 
-    /// Returns true if a phase 2 quorum responded within the minimum election timeout. Until the barrier, a phase 1 quorum is needed too.
+    /// Returns true if a phase 2 quorum responded within the minimum election timeout. Until the
+    /// barrier, a phase 1 quorum is needed too.
     pub(super) fn has_quorum_contact(&self) -> bool {
         let State::Proposing(leading) = &self.state else {
             return false;

@@ -1,6 +1,7 @@
 //! Quiescence: while a group is idle, host heartbeats replace the group's own heartbeats.
 //!
-//! Host heartbeats only renew contact, which delays elections and check-quorum. Only the group's heartbeats grant and confirm leases.
+//! Host heartbeats only renew contact, which delays elections and check-quorum. Only the group's
+//! heartbeats grant and confirm leases.
 
 use consensus_api::{NodeId, Time, UnhashedTime};
 
@@ -8,7 +9,8 @@ use super::peer::Peer;
 use super::{Body, Message, MultiPaxos, State};
 
 impl MultiPaxos {
-    /// Returns true if this member may quiesce: a heartbeat would carry no new information, and only renew contact.
+    /// Returns true if this member may quiesce: a heartbeat would carry no new information, and
+    /// only renew contact.
     pub(super) fn is_idle(&self) -> bool {
         let is_settled =
             self.configurations.takes_effect_at().is_none() && !self.pending_sends.has_requests();
@@ -40,7 +42,8 @@ impl MultiPaxos {
         let State::Proposing(leading) = &self.state else {
             return None;
         };
-        // Only a serving leader, which has proposed its first no-op (the barrier), sends heartbeats, and only to its peers.
+        // Only a serving leader, which has proposed its first no-op (the barrier), sends
+        // heartbeats, and only to its peers.
         leading.barrier().and(leading.peer(member))?;
         Some(Message {
             ballot: leading.ballot,
@@ -61,7 +64,8 @@ impl MultiPaxos {
                 );
             }
             State::Proposing(leading) => {
-                // A lagging member may have no replica on its host. Renewing its contact would prevent quiescence for ever.
+                // A lagging member may have no replica on its host. Renewing its contact would
+                // prevent quiescence for ever.
                 if let Some(peer) = leading
                     .peers
                     .iter_mut()

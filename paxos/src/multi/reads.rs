@@ -1,12 +1,16 @@
-//! Linearizable reads by read index. The leader records its commit index, confirms that no other leader had replaced it at that time, and
-//! responds with the index that the reader must apply first.
+//! Linearizable reads by read index. The leader records its commit index, confirms that no other
+//! leader had replaced it at that time, and responds with the index that the reader must apply
+//! first.
 //!
-//! A write that completed before the read began is covered by the leader's commit index, unless the write was chosen at a higher ballot.
-//! A phase 1 quorum would have promised that ballot earlier. A phase 2 quorum that responds *after* the read began shares a member with that
-//! quorum, and that member would have rejected this leader. Values of lower ballots are below the barrier no-op, which reads wait for.
+//! A write that completed before the read began is covered by the leader's commit index, unless the
+//! write was chosen at a higher ballot. A phase 1 quorum would have promised that ballot earlier. A
+//! phase 2 quorum that responds *after* the read began shares a member with that quorum, and that
+//! member would have rejected this leader. Values of lower ballots are below the barrier no-op,
+//! which reads wait for.
 //!
-//! A lease read needs no messages. With each response, a member grants the leader a period in which the member promises nothing to other
-//! proposers. No phase 1 quorum can promise a higher ballot until the grants of a phase 2 quorum have expired.
+//! A lease read needs no messages. With each response, a member grants the leader a period in which
+//! the member promises nothing to other proposers. No phase 1 quorum can promise a higher ballot
+//! until the grants of a phase 2 quorum have expired.
 
 use consensus_api::mutation::mutated;
 use consensus_api::{Effects, Generation, Index, NodeId, ReadId, ReadRound, Refusal};
@@ -38,8 +42,9 @@ impl MultiPaxos {
         }
     }
 
-    /// Returns true if a phase 2 quorum has acknowledged a recent heartbeat round, and its grants are still valid. A leader that has started
-    /// a transfer has no lease for the rest of its ballot, because its [`TakeOver`](super::Body::TakeOver) may arrive at any time.
+    /// Returns true if a phase 2 quorum has acknowledged a recent heartbeat round, and its grants
+    /// are still valid. A leader that has started a transfer has no lease for the rest of its
+    /// ballot, because its [`TakeOver`](super::Body::TakeOver) may arrive at any time.
     fn has_lease(&mut self) -> bool {
         let node = self.node;
         let commit = self.commit;
@@ -71,13 +76,15 @@ impl MultiPaxos {
             .proves_lease(ReadRound(confirmed), now, *lease)
     }
 
-    /// Grants the leader a lease: this member promises nothing to other proposers for the minimum election timeout. The grant starts when
-    /// the leader's message arrives, which is later than the start that the leader assumes.
+    /// Grants the leader a lease: this member promises nothing to other proposers for the minimum
+    /// election timeout. The grant starts when the leader's message arrives, which is later than
+    /// the start that the leader assumes.
     pub(super) fn grant_lease(&mut self) {
         self.lease_granted_until = self.timers.now + self.timers.timing.election_timeout_min;
     }
 
-    /// Returns true if a lease that this member granted, in this or an earlier incarnation, may still be valid.
+    /// Returns true if a lease that this member granted, in this or an earlier incarnation, may
+    /// still be valid.
     pub(super) fn is_lease_granted(&self) -> bool {
         if mutated("paxos/lease-not-granted") {
             return false;
@@ -85,8 +92,9 @@ impl MultiPaxos {
         self.timers.now < self.lease_granted_until.max(self.timers.votes_from)
     }
 
-    /// Returns true if the granted leases allow a promise to `proposer`. A valid lease allows it only if the lease was granted to `proposer`
-    /// itself, or at the ballot `after`, whose leader gave up the lease by transferring leadership. A lease from an earlier incarnation allows
+    /// Returns true if the granted leases allow a promise to `proposer`. A valid lease allows it
+    /// only if the lease was granted to `proposer` itself, or at the ballot `after`, whose leader
+    /// gave up the lease by transferring leadership. A lease from an earlier incarnation allows
     /// nothing: it may belong to any member, even at a ballot that this member lost in the crash.
     pub(super) fn may_promise(&self, proposer: NodeId, after: Generation) -> bool {
         let promised = self.acceptor.promised();
@@ -96,8 +104,9 @@ impl MultiPaxos {
         !self.is_lease_granted() || self.timers.now >= self.timers.votes_from && is_free
     }
 
-    /// Returns true if a chosen entry or a leader's message may make this member promise `ballot`. That leader has a quorum of promises, but
-    /// the quorum may not include any grantor of the current lease. The lease then has to expire first.
+    /// Returns true if a chosen entry or a leader's message may make this member promise `ballot`.
+    /// That leader has a quorum of promises, but the quorum may not include any grantor of the
+    /// current lease. The lease then has to expire first.
     pub(super) fn may_follow(&self, ballot: Generation) -> bool {
         ballot <= self.acceptor.promised() || self.may_promise(ballot.node, Generation::ZERO)
     }

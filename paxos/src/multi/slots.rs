@@ -36,7 +36,8 @@ impl Slots {
         self.ranges.splice(from..upto, [joined]);
     }
 
-    /// Returns the last of the consecutive slots that follow `after`, or `after` if the set lacks the next slot.
+    /// Returns the last of the consecutive slots that follow `after`, or `after` if the set lacks
+    /// the next slot.
     pub(super) fn contiguous_end(&self, after: Index) -> Index {
         let range = match &self.ranges[..] {
             [] => return after,
@@ -56,8 +57,9 @@ impl Slots {
         slot > Index::ZERO && self.contiguous_end(slot.prev()) >= slot
     }
 
-    /// Returns the end of the longest prefix of `first..=last` that lies entirely inside a range of at least `len_min` slots, or entirely
-    /// outside all such ranges. The flag is true if the prefix lies inside.
+    /// Returns the end of the longest prefix of `first..=last` that lies entirely inside a range of
+    /// at least `len_min` slots, or entirely outside all such ranges. The flag is true if the
+    /// prefix lies inside.
     pub(super) fn cut(&self, first: Index, last: Index, len_min: u64) -> (Index, bool) {
         if self.ranges.last().is_none_or(|(_, end)| *end < first) {
             return (last, false);

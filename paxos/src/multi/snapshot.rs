@@ -6,13 +6,15 @@ use consensus_api::{Effects, SnapshotMark};
 use super::{Message, MultiPaxos};
 
 impl MultiPaxos {
-    /// Installs a durable snapshot from another member. The snapshot replaces only the log up to its index. Values accepted above that index
-    /// stay, because they may be chosen; Raft would truncate them.
+    /// Installs a durable snapshot from another member. The snapshot replaces only the log up to
+    /// its index. Values accepted above that index stay, because they may be chosen; Raft would
+    /// truncate them.
     ///
-    /// As for chosen entries, the snapshot's ballot is promised. Otherwise a proposer with a lower ballot would keep leading, and announce
-    /// slots that others chose as its own. The exception is a valid lease that this member has granted, because new voters may have chosen
-    /// the entries without the grantors. The state is then installed, and the promise waits until a proposer requests it. A proposer has
-    /// granted no lease.
+    /// As for chosen entries, the snapshot's ballot is promised. Otherwise a proposer with a lower
+    /// ballot would keep leading, and announce slots that others chose as its own. The exception is
+    /// a valid lease that this member has granted, because new voters may have chosen the entries
+    /// without the grantors. The state is then installed, and the promise waits until a proposer
+    /// requests it. A proposer has granted no lease.
     pub(super) fn on_snapshot_received(
         &mut self,
         mark: SnapshotMark,

@@ -17,8 +17,8 @@ use crate::start::{recover_acceptor, recover_commit, refuse};
 
 /// Restores the engine as a follower without a leader, with its old promise.
 ///
-/// The commit index starts from the snapshot and the watermark, which only ever covers slots that were written too. Higher slots are learnt
-/// from other members, or decided by the next leader.
+/// The commit index starts from the snapshot and the watermark, which only ever covers slots that
+/// were written too. Higher slots are learnt from other members, or decided by the next leader.
 pub(super) fn recover(
     setup: Setup<MultiPaxosConfig>,
     summary: &LogSummary,
@@ -35,7 +35,8 @@ pub(super) fn recover(
     timing.check()?;
     flow.check()?;
     let window = options.window_entries_max;
-    // The first release accepted any window, and a cluster keeps the window that it was bootstrapped with.
+    // The first release accepted any window, and a cluster keeps the window that it was
+    // bootstrapped with.
     let is_bootstrapped = summary.hard_state.is_some();
     let checked = if is_bootstrapped {
         MultiPaxosConfig::default().window_entries_max

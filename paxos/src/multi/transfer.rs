@@ -1,9 +1,10 @@
-//! Leadership transfer, as in Raft (Ongaro's thesis, section 3.10). The wait is shorter, because the target recovers missing entries in
-//! phase 1.
+//! Leadership transfer, as in Raft (Ongaro's thesis, section 3.10). The wait is shorter, because
+//! the target recovers missing entries in phase 1.
 //!
-//! The leader stops accepting proposals, waits until the target has acknowledged the entries in flight, and asks the target to start a ballot
-//! at once. The target skips the pre-vote. Its phase 1 request names the former leader's ballot, so that leases granted at that ballot do
-//! not delay it. If the target does not lead within the minimum election timeout, the leader resumes.
+//! The leader stops accepting proposals, waits until the target has acknowledged the entries in
+//! flight, and asks the target to start a ballot at once. The target skips the pre-vote. Its phase
+//! 1 request names the former leader's ballot, so that leases granted at that ballot do not delay
+//! it. If the target does not lead within the minimum election timeout, the leader resumes.
 
 use consensus_api::{After, Effects, Generation, NodeId, ProposalId, Refusal, TransferRequest};
 
@@ -41,7 +42,8 @@ impl MultiPaxos {
         request.transfer_target(|node| newest.is_voter(node), || self.transfer_target())
     }
 
-    /// Returns the best transfer target: the voter with the highest match index among those that responded recently.
+    /// Returns the best transfer target: the voter with the highest match index among those that
+    /// responded recently.
     pub(super) fn transfer_target(&self) -> Option<NodeId> {
         let State::Proposing(leading) = &self.state else {
             return None;
@@ -56,7 +58,8 @@ impl MultiPaxos {
             .map(|peer| peer.id)
     }
 
-    /// Sends `TakeOver` once the target has caught up, or ends a failed transfer. Called at the end of a proposer's step.
+    /// Sends `TakeOver` once the target has caught up, or ends a failed transfer. Called at the end
+    /// of a proposer's step.
     pub(super) fn drive_transfer(&mut self, effects: &mut Effects<Message>) {
         let Self {
             transfer,
@@ -94,7 +97,8 @@ impl MultiPaxos {
         }
     }
 
-    /// Starts a ballot at the request of the current leader. A late request from an earlier ballot is ignored.
+    /// Starts a ballot at the request of the current leader. A late request from an earlier ballot
+    /// is ignored.
     pub(super) fn on_take_over(
         &mut self,
         from: NodeId,

@@ -50,11 +50,13 @@ impl Watermark {
 }
 
 impl MultiPaxos {
-    /// Piggybacks the commit index on a batch that is written anyway. Every slot up to the commit index is in that batch or an earlier batch,
-    /// and chosen slots are never overwritten. So after a crash, all slots up to the watermark are on disk.
+    /// Piggybacks the commit index on a batch that is written anyway. Every slot up to the commit
+    /// index is in that batch or an earlier batch, and chosen slots are never overwritten. So after
+    /// a crash, all slots up to the watermark are on disk.
     ///
-    /// After a change of voters, the watermark is written at once, together with the promise, which forces a sync. After a power failure, the
-    /// new voters must know what the old voters decided without contacting them.
+    /// After a change of voters, the watermark is written at once, together with the promise, which
+    /// forces a sync. After a power failure, the new voters must know what the old voters decided
+    /// without contacting them.
     pub(super) fn write_watermark(&mut self, effects: &mut Effects<Message>) {
         let commit = self.commit;
         let written_commit = self.watermark.written;

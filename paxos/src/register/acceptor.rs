@@ -30,7 +30,8 @@ pub struct Cell {
 }
 
 impl Cell {
-    /// Merges another acceptor's cell by taking the higher promise and the newer accepted state. Returns true if this cell changed.
+    /// Merges another acceptor's cell by taking the higher promise and the newer accepted state.
+    /// Returns true if this cell changed.
     pub(super) fn merge(&mut self, remote: Self) -> bool {
         let ballot_of = |cell: &Self| cell.accepted.as_ref().map(|accepted| accepted.ballot);
         let before = (self.promised, ballot_of(self));
@@ -45,7 +46,8 @@ impl Cell {
     }
 }
 
-/// A member's local log of cell updates, newest last. The journal is not replicated, so its indices are only sequence numbers.
+/// A member's local log of cell updates, newest last. The journal is not replicated, so its indices
+/// are only sequence numbers.
 #[derive(Clone, Hash, Debug)]
 pub(super) struct Journal {
     next: Index,
@@ -69,10 +71,12 @@ struct Compaction {
 /// The constant generation of all journal entries. The journal has no ballots of its own.
 const JOURNAL_GENERATION: Generation = Generation::new(1, consensus_api::NodeId(0));
 
-/// The journal is compacted once its length exceeds twice the number of cells by this number of entries.
+/// The journal is compacted once its length exceeds twice the number of cells by this number of
+/// entries.
 const JOURNAL_SLACK_ENTRIES: u64 = 4096;
-/// Bounds on the bytes rewritten per compaction step. Between the bounds, a step rewrites as much as clients wrote since the last step, so
-/// that no client waits long and the compaction still finishes.
+/// Bounds on the bytes rewritten per compaction step. Between the bounds, a step rewrites as much
+/// as clients wrote since the last step, so that no client waits long and the compaction still
+/// finishes.
 const COMPACTION_BYTES_MIN: usize = 1 << 20;
 const COMPACTION_BYTES_MAX: usize = 64 << 20;
 
@@ -118,7 +122,8 @@ impl Journal {
         effects.write(Op::Put(entry))
     }
 
-    /// Runs one compaction step if most of the journal is obsolete. Removes the old entries once all cells are rewritten.
+    /// Runs one compaction step if most of the journal is obsolete. Removes the old entries once
+    /// all cells are rewritten.
     pub(super) fn compact(
         &mut self,
         cells: &BTreeMap<Bytes, Cell>,

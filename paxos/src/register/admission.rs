@@ -1,14 +1,16 @@
 //! [`Admission`]: decides when a member's disk may vote.
 //!
-//! A member is identified by its node id and the store id of its disk. A process that starts under that node id with an empty disk has lost
-//! the member's promises and acceptances. So each member records the store ids of all other members, and rejects messages from any other disk.
+//! A member is identified by its node id and the store id of its disk. A process that starts under
+//! that node id with an empty disk has lost the member's promises and acceptances. So each member
+//! records the store ids of all other members, and rejects messages from any other disk.
 //!
 //! ```text
 //!   Discovering ── all others respond ──► Confirming ── all others have recorded it ──► Member ── they record another disk ──► Replaced
 //!        └──── others have recorded another disk ──► Rejoining ── state transfer from all ──┘
 //! ```
 //!
-//! [`bootstrap`](super::bootstrap) implements the first line, and [`rejoin`](super::rejoin) the second.
+//! [`bootstrap`](super::bootstrap) implements the first line, and [`rejoin`](super::rejoin) the
+//! second.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,11 +39,14 @@ pub(super) struct Admission {
 
 #[derive(Clone, Debug)]
 pub(super) enum Stage {
-    /// Bootstrap, step 1: no other member is known to vote yet. Holds the members that have responded, with their disks.
+    /// Bootstrap, step 1: no other member is known to vote yet. Holds the members that have
+    /// responded, with their disks.
     Discovering(BTreeMap<NodeId, StoreId>),
-    /// Bootstrap, step 2: this member has recorded all other disks. Holds the members that have recorded this disk.
+    /// Bootstrap, step 2: this member has recorded all other disks. Holds the members that have
+    /// recorded this disk.
     Confirming(BTreeSet<NodeId>),
-    /// This disk replaces a lost disk. Holds the progress of the state transfer from each other member.
+    /// This disk replaces a lost disk. Holds the progress of the state transfer from each other
+    /// member.
     Rejoining(BTreeMap<NodeId, TransferProgress>),
     /// This disk can vote.
     Member,
@@ -54,7 +59,8 @@ const MEMBER: u8 = 2;
 const CONFIRMING: u8 = 3;
 
 impl Admission {
-    /// Restores the admission state from the hard state. A disk without an id is never recorded, and votes at once.
+    /// Restores the admission state from the hard state. A disk without an id is never recorded,
+    /// and votes at once.
     pub(super) fn of(
         store: StoreId,
         hard_state: Option<&Bytes>,
@@ -106,7 +112,8 @@ impl Admission {
     fn encoded_stage(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(9);
         out.put_u8(match self.stage {
-            // `Discovering` is never written: there is nothing to persist until the other members have responded.
+            // `Discovering` is never written: there is nothing to persist until the other members
+            // have responded.
             Stage::Discovering(_) | Stage::Rejoining(_) => REJOINING,
             Stage::Confirming(_) => CONFIRMING,
             Stage::Member | Stage::Replaced(_) => MEMBER,
@@ -117,7 +124,8 @@ impl Admission {
 }
 
 impl Registers {
-    /// Returns the reason why this member cannot vote, with the remedy, or `None` if the member can vote.
+    /// Returns the reason why this member cannot vote, with the remedy, or `None` if the member can
+    /// vote.
     pub fn non_voting_reason(&self) -> Option<String> {
         let node = self.node;
         let own_store = self.admission.store;
@@ -163,7 +171,8 @@ impl Registers {
             .collect()
     }
 
-    /// Returns true unless a disk other than `store` is recorded for member `from`. A rejected disk is sent the recorded store id.
+    /// Returns true unless a disk other than `store` is recorded for member `from`. A rejected disk
+    /// is sent the recorded store id.
     pub(super) fn admits(
         &mut self,
         from: NodeId,
@@ -208,7 +217,8 @@ impl Registers {
             }
             _ => (Bytes::new(), Body::Introduce),
         };
-        // The rejoin stage must be durable first. Otherwise the others could record this disk, and it would bootstrap again after a crash.
+        // The rejoin stage must be durable first. Otherwise the others could record this disk, and
+        // it would bootstrap again after a crash.
         self.send(member, key, body, effects);
     }
 
@@ -233,7 +243,8 @@ impl Registers {
         self.send(to, Bytes::new(), Body::New { asked }, effects);
     }
 
-    /// Advances to the next stage if all other members have responded. Returns true if this disk can vote now.
+    /// Advances to the next stage if all other members have responded. Returns true if this disk
+    /// can vote now.
     pub(super) fn advance_stage(&mut self, effects: &mut Effects<Message>) -> bool {
         while !self.admission.can_vote() && self.missing_members().is_empty() {
             let next = match &self.admission.stage {
@@ -258,7 +269,8 @@ impl Registers {
         self.admission.can_vote()
     }
 
-    /// Records this disk and the reported store ids of the other members. Returns `false` if the membership rejects a store id.
+    /// Records this disk and the reported store ids of the other members. Returns `false` if the
+    /// membership rejects a store id.
     fn record_stores(&mut self) -> bool {
         let stores: Vec<(NodeId, StoreId)> = match &self.admission.stage {
             Stage::Discovering(discovered) => discovered

@@ -1,12 +1,14 @@
 //! Bootstrap: the members record each other's store ids.
 //!
-//! First, every other member has to respond to *this disk*, and none may have recorded another disk for this node. This member then persists
-//! the store ids of the responders. It can vote once each responder reports that it has recorded this disk too. So a member that was ever
-//! part of a quorum knows the disks of all other members, and they know its disk. A disk that replaces a lost disk therefore learns of the
-//! loss, however early the loss happened.
+//! First, every other member has to respond to *this disk*, and none may have recorded another disk
+//! for this node. This member then persists the store ids of the responders. It can vote once each
+//! responder reports that it has recorded this disk too. So a member that was ever part of a quorum
+//! knows the disks of all other members, and they know its disk. A disk that replaces a lost disk
+//! therefore learns of the loss, however early the loss happened.
 //!
-//! A majority is not enough: to a member that was offline all the time, a lost disk looks like a disk that never existed. Responses alone are
-//! not enough either: two new disks under one node id could each bootstrap with half of the other members.
+//! A majority is not enough: to a member that was offline all the time, a lost disk looks like a
+//! disk that never existed. Responses alone are not enough either: two new disks under one node id
+//! could each bootstrap with half of the other members.
 
 use consensus_api::{Effects, NodeId, StoreId};
 
@@ -47,7 +49,8 @@ impl Registers {
         }
     }
 
-    /// Handles a member's report that it has recorded disk `known` for this node, as of rejoin `number`.
+    /// Handles a member's report that it has recorded disk `known` for this node, as of rejoin
+    /// `number`.
     pub(super) fn on_known_by(
         &mut self,
         from: NodeId,
@@ -72,7 +75,8 @@ impl Registers {
                 ));
                 self.begin_rejoin(number, effects);
             }
-            // Another member rejoined, or another disk claims this node. Members that sent their state may have recorded that disk since.
+            // Another member rejoined, or another disk claims this node. Members that sent their
+            // state may have recorded that disk since.
             Stage::Rejoining(_) if is_newer_rejoin || is_current_or_newer && !is_own_store => {
                 self.begin_rejoin(number, effects);
             }

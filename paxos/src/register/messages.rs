@@ -11,8 +11,9 @@ use super::state::State;
 pub struct Message {
     /// The key of the register. During a rejoin, the first key of the requested range.
     pub key: Bytes,
-    /// The ballot of the message. In [`Look`](Body::Look) and [`Seen`](Body::Seen), the round is the id of the quorum read. In the admission
-    /// messages, from [`Introduce`](Body::Introduce) on, the round is the sequence number of the newest rejoin.
+    /// The ballot of the message. In [`Look`](Body::Look) and [`Seen`](Body::Seen), the round is
+    /// the id of the quorum read. In the admission messages, from [`Introduce`](Body::Introduce)
+    /// on, the round is the sequence number of the newest rejoin.
     pub ballot: Generation,
     /// The kind of message and its fields.
     pub body: Body,
@@ -35,9 +36,11 @@ pub enum Body {
     Look,
     /// Quorum read response to [`Look`](Self::Look), with the last accepted state.
     Seen(Option<Accepted>),
-    /// Bootstrap request: a disk that cannot vote yet asks for the store id that is recorded for its node.
+    /// Bootstrap request: a disk that cannot vote yet asks for the store id that is recorded for
+    /// its node.
     Introduce,
-    /// Response to [`Introduce`](Self::Introduce): the sender has not recorded the other members' disks yet.
+    /// Response to [`Introduce`](Self::Introduce): the sender has not recorded the other members'
+    /// disks yet.
     New {
         /// The disk that sent the request.
         asked: StoreId,
@@ -49,9 +52,11 @@ pub enum Body {
         /// The recorded store id, or zero if there is none.
         known: StoreId,
     },
-    /// Rejoin request: a new disk asks to replace a lost disk, and requests the receiver's registers from [`Message::key`] on.
+    /// Rejoin request: a new disk asks to replace a lost disk, and requests the receiver's
+    /// registers from [`Message::key`] on.
     Return,
-    /// State transfer, in response to [`Return`](Self::Return). The sender has durably recorded the new disk.
+    /// State transfer, in response to [`Return`](Self::Return). The sender has durably recorded the
+    /// new disk.
     Supply {
         /// The disk that sent the request.
         asked: StoreId,

@@ -1,20 +1,24 @@
 //! [`Registers`]: one value for each key, decided key by key, without a leader and without a log.
 //!
-//! Each key is a Paxos instance whose value may change (Rystsov 2018, "CASPaxos: Replicated State Machines without logs"). A proposer
-//! collects promises from a quorum, takes the accepted state with the highest ballot, applies a change, and has a quorum accept the result.
-//! A write-once register ([`Change::Init`]) is Lamport's single-decree Paxos.
+//! Each key is a Paxos instance whose value may change (Rystsov 2018, "CASPaxos: Replicated State
+//! Machines without logs"). A proposer collects promises from a quorum, takes the accepted state
+//! with the highest ballot, applies a change, and has a quorum accept the result. A write-once
+//! register ([`Change::Init`]) is Lamport's single-decree Paxos.
 //!
-//! The state machine is pure. Its inputs are requests, messages, completed writes and time. Its outputs are messages, journal writes (as
-//! operations of [`consensus_api::LogStorage`]) and responses. A promise or an acceptance is durable in the journal before it is sent.
+//! The state machine is pure. Its inputs are requests, messages, completed writes and time. Its
+//! outputs are messages, journal writes (as operations of [`consensus_api::LogStorage`]) and
+//! responses. A promise or an acceptance is durable in the journal before it is sent.
 //!
-//! * **A read finishes an unfinished write.** If a quorum reports the same ballot, that state is chosen and is returned. Otherwise the
-//!   state is proposed again, unchanged (CASSANDRA-12126; scylladb #6299).
+//! * **A read finishes an unfinished write.** If a quorum reports the same ballot, that state is
+//!   chosen and is returned. Otherwise the state is proposed again, unchanged (CASSANDRA-12126;
+//!   scylladb #6299).
 //! * **A change whose condition fails is a read,** and also finishes an unfinished write.
-//! * **A change has an id.** The state records the last [`RECENT_CHANGES_MAX`] ids, and the last id of each member. A client without a
-//!   response retries under the same id, and gets the first outcome instead of changing the state twice. If that outcome is no longer
-//!   recorded, the client gets [`RequestOutcome::Forgotten`].
-//! * **A member is tied to its disk.** A replacement disk can vote only after a state transfer from all other members. See `admission.rs`,
-//!   `bootstrap.rs` and `rejoin.rs`.
+//! * **A change has an id.** The state records the last [`RECENT_CHANGES_MAX`] ids, and the last id
+//!   of each member. A client without a response retries under the same id, and gets the first
+//!   outcome instead of changing the state twice. If that outcome is no longer recorded, the client
+//!   gets [`RequestOutcome::Forgotten`].
+//! * **A member is tied to its disk.** A replacement disk can vote only after a state transfer from
+//!   all other members. See `admission.rs`, `bootstrap.rs` and `rejoin.rs`.
 //!
 //! The membership is fixed. A deleted key leaves a permanent tombstone.
 
@@ -60,9 +64,11 @@ pub enum RequestOutcome {
     Done(Answer),
     /// The request timed out before its change was proposed. The change did not take effect.
     NotDone,
-    /// No quorum responded in time. The change may have taken effect, or may do so later. Retry it under the same [`ChangeId`].
+    /// No quorum responded in time. The change may have taken effect, or may do so later. Retry it
+    /// under the same [`ChangeId`].
     Unknown,
-    /// The request is a retry, and the outcome of the first attempt is no longer recorded. The retry has no effect.
+    /// The request is a retry, and the outcome of the first attempt is no longer recorded. The
+    /// retry has no effect.
     Forgotten,
 }
 
@@ -73,14 +79,15 @@ pub struct Request {
     pub request: RequestId,
     /// Identifies the change across all its retries.
     pub id: ChangeId,
-    /// True if the change may have been requested before under this id, at any member. `false` guarantees that it was not.
+    /// True if the change may have been requested before under this id, at any member. `false`
+    /// guarantees that it was not.
     pub again: bool,
     /// The operation to execute.
     pub change: Change,
 }
 
-/// The state machine of one member: the acceptor for all keys, and the proposer for its own clients' requests. The
-/// [module documentation](self) describes the protocol.
+/// The state machine of one member: the acceptor for all keys, and the proposer for its own
+/// clients' requests. The [module documentation](self) describes the protocol.
 #[derive(Clone, Debug)]
 pub struct Registers {
     node: NodeId,
@@ -101,7 +108,8 @@ pub struct Registers {
     prng: Prng,
 }
 
-/// Hashes the protocol state for model checking, without times, random numbers and the journal position.
+/// Hashes the protocol state for model checking, without times, random numbers and the journal
+/// position.
 impl Hash for Registers {
     fn hash<H: Hasher>(&self, state: &mut H) {
         let Self {
@@ -138,7 +146,8 @@ impl Default for Timeouts {
 }
 
 impl Registers {
-    /// Restores a member from its journal. `entries` must be the whole journal, in order. `seed` must differ between incarnations.
+    /// Restores a member from its journal. `entries` must be the whole journal, in order. `seed`
+    /// must differ between incarnations.
     ///
     /// A disk without an id ([`StoreId::default`]) is never recorded, so its loss is not detected.
     ///
@@ -231,7 +240,8 @@ impl Registers {
             Body::Nack(promised) => self.on_nack(&key, ballot, promised),
             Body::Look => {
                 let accepted = self.cells.get(&key).and_then(|cell| cell.accepted.clone());
-                // A state that is not durable may be lost, so the reader must not count it as chosen.
+                // A state that is not durable may be lost, so the reader must not count it as
+                // chosen.
                 let after = self
                     .unsynced
                     .get(&key)
@@ -341,7 +351,8 @@ impl Registers {
         );
     }
 
-    /// Handles a phase 2 request. Accepting a state also promises its ballot (frankenpaxos' CASPaxos omitted that).
+    /// Handles a phase 2 request. Accepting a state also promises its ballot (frankenpaxos'
+    /// CASPaxos omitted that).
     fn on_accept(
         &mut self,
         from: NodeId,
@@ -393,8 +404,8 @@ impl Registers {
         );
     }
 
-    /// Promises `ballot` for `key`, and ends this member's own attempt at a lower ballot. Returns the condition for sending the promise, or
-    /// `None` if a higher ballot is already promised.
+    /// Promises `ballot` for `key`, and ends this member's own attempt at a lower ballot. Returns
+    /// the condition for sending the promise, or `None` if a higher ballot is already promised.
     fn promise(
         &mut self,
         key: &Bytes,

@@ -34,7 +34,8 @@ struct QueuedRequest {
     /// True if the change may have been requested before under the same id.
     again: bool,
     change: Change,
-    /// True once a state that contains the change was proposed. From then on the change may take effect.
+    /// True once a state that contains the change was proposed. From then on the change may take
+    /// effect.
     proposed: bool,
     expires: Time,
 }
@@ -43,21 +44,22 @@ struct QueuedRequest {
 enum Stage {
     /// No attempt is in progress. The next attempt starts at `Task::due`.
     Idle,
-    /// A quorum read without a ballot, which succeeds if a quorum reports the same accepted ballot. Holds the id of the read, the members
-    /// that have responded, and the state that they reported.
+    /// A quorum read without a ballot, which succeeds if a quorum reports the same accepted ballot.
+    /// Holds the id of the read, the members that have responded, and the state that they reported.
     Reading {
         read_id: u64,
         responders: Vec<NodeId>,
         seen: Option<Accepted>,
     },
-    /// Phase 1. Holds the members that have promised, and the reported state with the highest ballot. This member's own promise counts once
-    /// it is durable.
+    /// Phase 1. Holds the members that have promised, and the reported state with the highest
+    /// ballot. This member's own promise counts once it is durable.
     Preparing {
         ballot: Generation,
         promised: Vec<NodeId>,
         highest: Option<Accepted>,
     },
-    /// Phase 2. Holds the members that have accepted. This member's own acceptance counts once it is durable.
+    /// Phase 2. Holds the members that have accepted. This member's own acceptance counts once it
+    /// is durable.
     Accepting {
         ballot: Generation,
         accepted: Vec<NodeId>,
@@ -190,8 +192,9 @@ impl Registers {
         }
     }
 
-    /// Starts a quorum read. If a quorum reports the same ballot, that state is chosen. It is also the newest chosen state, because a
-    /// member of the quorum would have accepted any newer chosen state.
+    /// Starts a quorum read. If a quorum reports the same ballot, that state is chosen. It is also
+    /// the newest chosen state, because a member of the quorum would have accepted any newer chosen
+    /// state.
     fn begin_quorum_read(&mut self, key: &Bytes, effects: &mut Effects<Message>) {
         self.last_read_id = self.last_read_id.wrapping_add(1);
         let read_id = self.last_read_id;
@@ -276,8 +279,8 @@ impl Registers {
         }
     }
 
-    /// Starts phase 1 with a ballot above all observed ballots. This member's own promise is durable before the ballot is sent, so no
-    /// ballot is started twice (phxpaxos #145).
+    /// Starts phase 1 with a ballot above all observed ballots. This member's own promise is
+    /// durable before the ballot is sent, so no ballot is started twice (phxpaxos #145).
     fn prepare(&mut self, key: &Bytes, effects: &mut Effects<Message>) {
         let promised = self.cells.get(key).map_or(0, |cell| cell.promised.round);
         let Some(task) = self.tasks.get_mut(key) else {
@@ -335,9 +338,10 @@ impl Registers {
         self.count_promises(key, effects);
     }
 
-    /// Starts phase 2 once a quorum has promised: applies the change to the reported state with the highest ballot, and proposes the result.
-    /// This member durably accepts the state before sending it. So if another member loses its disk, this member can restore what that
-    /// member had accepted.
+    /// Starts phase 2 once a quorum has promised: applies the change to the reported state with the
+    /// highest ballot, and proposes the result. This member durably accepts the state before
+    /// sending it. So if another member loses its disk, this member can restore what that member
+    /// had accepted.
     fn count_promises(&mut self, key: &Bytes, effects: &mut Effects<Message>) {
         let is_own_durable = !self.unsynced.contains_key(key);
         let node = self.node;
@@ -421,7 +425,8 @@ impl Registers {
         }
     }
 
-    /// Counts this member's own promise and acceptance for `key`, once the writes up to `seq` are durable.
+    /// Counts this member's own promise and acceptance for `key`, once the writes up to `seq` are
+    /// durable.
     pub(super) fn on_own_durable(
         &mut self,
         key: &Bytes,
@@ -504,8 +509,8 @@ impl Registers {
         }
     }
 
-    /// Handles a raised promise. This member's own attempt at a lower ballot ends. If this member is backing off and yet another member
-    /// has started a ballot, the backoff restarts.
+    /// Handles a raised promise. This member's own attempt at a lower ballot ends. If this member
+    /// is backing off and yet another member has started a ballot, the backoff restarts.
     pub(super) fn on_promise_raised(
         &mut self,
         key: &Bytes,

@@ -1,21 +1,26 @@
 //! Rejoin: a member that has lost its disk regains its vote.
 //!
-//! A new disk starts a rejoin when the other members have recorded a different disk for its node. The new disk asks *every* other member to
-//! record it. It can vote once each of those members has durably done so and has transferred its registers. For each register, the new disk
-//! adopts the highest promised ballot and the highest accepted ballot of any member. That is sufficient for 2 reasons:
+//! A new disk starts a rejoin when the other members have recorded a different disk for its node.
+//! The new disk asks *every* other member to record it. It can vote once each of those members has
+//! durably done so and has transferred its registers. For each register, the new disk adopts the
+//! highest promised ballot and the highest accepted ballot of any member. That is sufficient for 2
+//! reasons:
 //!
-//! * An acceptance of the lost disk matters only if the proposer counted it before recording the new disk. That proposer had durably
-//!   accepted the same state before sending it, and transfers the state. If the proposer was the lost disk itself, the other members of its
-//!   quorum transfer the state.
-//! * A promise of the lost disk went to a proposer that has promised the same ballot itself, and transfers that promise. If the proposer had
-//!   not proposed yet, it never will at that ballot, because a member that records a new disk restarts all its attempts. So the new disk can
-//!   safely adopt states that other members accepted below that ballot.
+//! * An acceptance of the lost disk matters only if the proposer counted it before recording the
+//!   new disk. That proposer had durably accepted the same state before sending it, and transfers
+//!   the state. If the proposer was the lost disk itself, the other members of its quorum transfer
+//!   the state.
+//! * A promise of the lost disk went to a proposer that has promised the same ballot itself, and
+//!   transfers that promise. If the proposer had not proposed yet, it never will at that ballot,
+//!   because a member that records a new disk restarts all its attempts. So the new disk can safely
+//!   adopt states that other members accepted below that ballot.
 //!
-//! Rejoins are numbered, like ballots: if two disks claim one node, at most one is recorded by all other members under the same number.
-//! All members that transfer state must also agree on each other's disks. A member that was replaced without knowing it would transfer
-//! outdated registers.
+//! Rejoins are numbered, like ballots: if two disks claim one node, at most one is recorded by all
+//! other members under the same number. All members that transfer state must also agree on each
+//! other's disks. A member that was replaced without knowing it would transfer outdated registers.
 //!
-//! A rejoining member transfers no state. If two members lose their disks at the same time, neither can rejoin.
+//! A rejoining member transfers no state. If two members lose their disks at the same time, neither
+//! can rejoin.
 
 use std::collections::BTreeMap;
 
@@ -59,7 +64,8 @@ impl TransferProgress {
 const TRANSFER_BYTES_MAX: usize = 256 << 10;
 
 impl Registers {
-    /// Starts a rejoin with a sequence number above `newest`, the newest rejoin that the other members know of.
+    /// Starts a rejoin with a sequence number above `newest`, the newest rejoin that the other
+    /// members know of.
     pub(super) fn begin_rejoin(&mut self, newest: u64, effects: &mut Effects<Message>) {
         self.admission.stage = Stage::Rejoining(BTreeMap::new());
         self.admission.rejoin_number = newest.saturating_add(1);
@@ -68,7 +74,8 @@ impl Registers {
         self.retry_admission(effects);
     }
 
-    /// Handles a new disk's request to replace a lost disk, and sends this member's registers from `key` on.
+    /// Handles a new disk's request to replace a lost disk, and sends this member's registers from
+    /// `key` on.
     pub(super) fn on_rejoin(
         &mut self,
         from: NodeId,
@@ -146,7 +153,8 @@ impl Registers {
             .collect()
     }
 
-    /// Merges one state transfer message, which starts at `key`. Empty `cells` end the transfer from that member.
+    /// Merges one state transfer message, which starts at `key`. Empty `cells` end the transfer
+    /// from that member.
     pub(super) fn on_state_transfer(
         &mut self,
         from: NodeId,

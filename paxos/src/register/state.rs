@@ -3,7 +3,8 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use consensus_api::{Membership, MessageError, NodeId, Wire, wire};
 
-/// The idempotency key of a change. The client draws it at random, reuses it for retries, and never uses it for another change.
+/// The idempotency key of a change. The client draws it at random, reuses it for retries, and never
+/// uses it for another change.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct ChangeId(pub u128);
 
@@ -14,7 +15,8 @@ pub struct State {
     pub version: u64,
     /// The value; `None` before the first write and after a deletion.
     pub value: Option<Bytes>,
-    /// The newest changes that took effect, and the newest change of each member, oldest first. Used to deduplicate retries.
+    /// The newest changes that took effect, and the newest change of each member, oldest first.
+    /// Used to deduplicate retries.
     recent: Vec<RecentChange>,
 }
 
@@ -28,11 +30,12 @@ struct RecentChange {
     by: NodeId,
 }
 
-/// Number of later changes after which a retry may no longer be recognised. The member that proposed a change still recognises a retry
-/// until that member proposes another change.
+/// Number of later changes after which a retry may no longer be recognised. The member that
+/// proposed a change still recognises a retry until that member proposes another change.
 pub const RECENT_CHANGES_MAX: usize = 16;
 
-/// The outcome of a retried change is unknown, because the change that produced its target version is no longer recorded.
+/// The outcome of a retried change is unknown, because the change that produced its target version
+/// is no longer recorded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Forgotten;
 
@@ -57,7 +60,8 @@ pub enum Change {
 }
 
 impl Change {
-    /// Returns the version that this change produces if it succeeds, or `None` if the change does not determine the version.
+    /// Returns the version that this change produces if it succeeds, or `None` if the change does
+    /// not determine the version.
     const fn target_version(&self) -> Option<u64> {
         match self {
             Self::Init(_) => Some(1),
@@ -70,17 +74,20 @@ impl Change {
 /// The response to a [`Change`].
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Answer {
-    /// True if the change took effect, now or in an earlier attempt under the same [`ChangeId`]. Always false for a read.
+    /// True if the change took effect, now or in an earlier attempt under the same [`ChangeId`].
+    /// Always false for a read.
     pub changed: bool,
-    /// The version that the change produced, or the current version if the change did not take effect.
+    /// The version that the change produced, or the current version if the change did not take
+    /// effect.
     pub version: u64,
     /// The current value.
     pub value: Option<Bytes>,
 }
 
 impl State {
-    /// Applies a change that member `by` proposes, and returns the new state and the response. A change that already took effect is not
-    /// applied again. Fails if the change is a retry (`is_retry`) whose first outcome is no longer recorded.
+    /// Applies a change that member `by` proposes, and returns the new state and the response. A
+    /// change that already took effect is not applied again. Fails if the change is a retry
+    /// (`is_retry`) whose first outcome is no longer recorded.
     pub(super) fn apply(
         mut self,
         change: &Change,
@@ -130,8 +137,9 @@ impl State {
         Ok((self, answer))
     }
 
-    /// Records a change for deduplication. A member executes the changes of a register one at a time. So keeping each member's newest change
-    /// is enough for a member to recognise its own change after another member has finished it.
+    /// Records a change for deduplication. A member executes the changes of a register one at a
+    /// time. So keeping each member's newest change is enough for a member to recognise its own
+    /// change after another member has finished it.
     fn remember(&mut self, change: RecentChange) {
         self.recent.push(change);
         if self.recent.len() > RECENT_CHANGES_MAX {

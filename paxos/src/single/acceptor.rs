@@ -1,5 +1,5 @@
-//! The acceptor's message handlers (Lamport 2001, section 2.2, P1a). One promise covers all slots, as in Multi-Paxos. That is stricter than
-//! a promise per slot, and needs only one number.
+//! The acceptor's message handlers (Lamport 2001, section 2.2, P1a). One promise covers all slots,
+//! as in Multi-Paxos. That is stricter than a promise per slot, and needs only one number.
 
 use consensus_api::{After, Effects, Entry, EntryKind, Generation, Index, NodeId};
 
@@ -9,8 +9,9 @@ use crate::log::Ballots as _;
 impl Paxos {
     /// Handles a phase 1 request for a promise and for the ballot accepted in `slot`.
     ///
-    /// If the slot is known to be chosen, the proposer gets no promise and has to learn the slot first. The promise is durable before it is
-    /// sent. The reported value need not be durable, because this member has not acknowledged a value that a crash could lose.
+    /// If the slot is known to be chosen, the proposer gets no promise and has to learn the slot
+    /// first. The promise is durable before it is sent. The reported value need not be durable,
+    /// because this member has not acknowledged a value that a crash could lose.
     pub(super) fn on_prepare(
         &mut self,
         from: NodeId,
@@ -77,7 +78,8 @@ impl Paxos {
         self.log.put(self.timers.now, entry, effects);
     }
 
-    /// Promises `ballot` for all slots if it is above the current promise. This member then gives up its own attempt and ballot.
+    /// Promises `ballot` for all slots if it is above the current promise. This member then gives
+    /// up its own attempt and ballot.
     pub(super) fn promise(&mut self, ballot: Generation, effects: &mut Effects<Message>) {
         if ballot <= self.acceptor.promised() {
             return;
@@ -100,7 +102,8 @@ impl Paxos {
     }
 }
 
-/// Returns true if a correct member could have proposed `entry`. This engine never proposes memberships.
+/// Returns true if a correct member could have proposed `entry`. This engine never proposes
+/// memberships.
 pub(super) fn is_valid_proposal(entry: &Entry) -> bool {
     entry.index > Index::ZERO && entry.index.0 < u64::MAX && entry.kind != EntryKind::Membership
 }

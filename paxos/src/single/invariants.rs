@@ -1,5 +1,6 @@
-//! The invariants of leaderless Paxos, as assertions on a state, on a step and on a whole cluster. Each check returns the number of assertions
-//! evaluated. An engine knows the ballots in its log but not the values; the simulator checks that equal ballots mean equal values.
+//! The invariants of leaderless Paxos, as assertions on a state, on a step and on a whole cluster.
+//! Each check returns the number of assertions evaluated. An engine knows the ballots in its log
+//! but not the values; the simulator checks that equal ballots mean equal values.
 
 use consensus_api::{Index, Invariants};
 
@@ -199,7 +200,8 @@ fn check_responses(attempt: &Attempt, member: &Paxos, invariants: &mut Invariant
     );
 }
 
-/// Checks that a quorum holds the slot below the highest accepted slot. No member proposes in a slot before all lower slots are chosen.
+/// Checks that a quorum holds the slot below the highest accepted slot. No member proposes in a
+/// slot before all lower slots are chosen.
 fn check_order(members: &[&Paxos], invariants: &mut Invariants) {
     let last = members
         .iter()

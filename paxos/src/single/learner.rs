@@ -1,4 +1,5 @@
-//! The learner: finds out which slots are chosen, from the proposer or from any other member, and requests missing entries.
+//! The learner: finds out which slots are chosen, from the proposer or from any other member, and
+//! requests missing entries.
 
 use consensus_api::mutation::mutated;
 use consensus_api::{After, Effects, Entry, Generation, Index, NodeId};
@@ -8,8 +9,9 @@ use super::{Body, Message, Paxos, Won};
 use crate::log::{Ballots as _, are_chosen};
 
 impl Paxos {
-    /// Handles a proposer's announcement that a quorum has accepted the proposals of `ballot` in the slots `won`. A slot that holds a value of
-    /// `ballot` or higher holds the chosen value, because every later ballot proposes that value (Lamport 2001, section 2.2, P2b).
+    /// Handles a proposer's announcement that a quorum has accepted the proposals of `ballot` in
+    /// the slots `won`. A slot that holds a value of `ballot` or higher holds the chosen value,
+    /// because every later ballot proposes that value (Lamport 2001, section 2.2, P2b).
     pub(super) fn on_chosen(
         &mut self,
         from: NodeId,
@@ -29,8 +31,9 @@ impl Paxos {
         self.on_peer_commit(from, won.last, effects);
     }
 
-    /// Handles the commit index that another member has reported. A member with a pending proposal, attempt or read requests missing entries
-    /// at once. Any other member waits for the entries in flight.
+    /// Handles the commit index that another member has reported. A member with a pending proposal,
+    /// attempt or read requests missing entries at once. Any other member waits for the entries in
+    /// flight.
     pub(super) fn on_peer_commit(
         &mut self,
         from: NodeId,
@@ -55,8 +58,8 @@ impl Paxos {
         }
     }
 
-    /// Stores chosen entries, as far as they extend the commit index without a gap. `ballot` is at or above the ballot at which the entries
-    /// were chosen.
+    /// Stores chosen entries, as far as they extend the commit index without a gap. `ballot` is at
+    /// or above the ballot at which the entries were chosen.
     pub(super) fn on_learn(
         &mut self,
         from: NodeId,
@@ -89,9 +92,10 @@ impl Paxos {
         self.request_chosen(source, effects);
     }
 
-    /// Advances the commit index. All slots up to `index` must be chosen, and be in the log or in a snapshot. This member's own proposal
-    /// completes if it is among those slots. Otherwise the proposal moves to a later slot. It must not move before its slot is decided,
-    /// because another proposer may have adopted it.
+    /// Advances the commit index. All slots up to `index` must be chosen, and be in the log or in a
+    /// snapshot. This member's own proposal completes if it is among those slots. Otherwise the
+    /// proposal moves to a later slot. It must not move before its slot is decided, because another
+    /// proposer may have adopted it.
     pub(super) fn commit_upto(&mut self, index: Index, effects: &mut Effects<Message>) {
         if index <= self.commit {
             return;
@@ -125,7 +129,8 @@ impl Paxos {
         effects.send(to, After::Now, self.message(super::NO_BALLOT, body));
     }
 
-    /// Sends the commit index to all members, and requests chosen entries that were lost in transit.
+    /// Sends the commit index to all members, and requests chosen entries that were lost in
+    /// transit.
     pub(super) fn exchange_status(&mut self, effects: &mut Effects<Message>) {
         self.timers.status_at = self.timers.now + self.timers.timing.heartbeat;
         self.learner.is_request_in_flight = false; // the member that was asked may be down

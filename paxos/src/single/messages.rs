@@ -5,11 +5,13 @@ use consensus_api::{DurableState, Generation, Index, Lane, MessageError, Wire as
 
 use crate::quorum::Quorums;
 
-/// The id of a quorum read, unique within one incarnation of the reader. The response repeats the id.
+/// The id of a quorum read, unique within one incarnation of the reader. The response repeats the
+/// id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct PollRound(pub u64);
 
-/// The slots `first..=last` in which a proposer has seen a quorum accept its ballot's values. Empty if `last` is zero.
+/// The slots `first..=last` in which a proposer has seen a quorum accept its ballot's values. Empty
+/// if `last` is zero.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 pub struct Won {
     /// The first chosen slot.
@@ -37,7 +39,8 @@ pub enum Body {
         /// The slot to report.
         slot: Index,
     },
-    /// Phase 1 response to [`Prepare`](Self::Prepare): the ballot is durably promised for every slot that is not known to be chosen.
+    /// Phase 1 response to [`Prepare`](Self::Prepare): the ballot is durably promised for every
+    /// slot that is not known to be chosen.
     Promise {
         /// The slot of the request.
         slot: Index,
@@ -102,7 +105,8 @@ pub enum Body {
         /// The first requested slot.
         from: Index,
     },
-    /// Catch-up response to [`Ask`](Self::Ask): the attached entries are chosen. The message carries the ballot of the entries.
+    /// Catch-up response to [`Ask`](Self::Ask): the attached entries are chosen. The message
+    /// carries the ballot of the entries.
     Learn {
         /// The sender's commit index.
         commit: Index,

@@ -1,5 +1,6 @@
 //! [`Paxos`]: a log without a leader. Each slot is an instance of single-decree Paxos, and any member proposes in the first slot that it does
-//! not know to be chosen. The [crate documentation](crate#single-decree-paxos-in-a-page) describes the protocol.
+//! not know to be chosen. The [crate documentation](crate#single-decree-paxos-in-a-page) describes
+//! the protocol.
 
 mod acceptor;
 mod config;
@@ -38,7 +39,8 @@ use crate::log::Ballots as _;
 use crate::quorum::{Phase, Quorums};
 use crate::quorum_config::{Mismatched, QuorumConfig};
 
-/// The leaderless Paxos engine. The [crate documentation](crate#single-decree-paxos-in-a-page) describes the protocol.
+/// The leaderless Paxos engine. The [crate documentation](crate#single-decree-paxos-in-a-page)
+/// describes the protocol.
 #[derive(Clone, Debug)]
 pub struct Paxos {
     node: NodeId,
@@ -50,7 +52,8 @@ pub struct Paxos {
     /// Voters whose quorum sizes differ from this member's.
     mismatched: Mismatched,
     log: TrackedLog,
-    /// The commit index. All slots up to it are chosen, and hold the chosen value unless they are compacted.
+    /// The commit index. All slots up to it are chosen, and hold the chosen value unless they are
+    /// compacted.
     commit: Index,
     applied: Index,
     /// The proposal ids of the values that this incarnation has accepted above the commit index.
@@ -66,7 +69,8 @@ pub struct Paxos {
     /// The slots in which `won_ballot` got its values chosen.
     won: Won,
     reads: Reads,
-    /// Entries to send. A fetch request consists of the proposer's ballot, the slot, and the ballot at which the value was accepted.
+    /// Entries to send. A fetch request consists of the proposer's ballot, the slot, and the ballot
+    /// at which the value was accepted.
     pending_sends: PendingSends<(Generation, Index, Generation)>,
     /// Arrival time of the last message from each other member.
     contacts: BTreeMap<NodeId, UnhashedTime>,
@@ -130,7 +134,8 @@ impl Engine for Paxos {
                     .snapshot_taken((self.timers.now, self.commit), (mark, keep_from), effects);
             }
             Event::SnapshotReceived { mark, .. } => self.on_snapshot_received(mark, effects),
-            // No action: lost messages are retransmitted, a lagging member asks again, and the initial members' disks are already recorded.
+            // No action: lost messages are retransmitted, a lagging member asks again, and the
+            // initial members' disks are already recorded.
             Event::Unreachable(_)
             | Event::SnapshotSent { .. }
             | Event::StoreMet { .. }
@@ -158,7 +163,8 @@ impl Engine for Paxos {
                 .attempt
                 .as_ref()
                 .is_some_and(|attempt| attempt.ballot == message.ballot),
-            // Once a higher ballot is promised, its proposer relies on the report that came with that promise.
+            // Once a higher ballot is promised, its proposer relies on the report that came with
+            // that promise.
             Body::Promise { .. } | Body::Accepted { .. } => {
                 message.ballot == self.acceptor.promised()
             }
@@ -166,8 +172,9 @@ impl Engine for Paxos {
         }
     }
 
-    /// Accepts one proposal at a time, and none while no quorum is reachable or the disk hangs. A rejected proposal certainly has no effect,
-    /// whereas the outcome of an accepted proposal would be unknown.
+    /// Accepts one proposal at a time, and none while no quorum is reachable or the disk hangs. A
+    /// rejected proposal certainly has no effect, whereas the outcome of an accepted proposal would
+    /// be unknown.
     fn takes_proposals(&self) -> bool {
         let timeout = self.timers.timing.election_timeout_min;
         let is_disk_hung = self.log.is_disk_hung(self.timers.now, &self.timers.timing);
@@ -225,7 +232,8 @@ impl Engine for Paxos {
 }
 
 impl Paxos {
-    /// Returns the ballot at which this member last accepted a value in `slot`, or `None` if the slot is empty or compacted.
+    /// Returns the ballot at which this member last accepted a value in `slot`, or `None` if the
+    /// slot is empty or compacted.
     pub fn accepted_at(&self, slot: Index) -> Option<Generation> {
         self.log.ballot_at(slot)
     }
@@ -247,7 +255,8 @@ impl Paxos {
         if !self.membership.contains(from) || (from == self.node && !own_value) {
             return;
         }
-        // Ignore a member with different settings. It gets no response, so it never persists those settings.
+        // Ignore a member with different settings. It gets no response, so it never persists those
+        // settings.
         let remote_config = QuorumConfig {
             quorums: message.quorums,
             ..self.acceptor.quorum_config()
@@ -323,7 +332,8 @@ impl Paxos {
         }
     }
 
-    /// Sends the commit index to a reconnected peer, and retransmits the current attempt's messages at once.
+    /// Sends the commit index to a reconnected peer, and retransmits the current attempt's messages
+    /// at once.
     fn on_connected(&mut self, peer: NodeId, effects: &mut Effects<Message>) {
         if self.membership.contains(peer) && peer != self.node {
             self.send_status(peer, effects);

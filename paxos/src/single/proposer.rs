@@ -1,7 +1,9 @@
-//! The proposer, which gets a value chosen in the first open slot (Lamport 2001, section 2.2, P2c; section 2.4).
+//! The proposer, which gets a value chosen in the first open slot (Lamport 2001, section 2.2, P2c;
+//! section 2.4).
 //!
-//! A member proposes in a slot only when it knows that all lower slots are chosen. So no value is accepted above an open slot, each member
-//! has at most one attempt in progress, and a member's values are chosen in the order in which the member received them.
+//! A member proposes in a slot only when it knows that all lower slots are chosen. So no value is
+//! accepted above an open slot, each member has at most one attempt in progress, and a member's
+//! values are chosen in the order in which the member received them.
 
 use consensus_api::mutation::mutated;
 use consensus_api::{
@@ -25,9 +27,11 @@ pub(super) struct Attempt {
 /// The stage of an attempt.
 #[derive(Clone, Hash, Debug)]
 pub(super) enum Stage {
-    /// Phase 1, with the promises of other members. This member's own promise counts once it is durable.
+    /// Phase 1, with the promises of other members. This member's own promise counts once it is
+    /// durable.
     Preparing(Vec<Promised>),
-    /// A quorum has promised, and the proposer is fetching a value that a member of the quorum had accepted.
+    /// A quorum has promised, and the proposer is fetching a value that a member of the quorum had
+    /// accepted.
     Fetching(Fetching),
     /// Phase 2: the proposer is collecting acceptances.
     Accepting(Accepting),
@@ -60,8 +64,8 @@ pub(super) struct Accepting {
     pub(super) writing: Option<WriteSeq>,
 }
 
-/// A ballot of this member that a quorum has promised for all slots. Until a higher ballot appears, the member skips phase 1 in slots where
-/// that quorum had accepted nothing.
+/// A ballot of this member that a quorum has promised for all slots. Until a higher ballot appears,
+/// the member skips phase 1 in slots where that quorum had accepted nothing.
 #[derive(Clone, Copy, Hash, Debug)]
 pub(super) struct HeldBallot {
     pub(super) ballot: Generation,
@@ -73,7 +77,8 @@ pub(super) struct HeldBallot {
 const FETCHES_MAX: u32 = 2;
 
 impl Paxos {
-    /// Accepts a value to get chosen in some slot. The node batches the commands that arrive meanwhile.
+    /// Accepts a value to get chosen in some slot. The node batches the commands that arrive
+    /// meanwhile.
     pub(super) fn on_propose(&mut self, entry: Entry, effects: &mut Effects<Message>) {
         let proposal = entry.proposal;
         let outcome = if entry.kind == EntryKind::Membership {
@@ -89,7 +94,8 @@ impl Paxos {
         effects.proposals.push((proposal, outcome));
     }
 
-    /// Returns the start time of the next attempt, or `None` if an attempt is in progress or none is needed.
+    /// Returns the start time of the next attempt, or `None` if an attempt is in progress or none
+    /// is needed.
     pub(super) fn attempt_due(&self) -> Option<Time> {
         if self.attempt.is_some() {
             None
@@ -107,7 +113,8 @@ impl Paxos {
         self.log.last().max(self.reads.target()) > self.commit
     }
 
-    /// Starts an attempt in the first open slot, if an attempt is due. Skips phase 1 if this member's promised ballot covers the slot.
+    /// Starts an attempt in the first open slot, if an attempt is due. Skips phase 1 if this
+    /// member's promised ballot covers the slot.
     pub(super) fn propose_if_due(&mut self, effects: &mut Effects<Message>) {
         if !self.is_left_open() {
             self.timers.finish_at = Time::MAX;
@@ -158,8 +165,9 @@ impl Paxos {
             .unwrap_or_else(|| Entry::noop(super::NO_BALLOT, Index::ZERO))
     }
 
-    /// Sends `Prepare` to the voters that have not promised. The ballot is sent only once this member's own promise is durable, so no ballot
-    /// is started twice, even after a crash (phxpaxos #145).
+    /// Sends `Prepare` to the voters that have not promised. The ballot is sent only once this
+    /// member's own promise is durable, so no ballot is started twice, even after a crash (phxpaxos
+    /// #145).
     fn ask_for_promises(&mut self, effects: &mut Effects<Message>) {
         let Some(Attempt {
             ballot,
@@ -203,8 +211,9 @@ impl Paxos {
         self.count_promises(effects);
     }
 
-    /// Ends phase 1 once a quorum has promised. Proposes the reported value with the highest *accepted* ballot (frankenpaxos' CASPaxos took
-    /// the lowest), or this member's own value if none was reported.
+    /// Ends phase 1 once a quorum has promised. Proposes the reported value with the highest
+    /// *accepted* ballot (frankenpaxos' CASPaxos took the lowest), or this member's own value if
+    /// none was reported.
     pub(super) fn count_promises(&mut self, effects: &mut Effects<Message>) {
         let Some(Attempt {
             ballot,
@@ -261,7 +270,8 @@ impl Paxos {
         self.fetch(effects);
     }
 
-    /// Requests the value to propose. If this member holds the value, the node reads it from the local log.
+    /// Requests the value to propose. If this member holds the value, the node reads it from the
+    /// local log.
     fn fetch(&mut self, effects: &mut Effects<Message>) {
         let Some(Attempt {
             ballot,
@@ -280,7 +290,8 @@ impl Paxos {
             tries,
         } = *fetching;
         if tries > FETCHES_MAX {
-            // The value's holder does not respond. The other members may decide without it, which needs phase 1 at a new ballot.
+            // The value's holder does not respond. The other members may decide without it, which
+            // needs phase 1 at a new ballot.
             self.attempt = None;
             self.held_ballot = None;
             self.back_off_for(from);
@@ -320,7 +331,8 @@ impl Paxos {
         }
     }
 
-    /// Starts phase 2 in the attempt's slot. This member accepts the value first, and writes it in parallel with replication.
+    /// Starts phase 2 in the attempt's slot. This member accepts the value first, and writes it in
+    /// parallel with replication.
     fn propose(&mut self, mut entry: Entry, effects: &mut Effects<Message>) {
         let Some(attempt) = &mut self.attempt else {
             return;
@@ -388,7 +400,8 @@ impl Paxos {
         }
     }
 
-    /// Commits the slot and announces it to all members, once a quorum has accepted the value at this ballot.
+    /// Commits the slot and announces it to all members, once a quorum has accepted the value at
+    /// this ballot.
     fn count_acceptances(&mut self, effects: &mut Effects<Message>) {
         let Some(Attempt {
             ballot,
@@ -414,7 +427,8 @@ impl Paxos {
         (self.won_ballot, self.won) = (ballot, Won { first, last: slot });
         self.timers.record_success();
         self.commit_upto(slot, effects);
-        // Finish higher slots that an earlier incarnation or another member left open at once, instead of one slot per timeout.
+        // Finish higher slots that an earlier incarnation or another member left open at once,
+        // instead of one slot per timeout.
         self.timers.finish_at = self.timers.now;
         let message = self.message(ballot, Body::Chosen { won: self.won });
         for member in self.others() {
@@ -431,8 +445,8 @@ impl Paxos {
         }
     }
 
-    /// Ends the attempt because another member has promised a higher ballot. After a backoff, the next attempt starts phase 1 with a ballot
-    /// above that promise.
+    /// Ends the attempt because another member has promised a higher ballot. After a backoff, the
+    /// next attempt starts phase 1 with a ballot above that promise.
     pub(super) fn on_nack(
         &mut self,
         ballot: Generation,

@@ -1,10 +1,12 @@
-//! Linearizable quorum reads, without a leader and without writing. The reader asks a quorum for each member's highest accepted slot. The
-//! read waits until all slots up to the maximum are chosen and applied.
+//! Linearizable quorum reads, without a leader and without writing. The reader asks a quorum for
+//! each member's highest accepted slot. The read waits until all slots up to the maximum are chosen
+//! and applied.
 //!
-//! A write that completed before the read began was accepted by a phase 2 quorum. Every phase 1 quorum shares a member with that quorum, and
-//! that member reports the write's slot or a higher slot (Charapko, Ailijiang, Demirbas 2019, "Linearizable Quorum Reads in Paxos"). The
-//! reported slots may still be open. Their proposer or the reader then finishes them first, because another read may see their values as
-//! chosen (CASSANDRA-12126).
+//! A write that completed before the read began was accepted by a phase 2 quorum. Every phase 1
+//! quorum shares a member with that quorum, and that member reports the write's slot or a higher
+//! slot (Charapko, Ailijiang, Demirbas 2019, "Linearizable Quorum Reads in Paxos"). The reported
+//! slots may still be open. Their proposer or the reader then finishes them first, because another
+//! read may see their values as chosen (CASSANDRA-12126).
 
 use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
@@ -15,14 +17,14 @@ use consensus_api::{After, Effects, Index, NodeId, ReadId, Refusal, Time, Unhash
 use super::{Body, Message, Paxos, PollRound};
 use crate::quorum::Phase;
 
-/// The pending reads of one member. A *poll* is one round of quorum read requests. Polls overlap, so a read does not wait for the round
-/// trip of an earlier read.
+/// The pending reads of one member. A *poll* is one round of quorum read requests. Polls overlap,
+/// so a read does not wait for the round trip of an earlier read.
 #[derive(Clone, Hash, Debug)]
 pub(super) struct Reads {
     /// Number of polls started so far.
     polls: u64,
-    /// The offset of all poll ids. It is random for each incarnation, so that a response to an earlier incarnation's poll does not count
-    /// (tsoracle #224).
+    /// The offset of all poll ids. It is random for each incarnation, so that a response to an
+    /// earlier incarnation's poll does not count (tsoracle #224).
     base: PollOffset,
     /// The polls in flight, oldest first. Their numbers are consecutive, and end at `polls`.
     polling: VecDeque<Poll>,
@@ -30,7 +32,8 @@ pub(super) struct Reads {
     waiting: Vec<(Index, ReadId, UnhashedTime)>,
 }
 
-/// A poll in flight: its read with the arrival time, the voters that have responded, and the highest slot reported.
+/// A poll in flight: its read with the arrival time, the voters that have responded, and the
+/// highest slot reported.
 #[derive(Clone, Hash, Debug)]
 struct Poll {
     read: ReadId,
@@ -100,7 +103,8 @@ impl Paxos {
         self.count_responses();
     }
 
-    /// Sends the newest poll to the voters that have not responded. A response counts for the earlier polls too.
+    /// Sends the newest poll to the voters that have not responded. A response counts for the
+    /// earlier polls too.
     pub(super) fn poll_again(&mut self, effects: &mut Effects<Message>) {
         let Some(poll) = self.reads.polling.back() else {
             return;
@@ -119,8 +123,8 @@ impl Paxos {
         }
     }
 
-    /// Responds to a poll with this member's highest accepted slot. Values that are not durable yet count too, which can only make the read
-    /// wait for more.
+    /// Responds to a poll with this member's highest accepted slot. Values that are not durable yet
+    /// count too, which can only make the read wait for more.
     pub(super) fn on_poll(&self, from: NodeId, round: PollRound, effects: &mut Effects<Message>) {
         let last = self.log.last().max(self.commit);
         let commit = self.commit;
@@ -158,7 +162,8 @@ impl Paxos {
         }) = self.reads.polling.front()
         {
             let responders = |voter| responders.contains(&voter);
-            // Always require a majority too: a minority that was misconfigured with smaller quorums could miss what the other members decide.
+            // Always require a majority too: a minority that was misconfigured with smaller quorums
+            // could miss what the other members decide.
             if !self.quorums.holds(Phase::One, &self.membership, responders)
                 || !self.membership.quorum_holds(responders)
             {
@@ -183,7 +188,8 @@ impl Paxos {
         });
     }
 
-    /// Rejects all reads once the oldest has waited for the maximum election timeout, as no quorum is reachable. The node retries them.
+    /// Rejects all reads once the oldest has waited for the maximum election timeout, as no quorum
+    /// is reachable. The node retries them.
     pub(super) fn refuse_old_reads(&mut self, effects: &mut Effects<Message>) {
         let oldest = self.reads.oldest();
         let timeout = self.timers.timing.election_timeout_max;

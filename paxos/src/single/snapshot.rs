@@ -5,11 +5,11 @@ use consensus_api::{Effects, SnapshotMark};
 use super::{Message, Paxos};
 
 impl Paxos {
-    /// Installs a durable snapshot from another member. The snapshot replaces only the log up to its index. The promise and the values
-    /// accepted above that index stay.
+    /// Installs a durable snapshot from another member. The snapshot replaces only the log up to
+    /// its index. The promise and the values accepted above that index stay.
     ///
-    /// The snapshot may or may not contain this member's own proposal. The proposal is therefore dropped, and the node reports its outcome
-    /// as unknown.
+    /// The snapshot may or may not contain this member's own proposal. The proposal is therefore
+    /// dropped, and the node reports its outcome as unknown.
     pub(super) fn on_snapshot_received(
         &mut self,
         mark: SnapshotMark,

@@ -12,7 +12,8 @@ use crate::quorum::Quorums;
 use crate::quorum_config::{Mismatched, QuorumConfig};
 use crate::start::{recover_acceptor, recover_commit, refuse};
 
-/// Restores the engine from its log. The pending proposal of the previous incarnation is lost, but its promise is kept.
+/// Restores the engine from its log. The pending proposal of the previous incarnation is lost, but
+/// its promise is kept.
 pub(super) fn recover(
     setup: Setup<PaxosConfig>,
     summary: &LogSummary,

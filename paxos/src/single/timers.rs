@@ -19,7 +19,8 @@ pub(super) struct Timers {
     pub(super) retry: Time,
     /// End of the backoff. No attempt starts earlier.
     pub(super) not_before: Time,
-    /// Time at which to finish a slot that another member left open. [`Time::MAX`] if there is no such slot.
+    /// Time at which to finish a slot that another member left open. [`Time::MAX`] if there is no
+    /// such slot.
     pub(super) finish_at: Time,
     /// Start time of this member's ballot, until the ballot gets a value chosen.
     pub(super) begun: Option<Time>,
@@ -66,8 +67,8 @@ impl Timers {
         self.not_before = self.now;
     }
 
-    /// Draws the random delay before this member finishes another member's open slot. The delay is shorter if `is_needed`, when a local
-    /// request waits for the slot.
+    /// Draws the random delay before this member finishes another member's open slot. The delay is
+    /// shorter if `is_needed`, when a local request waits for the slot.
     pub(super) fn schedule_finish(&mut self, is_needed: bool) {
         let timing = self.timing;
         let wait = if is_needed {

@@ -1,6 +1,7 @@
-//! Exhaustive model checking of single-decree Paxos with 3 acceptors, 2 proposers, 2 ballots and 1 crash. The search runs the real acceptor
-//! and proposer of a write-once register ([`quorate_paxos::register`]). It explores every order of deliveries, losses, duplicates and crashes,
-//! including crashes before a write is durable, until no new state is reachable.
+//! Exhaustive model checking of single-decree Paxos with 3 acceptors, 2 proposers, 2 ballots and 1
+//! crash. The search runs the real acceptor and proposer of a write-once register
+//! ([`quorate_paxos::register`]). It explores every order of deliveries, losses, duplicates and
+//! crashes, including crashes before a write is durable, until no new state is reachable.
 //!
 //! A third ballot needs a dedicated machine:
 //!

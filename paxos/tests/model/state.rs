@@ -18,7 +18,8 @@ use crate::member::Member;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bounds {
     pub(crate) acceptors: usize,
-    /// Number of acceptors, counted from the first, that also propose. Each proposes a different value.
+    /// Number of acceptors, counted from the first, that also propose. Each proposes a different
+    /// value.
     pub(crate) proposers: usize,
     /// Maximum number of ballots, over all proposers.
     pub(crate) ballots: usize,
@@ -42,8 +43,8 @@ pub(crate) enum Choice {
 #[derive(Debug)]
 pub(crate) struct Transition {
     choice: Choice,
-    /// If true, the member sends the messages that need no durable write, and crashes before the write is durable. If false, the write
-    /// becomes durable before the next event.
+    /// If true, the member sends the messages that need no durable write, and crashes before the
+    /// write is durable. If false, the write becomes durable before the next event.
     crashes: bool,
 }
 
@@ -107,7 +108,8 @@ fn fingerprint(of: &impl Hash) -> u64 {
 
 impl ModelState {
     pub(crate) fn new(bounds: &Bounds) -> Self {
-        // The model covers neither request timeouts nor lost disks, so the timeout is huge and the disks have no ids.
+        // The model covers neither request timeouts nor lost disks, so the timeout is huge and the
+        // disks have no ids.
         let timeouts = Timeouts {
             deadline: Duration::from_secs(1 << 30),
             ..Timeouts::default()
@@ -164,7 +166,8 @@ impl ModelState {
         transitions
     }
 
-    /// Applies a transition. Returns `false` if the resulting state is redundant or exceeds `bounds`.
+    /// Applies a transition. Returns `false` if the resulting state is redundant or exceeds
+    /// `bounds`.
     pub(crate) fn apply(&mut self, transition: &Transition, bounds: &Bounds) -> bool {
         let at = match &transition.choice {
             Choice::Request(at) => {
@@ -248,7 +251,8 @@ impl ModelState {
         node.member.complete_write();
     }
 
-    /// Records the ballot that a member has started, the packets that it sends, and its responses to clients.
+    /// Records the ballot that a member has started, the packets that it sends, and its responses
+    /// to clients.
     fn execute_effects(&mut self, at: usize) {
         let node = &mut self.nodes[at];
         let (promised, _) = node.acceptor_state();
@@ -285,7 +289,8 @@ impl ModelState {
         !self.responses.is_empty()
     }
 
-    /// Asserts that at most one value is chosen, that the value was proposed, and that every response contains it.
+    /// Asserts that at most one value is chosen, that the value was proposed, and that every
+    /// response contains it.
     pub(crate) fn check(&self) {
         let chosen: BTreeSet<&[u8]> = self.chosen().collect();
         assert!(

@@ -1,4 +1,5 @@
-//! Acceptor rules: which responses are sent, and what must be durable first. The tests of both engines include this module.
+//! Acceptor rules: which responses are sent, and what must be durable first. The tests of both
+//! engines include this module.
 
 use consensus_api::{Engine as _, Generation, Index};
 
@@ -41,7 +42,8 @@ fn promise_is_sent_only_once_durable() {
     );
 }
 
-/// A promise or an acceptance that waits for the disk is not sent once a higher ballot has been promised.
+/// A promise or an acceptance that waits for the disk is not sent once a higher ballot has been
+/// promised.
 #[test]
 fn held_response_after_higher_promise_is_dropped() {
     let mut cluster = Cluster::new(3);
@@ -113,7 +115,8 @@ fn ballot_below_promise_is_rejected_without_effect() {
     );
 }
 
-/// frankenpaxos' CASPaxos acceptor does not raise its round on an accept, so it can accept a lower ballot after a higher ballot.
+/// frankenpaxos' CASPaxos acceptor does not raise its round on an accept, so it can accept a lower
+/// ballot after a higher ballot.
 #[test]
 fn accept_at_higher_ballot_raises_promise() {
     let mut cluster = Cluster::new(3);
@@ -125,7 +128,8 @@ fn accept_at_higher_ballot_raises_promise() {
     assert_eq!(cluster.engine(1).accepted_at(Index(1)), Some(ballot(7, 2)));
 }
 
-/// A node detects that its disk was rolled back, and stops (atlasdb #1504 ran into this with wiped nodes).
+/// A node detects that its disk was rolled back, and stops (atlasdb #1504 ran into this with wiped
+/// nodes).
 #[test]
 fn node_seeing_unknown_own_ballot_stops() {
     let mut cluster = Cluster::new(3);

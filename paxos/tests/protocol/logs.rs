@@ -7,7 +7,8 @@ pub(crate) const fn ballot(round: u64, node: u64) -> Generation {
     Generation::new(round, NodeId(node))
 }
 
-/// Returns a disk image with these entries and no hard state. On recovery, the ballots of the entries count as promised.
+/// Returns a disk image with these entries and no hard state. On recovery, the ballots of the
+/// entries count as promised.
 pub(crate) fn log_of(entries: &[Entry]) -> Image {
     let mut image = Image::default();
     image.write(entries.iter().cloned().map(Op::Put).collect());

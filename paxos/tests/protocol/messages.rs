@@ -1,4 +1,5 @@
-//! The message encodings of Multi-Paxos, leaderless Paxos and registers: comparison with golden bytes, and decoding of corrupted input.
+//! The message encodings of Multi-Paxos, leaderless Paxos and registers: comparison with golden
+//! bytes, and decoding of corrupted input.
 
 use std::num::NonZero;
 
@@ -253,7 +254,8 @@ const GOLDEN_OF_REGISTERS: [&str; 12] = [
      01000000 01000000 61 0300000000000000 0807060504030201 00",
 ];
 
-/// An `Accept` whose state records one recent change: its id, the version that it produced, and the member that proposed it.
+/// An `Accept` whose state records one recent change: its id, the version that it produced, and the
+/// member that proposed it.
 const GOLDEN_WITH_RECENT_CHANGE: &str = "03 03000000 6b6579 0100000000000000 0807060504030201
      0100000000000000 01 05000000 76616c7565
      0100 0f0e0d0c0b0a09080706050403020100 0100000000000000 0200000000000000";

@@ -8,7 +8,8 @@ use consensus_api::{
 };
 use quorate_paxos::register::{Message, Registers, Timeouts};
 
-/// A [`Registers`] state machine with a simulated disk, on which a write becomes durable only when the test completes it.
+/// A [`Registers`] state machine with a simulated disk, on which a write becomes durable only when
+/// the test completes it.
 #[derive(Clone)]
 pub(crate) struct Member {
     pub(crate) core: Registers,
@@ -80,7 +81,8 @@ impl Member {
         .expect("the journal is valid");
     }
 
-    /// Makes the oldest pending write durable, and reports that to the state machine. Returns `false` if no write is pending.
+    /// Makes the oldest pending write durable, and reports that to the state machine. Returns
+    /// `false` if no write is pending.
     pub(crate) fn complete_write(&mut self) -> bool {
         if self.pending.is_empty() {
             return false;
@@ -99,8 +101,9 @@ impl Member {
         true
     }
 
-    /// Queues the writes in `effects`, and returns the messages that may be sent now. As in the real driver, a message that had to
-    /// wait for a write is dropped if [`Registers::still_true`] rejects it.
+    /// Queues the writes in `effects`, and returns the messages that may be sent now. As in the
+    /// real driver, a message that had to wait for a write is dropped if [`Registers::still_true`]
+    /// rejects it.
     pub(crate) fn execute_effects(&mut self) -> Vec<Outgoing<Message>> {
         self.pending.extend(self.effects.take_batch());
         let first_pending = self

@@ -1,4 +1,5 @@
-//! Tests of membership changes: their steps, and their interaction with elections, snapshots and reads.
+//! Tests of membership changes: their steps, and their interaction with elections, snapshots and
+//! reads.
 
 use std::time::Duration;
 
@@ -25,7 +26,8 @@ fn committed_memberships(cluster: &Cluster) -> Vec<Membership> {
         .collect()
 }
 
-/// Returns a cluster of `voters` voters led by node 1, plus `joining` nodes that are not yet members.
+/// Returns a cluster of `voters` voters led by node 1, plus `joining` nodes that are not yet
+/// members.
 fn led_with_joining_nodes(voters: u64, joining: u64) -> Cluster {
     let mut cluster = Cluster::new(voters);
     (voters + 1..=voters + joining).for_each(|id| cluster.join(id));
@@ -86,8 +88,8 @@ fn stalled_learner_fails_change_after_catch_up_timeout() {
     );
 }
 
-/// raft-dev t4xj6dJTP6E, hashicorp raft.go:658: a leader must not change the membership before its first commit. An earlier leader's
-/// change is void once its entry is overwritten.
+/// raft-dev t4xj6dJTP6E, hashicorp raft.go:658: a leader must not change the membership before its
+/// first commit. An earlier leader's change is void once its entry is overwritten.
 #[test]
 fn change_before_first_commit_of_term_is_rejected() {
     let mut cluster = Cluster::new(4);
@@ -129,8 +131,8 @@ fn change_before_first_commit_of_term_is_rejected() {
     );
 }
 
-/// raft-rs#83, etcd-io/raft#83; thesis, section 4.2.2: a leader that removes itself completes the change without counting itself,
-/// transfers leadership, and sends nothing more.
+/// raft-rs#83, etcd-io/raft#83; thesis, section 4.2.2: a leader that removes itself completes the
+/// change without counting itself, transfers leadership, and sends nothing more.
 #[test]
 fn leader_removing_itself_transfers_and_never_leads_again() {
     let mut cluster = Cluster::led(3);
@@ -179,7 +181,8 @@ fn removed_leader_with_failed_transfer_steps_down() {
     assert!(matches!(cluster.leader(), Some(2 | 3)));
 }
 
-/// hashicorp/raft#477, #526, jraft 1.2.4: a member that was removed during a partition comes back, with its old term or a higher term.
+/// hashicorp/raft#477, #526, jraft 1.2.4: a member that was removed during a partition comes back,
+/// with its old term or a higher term.
 #[test]
 fn removed_member_reconnecting_does_not_disrupt_leader() {
     let mut cluster = Cluster::led(3);
@@ -210,7 +213,8 @@ fn removed_member_reconnecting_does_not_disrupt_leader() {
     assert_eq!((cluster.leader(), cluster.round(1)), (Some(1), term));
 }
 
-/// A member loses its disk, and is removed and added again while the leader still has its old match index.
+/// A member loses its disk, and is removed and added again while the leader still has its old match
+/// index.
 #[test]
 fn member_readded_with_empty_disk_receives_whole_log() {
     let mut cluster = Cluster::led(3);
@@ -256,7 +260,8 @@ fn removed_member_learns_of_removal_and_stops_campaigning() {
     );
 }
 
-/// etcd bd3c759, #12136: whichever leaders are elected during a change, the joint membership is left exactly once.
+/// etcd bd3c759, #12136: whichever leaders are elected during a change, the joint membership is
+/// left exactly once.
 #[test]
 fn joint_membership_across_leaders_is_left_exactly_once() {
     for stop_after in 0..8 {
@@ -289,8 +294,8 @@ fn joint_membership_across_leaders_is_left_exactly_once() {
     }
 }
 
-/// Thesis, section 4.2.2: only removed members hold the final membership entry, so their logs are longer than the logs of all remaining
-/// voters. A removed member must therefore be elected.
+/// Thesis, section 4.2.2: only removed members hold the final membership entry, so their logs are
+/// longer than the logs of all remaining voters. A removed member must therefore be elected.
 #[test]
 fn member_removed_by_uncommitted_entry_can_be_elected() {
     let mut cluster = led_with_joining_nodes(3, 1);
@@ -319,7 +324,8 @@ fn member_removed_by_uncommitted_entry_can_be_elected() {
     assert!(matches!(leader, 2 | 4));
 }
 
-/// raft-rs#416, etcd e515a67: a member that restarts from a snapshot in the middle of a change completes it.
+/// raft-rs#416, etcd e515a67: a member that restarts from a snapshot in the middle of a change
+/// completes it.
 #[test]
 fn change_resumes_from_snapshot_with_joint_membership() {
     let joint = Membership::new(nodes([1, 2]), nodes([1, 2, 3]), nodes([3]))
@@ -372,7 +378,8 @@ fn learner_is_added_in_1_entry_and_roles_can_change() {
     );
 }
 
-/// Addresses and stores follow their members through changes. Changing only an address or store needs no joint membership.
+/// Addresses and stores follow their members through changes. Changing only an address or store
+/// needs no joint membership.
 #[test]
 fn addresses_and_stores_follow_members_through_changes() {
     let mut cluster = led_with_joining_nodes(3, 1);

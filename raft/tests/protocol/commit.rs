@@ -9,7 +9,8 @@ use crate::Cluster;
 use crate::logs::{generation_of, start_with_log};
 use crate::packets::{append, inject, is_append};
 
-/// Thesis, figure 3.7; logcabin#44: an entry of an earlier term on a majority is not committed by counting.
+/// Thesis, figure 3.7; logcabin#44: an entry of an earlier term on a majority is not committed by
+/// counting.
 #[test]
 fn earlier_term_entry_commits_only_with_current_term_entry() {
     let mut cluster = Cluster::new(5);
@@ -135,7 +136,8 @@ fn stale_suffix_is_not_committed_by_empty_append() {
     assert_eq!(cluster.commit(3), 9);
 }
 
-/// An acknowledgement covers only the entries that were sent, not later entries in the follower's log.
+/// An acknowledgement covers only the entries that were sent, not later entries in the follower's
+/// log.
 #[test]
 fn acknowledgement_excludes_entries_that_were_not_sent() {
     let mut cluster = Cluster::new(3);
@@ -160,7 +162,8 @@ fn acknowledgement_excludes_entries_that_were_not_sent() {
     assert_eq!(cluster.last(3), 5, "entries that do not conflict stay");
 }
 
-/// The leader sends a new commit index at once, with the next entries or else in a message of its own.
+/// The leader sends a new commit index at once, with the next entries or else in a message of its
+/// own.
 #[test]
 fn commit_index_reaches_followers_before_next_heartbeat() {
     let mut cluster = Cluster::led(3);
@@ -168,7 +171,8 @@ fn commit_index_reaches_followers_before_next_heartbeat() {
     assert_eq!([1, 2, 3].map(|id| cluster.commit(id)), [2, 2, 2]);
 }
 
-/// A correct leader never contradicts a committed entry, so the engine reports a fatal error and appends nothing.
+/// A correct leader never contradicts a committed entry, so the engine reports a fatal error and
+/// appends nothing.
 #[test]
 fn append_conflicting_with_committed_entry_is_fatal() {
     let mut cluster = Cluster::led(3);

@@ -62,7 +62,8 @@ fn election_with_5_voters_yields_stable_leader() {
     }
 }
 
-/// etcd#8243: a granted pre-vote must carry the requested term, or the grant of a voter in an earlier term is ignored.
+/// etcd#8243: a granted pre-vote must carry the requested term, or the grant of a voter in an
+/// earlier term is ignored.
 #[test]
 fn voter_in_earlier_term_grants_valid_pre_vote() {
     let mut cluster = Cluster::new(3);
@@ -74,7 +75,8 @@ fn voter_in_earlier_term_grants_valid_pre_vote() {
     assert_eq!(cluster.leader(), Some(1));
 }
 
-/// etcd#8501: the member with the longer log learns the later term from a rejection. The member with the shorter log never wins.
+/// etcd#8501: the member with the longer log learns the later term from a rejection. The member
+/// with the shorter log never wins.
 #[test]
 fn longer_log_in_earlier_term_wins_election() {
     let mut cluster = Cluster::new(3);
@@ -86,7 +88,8 @@ fn longer_log_in_earlier_term_wins_election() {
     assert!(cluster.round(3) > 9);
 }
 
-/// etcd#8334, raft-rs#83: a pre-candidate drops its old leader, so 2 simultaneous pre-candidates do not block each other.
+/// etcd#8334, raft-rs#83: a pre-candidate drops its old leader, so 2 simultaneous pre-candidates do
+/// not block each other.
 #[test]
 fn simultaneous_pre_candidates_elect_leader() {
     let mut cluster = Cluster::led(3);
@@ -96,7 +99,8 @@ fn simultaneous_pre_candidates_elect_leader() {
     assert!(matches!(cluster.leader(), Some(2 | 3)));
 }
 
-/// hashicorp/raft#609, RATIS-2008: neither a pre-vote nor a rejected vote resets the election timeout.
+/// hashicorp/raft#609, RATIS-2008: neither a pre-vote nor a rejected vote resets the election
+/// timeout.
 #[test]
 fn rejected_vote_requests_do_not_reset_election_timer() {
     let mut cluster = Cluster::led(5); // with 3 members, node 2 would campaign at once (see the next test)
@@ -117,7 +121,8 @@ fn rejected_vote_requests_do_not_reset_election_timer() {
     assert_eq!(cluster.role(2), Role::Leader);
 }
 
-/// Under load, a follower's log is usually behind, so only the other follower can succeed the leader.
+/// Under load, a follower's log is usually behind, so only the other follower can succeed the
+/// leader.
 #[test]
 fn only_electable_follower_campaigns_after_peer_pre_vote() {
     for is_leader_silent in [false, true] {
@@ -157,7 +162,8 @@ fn follower_rejecting_appends_does_not_campaign() {
     );
 }
 
-/// hashicorp/raft#477, jraft 1.2.4; thesis, section 4.2.3: messages from a non-member are ignored while the leader is live.
+/// hashicorp/raft#477, jraft 1.2.4; thesis, section 4.2.3: messages from a non-member are ignored
+/// while the leader is live.
 #[test]
 fn unknown_node_with_high_term_does_not_disrupt_leader() {
     let mut cluster = Cluster::led(3);
@@ -197,7 +203,8 @@ fn unknown_node_with_high_term_does_not_disrupt_leader() {
     );
 }
 
-/// NuRaft#531: 2 leaders in a term mean that a member voted twice. The engine stops instead of choosing a leader.
+/// NuRaft#531: 2 leaders in a term mean that a member voted twice. The engine stops instead of
+/// choosing a leader.
 #[test]
 fn second_leader_in_same_term_is_fatal_without_panic() {
     let mut cluster = Cluster::led(3);
@@ -379,7 +386,8 @@ fn member_connected_late_campaigns_early() {
     assert_eq!(cluster.leader(), Some(1));
 }
 
-/// A restarted follower that reaches the other follower before the leader does not depose the leader.
+/// A restarted follower that reaches the other follower before the leader does not depose the
+/// leader.
 #[test]
 fn restarted_follower_does_not_disrupt_leader() {
     let mut cluster = Cluster::led(3);

@@ -1,4 +1,5 @@
-//! Raft-specific tests of lease reads. The tests for all leader-based engines are in `testkit::protocol`.
+//! Raft-specific tests of lease reads. The tests for all leader-based engines are in
+//! `testkit::protocol`.
 
 use std::time::Duration;
 
@@ -11,7 +12,8 @@ use crate::Cluster;
 use crate::election::{granted, vote_request};
 use crate::packets::{Packet, RaftSubject, inject, is_timeout_now};
 
-/// Returns a cluster of `count` voters with leases for a clock drift of 10 %. Node 1 is leader, and all followers have just responded.
+/// Returns a cluster of `count` voters with leases for a clock drift of 10 %. Node 1 is leader, and
+/// all followers have just responded.
 fn leased(count: u64, seed: u64) -> Cluster {
     let mut cluster =
         Cluster::with_options(voters(1..=count), RaftSubject::with_leases(100_000), seed);
@@ -19,7 +21,8 @@ fn leased(count: u64, seed: u64) -> Cluster {
     cluster
 }
 
-/// raft-rs#234, tikv#1593, etcd#12704: a transfer request may arrive at any later time, and its election ignores leases.
+/// raft-rs#234, tikv#1593, etcd#12704: a transfer request may arrive at any later time, and its
+/// election ignores leases.
 #[test]
 fn leader_after_starting_transfer_has_no_lease() {
     let mut cluster = leased(3, 1);
@@ -61,7 +64,8 @@ fn leader_before_first_commit_has_no_lease() {
     assert_eq!(cluster.lease_read(2, 1), None);
 }
 
-/// A restarted voter does not remember which lease it supported, so it waits before it votes for any candidate.
+/// A restarted voter does not remember which lease it supported, so it waits before it votes for
+/// any candidate.
 #[test]
 fn restarted_voter_withholds_vote_for_election_timeout() {
     let mut cluster = leased(3, 1);
@@ -105,8 +109,9 @@ fn is_pre_vote(packet: &Packet) -> bool {
     )
 }
 
-/// Nodes 2 and 3 lose contact with the leader and send each other pre-votes. Node 3 campaigns, and rejects the pre-vote of node 2 with its
-/// later term. By the time the rejection arrives, node 2 has leader contact again and has renewed the leader's lease.
+/// Nodes 2 and 3 lose contact with the leader and send each other pre-votes. Node 3 campaigns, and
+/// rejects the pre-vote of node 2 with its later term. By the time the rejection arrives, node 2
+/// has leader contact again and has renewed the leader's lease.
 #[test]
 fn pre_vote_rejection_with_later_term_keeps_lease_safe() {
     let mut tried = 0;
@@ -169,7 +174,8 @@ fn pre_vote_rejection_with_later_term_keeps_lease_safe() {
     assert!(tried > 0);
 }
 
-/// Node 1 of 2 removes itself, and never learns that the removal is committed. From then on, node 2 alone is a quorum.
+/// Node 1 of 2 removes itself, and never learns that the removal is committed. From then on, node 2
+/// alone is a quorum.
 #[test]
 fn restarted_sole_voter_waits_for_removed_leaders_lease() {
     let mut cluster = leased(2, 1);

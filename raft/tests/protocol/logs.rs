@@ -6,8 +6,9 @@ use testkit::protocol::Image;
 
 use crate::Cluster;
 
-/// Returns a disk in `term` with an entry per element of `terms`, starting at index `base + 1`. If `base > 0`, a snapshot covers the log up
-/// to `base`. The entries have the generations of [`generation_of`].
+/// Returns a disk in `term` with an entry per element of `terms`, starting at index `base + 1`. If
+/// `base > 0`, a snapshot covers the log up to `base`. The entries have the generations of
+/// [`generation_of`].
 pub(crate) fn log_of(base: u64, term: u64, terms: &[u64], membership: &Membership) -> Image {
     let mut image = Image::default();
     let mut ops = vec![hard_state(term, None)];

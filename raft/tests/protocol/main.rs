@@ -1,5 +1,5 @@
-//! Scenario tests of the Raft engine, with a module per subject. A test for a bug that another implementation shipped cites the bug's
-//! report. "Thesis" is Ongaro 2014.
+//! Scenario tests of the Raft engine, with a module per subject. A test for a bug that another
+//! implementation shipped cites the bug's report. "Thesis" is Ongaro 2014.
 
 mod changes;
 mod commit;

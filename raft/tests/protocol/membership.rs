@@ -25,7 +25,8 @@ fn membership_entry(generation: Generation, index: u64, membership: &Membership)
     entry
 }
 
-/// Returns a disk in `term` whose log has an entry of term 1, followed by the uncommitted `membership`.
+/// Returns a disk in `term` whose log has an entry of term 1, followed by the uncommitted
+/// `membership`.
 fn log_with(membership: &Membership, term: u64, initial_members: &Membership) -> Image {
     let mut image = log_of(0, term, &[1], initial_members);
     image.write(
@@ -36,7 +37,8 @@ fn log_with(membership: &Membership, term: u64, initial_members: &Membership) ->
     image
 }
 
-/// etcd#10998: a learner that has not received its promotion yet is already a voter for the members that have.
+/// etcd#10998: a learner that has not received its promotion yet is already a voter for the members
+/// that have.
 #[test]
 fn learner_asked_for_vote_grants_it() {
     let membership =
@@ -164,8 +166,8 @@ fn member_with_unapplied_membership_does_not_campaign() {
     assert_eq!(cluster.role(2), Role::Candidate);
 }
 
-/// openraft#1796, etcd#12359: some members have long logs with a joint membership in early terms, and the other members have short logs in
-/// late terms.
+/// openraft#1796, etcd#12359: some members have long logs with a joint membership in early terms,
+/// and the other members have short logs in late terms.
 #[test]
 fn divergent_terms_logs_and_memberships_elect_leader() {
     let old = voters(1..=6);

@@ -1,13 +1,15 @@
-//! Tests of partial connectivity (Ng, Haridi, Carbone 2023, "Omni-Paxos", section 2) with 3 and 5 members. This file has the constrained
-//! election, which Raft's election restriction can block. The other 2 scenarios are among the tests for all leader-based engines.
+//! Tests of partial connectivity (Ng, Haridi, Carbone 2023, "Omni-Paxos", section 2) with 3 and 5
+//! members. This file has the constrained election, which Raft's election restriction can block.
+//! The other 2 scenarios are among the tests for all leader-based engines.
 
 use consensus_api::{Engine, Membership, NodeId};
 use testkit::protocol::{Links, one_timeout, timing};
 
 use crate::Cluster;
 
-/// Constrained election: all members reach only a hub, the old leader is gone, and the hub's log is behind. With 3 members, the hub votes
-/// for the remaining member. With 5, only the hub reaches a quorum but gets no votes, so there is no leader until another link is restored.
+/// Constrained election: all members reach only a hub, the old leader is gone, and the hub's log is
+/// behind. With 3 members, the hub votes for the remaining member. With 5, only the hub reaches a
+/// quorum but gets no votes, so there is no leader until another link is restored.
 #[test]
 fn constrained_election_never_elects_stale_hub() {
     for count in [3, 5] {
@@ -33,7 +35,8 @@ fn constrained_election_never_elects_stale_hub() {
     }
 }
 
-/// A learner that kept its unresponsive leader would never report that it was removed, nor contact another member.
+/// A learner that kept its unresponsive leader would never report that it was removed, nor contact
+/// another member.
 #[test]
 fn learner_partitioned_from_leader_reports_no_leader() {
     let voters = [1, 2, 3].map(NodeId);

@@ -56,7 +56,8 @@ fn vote_and_term_survive_crash_together() {
     );
 }
 
-/// jraft#1245: a candidate requests votes, and counts its own vote, only once its own vote is durable.
+/// jraft#1245: a candidate requests votes, and counts its own vote, only once its own vote is
+/// durable.
 #[test]
 fn vote_request_is_not_sent_before_own_vote_is_durable() {
     let mut cluster = Cluster::new(3);
@@ -93,7 +94,8 @@ fn term_started_by_timeout_survives_restart() {
     assert_eq!(cluster.round(1), 1);
 }
 
-/// Patterns of Distributed Systems, "Write-Ahead Log": a follower appends in memory, and responds once the entry is durable.
+/// Patterns of Distributed Systems, "Write-Ahead Log": a follower appends in memory, and responds
+/// once the entry is durable.
 #[test]
 fn entries_are_acknowledged_only_when_durable() {
     let mut cluster = Cluster::led(3);
@@ -112,7 +114,8 @@ fn entries_are_acknowledged_only_when_durable() {
     ));
 }
 
-/// An acknowledgement is dropped if the term changes while it waits for the disk, because the acknowledged entries may be replaced.
+/// An acknowledgement is dropped if the term changes while it waits for the disk, because the
+/// acknowledged entries may be replaced.
 #[test]
 fn pending_acknowledgement_is_dropped_on_term_change() {
     let mut cluster = Cluster::led(3);
@@ -156,8 +159,8 @@ fn follower_quorum_commits_before_leader_write() {
     assert_eq!(pair.commit(1), 1, "1 of 2 voters is not a quorum");
 }
 
-/// etcd-io/raft#8: the disk completes 3 writes to the same index, of 3 different terms, late and in order. Only the last write is for the
-/// entry that the log still holds.
+/// etcd-io/raft#8: the disk completes 3 writes to the same index, of 3 different terms, late and in
+/// order. Only the last write is for the entry that the log still holds.
 #[test]
 fn late_completions_of_overwritten_entries_are_not_acknowledged() {
     let mut cluster = Cluster::new(7);
@@ -192,7 +195,8 @@ fn late_completions_of_overwritten_entries_are_not_acknowledged() {
     ));
 }
 
-/// tikv#10078: the persisted commit index could be ahead of the entries. Recovery caps the watermark at the last index.
+/// tikv#10078: the persisted commit index could be ahead of the entries. Recovery caps the
+/// watermark at the last index.
 #[test]
 fn watermark_beyond_log_is_capped_on_recovery() {
     let mut cluster = Cluster::new(3);
@@ -204,7 +208,8 @@ fn watermark_beyond_log_is_capped_on_recovery() {
     assert_eq!(cluster.commit(2), 10, "the snapshot at least is committed");
 }
 
-/// The watermark is piggybacked on other writes at intervals, and is never written before its entries.
+/// The watermark is piggybacked on other writes at intervals, and is never written before its
+/// entries.
 #[test]
 fn restart_recovers_recent_commit_index() {
     let mut cluster = Cluster::led(3);
@@ -219,7 +224,8 @@ fn restart_recovers_recent_commit_index() {
     }
 }
 
-/// redpanda#3003, RATIS-2154: a deposed leader's proposal either commits or fails. The entry that replaces it must not complete it.
+/// redpanda#3003, RATIS-2154: a deposed leader's proposal either commits or fails. The entry that
+/// replaces it must not complete it.
 #[test]
 fn overwritten_proposal_is_aborted() {
     let mut cluster = Cluster::led(3);
@@ -250,7 +256,8 @@ fn overwritten_proposal_is_aborted() {
     );
 }
 
-/// Recovery rejects a log with holes, with decreasing terms, or with a term beyond the current term.
+/// Recovery rejects a log with holes, with decreasing terms, or with a term beyond the current
+/// term.
 #[test]
 fn recover_invalid_log_fails_with_reason() {
     let cluster = Cluster::new(3);
@@ -288,7 +295,8 @@ fn recover_invalid_log_fails_with_reason() {
     assert!(recover(&summary_after(vec![hard_state(9, Some(2))])).is_ok());
 }
 
-/// The same state, event and seed give the same effects. Time and random state do not affect the fingerprint.
+/// The same state, event and seed give the same effects. Time and random state do not affect the
+/// fingerprint.
 #[test]
 fn step_with_equal_inputs_gives_equal_effects() {
     use std::hash::{DefaultHasher, Hash, Hasher};

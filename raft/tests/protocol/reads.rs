@@ -1,4 +1,5 @@
-//! Raft-specific tests of linearizable reads. The tests for all leader-based engines are in `testkit::protocol`.
+//! Raft-specific tests of linearizable reads. The tests for all leader-based engines are in
+//! `testkit::protocol`.
 
 use std::time::Duration;
 
@@ -23,7 +24,8 @@ fn read_completes_after_1_round_without_disk() {
     assert_eq!(cluster.answer(1, 1), Some(Ok(1)));
 }
 
-/// jraft#1109: after a restart, a sole voter serves reads as soon as its first entry is durable, and they cover its earlier commits.
+/// jraft#1109: after a restart, a sole voter serves reads as soon as its first entry is durable,
+/// and they cover its earlier commits.
 #[test]
 fn sole_voter_serves_reads_before_and_after_restart() {
     let mut cluster = Cluster::led(1);
@@ -71,7 +73,8 @@ fn stale_heartbeat_responses_do_not_confirm_later_read() {
     assert_eq!(cluster.answer(1, 2), Some(Err(Refusal::NotLeader)));
 }
 
-/// The next heartbeat replaces a lost read round. Appends and their acknowledgements confirm reads too.
+/// The next heartbeat replaces a lost read round. Appends and their acknowledgements confirm reads
+/// too.
 #[test]
 fn read_with_lost_round_completes_after_next_heartbeat() {
     let mut cluster = Cluster::led(3);

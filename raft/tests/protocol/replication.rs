@@ -48,7 +48,8 @@ fn proposal_is_accepted_only_by_leader() {
     assert_eq!(cluster.member(1).proposals, [(proposal, accepted)]);
 }
 
-/// Appends are pipelined. While the window is full, entries accumulate, and the next frame carries all of them.
+/// Appends are pipelined. While the window is full, entries accumulate, and the next frame carries
+/// all of them.
 #[test]
 fn entries_are_batched_while_window_is_full() {
     let mut cluster = limited(3, limits(2, 1 << 20));
@@ -105,8 +106,8 @@ fn window_leaks_no_bytes_across_probe_and_replicate() {
     }
 }
 
-/// Head-of-line blocking behind large entries would cause elections. Heartbeats therefore use their own lane, and wait for neither the
-/// window nor the disk.
+/// Head-of-line blocking behind large entries would cause elections. Heartbeats therefore use their
+/// own lane, and wait for neither the window nor the disk.
 #[test]
 fn heartbeats_bypass_full_window_and_disk_reads() {
     let mut cluster = limited(3, limits(1, 1));
@@ -135,7 +136,8 @@ fn heartbeats_bypass_full_window_and_disk_reads() {
     );
 }
 
-/// Entries that must be read from disk are requested again once they are loaded, with a single request at a time.
+/// Entries that must be read from disk are requested again once they are loaded, with a single
+/// request at a time.
 #[test]
 fn uncached_entries_are_sent_once_loaded() {
     let mut cluster = Cluster::led(2);
@@ -160,7 +162,8 @@ fn uncached_entries_are_sent_once_loaded() {
     );
 }
 
-/// Thesis, end of section 3.5: each conflicting term costs 1 rejection. yugabyte#32876: that also holds with 1 entry per message.
+/// Thesis, end of section 3.5: each conflicting term costs 1 rejection. yugabyte#32876: that also
+/// holds with 1 entry per message.
 #[test]
 fn conflicting_suffix_costs_1_rejection_per_term() {
     let mut cluster = Cluster::new(3);
@@ -238,7 +241,8 @@ fn interleaved_heartbeats_do_not_affect_replication() {
     assert_eq!([1, 2, 3].map(|id| cluster.commit(id)), [6, 6, 6]);
 }
 
-/// An append that no correct leader can send (a gap, a decreasing term, a future term) is dropped as a whole.
+/// An append that no correct leader can send (a gap, a decreasing term, a future term) is dropped
+/// as a whole.
 #[test]
 fn malformed_append_is_dropped() {
     let noop = |term, index| Entry::noop(generation_of(term), Index(index));
@@ -268,8 +272,9 @@ fn malformed_append_is_dropped() {
     }
 }
 
-/// openraft's stale acknowledgement: an acknowledgement from an earlier term of the same leader must not count, because the follower's log
-/// may have been truncated since. The stale acknowledgement does not confirm a read either.
+/// openraft's stale acknowledgement: an acknowledgement from an earlier term of the same leader
+/// must not count, because the follower's log may have been truncated since. The stale
+/// acknowledgement does not confirm a read either.
 #[test]
 fn responses_from_earlier_term_are_ignored() {
     let mut cluster = Cluster::led(3);
@@ -367,7 +372,8 @@ fn invalid_responses_are_ignored() {
     assert_eq!(cluster.commit(3), 2);
 }
 
-/// Thesis, section 6.2: a leader without responses from a quorum steps down in its own term, and rejects the pending requests.
+/// Thesis, section 6.2: a leader without responses from a quorum steps down in its own term, and
+/// rejects the pending requests.
 #[test]
 fn leader_partitioned_steps_down_in_same_term() {
     let mut cluster = Cluster::led(3);

@@ -10,7 +10,8 @@ use crate::election::nodes;
 use crate::logs::{generation_of, start_with_log};
 use crate::packets::{append, inject};
 
-/// Returns a cluster in which node 3 missed `writes` writes that the leader, node 1, has compacted. The leader has requested a snapshot.
+/// Returns a cluster in which node 3 missed `writes` writes that the leader, node 1, has compacted.
+/// The leader has requested a snapshot.
 fn with_follower_behind_snapshot(writes: usize) -> Cluster {
     let mut cluster = Cluster::led(3);
     cluster.crash(3);
@@ -23,7 +24,8 @@ fn with_follower_behind_snapshot(writes: usize) -> Cluster {
     cluster
 }
 
-/// hashicorp/raft#697, camunda#10202: a conflicting entry at the snapshot's own index is removed, with all later entries.
+/// hashicorp/raft#697, camunda#10202: a conflicting entry at the snapshot's own index is removed,
+/// with all later entries.
 #[test]
 fn snapshot_conflicting_at_last_index_replaces_log() {
     let mut cluster = Cluster::new(3);
@@ -54,7 +56,8 @@ fn snapshot_conflicting_at_last_index_replaces_log() {
     assert_eq!((cluster.last(3), cluster.commit(3)), (4, 3));
 }
 
-/// camunda#6092, etcd#1763: an older snapshot, or a snapshot that matches the log, removes no later entries.
+/// camunda#6092, etcd#1763: an older snapshot, or a snapshot that matches the log, removes no later
+/// entries.
 #[test]
 fn delayed_snapshot_keeps_later_entries() {
     let mut cluster = Cluster::new(3);
@@ -69,7 +72,8 @@ fn delayed_snapshot_keeps_later_entries() {
     assert_eq!(cluster.member(3).restored, None);
 }
 
-/// hashicorp/raft#86, RATIS-1241: the consistency check for the first entry after a snapshot uses the snapshot's mark.
+/// hashicorp/raft#86, RATIS-1241: the consistency check for the first entry after a snapshot uses
+/// the snapshot's mark.
 #[test]
 fn fully_compacted_log_continues_after_restart() {
     let mut cluster = Cluster::led(3);
@@ -97,7 +101,8 @@ fn fully_compacted_log_continues_after_restart() {
     );
 }
 
-/// etcd e515a67, raft-rs#416: a snapshot taken during a change keeps the voters, the outgoing voters and the learners.
+/// etcd e515a67, raft-rs#416: a snapshot taken during a change keeps the voters, the outgoing
+/// voters and the learners.
 #[test]
 fn snapshot_restores_joint_membership() {
     let joint = Membership::new(nodes([1, 2, 4]), nodes([1, 2, 3]), nodes([5]))
@@ -172,7 +177,8 @@ fn older_snapshot_after_newer_snapshot_is_ignored() {
     );
 }
 
-/// A delivered snapshot does not count as an acknowledgement, because the peer may still lose the snapshot.
+/// A delivered snapshot does not count as an acknowledgement, because the peer may still lose the
+/// snapshot.
 #[test]
 fn sent_snapshot_does_not_advance_match_index() {
     let mut cluster = with_follower_behind_snapshot(3);
@@ -213,7 +219,8 @@ fn snapshot_is_not_acknowledged_before_mark_is_durable() {
     );
 }
 
-/// A new leader does not know the old leader's match index. If the old leader is unreachable, probing must not fall back to the first entry.
+/// A new leader does not know the old leader's match index. If the old leader is unreachable,
+/// probing must not fall back to the first entry.
 #[test]
 fn briefly_unreachable_old_leader_needs_no_snapshot() {
     let mut cluster = Cluster::led(3);

@@ -1,4 +1,5 @@
-//! Raft-specific tests of leadership transfer. The tests for all leader-based engines are in `testkit::protocol`.
+//! Raft-specific tests of leadership transfer. The tests for all leader-based engines are in
+//! `testkit::protocol`.
 
 use std::time::Duration;
 
@@ -9,7 +10,8 @@ use testkit::protocol::timing;
 use crate::Cluster;
 use crate::packets::{inject, is_timeout_now, is_vote_request};
 
-/// etcd#11417: the target cannot be removed during a transfer, because transfers and membership changes never overlap.
+/// etcd#11417: the target cannot be removed during a transfer, because transfers and membership
+/// changes never overlap.
 #[test]
 fn transfer_and_membership_change_exclude_each_other() {
     let mut cluster = Cluster::led(3);
@@ -38,7 +40,8 @@ fn transfer_and_membership_change_exclude_each_other() {
     );
 }
 
-/// A delayed `TimeoutNow` starts an ordinary election. A `TimeoutNow` of an earlier term is ignored.
+/// A delayed `TimeoutNow` starts an ordinary election. A `TimeoutNow` of an earlier term is
+/// ignored.
 #[test]
 fn delayed_timeout_now_is_ignored_only_in_later_term() {
     let mut cluster = Cluster::led(3);
@@ -82,7 +85,8 @@ fn transfer_to_member_with_stalled_disk_fails() {
     assert_eq!(cluster.commit(leader), cluster.last(leader));
 }
 
-/// A leader transfers leadership to a higher-priority voter, but only once that voter has caught up.
+/// A leader transfers leadership to a higher-priority voter, but only once that voter has caught
+/// up.
 #[test]
 fn highest_priority_voter_becomes_leader() {
     let mut cluster = Cluster::new(3);

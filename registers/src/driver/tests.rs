@@ -356,7 +356,8 @@ fn held_promise_after_higher_promise_is_dropped() {
     );
 }
 
-/// Under random requests, messages and syncs, every promise and acceptance that was sent would survive a crash at that moment.
+/// Under random requests, messages and syncs, every promise and acceptance that was sent would
+/// survive a crash at that moment.
 #[test]
 fn sent_promises_and_acceptances_survive_any_crash() {
     let mut promises = 0;
@@ -564,7 +565,8 @@ fn repeated_warnings_are_logged_once() {
     let mut harness = Harness::new();
     let lines = LogLines::default();
     harness.mock.lock().frame_bytes_max = 8;
-    // With a single subscriber, tracing caches the interest of the first thread that reaches a call site, which may be another test's.
+    // With a single subscriber, tracing caches the interest of the first thread that reaches a call
+    // site, which may be another test's.
     let _second = tracing::Dispatch::new(LogLines::default());
     let _collects = tracing::subscriber::set_default(lines.clone());
     for space in [

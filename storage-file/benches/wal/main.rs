@@ -1,7 +1,8 @@
 //! Benchmarks the log against raw writes and syncs on the same disk, in the same run.
 //!
-//! Run `cargo bench -p quorate-storage-file --bench wal`. `-- --seconds 1` sets the duration of each row of a round, and `--dir` the
-//! directory. The log and the raw baseline alternate, and medians are reported.
+//! Run `cargo bench -p quorate-storage-file --bench wal`. `-- --seconds 1` sets the duration of
+//! each row of a round, and `--dir` the directory. The log and the raw baseline alternate, and
+//! medians are reported.
 
 #![allow(
     clippy::unwrap_used,
@@ -89,7 +90,8 @@ fn one_writer(dir: &Path, arguments: &Arguments) {
             writers::BatchSource::new(batch),
         );
         for _ in 0..arguments.rounds {
-            // Alternate in 10 short intervals, so that latency spikes of the disk affect all variants.
+            // Alternate in 10 short intervals, so that latency spikes of the disk affect all
+            // variants.
             let time = arguments.seconds / 10.0;
             let mut counts = [0.0; 4];
             for _ in 0..10 {

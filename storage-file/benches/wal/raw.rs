@@ -14,7 +14,8 @@ pub(crate) struct Raw {
     file: File,
     payload: Vec<u8>,
     offset: u64,
-    /// Generates a batch before each write, as for the log, so that the disk is idle for the same time.
+    /// Generates a batch before each write, as for the log, so that the disk is idle for the same
+    /// time.
     source: BatchSource,
 }
 
@@ -38,7 +39,8 @@ impl Raw {
         }
     }
 
-    /// Loads the next 64 MiB into the page cache. Otherwise the kernel would read each page before a partial write to it.
+    /// Loads the next 64 MiB into the page cache. Otherwise the kernel would read each page before
+    /// a partial write to it.
     fn load_into_cache(&self) {
         let mut page = vec![0; 1 << 20];
         (self.offset >> 20..FILE_BYTES >> 20)

@@ -1,4 +1,5 @@
-//! Benchmarks reopening a long log against a plain read of its files, and measures the memory that the open log retains.
+//! Benchmarks reopening a long log against a plain read of its files, and measures the memory that
+//! the open log retains.
 
 use std::fs::File;
 use std::io::Read;
@@ -19,7 +20,8 @@ static ALLOCATOR: &stats_alloc::StatsAlloc<std::alloc::System> = &stats_alloc::I
 
 const BATCH: u64 = 1000;
 
-/// Writes a log of about `bytes` bytes, with `payload` bytes per entry, and reopens it `rounds` times with a warm and a cold cache.
+/// Writes a log of about `bytes` bytes, with `payload` bytes per entry, and reopens it `rounds`
+/// times with a warm and a cold cache.
 pub(crate) fn measure(path: &Path, payload: usize, bytes: u64, rounds: usize) {
     let batches = bytes / batch_bytes(BATCH, payload) as u64;
     let entries = batches * BATCH;

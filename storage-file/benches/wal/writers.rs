@@ -37,7 +37,8 @@ pub(crate) fn entry(index: u64, body: &Bytes) -> Entry {
     entry
 }
 
-/// Returns the encoded size in bytes of a batch of `entries` entries, measured by writing such a batch to a simulated disk.
+/// Returns the encoded size in bytes of a batch of `entries` entries, measured by writing such a
+/// batch to a simulated disk.
 pub(crate) fn batch_bytes(entries: u64, payload: usize) -> usize {
     let disk = SimulatedDisk::new(1);
     let config = FileLogConfig::default().inline(true);
@@ -49,12 +50,14 @@ pub(crate) fn batch_bytes(entries: u64, payload: usize) -> usize {
     log.submit(WriteSeq(1), batch).unwrap();
     harness::durable(&mut log).unwrap();
     let segment = disk.bytes(Path::new("log/0000000000000002.wal")).unwrap();
-    // Segment 1 has only a header, so the batch is the first batch of segment 2. See docs/log-format.md.
+    // Segment 1 has only a header, so the batch is the first batch of segment 2. See
+    // docs/log-format.md.
     assert_eq!(segment[4096..4100], *b"QBAT");
     48 + u32::from_le_bytes(segment[4104..4108].try_into().unwrap()) as usize
 }
 
-/// Opens a log and writes until its first full-size segment is ready. Returns the log and its last index.
+/// Opens a log and writes until its first full-size segment is ready. Returns the log and its last
+/// index.
 fn open_warmed_up(path: &Path, plan: &FaultPlan) -> (FileLog, u64) {
     let directory = plan.over(Arc::new(RealFolder::open(path).unwrap()));
     let (mut log, _) = open_in(directory, FileLogConfig::default()).unwrap();
@@ -72,7 +75,8 @@ fn open_warmed_up(path: &Path, plan: &FaultPlan) -> (FileLog, u64) {
     (log, last)
 }
 
-/// A single writer. The log is compacted continuously, as in a long-running service, so segments are recycled instead of zero-filled.
+/// A single writer. The log is compacted continuously, as in a long-running service, so segments
+/// are recycled instead of zero-filled.
 pub(crate) struct SingleWriter {
     log: FileLog,
     plan: FaultPlan,
@@ -81,8 +85,8 @@ pub(crate) struct SingleWriter {
     source: BatchSource,
 }
 
-/// Generator of batches. In a service, entries reach the log right after they were proposed or received. Each batch is therefore
-/// generated just before it is written, with the clock paused.
+/// Generator of batches. In a service, entries reach the log right after they were proposed or
+/// received. Each batch is therefore generated just before it is written, with the clock paused.
 pub(crate) struct BatchSource {
     bodies: Vec<Bytes>,
     last: u64,
@@ -98,7 +102,8 @@ const COMPACTION_STEP: u64 = 90_000;
 const ENTRIES_MAX: u64 = 256;
 
 impl SingleWriter {
-    /// Creates a writer for batches of `entries` entries, and writes until segments are being recycled.
+    /// Creates a writer for batches of `entries` entries, and writes until segments are being
+    /// recycled.
     pub(crate) fn new(path: &Path, entries: u64) -> Self {
         let plan = FaultPlan::default();
         let (log, last) = open_warmed_up(path, &plan);
@@ -121,9 +126,10 @@ impl SingleWriter {
         writer
     }
 
-    /// Returns the batches per second with `in_flight` batches in flight. With 0 the caller writes and syncs each batch itself. With 1
-    /// the caller waits for the writer thread. With 2 the caller submits the next batch as soon as a sync has started. Batches that share
-    /// a sync count once.
+    /// Returns the batches per second with `in_flight` batches in flight. With 0 the caller writes
+    /// and syncs each batch itself. With 1 the caller waits for the writer thread. With 2 the
+    /// caller submits the next batch as soon as a sync has started. Batches that share a sync count
+    /// once.
     pub(crate) fn per_second(&mut self, seconds: f64, in_flight: u64) -> f64 {
         let first = self.seq;
         let syncs_before = self.plan.count(Operation::Sync);
@@ -143,7 +149,8 @@ impl SingleWriter {
                 while self.seq > durable && syncs_started(self) < self.seq - first {
                     std::thread::yield_now();
                 }
-                // While a batch is in flight, generating the next batch overlaps with the sync, so the clock keeps running.
+                // While a batch is in flight, generating the next batch overlaps with the sync, so
+                // the clock keeps running.
                 let is_idle = self.seq == durable;
                 let batch = if is_idle {
                     clock.while_paused(|| self.source.batch())
@@ -199,7 +206,8 @@ impl BatchSource {
     }
 }
 
-/// Returns the appends and syncs per second of `writers` writers, each of which waits for its own entry.
+/// Returns the appends and syncs per second of `writers` writers, each of which waits for its own
+/// entry.
 pub(crate) fn measure_many_writers(path: &Path, writers: u64, seconds: f64) -> (f64, f64) {
     let plan = FaultPlan::default();
     let (mut log, first) = open_warmed_up(path, &plan);

@@ -1,6 +1,8 @@
-//! File system abstraction: the traits [`Folder`] (a directory) and [`File`], and their implementation [`RealFolder`] on `std::fs`.
+//! File system abstraction: the traits [`Folder`] (a directory) and [`File`], and their
+//! implementation [`RealFolder`] on `std::fs`.
 //!
-//! The rest of the crate uses these traits, so it runs unchanged on the simulated disk of the tests, which loses unsynced writes.
+//! The rest of the crate uses these traits, so it runs unchanged on the simulated disk of the
+//! tests, which loses unsynced writes.
 
 pub(crate) mod read_only;
 
@@ -21,7 +23,8 @@ pub trait Folder: Send + Sync + 'static {
     /// Returns the names in the directory, in any order.
     fn list(&self) -> io::Result<Vec<String>>;
 
-    /// Creates an empty file, or fails if the name exists. The name is durable after [`sync`](Self::sync).
+    /// Creates an empty file, or fails if the name exists. The name is durable after
+    /// [`sync`](Self::sync).
     fn create(&self, name: &str) -> io::Result<Arc<dyn File>>;
 
     /// Opens an existing file for reading and writing.
@@ -50,20 +53,24 @@ pub trait Folder: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Locks a file against other processes, and creates the file if it is missing. Returns `None` if another process holds the lock.
+    /// Locks a file against other processes, and creates the file if it is missing. Returns `None`
+    /// if another process holds the lock.
     fn lock(&self, name: &str) -> io::Result<Option<Box<dyn Lock>>>;
 
-    /// Returns an ID that differs between a file and its copies: the inode number in the upper 64 bits, and the birth time, or 0 if
-    /// unknown, in the lower 64 bits. Returns `None` if the file system has no inode numbers.
+    /// Returns an ID that differs between a file and its copies: the inode number in the upper 64
+    /// bits, and the birth time, or 0 if unknown, in the lower 64 bits. Returns `None` if the file
+    /// system has no inode numbers.
     fn file_number(&self, name: &str) -> io::Result<Option<u128>>;
 
-    /// Returns the properties of the directory's file system. The default implementation returns [`Volume::default`].
+    /// Returns the properties of the directory's file system. The default implementation returns
+    /// [`Volume::default`].
     fn volume(&self) -> io::Result<Volume> {
         Ok(Volume::default())
     }
 
-    /// Returns whether [`path`](Self::path) names this directory in the operating system. Only then is the log scrubbed and its disk usage
-    /// measured, both without this trait. The default implementation returns `false`.
+    /// Returns whether [`path`](Self::path) names this directory in the operating system. Only then
+    /// is the log scrubbed and its disk usage measured, both without this trait. The default
+    /// implementation returns `false`.
     fn is_real(&self) -> bool {
         false
     }
@@ -76,14 +83,16 @@ pub trait Folder: Send + Sync + 'static {
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 #[non_exhaustive]
 pub struct Volume {
-    /// File system ID, if the ID changes when a snapshot replaces the original, as on btrfs and ZFS.
+    /// File system ID, if the ID changes when a snapshot replaces the original, as on btrfs and
+    /// ZFS.
     pub number: Option<u64>,
     /// True if the [inode numbers](Folder::file_number) of files may change at any time.
     pub renumbers: bool,
 }
 
 impl Volume {
-    /// Describes a file system whose inode numbers may change whenever Linux reloads a file, such as FAT or SMB.
+    /// Describes a file system whose inode numbers may change whenever Linux reloads a file, such
+    /// as FAT or SMB.
     pub const fn renumbering() -> Self {
         Self {
             number: None,
@@ -100,10 +109,12 @@ pub trait File: Send + Sync + 'static {
     /// Fills `into` with the bytes at `offset`. Fails if the file is too short.
     fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<()>;
 
-    /// Writes all of `bytes` at `offset`, and extends the file if necessary. The data is durable after [`sync`](Self::sync).
+    /// Writes all of `bytes` at `offset`, and extends the file if necessary. The data is durable
+    /// after [`sync`](Self::sync).
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
 
-    /// Writes zeros at `offset` to preallocate a range that small writes will overwrite later. Defaults to [`write_at`](Self::write_at).
+    /// Writes zeros at `offset` to preallocate a range that small writes will overwrite later.
+    /// Defaults to [`write_at`](Self::write_at).
     fn fill_at(&self, zeros: &[u8], offset: u64) -> io::Result<()> {
         self.write_at(zeros, offset)
     }
@@ -123,8 +134,8 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
     )
 }
 
-/// Returns whether `error` reports too many open files in the process or the system. The condition is temporary, and the failed operation
-/// had no effect.
+/// Returns whether `error` reports too many open files in the process or the system. The condition
+/// is temporary, and the failed operation had no effect.
 pub(crate) fn is_out_of_files(error: &io::Error) -> bool {
     // ENFILE and EMFILE, which have no `ErrorKind`; the numbers are the same on every Unix.
     matches!(error.raw_os_error(), Some(23 | 24)) && cfg!(unix)
@@ -142,14 +153,14 @@ pub struct RealFolder {
 }
 
 impl RealFolder {
-    /// Opens the directory `path`, and creates it and its parents durably if they are missing. New directories get mode 0700 and new
-    /// files 0600.
+    /// Opens the directory `path`, and creates it and its parents durably if they are missing. New
+    /// directories get mode 0700 and new files 0600.
     pub fn open(path: &Path) -> io::Result<Self> {
         Self::open_with(path, true)
     }
 
-    /// Opens the directory `path` like [`open`](Self::open). If `owner_only` is `false`, only the umask limits the modes of new
-    /// directories and files.
+    /// Opens the directory `path` like [`open`](Self::open). If `owner_only` is `false`, only the
+    /// umask limits the modes of new directories and files.
     pub fn open_with(path: &Path, owner_only: bool) -> io::Result<Self> {
         let access = if owner_only {
             Access::OwnerOnly
@@ -183,7 +194,8 @@ impl RealFolder {
     }
 }
 
-/// Magic numbers (`man 2 statfs`) of the file systems whose inode numbers may change whenever Linux reloads a file.
+/// Magic numbers (`man 2 statfs`) of the file systems whose inode numbers may change whenever Linux
+/// reloads a file.
 #[cfg(target_os = "linux")]
 const RENUMBERING_FILE_SYSTEMS: [u32; 7] = [
     0x4d44,      // FAT
@@ -201,8 +213,9 @@ const WITH_SNAPSHOT_IDS: [u32; 2] = [
     0x2fc1_2fc1, // ZFS
 ];
 
-/// Returns whether freeing a large file on the file system of `path` can stall the syncs of other files. File systems with snapshots free
-/// space in the background, and on a network share the server does.
+/// Returns whether freeing a large file on the file system of `path` can stall the syncs of other
+/// files. File systems with snapshots free space in the background, and on a network share the
+/// server does.
 #[cfg(target_os = "linux")]
 #[allow(clippy::cast_sign_loss)] // the magic number is a pattern of 32 bits
 pub(crate) fn freeing_stalls_syncs(path: &Path) -> io::Result<bool> {
@@ -305,7 +318,8 @@ impl Folder for RealFolder {
     #[allow(clippy::cast_sign_loss)] // the magic number is a pattern of 32 bits
     fn volume(&self) -> io::Result<Volume> {
         let kind = rustix::fs::statfs(&self.path)?.f_type as u32;
-        // Other file systems return their device number, which may change, or an ID that their snapshots share.
+        // Other file systems return their device number, which may change, or an ID that their
+        // snapshots share.
         let number = WITH_SNAPSHOT_IDS
             .contains(&kind)
             .then(|| rustix::fs::statvfs(&self.path))
@@ -333,14 +347,15 @@ pub(crate) struct Locked(pub(crate) fs::File);
 impl Lock for Locked {}
 
 impl Drop for Locked {
-    /// Unlocks explicitly. Closing the file is not enough: a child process that is being spawned inherits the descriptor and its lock.
+    /// Unlocks explicitly. Closing the file is not enough: a child process that is being spawned
+    /// inherits the descriptor and its lock.
     fn drop(&mut self) {
         let _ = self.0.unlock(); // an error is harmless, because the file is closed next
     }
 }
 
-/// Size in bytes of each write in `fill_at`. Linux caches the data of one write call as one folio, and visits all blocks of the folio
-/// whenever any of them is written or synced.
+/// Size in bytes of each write in `fill_at`. Linux caches the data of one write call as one folio,
+/// and visits all blocks of the folio whenever any of them is written or synced.
 const FOLIO_BYTES: usize = 16 << 10;
 
 impl File for fs::File {

@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use crate::disk::{File, Folder, Lock, Locked, RealFolder, Volume};
 
-/// Read-only view of a real directory. A missing directory is treated as empty, because it cannot be created.
+/// Read-only view of a real directory. A missing directory is treated as empty, because it cannot
+/// be created.
 pub(crate) struct ReadOnlyFolder(RealFolder);
 
 impl ReadOnlyFolder {
@@ -57,8 +58,8 @@ impl Folder for ReadOnlyFolder {
         Ok(Arc::new(Self::new(self.path().join(name))))
     }
 
-    /// Takes a shared lock, which excludes writers but not other readers. Every writer creates the lock file, so a missing file means
-    /// that there is no writer.
+    /// Takes a shared lock, which excludes writers but not other readers. Every writer creates the
+    /// lock file, so a missing file means that there is no writer.
     fn lock(&self, name: &str) -> io::Result<Option<Box<dyn Lock>>> {
         let file = match fs::File::open(self.path().join(name)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {

@@ -4,7 +4,8 @@ use std::os::unix::fs::PermissionsExt;
 
 use super::*;
 
-/// Example: a disk mounted below a read-only root image. The image cannot be synced, and does not need to be.
+/// Example: a disk mounted below a read-only root image. The image cannot be synced, and does not
+/// need to be.
 #[cfg(target_os = "linux")]
 #[test]
 fn open_parent_without_sync_support_succeeds() {

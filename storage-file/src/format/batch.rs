@@ -1,8 +1,9 @@
 //! Encoding of a batch: a 48-byte header, the operations, and padding.
 //!
-//! The header checksum is seeded with the segment's salt and the batch's offset, so neither stale bytes nor a copy at another offset
-//! decode as a batch. The header contains a checksum of the operation headers, which in turn cover the operations. Batches are numbered
-//! without gaps and each contains its predecessor's checksum, so a missing batch is always detected.
+//! The header checksum is seeded with the segment's salt and the batch's offset, so neither stale
+//! bytes nor a copy at another offset decode as a batch. The header contains a checksum of the
+//! operation headers, which in turn cover the operations. Batches are numbered without gaps and
+//! each contains its predecessor's checksum, so a missing batch is always detected.
 
 use bytes::{Buf, BufMut};
 use consensus_api::mutation::mutated;
@@ -34,9 +35,11 @@ pub(crate) struct BatchHeader {
     pub(crate) ops_checksum: u32,
     /// Durable length of the file in pages when the batch was written, or 0 if unknown.
     pub(crate) file_pages: u32,
-    /// Batch number: the previous batch's number plus 1. Numbers are never reused, even after a truncation.
+    /// Batch number: the previous batch's number plus 1. Numbers are never reused, even after a
+    /// truncation.
     pub(crate) seq: u64,
-    /// Highest batch number known to be synced when this batch was written. Recovery uses it to distinguish damage from a torn write.
+    /// Highest batch number known to be synced when this batch was written. Recovery uses it to
+    /// distinguish damage from a torn write.
     pub(crate) durable_seq: u64,
     /// Checksum of the previous batch header, or of the segment header for a segment's first batch.
     pub(crate) prev_checksum: u32,
@@ -66,7 +69,8 @@ impl BatchHeader {
         (bytes, checksum)
     }
 
-    /// Decodes a header and returns it with its checksum. Returns `None` if `bytes` does not begin with a valid header.
+    /// Decodes a header and returns it with its checksum. Returns `None` if `bytes` does not begin
+    /// with a valid header.
     pub(crate) fn decode(bytes: &[u8], seed: Seed, offset: u64) -> Option<(Self, u32)> {
         let bytes = bytes.first_chunk::<HEADER_BYTES>()?;
         let mut from = &bytes[..];
@@ -106,7 +110,8 @@ pub(crate) struct BatchPosition {
     pub(crate) header: BatchHeader,
 }
 
-/// Consecutive operations of one group's log, optionally preceded by a [`LogOp`] that selects or removes a log.
+/// Consecutive operations of one group's log, optionally preceded by a [`LogOp`] that selects or
+/// removes a log.
 pub(crate) struct Section {
     pub(crate) log_op: Option<LogOp>,
     pub(crate) ops: Vec<Op>,
@@ -132,8 +137,8 @@ pub(crate) struct Body {
 }
 
 impl Body {
-    /// Appends the first of `ops` to `out`, with the following entries that fit into the same encoded operation. Returns how many of
-    /// `ops` were consumed.
+    /// Appends the first of `ops` to `out`, with the following entries that fit into the same
+    /// encoded operation. Returns how many of `ops` were consumed.
     pub(crate) fn push(&mut self, ops: &[Op], seed: Seed, out: &mut Vec<u8>) -> usize {
         let Some((first, following)) = ops.split_first() else {
             return 0;
@@ -162,8 +167,8 @@ impl Body {
         body
     }
 
-    /// Appends the operations in `from`, the body of the batch with `header`, and converts their checksums from `seed` to `new_seed`.
-    /// Returns `None` if an operation is damaged.
+    /// Appends the operations in `from`, the body of the batch with `header`, and converts their
+    /// checksums from `seed` to `new_seed`. Returns `None` if an operation is damaged.
     pub(crate) fn copy(
         &mut self,
         header: &BatchHeader,
@@ -183,7 +188,8 @@ impl Body {
             from = &from[op_bytes..];
         }
         if has_log_op {
-            // The next source batch began in group 0, so select group 0 explicitly in the merged batch.
+            // The next source batch began in group 0, so select group 0 explicitly in the merged
+            // batch.
             self.push_log_op(LogOp::Select(LogId::FIRST), new_seed, out);
         }
         Some(())
@@ -215,7 +221,8 @@ impl Body {
     }
 }
 
-/// Appends an encoded batch to `out`, with `padding` zeros after the operations. Returns the header's checksum.
+/// Appends an encoded batch to `out`, with `padding` zeros after the operations. Returns the
+/// header's checksum.
 pub(crate) fn encode(
     sections: &[Section],
     padding: usize,
@@ -238,8 +245,9 @@ pub(crate) fn encode(
     body.write_header(&mut out[start..], position)
 }
 
-/// Calls `each` with every operation of a batch, its offset in the body and its length. After an error the whole batch is invalid,
-/// including the operations already passed to `each`. `headers` is a scratch buffer.
+/// Calls `each` with every operation of a batch, its offset in the body and its length. After an
+/// error the whole batch is invalid, including the operations already passed to `each`. `headers`
+/// is a scratch buffer.
 pub(crate) fn decode_body<'a>(
     header: &BatchHeader,
     body: &'a [u8],
@@ -281,7 +289,8 @@ pub(crate) fn has_valid_checksums(header: &BatchHeader, mut body: &[u8], seed: S
     ops_checksum == header.ops_checksum
 }
 
-/// Returns the lowest and highest index of the entries that can still be identified in a damaged batch.
+/// Returns the lowest and highest index of the entries that can still be identified in a damaged
+/// batch.
 pub(crate) fn salvage_indices(mut body: &[u8], seed: Seed) -> Option<(Index, Index)> {
     let mut found: Option<(Index, Index)> = None;
     while !body.is_empty() {

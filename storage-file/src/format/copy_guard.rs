@@ -1,11 +1,15 @@
-//! The copy guard: the file `PLACE`, which detects a data directory that was copied or restored from a backup.
+//! The copy guard: the file `PLACE`, which detects a data directory that was copied or restored
+//! from a backup.
 //!
-//! `PLACE` contains its own inode number and birth time. A copy of the file contains the old values but has a new inode. The file is
-//! replaced regularly, which also detects an older copy written over newer files. After the rollback of a file system snapshot the inodes
-//! are unchanged, so a rollback is detected only if the snapshot has another file system ID. In addition, `snapshots/IDENTITY` repeats
-//! the log's identity, so a deleted log is detected while its snapshots exist.
+//! `PLACE` contains its own inode number and birth time. A copy of the file contains the old values
+//! but has a new inode. The file is replaced regularly, which also detects an older copy written
+//! over newer files. After the rollback of a file system snapshot the inodes are unchanged, so a
+//! rollback is detected only if the snapshot has another file system ID. In addition,
+//! `snapshots/IDENTITY` repeats the log's identity, so a deleted log is detected while its
+//! snapshots exist.
 //!
-//! Two cases cannot be detected from the directory alone: the whole directory was deleted, or an image of the whole disk was restored.
+//! Two cases cannot be detected from the directory alone: the whole directory was deleted, or an
+//! image of the whole disk was restored.
 
 use std::io;
 
@@ -18,12 +22,12 @@ use crate::disk::Folder;
 pub(crate) const FILE: &str = "PLACE";
 const FILE_NEW: &str = "PLACE.new";
 const MAGIC: [u8; 8] = *b"QRMPLACE";
-/// Format version without a file system ID. Version 1 held the inode of `IDENTITY`, which does not change when a copy is written over the
-/// files.
+/// Format version without a file system ID. Version 1 held the inode of `IDENTITY`, which does not
+/// change when a copy is written over the files.
 const VERSION: u32 = 2;
 const BYTES: u64 = 48;
-/// Format version with a file system ID, used if snapshots of the file system get another ID. Programs that know only version 2 treat the
-/// file as absent.
+/// Format version with a file system ID, used if snapshots of the file system get another ID.
+/// Programs that know only version 2 treat the file as absent.
 const VERSION_WITH_VOLUME: u32 = 3;
 const BYTES_WITH_VOLUME: u64 = 56;
 
@@ -34,7 +38,8 @@ struct Place {
     volume: Option<u64>,
 }
 
-/// Rejects a directory other than the directory in which the log was last written, unless `is_moved` is set.
+/// Rejects a directory other than the directory in which the log was last written, unless
+/// `is_moved` is set.
 pub(crate) fn check(
     directory: &dyn Folder,
     store: StoreId,
@@ -94,8 +99,8 @@ const RENUMBERED_REMEDY: &str = "this kind of file system may give its files oth
                           `serverino`), or run `quorate log accept-moved` on it before each start, and make sure \
                           that no older copy is ever used";
 
-/// Returns whether two [file numbers](Folder::file_number) belong to the same file. A system upgrade may add birth times, so an unknown
-/// birth time matches any other.
+/// Returns whether two [file numbers](Folder::file_number) belong to the same file. A system
+/// upgrade may add birth times, so an unknown birth time matches any other.
 const fn is_same_file_number(one: u128, other: u128) -> bool {
     let number = one >> 64 == other >> 64;
     let birth_time = [one as u64, other as u64];

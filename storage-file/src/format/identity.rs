@@ -1,4 +1,5 @@
-//! The file `IDENTITY`: the owner of the log, and whether the log replaced a damaged log. Written once, when the log is created.
+//! The file `IDENTITY`: the owner of the log, and whether the log replaced a damaged log. Written
+//! once, when the log is created.
 
 use std::io;
 
@@ -14,7 +15,8 @@ pub(crate) const FILE: &str = "IDENTITY";
 const MAGIC: [u8; 8] = *b"QRMIDENT";
 /// Format version for an ordinary log.
 const FORMAT_VERSION: u32 = 1;
-/// Format version for a log that replaced a damaged log. Also the newest version that this program reads.
+/// Format version for a log that replaced a damaged log. Also the newest version that this program
+/// reads.
 const FORMAT_VERSION_REPLACEMENT: u32 = 2;
 /// Maximum number of bytes read from the file. The cluster and engine names are much shorter.
 const FILE_BYTES_MAX: u64 = 4096;
@@ -54,7 +56,8 @@ fn read(directory: &dyn Folder, name: &str) -> io::Result<Vec<u8>> {
     file.read_at(&mut bytes, 0).map(|()| bytes)
 }
 
-/// Reads `IDENTITY` without comparing the owner. Fails if the file is damaged or has a newer version.
+/// Reads `IDENTITY` without comparing the owner. Fails if the file is damaged or has a newer
+/// version.
 pub(crate) fn owner(directory: &dyn Folder) -> Result<Owner, ReadError> {
     let path = directory.path().join(FILE);
     let bytes = read(directory, FILE).map_err(StorageError::io("cannot read", &path))?;
@@ -72,7 +75,8 @@ pub(crate) fn owner(directory: &dyn Folder) -> Result<Owner, ReadError> {
     })?)
 }
 
-/// Reads `IDENTITY` and fails unless the log belongs to `identity`. Returns the store ID, and whether the store replaced a damaged store.
+/// Reads `IDENTITY` and fails unless the log belongs to `identity`. Returns the store ID, and
+/// whether the store replaced a damaged store.
 pub(crate) fn check(
     directory: &dyn Folder,
     identity: &Identity,
@@ -120,7 +124,8 @@ pub(crate) fn store_of(directory: &dyn Folder) -> Result<Option<StoreId>, Storag
     Ok(read_valid_owner(directory, FILE)?.map(|found| found.store))
 }
 
-/// Returns the name of the engine that wrote the log, or `None` if the file is missing or will be rejected when the log is attached.
+/// Returns the name of the engine that wrote the log, or `None` if the file is missing or will be
+/// rejected when the log is attached.
 pub(crate) fn engine_of(directory: &dyn Folder) -> Result<Option<String>, StorageError> {
     if let Some(found) = read_valid_owner(directory, FILE)? {
         return Ok(Some(found.engine));
@@ -138,7 +143,8 @@ pub(crate) fn engine_of(directory: &dyn Folder) -> Result<Option<String>, Storag
         .next())
 }
 
-/// Returns the content of the identity file `name`, or `None` if the file is missing, damaged or of a newer version.
+/// Returns the content of the identity file `name`, or `None` if the file is missing, damaged or of
+/// a newer version.
 fn read_valid_owner(directory: &dyn Folder, name: &str) -> Result<Option<Owner>, StorageError> {
     match read(directory, name) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -160,7 +166,8 @@ pub(crate) struct Owner {
     pub(crate) engine: String,
 }
 
-/// Returns the format version and the content. The content is `None` for a newer version. Returns `None` if the file is damaged.
+/// Returns the format version and the content. The content is `None` for a newer version. Returns
+/// `None` if the file is damaged.
 fn decode(bytes: &[u8]) -> Option<(u32, Option<Owner>)> {
     let mut from = bytes.strip_prefix(&MAGIC)?;
     let version = from.try_get_u32_le().ok()?;

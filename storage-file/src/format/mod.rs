@@ -1,4 +1,5 @@
-//! Encoding of the files in a data directory, as specified in `docs/log-format.md`. Snapshot files are encoded in `snapshots::file`.
+//! Encoding of the files in a data directory, as specified in `docs/log-format.md`. Snapshot files
+//! are encoded in `snapshots::file`.
 
 pub(crate) mod batch;
 pub(crate) mod copy_guard;

@@ -1,8 +1,9 @@
 //! Encoding of one operation in a batch: a 16-byte header and a payload, padded to 8 bytes.
 //!
-//! Each operation has its own checksum, so that a reader can fetch a few entries from a large batch. Large entry bodies are not hashed
-//! again, because each entry carries a checksum from the node that proposed it. A run of small entries shares one checksum, so that
-//! recovery need not verify each entry.
+//! Each operation has its own checksum, so that a reader can fetch a few entries from a large
+//! batch. Large entry bodies are not hashed again, because each entry carries a checksum from the
+//! node that proposed it. A run of small entries shares one checksum, so that recovery need not
+//! verify each entry.
 
 use bytes::{Buf, BufMut, Bytes};
 use consensus_api::{
@@ -15,16 +16,18 @@ use consensus_api::{
 
 use crate::format::decode_error::DecodeError;
 
-/// Maximum size of an index extent in bytes, and therefore the most that a reader fetches for one small entry.
+/// Maximum size of an index extent in bytes, and therefore the most that a reader fetches for one
+/// small entry.
 pub(crate) const EXTENT_BYTES_MAX: u64 = 16 << 10;
 
 pub(crate) const HEADER_BYTES: usize = 16;
-/// Maximum payload in bytes of an operation that holds several entries. With its header the operation fits into an extent, because a
-/// reader fetches all of it.
+/// Maximum payload in bytes of an operation that holds several entries. With its header the
+/// operation fits into an extent, because a reader fetches all of it.
 const RUN_BYTES_MAX: usize = EXTENT_BYTES_MAX as usize - HEADER_BYTES;
 
-/// Average entry size in bytes from which a run of entries is verified by the entries' own checksums. During recovery, the overhead of
-/// verifying one entry is about the cost of hashing 128 bytes.
+/// Average entry size in bytes from which a run of entries is verified by the entries' own
+/// checksums. During recovery, the overhead of verifying one entry is about the cost of hashing 128
+/// bytes.
 const OWN_CHECKSUM_BYTES_MIN: usize = 128;
 
 const PUT: u8 = 1;
@@ -46,7 +49,8 @@ const LOG_NUMBER_MAX: u64 = u64::MAX >> 1;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub(crate) struct LogId {
     pub(crate) group: GroupId,
-    /// Value of the removal counter when the log was created. Distinguishes the log from earlier logs of the same group.
+    /// Value of the removal counter when the log was created. Distinguishes the log from earlier
+    /// logs of the same group.
     pub(crate) number: u64,
 }
 
@@ -57,7 +61,8 @@ impl LogId {
         number: 0,
     };
 
-    /// Returns the operation that must precede this log's operations in a batch, or `None` for group 0.
+    /// Returns the operation that must precede this log's operations in a batch, or `None` for
+    /// group 0.
     pub(crate) fn selection(self) -> Option<LogOp> {
         (self != Self::FIRST).then_some(LogOp::Select(self))
     }
@@ -85,9 +90,11 @@ impl LogId {
 /// An operation that selects or removes a group's log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum LogOp {
-    /// Selects the log for the following operations of the batch, and creates the log if it does not exist.
+    /// Selects the log for the following operations of the batch, and creates the log if it does
+    /// not exist.
     Select(LogId),
-    /// Removes the log of `group`, unless `group` is 0, and records the removal counter. The following operations belong to group 0.
+    /// Removes the log of `group`, unless `group` is 0, and records the removal counter. The
+    /// following operations belong to group 0.
     Remove { group: GroupId, removals: u64 },
 }
 
@@ -120,7 +127,8 @@ impl LogOp {
     }
 }
 
-/// Returns the encoded size of `op` in bytes, including header and padding. Entries that share an operation take less.
+/// Returns the encoded size of `op` in bytes, including header and padding. Entries that share an
+/// operation take less.
 pub(crate) fn encoded_len(op: &Op) -> usize {
     let payload = match op {
         Op::Put(entry) => entry.record_len(),
@@ -132,8 +140,9 @@ pub(crate) fn encoded_len(op: &Op) -> usize {
     (HEADER_BYTES + payload).next_multiple_of(8)
 }
 
-/// Appends `op` to `out`, with checksums for a segment with `seed`. If `op` is an entry, also appends the entries at the front of
-/// `following` that can share the operation. Returns the number of operations taken from `following`.
+/// Appends `op` to `out`, with checksums for a segment with `seed`. If `op` is an entry, also
+/// appends the entries at the front of `following` that can share the operation. Returns the number
+/// of operations taken from `following`.
 pub(crate) fn encode(op: &Op, following: &[Op], seed: Seed, out: &mut Vec<u8>) -> usize {
     match op {
         Op::Put(entry) => return encode_entries(entry, following, seed, out),
@@ -199,7 +208,8 @@ fn encode_position(index: Index, generation: Generation) -> [u8; 24] {
     bytes
 }
 
-/// Recomputes the checksum of the encoded operation at the front of `bytes` for a segment with `seed`. Returns the operation's length.
+/// Recomputes the checksum of the encoded operation at the front of `bytes` for a segment with
+/// `seed`. Returns the operation's length.
 pub(crate) fn reseed(bytes: &mut [u8], seed: Seed) -> usize {
     let (header, payload) = bytes.split_at_mut(HEADER_BYTES);
     let read = Header(std::array::from_fn(|at| header[at]));
@@ -228,8 +238,8 @@ impl Header {
         header
     }
 
-    /// Sets the number of entries after the first, and the joint checksum. The joint checksum covers the payload that the header checksum
-    /// does not.
+    /// Sets the number of entries after the first, and the joint checksum. The joint checksum
+    /// covers the payload that the header checksum does not.
     fn set_joint_checksum<'a>(
         &mut self,
         extra_entries: u16,
@@ -250,7 +260,8 @@ impl Header {
         self.0[12..].copy_from_slice(&joint.to_le_bytes());
     }
 
-    /// Computes the joint checksum of the entries in `payload`. The error names the first damaged entry.
+    /// Computes the joint checksum of the entries in `payload`. The error names the first damaged
+    /// entry.
     fn joint_checksum(&self, payload: &[u8]) -> Result<u32, RecordError> {
         let has_own_checksums = self.0[1] != 0;
         if has_own_checksums {
@@ -301,7 +312,8 @@ impl Header {
 
     fn checksum(&self, seed: Seed, payload: &[u8]) -> u32 {
         let covered = &payload[..self.covered_len()];
-        // Hashing one buffer is faster than hashing two, and nearly all operations have this length.
+        // Hashing one buffer is faster than hashing two, and nearly all operations have this
+        // length.
         let checksum = if let Ok(covered) = <&[u8; record::HEADER_BYTES]>::try_from(covered) {
             let mut chunk = AlignedBuffer([0; 8 + record::HEADER_BYTES]);
             chunk.0[..8].copy_from_slice(&self.0[..8]);
@@ -367,7 +379,8 @@ pub(crate) fn decode(bytes: &[u8], seed: Seed) -> Result<(DecodedOp<'_>, usize),
     Ok((DecodedOp::Put(entries), op_bytes))
 }
 
-/// Returns the length of the operation at the front of `bytes` if all its checksums match, even if this version cannot decode it.
+/// Returns the length of the operation at the front of `bytes` if all its checksums match, even if
+/// this version cannot decode it.
 pub(crate) fn has_valid_checksums(bytes: &[u8], seed: Seed) -> Option<usize> {
     let (header, payload) = split_header(bytes, seed).ok()?;
     let has_valid_checksums = match (header.kind(), header.extra_entries()) {
@@ -406,10 +419,11 @@ fn decode_other(kind: u8, mut payload: &[u8]) -> Result<Op, DecodeError> {
     }
 }
 
-/// Returns the first index, last index and length of the entry operation at the front of `bytes`, even if the bodies are damaged. Used to
-/// name the affected entries in an error.
+/// Returns the first index, last index and length of the entry operation at the front of `bytes`,
+/// even if the bodies are damaged. Used to name the affected entries in an error.
 ///
-/// The caller tries every aligned offset, in bytes that a client may have chosen, so only the header is verified.
+/// The caller tries every aligned offset, in bytes that a client may have chosen, so only the
+/// header is verified.
 pub(crate) fn decode_indices(bytes: &[u8], seed: Seed) -> Option<(Index, Index, usize)> {
     if bytes.first() != Some(&PUT) {
         return None;

@@ -1,4 +1,5 @@
-//! A segment: one file of the log, and its header. Until the header is written, the preallocated file is called a *spare*.
+//! A segment: one file of the log, and its header. Until the header is written, the preallocated
+//! file is called a *spare*.
 
 use std::io;
 use std::path::PathBuf;
@@ -16,7 +17,8 @@ use crate::format::operation::Seed;
 
 /// Size of the header page in bytes, and the offset of the first batch.
 pub(crate) const HEADER_BYTES: u64 = 4096;
-/// Offset of the header's second copy. The copies are in different sectors, so one damaged sector loses nothing.
+/// Offset of the header's second copy. The copies are in different sectors, so one damaged sector
+/// loses nothing.
 const COPY_AT: usize = 2048;
 const FIELDS_BYTES: usize = 88;
 const MAGIC: [u8; 8] = *b"QRMWAL\r\n";
@@ -26,10 +28,11 @@ pub(crate) const SPARE_MAGIC: [u8; 16] = *b"QRM SPARE FILE\r\n";
 const BLANK_BYTES: usize = 1 << 20;
 /// Format version written while the directory has only group 0.
 pub(crate) const FORMAT_VERSION: u16 = 5;
-/// Format version written once the directory has had several groups. Also the newest version that this program reads.
+/// Format version written once the directory has had several groups. Also the newest version that
+/// this program reads.
 pub(crate) const FORMAT_VERSION_WITH_GROUPS: u16 = 6;
-/// Oldest format version that this program reads. Version 1 had no seals: markers at the end of a finished segment,
-/// without which a missing next segment may go undetected.
+/// Oldest format version that this program reads. Version 1 had no seals: markers at the end of a
+/// finished segment, without which a missing next segment may go undetected.
 const FORMAT_VERSION_MIN: u16 = 2;
 
 /// Decoded header of a segment.
@@ -50,7 +53,8 @@ pub(crate) struct SegmentHeader {
     pub(crate) prev_last_batch: u64,
     /// Number of this segment's first batch.
     pub(crate) first_batch: u64,
-    /// Oldest segment that was still needed when this segment was started. Older segments may have been removed.
+    /// Oldest segment that was still needed when this segment was started. Older segments may have
+    /// been removed.
     pub(crate) oldest_needed: u64,
 }
 
@@ -169,8 +173,8 @@ pub(crate) enum HeaderProblem {
     Version(u16),
 }
 
-/// Number of newest segments whose files are kept open. Older segments are opened for each read, so that a long log leaves file
-/// descriptors for client and peer connections.
+/// Number of newest segments whose files are kept open. Older segments are opened for each read, so
+/// that a long log leaves file descriptors for client and peer connections.
 pub(crate) const OPEN_MAX: usize = 16;
 
 /// A segment in use, shared by the writer, the index and readers.
@@ -252,8 +256,8 @@ impl Segment {
         Ok(Some(Self::new(header, checksum, path, file)))
     }
 
-    /// Handles a file whose header page is all zeros. An all-zero file is a spare of version 2. Any other data means that the header was
-    /// lost.
+    /// Handles a file whose header page is all zeros. An all-zero file is a spare of version 2. Any
+    /// other data means that the header was lost.
     fn open_blank(file: &dyn File, size: u64, path: PathBuf) -> Result<Option<Self>, ReadError> {
         let mut bytes = vec![0; BLANK_BYTES];
         for at in (0..size).step_by(BLANK_BYTES) {
@@ -306,7 +310,8 @@ pub(crate) fn damaged(file: PathBuf, problem: &str) -> ReadError {
 /// File name suffix of a file that was set aside. The store ID precedes the suffix.
 pub(crate) const ASIDE: &str = "aside";
 
-/// Suffix of a temporary file. A complete file is renamed, and a start removes the remaining temporary files.
+/// Suffix of a temporary file. A complete file is renamed, and a start removes the remaining
+/// temporary files.
 pub(crate) const UNFINISHED: &str = ".new";
 
 /// Writes the file `name` atomically and durably, through a temporary file.

@@ -63,8 +63,8 @@ impl LogStorage for GroupLog {
         Ok(Recovered {
             store: self.id.store(self.shared.store),
             outline: summary.unwrap_or_default(),
-            // The groups of the damaged store are unknown. If every group counted as lost forever, such hosts could never bootstrap a new
-            // group.
+            // The groups of the damaged store are unknown. If every group counted as lost forever,
+            // such hosts could never bootstrap a new group.
             is_substitute: self.shared.is_substitute
                 && (self.id == LogId::FIRST || self.shared.is_new),
             notes: Vec::new(),

@@ -1,7 +1,8 @@
 //! [`SharedFileLog`]: the logs of many groups in one directory, with one writer and one sync for all queued batches.
 //!
-//! Every batch gets a sequence number in the shared log. The writer reports the durable sequence number to one task, and that task
-//! notifies the groups. A sync therefore costs one cross-thread wake-up, regardless of the number of groups.
+//! Every batch gets a sequence number in the shared log. The writer reports the durable sequence
+//! number to one task, and that task notifies the groups. A sync therefore costs one cross-thread
+//! wake-up, regardless of the number of groups.
 
 mod group_log;
 mod shared_log;
@@ -28,21 +29,24 @@ use crate::log::{FileLog, NOT_ATTACHED};
 
 /// The durable logs of all groups of a host, in one directory.
 ///
-/// The directory of a [`FileLog`] opens as a shared log with only group 0. A `FileLog` can still open the directory until another group
-/// is started in it.
+/// The directory of a [`FileLog`] opens as a shared log with only group 0. A `FileLog` can still
+/// open the directory until another group is started in it.
 ///
 /// A failed sync, damage or a full disk affects all groups. To use two disks, run two hosts.
 pub struct SharedFileLog {
     shared: Arc<SharedLog>,
-    /// Log number of each group, and the group's progress while its log is open or has batches in flight.
+    /// Log number of each group, and the group's progress while its log is open or has batches in
+    /// flight.
     logs: BTreeMap<GroupId, (u64, Weak<Progress>)>,
-    /// Removal counter, including removals in progress. A new log gets the current value as its number.
+    /// Removal counter, including removals in progress. A new log gets the current value as its
+    /// number.
     removals: u64,
     is_attached: bool,
 }
 
 impl SharedFileLog {
-    /// Opens and locks the logs in the directory `path`, with the default configuration. Creates the directory if it is missing.
+    /// Opens and locks the logs in the directory `path`, with the default configuration. Creates
+    /// the directory if it is missing.
     ///
     /// # Errors
     /// See [`FileLog::open`].
@@ -50,7 +54,8 @@ impl SharedFileLog {
         Self::open_with_config(path, FileLogConfig::default())
     }
 
-    /// Opens and locks the logs in the directory `path`, with `config`. Creates the directory if it is missing.
+    /// Opens and locks the logs in the directory `path`, with `config`. Creates the directory if it
+    /// is missing.
     ///
     /// # Errors
     /// See [`FileLog::open_with_config`].
@@ -185,12 +190,13 @@ impl GroupStorage for SharedFileLog {
     fn log(&mut self, group: GroupId) -> Result<GroupLog, StorageError> {
         self.check_closed(group)?;
         if let Some(progress) = self.progress(group) {
-            // The log summary only reflects written batches, so first write the batches that the previous owner left queued.
+            // The log summary only reflects written batches, so first write the batches that the
+            // previous owner left queued.
             self.shared.write_now(&progress)?;
         }
         let known_number = self.logs.get(&group).map(|(number, _)| *number);
-        // The store ID derives from this number. After a crash before the log's first write, the ID changes only if a log was removed in
-        // between.
+        // The store ID derives from this number. After a crash before the log's first write, the ID
+        // changes only if a log was removed in between.
         let number = if group == GroupId::ZERO {
             0
         } else {

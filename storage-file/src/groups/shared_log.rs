@@ -15,7 +15,8 @@ use super::snapshots::{self, SnapshotDirectories};
 use crate::format::operation::{LogId, LogOp};
 use crate::log::{FileLog, NOT_ATTACHED};
 
-/// State shared by a [`SharedFileLog`](crate::SharedFileLog) and its [`GroupLog`](crate::GroupLog)s.
+/// State shared by a [`SharedFileLog`](crate::SharedFileLog) and its
+/// [`GroupLog`](crate::GroupLog)s.
 pub(super) struct SharedLog {
     pub(super) log: FileLog,
     pub(super) store: StoreId,
@@ -105,7 +106,8 @@ impl SharedLog {
         }
     }
 
-    /// Queues a batch without waking the writer thread, because other groups may submit batches in the same scheduler tick.
+    /// Queues a batch without waking the writer thread, because other groups may submit batches in
+    /// the same scheduler tick.
     pub(super) fn submit(&self, log_op: Option<LogOp>, batch: &Batch, waiter: Waiter) {
         let mut in_flight = lock(&self.in_flight);
         in_flight.last.0 += 1;
@@ -140,7 +142,8 @@ impl SharedLog {
         }
     }
 
-    /// Writes the queued batches on the calling thread, unless all batches of the group with `progress` are written already.
+    /// Writes the queued batches on the calling thread, unless all batches of the group with
+    /// `progress` are written already.
     pub(super) fn write_now(&self, progress: &Arc<Progress>) -> Result<(), StorageError> {
         let in_flight = lock(&self.in_flight);
         let is_of_group = |waiter: &Waiter| matches!(waiter, Waiter::Group(waiting, _) if Arc::ptr_eq(waiting, progress));
@@ -175,7 +178,8 @@ impl SharedLog {
         let count = in_flight.waiters.len().saturating_sub(later_batches);
         let durable_waiters: Vec<Waiter> = in_flight.waiters.drain(..count).collect();
         drop(in_flight);
-        // Do all stores before the wake-ups: unlike wake-ups, the stores can overlap their cache misses.
+        // Do all stores before the wake-ups: unlike wake-ups, the stores can overlap their cache
+        // misses.
         for waiter in &durable_waiters {
             if let Waiter::Group(progress, seq) = waiter {
                 progress

@@ -1,6 +1,7 @@
 //! [`GroupSnapshots`]: the snapshots of a group other than 0, in `snapshots/<group>-<store ID>/`.
 //!
-//! The directory is created with the first snapshot, because creating it costs a sync and many groups never take a snapshot.
+//! The directory is created with the first snapshot, because creating it costs a sync and many
+//! groups never take a snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -28,7 +29,8 @@ pub(super) struct GroupSnapshots {
     files: OnceLock<Box<FileSnapshots>>,
 }
 
-/// Snapshot state shared by all groups. Holds no reference to the log, so that a snapshot handle does not keep the directory locked.
+/// Snapshot state shared by all groups. Holds no reference to the log, so that a snapshot handle
+/// does not keep the directory locked.
 pub(super) struct SnapshotDirectories {
     /// Snapshots of group 0.
     first: FileSnapshots,
@@ -102,7 +104,8 @@ impl SnapshotStorage for GroupSnapshots {
     }
 
     async fn latest(&self) -> Result<Option<Box<dyn SnapshotReader>>, StorageError> {
-        // If the log records a snapshot, the directory has been lost, which `latest` reports as damage.
+        // If the log records a snapshot, the directory has been lost, which `latest` reports as
+        // damage.
         let has_directory = lock(&self.directories.logs).contains(&self.id);
         if !has_directory
             && snapshots::logged_index(&self.directories.first.shared, self.id) == Index::ZERO
@@ -113,15 +116,17 @@ impl SnapshotStorage for GroupSnapshots {
     }
 }
 
-/// Returns the log that owns the snapshot directory `name`, or `None` if the directory does not belong to `store`.
+/// Returns the log that owns the snapshot directory `name`, or `None` if the directory does not
+/// belong to `store`.
 fn owner(name: &str, store: StoreId) -> Option<LogId> {
     let (_, log_store) = name.split_once('-')?;
     let id = LogId::of_store(StoreId(u128::from_str_radix(log_store, 16).ok()?), store)?;
     (id != LogId::FIRST && directory_name(id, store) == name).then_some(id)
 }
 
-/// Lists the snapshot directories, and deletes those that a crash left behind for removed logs. Returns the logs that have a directory
-/// but no batch: a snapshot may finish before the batch that creates its log is durable.
+/// Lists the snapshot directories, and deletes those that a crash left behind for removed logs.
+/// Returns the logs that have a directory but no batch: a snapshot may finish before the batch that
+/// creates its log is durable.
 pub(super) fn recover_directories(shared: &SharedLog) -> Result<Vec<LogId>, StorageError> {
     let root = &*shared.log.resources.directory;
     let names = root
@@ -191,7 +196,8 @@ fn remove_directory(root: &dyn Folder, name: &str) -> io::Result<()> {
         .list()?
         .iter()
         .try_for_each(|file| directory.remove(file))?;
-    // Sync the removals: if a crash undoes a log's removal, a later log may reuse this directory name.
+    // Sync the removals: if a crash undoes a log's removal, a later log may reuse this directory
+    // name.
     directory.sync()?;
     parent.remove_folder(name)
 }

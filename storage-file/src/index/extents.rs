@@ -1,5 +1,6 @@
-//! In-memory index from log indices to positions in segments. The index is sparse: it has one extent per [`EXTENT_BYTES_MAX`] of log, or
-//! per operation if operations are larger, not one per entry.
+//! In-memory index from log indices to positions in segments. The index is sparse: it has one
+//! extent per [`EXTENT_BYTES_MAX`] of log, or per operation if operations are larger, not one per
+//! entry.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -18,15 +19,16 @@ use crate::index::parts::Part;
 pub(crate) struct Span {
     pub(crate) first: Index,
     pub(crate) last: Index,
-    /// Offset of the first operation. `bytes` is the length from there to the end of the last operation.
+    /// Offset of the first operation. `bytes` is the length from there to the end of the last
+    /// operation.
     pub(crate) offset: u64,
     pub(crate) bytes: u32,
     pub(crate) record_bytes: u32,
 }
 
 impl Span {
-    /// Extends the span by `next` if the indices are consecutive and the result fits into an extent. Returns whether the span was
-    /// extended.
+    /// Extends the span by `next` if the indices are consecutive and the result fits into an
+    /// extent. Returns whether the span was extended.
     pub(crate) fn try_extend(&mut self, next: &Self) -> bool {
         let bytes = next.offset + u64::from(next.bytes) - self.offset;
         let follows =
@@ -40,7 +42,8 @@ impl Span {
     }
 }
 
-/// Entries that are consecutive in the log and on disk. Only batch headers and operations without entries may lie between them.
+/// Entries that are consecutive in the log and on disk. Only batch headers and operations without
+/// entries may lie between them.
 #[derive(Clone)]
 pub(crate) struct Extent {
     /// Index of the first live entry.
@@ -51,7 +54,8 @@ pub(crate) struct Extent {
     pub(crate) segment: Arc<Segment>,
     pub(crate) offset: u64,
     pub(crate) bytes: u32,
-    /// Total size of the entries' records while all are live. 0 once any entry was truncated, overwritten or compacted.
+    /// Total size of the entries' records while all are live. 0 once any entry was truncated,
+    /// overwritten or compacted.
     record_bytes: u32,
 }
 
@@ -75,15 +79,18 @@ impl Extent {
     }
 }
 
-/// Index of the live entries of one log: extents sorted by first index, without overlaps. Keeps [`Segment::extents`] up to date.
+/// Index of the live entries of one log: extents sorted by first index, without overlaps. Keeps
+/// [`Segment::extents`] up to date.
 #[derive(Default)]
 pub(crate) struct Extents {
     by_first: VecDeque<Extent>,
     bytes: u64,
     compacted: Index,
-    /// Upper bound of all live indices. Avoids reading the newest extent, which is a cache miss when there are many logs.
+    /// Upper bound of all live indices. Avoids reading the newest extent, which is a cache miss
+    /// when there are many logs.
     highest: Index,
-    /// Segment number and end offset of the entry written last, whether or not that entry is still live.
+    /// Segment number and end offset of the entry written last, whether or not that entry is still
+    /// live.
     last_put: Option<(u64, u64)>,
 }
 
@@ -161,7 +168,8 @@ impl Extents {
         } = *span;
         let is_all_live = first > self.compacted;
         if let Some(newest) = self.last_put.and(self.by_first.back_mut()) {
-            // Merge only adjacent spans: a reader could not distinguish a dead entry in between from the live entries.
+            // Merge only adjacent spans: a reader could not distinguish a dead entry in between
+            // from the live entries.
             let adjoins = self.last_put == Some((newest.segment.header.seq, newest.end()))
                 && Arc::ptr_eq(&newest.segment, segment)
                 && offset >= newest.end();
@@ -200,7 +208,8 @@ impl Extents {
         self.by_first.insert(at, extent);
     }
 
-    /// Removes the entries `first..=last`. Returns the position in `by_first` at which to insert that range.
+    /// Removes the entries `first..=last`. Returns the position in `by_first` at which to insert
+    /// that range.
     fn remove_range(&mut self, first: Index, last: Index) -> usize {
         // Common case: an append, with nothing to remove.
         if self.highest < first
@@ -241,7 +250,8 @@ impl Extents {
         at
     }
 
-    /// Returns the extents that hold the entries in `range`, in ascending order, until they cover `bytes_max` bytes of records.
+    /// Returns the extents that hold the entries in `range`, in ascending order, until they cover
+    /// `bytes_max` bytes of records.
     pub(crate) fn find(&self, range: &Range<Index>, bytes_max: u64) -> Vec<Extent> {
         let mut found = Vec::new();
         if range.start >= range.end {
@@ -279,7 +289,8 @@ impl Extents {
         found
     }
 
-    /// Returns the extents after the index `after` that lie in segments older than `segment`, until they cover `bytes_max` bytes.
+    /// Returns the extents after the index `after` that lie in segments older than `segment`, until
+    /// they cover `bytes_max` bytes.
     pub(crate) fn in_segments_before(
         &self,
         segment: u64,
@@ -300,7 +311,8 @@ impl Extents {
         wanted.cloned().collect()
     }
 
-    /// Returns the approximate disk usage in bytes of the live entries in segments older than `segment`.
+    /// Returns the approximate disk usage in bytes of the live entries in segments older than
+    /// `segment`.
     pub(crate) fn bytes_before(&self, segment: u64) -> u64 {
         let old = self
             .by_first

@@ -26,7 +26,8 @@ pub(crate) struct Log {
 pub(crate) struct Logs {
     /// Log of group 0, which always exists.
     pub(crate) first: Log,
-    /// Logs of the other groups. A hash table, because each node of a tree would be in another memory page.
+    /// Logs of the other groups. A hash table, because each node of a tree would be in another
+    /// memory page.
     others: HashMap<GroupId, Box<Log>>,
     /// Removal counter. Increases with each removal, and is at least the number of every log.
     removals: u64,
@@ -100,8 +101,9 @@ impl Logs {
         }
     }
 
-    /// Makes the entries of a batch visible to readers. Call after [`apply_to_summaries`](Self::apply_to_summaries).
-    /// `body_at` is the offset of the batch body in `segment`.
+    /// Makes the entries of a batch visible to readers. Call after
+    /// [`apply_to_summaries`](Self::apply_to_summaries). `body_at` is the offset of the batch body
+    /// in `segment`.
     pub(crate) fn apply_to_index(&mut self, parts: &[Part], body_at: u64, segment: &Arc<Segment>) {
         for section in sections(parts) {
             let id = if let Some(Part::Log(LogOp::Select(id))) = section.first() {
@@ -127,8 +129,8 @@ impl Logs {
         }
     }
 
-    /// Applies the parts of a recovered segment. Works section by section, so that summary and index agree even if a log is removed and
-    /// recreated within the segment.
+    /// Applies the parts of a recovered segment. Works section by section, so that summary and
+    /// index agree even if a log is removed and recreated within the segment.
     pub(crate) fn replay(&mut self, parts: &[Part], segment: &Arc<Segment>) {
         for section in sections(parts) {
             self.apply_to_summaries(section);
@@ -149,7 +151,8 @@ impl Logs {
         if id == LogId::FIRST {
             return &mut self.first;
         }
-        // The log's number may count a removal that a crash has undone. Removing this log must still yield a higher number.
+        // The log's number may count a removal that a crash has undone. Removing this log must
+        // still yield a higher number.
         self.removals = self.removals.max(id.number);
         let log = self.others.entry(id.group).or_default();
         if log.number != id.number {
@@ -168,7 +171,8 @@ impl Logs {
         self.removals = self.removals.max(removals);
     }
 
-    /// Returns the checkpoint that begins each segment: all state except entries, so that older segments can be removed.
+    /// Returns the checkpoint that begins each segment: all state except entries, so that older
+    /// segments can be removed.
     pub(crate) fn checkpoint(&self) -> Vec<Section> {
         let mut checkpoint = Vec::new();
         for (id, log) in self.iter() {
@@ -202,7 +206,8 @@ fn sections(parts: &[Part]) -> impl Iterator<Item = &[Part]> {
     parts.chunk_by(|_, next| !matches!(next, Part::Log(_)))
 }
 
-/// Returns the operations that restore a log's hard state, snapshot mark, compaction point and watermark.
+/// Returns the operations that restore a log's hard state, snapshot mark, compaction point and
+/// watermark.
 fn checkpoint_ops(summary: &LogSummary) -> Vec<Op> {
     let mut ops = Vec::new();
     ops.extend(summary.hard_state.clone().map(Op::HardState));

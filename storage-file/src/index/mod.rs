@@ -1,4 +1,5 @@
-//! In-memory state of the logs: the summary of each log, and the index from entries to their positions in the segments.
+//! In-memory state of the logs: the summary of each log, and the index from entries to their
+//! positions in the segments.
 
 pub(crate) mod extents;
 pub(crate) mod logs;

@@ -5,7 +5,8 @@ use consensus_api::{Entry, EntryKind, Generation, LogSummary, Op, Run};
 use crate::format::operation::LogOp;
 use crate::index::extents::Span;
 
-/// One operation or a run of entries. Offsets are relative to the batch body or, during recovery, to the segment.
+/// One operation or a run of entries. Offsets are relative to the batch body or, during recovery,
+/// to the segment.
 pub(crate) enum Part {
     /// Consecutive entries with the same generation.
     Entries(Span, Generation),
@@ -38,8 +39,8 @@ impl Part {
     }
 }
 
-/// Adds `ops`, which are encoded as one operation of `bytes` bytes at `offset`. `first` is the position in `parts` of the batch's first
-/// part.
+/// Adds `ops`, which are encoded as one operation of `bytes` bytes at `offset`. `first` is the
+/// position in `parts` of the batch's first part.
 pub(crate) fn push(parts: &mut Vec<Part>, first: usize, ops: &[Op], offset: u64, bytes: usize) {
     let (entry, last) = match ops {
         [Op::Put(entry), .., Op::Put(last)] => (entry, last.index),
@@ -68,7 +69,8 @@ pub(crate) fn push(parts: &mut Vec<Part>, first: usize, ops: &[Op], offset: u64,
     }
 }
 
-/// Adds consecutive entries of one generation. Merges them into the last of `parts[first..]` if they directly follow that part.
+/// Adds consecutive entries of one generation. Merges them into the last of `parts[first..]` if
+/// they directly follow that part.
 pub(crate) fn push_entries(
     parts: &mut Vec<Part>,
     first: usize,

@@ -1,5 +1,5 @@
-//! Reads and verifies one segment independently of the others, so that recovery can read segments in parallel. Replaying the [`Contents`]
-//! of all segments in order rebuilds the log.
+//! Reads and verifies one segment independently of the others, so that recovery can read segments
+//! in parallel. Replaying the [`Contents`] of all segments in order rebuilds the log.
 
 use std::sync::Arc;
 
@@ -38,11 +38,13 @@ pub(crate) struct Contents {
     pub(crate) file_pages: u32,
     /// Oldest segment that this segment records as needed.
     pub(crate) oldest_needed: u64,
-    /// Bytes after the valid batches. Only scanned in the last segment; in earlier segments they have no meaning.
+    /// Bytes after the valid batches. Only scanned in the last segment; in earlier segments they
+    /// have no meaning.
     pub(crate) tail: Tail,
     /// True if the last valid batch closed the log.
     pub(crate) is_closed: bool,
-    /// True if the last valid batches are an end marker: 2 empty batches that confirm all earlier batches as durable.
+    /// True if the last valid batches are an end marker: 2 empty batches that confirm all earlier
+    /// batches as durable.
     pub(crate) has_end_marker: bool,
     /// Bytes before `end` that no later batch confirms as durable. Only kept for the last segment.
     pub(crate) unconfirmed: Vec<u8>,
@@ -122,8 +124,8 @@ impl Contents {
         logs.replay(&std::mem::take(&mut self.parts), segment);
     }
 
-    /// Returns the error for damage at `end`. `found` describes the fault, `proof` the evidence that the batch was acknowledged. `intact`
-    /// is the last entry before the damage.
+    /// Returns the error for damage at `end`. `found` describes the fault, `proof` the evidence
+    /// that the batch was acknowledged. `intact` is the last entry before the damage.
     pub(crate) fn damage_error(
         &self,
         segment: &Segment,

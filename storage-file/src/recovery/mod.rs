@@ -1,5 +1,5 @@
-//! Recovery: reads and verifies all segments of a log without changing any file. [`scan`] explains how a torn write is distinguished from
-//! damage.
+//! Recovery: reads and verifies all segments of a log without changing any file. [`scan`] explains
+//! how a torn write is distinguished from damage.
 
 pub(crate) mod contents;
 pub(crate) mod read_buffer;
@@ -50,8 +50,8 @@ pub(crate) struct LastSegment {
     pub(crate) next_batch: u64,
     /// True if a torn batch follows `end`.
     pub(crate) is_torn: bool,
-    /// True if any batch in the segment has operations. If not, a crash may have torn off the segment's checkpoint: the
-    /// first batch, which repeats all state except entries.
+    /// True if any batch in the segment has operations. If not, a crash may have torn off the
+    /// segment's checkpoint: the first batch, which repeats all state except entries.
     pub(crate) has_operations: bool,
 }
 
@@ -65,8 +65,8 @@ pub(crate) fn threads() -> usize {
         .min(THREADS_MAX)
 }
 
-/// Reads the log of `store`, `threads` segments at a time. `progress` is called with the number of bytes read. If older segments are
-/// missing and `snapshot` is given, the snapshot replaces them.
+/// Reads the log of `store`, `threads` segments at a time. `progress` is called with the number of
+/// bytes read. If older segments are missing and `snapshot` is given, the snapshot replaces them.
 pub(crate) fn recover(
     directory: &dyn Folder,
     store: StoreId,
@@ -103,7 +103,8 @@ pub(crate) fn recover(
     };
     let first = segments[0].header.seq;
     let needed = last.oldest_needed;
-    // If needed segments are missing, the snapshot replaces them. It covers only group 0, so it cannot repair a shared log.
+    // If needed segments are missing, the snapshot replaces them. It covers only group 0, so it
+    // cannot repair a shared log.
     if let Some(mark) = snapshot.filter(|_| first > needed && !logs.is_shared()) {
         for op in [
             Op::SnapshotMark(mark.clone()),
@@ -134,7 +135,8 @@ pub(crate) fn recover(
 /// A segment and its successor, if any.
 type Pair<'a> = (&'a Arc<Segment>, Option<&'a Arc<Segment>>);
 
-/// Reads the segments in `group` in parallel: the last on the calling thread, each of the others on a new thread.
+/// Reads the segments in `group` in parallel: the last on the calling thread, each of the others on
+/// a new thread.
 fn read_in_parallel(
     directory: &dyn Folder,
     group: &[Pair<'_>],
@@ -164,7 +166,8 @@ fn read_in_parallel(
     })
 }
 
-/// Opens all segment files. Returns the segments in use, oldest first, and the numbers of the spares after them.
+/// Opens all segment files. Returns the segments in use, oldest first, and the numbers of the
+/// spares after them.
 fn open_all(
     directory: &dyn Folder,
     store: StoreId,
@@ -212,7 +215,8 @@ fn open_all(
     Ok((segments, spares))
 }
 
-/// Closes the segment that has just dropped out of the newest [`OPEN_MAX`](segment::OPEN_MAX) segments.
+/// Closes the segment that has just dropped out of the newest [`OPEN_MAX`](segment::OPEN_MAX)
+/// segments.
 pub(crate) fn close_older<'a>(segments: impl DoubleEndedIterator<Item = &'a Arc<Segment>>) {
     segments
         .rev()
@@ -245,7 +249,8 @@ fn missing_segment_error(directory: &dyn Folder, seq: u64, problem: &str) -> Rea
     .into()
 }
 
-/// Verifies a segment other than the last. Such a segment was synced before `next` was started, so any fault in it is damage.
+/// Verifies a segment other than the last. Such a segment was synced before `next` was started, so
+/// any fault in it is damage.
 fn check_finished(
     contents: &Contents,
     segment: &Segment,
@@ -336,7 +341,8 @@ fn check_last(
     })
 }
 
-/// Returns the warning for a log that was not closed cleanly, if a batch may have been lost or truncated.
+/// Returns the warning for a log that was not closed cleanly, if a batch may have been lost or
+/// truncated.
 fn unclean_shutdown_warning(
     contents: &Contents,
     segment: &Segment,
@@ -356,9 +362,10 @@ fn unclean_shutdown_warning(
              was never acknowledged ({problem}); the log ends at entry {last}"
         ));
     }
-    // An end marker consists of 2 empty batches that an idle or closing log writes to confirm all earlier batches as durable.
-    // After the end marker of a closed log, the file can only hold stale data. After an idle end marker, every acknowledged batch would
-    // have left a trace. After any other batch, the disk may have lost an acknowledged batch.
+    // An end marker consists of 2 empty batches that an idle or closing log writes to confirm all
+    // earlier batches as durable. After the end marker of a closed log, the file can only hold
+    // stale data. After an idle end marker, every acknowledged batch would have left a trace. After
+    // any other batch, the disk may have lost an acknowledged batch.
     let is_clean = contents.is_closed || (contents.has_end_marker && tail.is_blank);
     (!is_clean).then(|| {
         format!(

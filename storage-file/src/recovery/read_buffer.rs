@@ -43,7 +43,8 @@ impl<'a> ReadBuffer<'a> {
         self.file_bytes
     }
 
-    /// Returns `bytes` bytes at `offset`, or fewer at the end of the file. Seeking backwards rereads the file.
+    /// Returns `bytes` bytes at `offset`, or fewer at the end of the file. Seeking backwards
+    /// rereads the file.
     pub(crate) fn at(&mut self, offset: u64, bytes: usize) -> Result<&[u8], StorageError> {
         let remaining = self.file_bytes.saturating_sub(offset);
         let wanted = usize::try_from(remaining).unwrap_or(usize::MAX).min(bytes);
@@ -58,7 +59,8 @@ impl<'a> ReadBuffer<'a> {
         Ok(&self.buffer[from..from + wanted])
     }
 
-    /// Moves the buffer to `offset` and fills it with at least `wanted` bytes. Bytes that are already buffered are not read again.
+    /// Moves the buffer to `offset` and fills it with at least `wanted` bytes. Bytes that are
+    /// already buffered are not read again.
     fn advance(&mut self, offset: u64, wanted: usize) -> Result<(), StorageError> {
         let retained_bytes = match offset
             .checked_sub(self.start)

@@ -1,11 +1,14 @@
-//! Scans the batches of a segment, and collects the evidence that distinguishes a torn tail from damage.
+//! Scans the batches of a segment, and collects the evidence that distinguishes a torn tail from
+//! damage.
 //!
-//! A crash leaves a *torn* tail: unfinished writes, in any mixture of old and new sectors. Those writes were never reported durable, so
-//! they may be truncated. *Damage* looks the same but affects acknowledged data, which must not be truncated. Each batch records the last
-//! batch that was durable when it was written. If a later batch records the invalid batch as durable, the log is damaged.
+//! A crash leaves a *torn* tail: unfinished writes, in any mixture of old and new sectors. Those
+//! writes were never reported durable, so they may be truncated. *Damage* looks the same but
+//! affects acknowledged data, which must not be truncated. Each batch records the last batch that
+//! was durable when it was written. If a later batch records the invalid batch as durable, the log
+//! is damaged.
 //!
-//! A recycled file still holds old batches. Their checksums have another seed and their numbers are lower, so they are never mistaken for
-//! current batches.
+//! A recycled file still holds old batches. Their checksums have another seed and their numbers are
+//! lower, so they are never mistaken for current batches.
 
 use std::collections::VecDeque;
 
@@ -64,11 +67,13 @@ pub(crate) struct Scan<'a> {
     unconfirmed: Option<Vec<u8>>,
     /// Highest durable file length that a batch records, in pages.
     pub(crate) file_pages: u32,
-    /// Latest nonzero [`BatchHeader::segments_needed`]. More recent than the value in the segment header.
+    /// Latest nonzero [`BatchHeader::segments_needed`]. More recent than the value in the segment
+    /// header.
     segments_needed: u32,
     /// True if the last valid batch closed the log.
     pub(crate) is_closed: bool,
-    /// True if the last valid batches are an end marker: 2 empty batches that confirm all earlier batches as durable.
+    /// True if the last valid batches are an end marker: 2 empty batches that confirm all earlier
+    /// batches as durable.
     pub(crate) has_end_marker: bool,
     /// Number of consecutive batches without operations before `offset`.
     empty_batches: u64,
@@ -92,7 +97,8 @@ impl<'a> Scan<'a> {
             file_pages: 0,
             segments_needed: 0,
             is_closed: false,
-            // Segment 1 has only a header and no predecessor, so it needs no end marker. Every other segment was written to.
+            // Segment 1 has only a header and no predecessor, so it needs no end marker. Every
+            // other segment was written to.
             has_end_marker: segment.header.seq == 1,
             empty_batches: 0,
             headers: Vec::new(),
@@ -121,8 +127,9 @@ impl<'a> Scan<'a> {
         self.buffer.file_bytes()
     }
 
-    /// Reads the next batch, and calls `each` with every operation, its file offset and its length. If the batch is invalid, the scan
-    /// does not advance, and the caller must discard the operations passed to `each`.
+    /// Reads the next batch, and calls `each` with every operation, its file offset and its length.
+    /// If the batch is invalid, the scan does not advance, and the caller must discard the
+    /// operations passed to `each`.
     pub(crate) fn next(
         &mut self,
         mut each: impl FnMut(DecodedOp<'_>, u64, u32),
@@ -209,7 +216,8 @@ impl<'a> Scan<'a> {
         })
     }
 
-    /// Returns header and body of the invalid batch at the current offset, if the header is valid and has the expected number.
+    /// Returns header and body of the invalid batch at the current offset, if the header is valid
+    /// and has the expected number.
     fn invalid_batch(&mut self) -> Result<Option<(BatchHeader, &[u8])>, StorageError> {
         let header = BatchHeader::decode(
             self.buffer.at(self.offset, HEADER_BYTES)?,
@@ -226,7 +234,8 @@ impl<'a> Scan<'a> {
         Ok(Some((header, body)))
     }
 
-    /// Returns the lowest and highest index of the entries that can be identified in the invalid batch.
+    /// Returns the lowest and highest index of the entries that can be identified in the invalid
+    /// batch.
     pub(crate) fn salvage(&mut self) -> Result<Option<(Index, Index)>, StorageError> {
         let seed = self.segment.seed;
         Ok(self
@@ -234,7 +243,8 @@ impl<'a> Scan<'a> {
             .and_then(|(_, body)| batch::salvage_indices(body, seed)))
     }
 
-    /// Returns whether all checksums of the invalid batch match. A torn write never leaves such a batch.
+    /// Returns whether all checksums of the invalid batch match. A torn write never leaves such a
+    /// batch.
     pub(crate) fn has_valid_checksums(&mut self) -> Result<bool, StorageError> {
         let seed = self.segment.seed;
         let prev_checksum = self.prev_checksum;
@@ -275,7 +285,8 @@ impl<'a> Scan<'a> {
             };
             for at in (0..scanned_bytes).step_by(ALIGNMENT as usize) {
                 let offset = from + at as u64;
-                // A number higher than the file could hold shows that the bytes only look like a header.
+                // A number higher than the file could hold shows that the bytes only look like a
+                // header.
                 let Some((header, _)) = BatchHeader::decode(&chunk[at..], seed, offset)
                     .filter(|(header, _)| header.seq < batch_number_limit)
                 else {
@@ -304,8 +315,8 @@ pub(crate) struct Tail {
     pub(crate) file_pages: u32,
     /// True if the tail is all zeros.
     pub(crate) is_blank: bool,
-    /// True if the tail has a batch header of the current segment. Other nonzero bytes may be a torn batch or stale data of a recycled
-    /// file.
+    /// True if the tail has a batch header of the current segment. Other nonzero bytes may be a
+    /// torn batch or stale data of a recycled file.
     pub(crate) is_torn: bool,
 }
 

@@ -12,7 +12,8 @@ use crate::format::identity;
 
 /// Interval between the rounds of the monitor.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
-/// Summing up the files takes at most `1 / LISTING_DIVISOR` of the time. A host may have a directory for each of many groups.
+/// Summing up the files takes at most `1 / LISTING_DIVISOR` of the time. A host may have a
+/// directory for each of many groups.
 const LISTING_DIVISOR: u32 = 100;
 
 /// The state of the thread `quorate-monitor`.

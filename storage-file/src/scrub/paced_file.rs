@@ -10,11 +10,13 @@ use std::time::Duration;
 use super::stop::Stop;
 use crate::disk::File;
 
-/// Alignment of the offset, the length and the buffer of a direct read, in bytes. It is a multiple of all usual sector sizes.
+/// Alignment of the offset, the length and the buffer of a direct read, in bytes. It is a multiple
+/// of all usual sector sizes.
 const ALIGNMENT: usize = 4096;
 /// Maximum size of one read, in bytes. A sync of the log waits for at most one such read.
 const READ_BYTES_MAX: usize = 256 << 10;
-/// Minimum number of bytes that a read counts as, so that the rate also limits the reads of many small files.
+/// Minimum number of bytes that a read counts as, so that the rate also limits the reads of many
+/// small files.
 const READ_COST_BYTES_MIN: usize = 32 << 10;
 
 /// The rate limit of the scrub.
@@ -56,7 +58,8 @@ impl PacedFile {
     }
 }
 
-/// Opens `path` with `O_DIRECT`. Returns `None` if the file system rejects that flag or an aligned read.
+/// Opens `path` with `O_DIRECT`. Returns `None` if the file system rejects that flag or an aligned
+/// read.
 #[cfg(target_os = "linux")]
 fn open_direct(path: &Path) -> Option<fs::File> {
     use rustix::fs::{Mode, OFlags};
@@ -81,7 +84,8 @@ fn read_aligned(file: &fs::File, into: &mut [u8], offset: u64) -> io::Result<()>
     let buffer = &mut allocation[padding..][..needed.next_multiple_of(ALIGNMENT)];
     let mut filled = 0;
     while filled < needed {
-        // A short read is continued at its last aligned offset. If that gains nothing, the file ends there.
+        // A short read is continued at its last aligned offset. If that gains nothing, the file
+        // ends there.
         let from = filled - filled % ALIGNMENT;
         match FileExt::read_at(file, &mut buffer[from..], start + from as u64) {
             Ok(bytes) if from + bytes > filled => filled = from + bytes,

@@ -9,7 +9,8 @@ use consensus_api::health::DiskUsage;
 use crate::format::segment::{self, UNFINISHED};
 use crate::snapshots;
 
-/// Returns the usage of the file system of `directory`. The free space excludes the blocks that are reserved for root.
+/// Returns the usage of the file system of `directory`. The free space excludes the blocks that are
+/// reserved for root.
 pub(super) fn of_file_system(directory: &Path, data_bytes: u64) -> io::Result<DiskUsage> {
     let found = rustix::fs::statvfs(directory)?;
     let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
@@ -20,7 +21,8 @@ pub(super) fn of_file_system(directory: &Path, data_bytes: u64) -> io::Result<Di
     })
 }
 
-/// Returns the total length of the segments, the spare, the recycled files and the snapshots in the data directory `directory`.
+/// Returns the total length of the segments, the spare, the recycled files and the snapshots in the
+/// data directory `directory`.
 pub(super) fn data_bytes(directory: &Path) -> u64 {
     let is_part_of_log = |name: &str| {
         name == snapshots::DIRECTORY
@@ -33,7 +35,8 @@ pub(super) fn data_bytes(directory: &Path) -> u64 {
     entries.map(|entry| bytes_of(&entry.path(), 2)).sum()
 }
 
-/// Returns the length of a file, or of the files up to `depth` levels below a directory. A file that was removed meanwhile counts as 0.
+/// Returns the length of a file, or of the files up to `depth` levels below a directory. A file
+/// that was removed meanwhile counts as 0.
 fn bytes_of(path: &Path, depth: u32) -> u64 {
     match fs::metadata(path) {
         Ok(found) if found.is_file() => found.len(),

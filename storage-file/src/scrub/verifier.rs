@@ -1,7 +1,8 @@
 //! [`Verifier`]: reads all durable data of a log in passes, and records the damage.
 //!
-//! The writer does not wait for the verifier, so a file may be recycled or deleted while it is read. A fault therefore counts only if the
-//! file is still needed *after* the fault was seen. The needed bytes of a needed file never change.
+//! The writer does not wait for the verifier, so a file may be recycled or deleted while it is
+//! read. A fault therefore counts only if the file is still needed *after* the fault was seen. The
+//! needed bytes of a needed file never change.
 
 use std::fs;
 use std::io;
@@ -23,7 +24,8 @@ use crate::format::segment::{self, Segment, SegmentHeader};
 use crate::recovery::scan::{Scan, ScanError};
 use crate::snapshots::{self, FinishedFile};
 
-/// Maximum time before the first pass. A start has just read the data, but perhaps from the page cache.
+/// Maximum time before the first pass. A start has just read the data, but perhaps from the page
+/// cache.
 const FIRST_DELAY_MAX: Duration = Duration::from_secs(600);
 
 /// A failed read, with the file offset at which it failed.
@@ -36,7 +38,8 @@ pub(super) struct Verifier {
     interval: Duration,
 }
 
-/// The durable part of a segment. It is a copy, because a reference to the [`Segment`] would keep its file from being recycled.
+/// The durable part of a segment. It is a copy, because a reference to the [`Segment`] would keep
+/// its file from being recycled.
 struct DurableSegment {
     header: SegmentHeader,
     checksum: u32,
@@ -71,7 +74,8 @@ impl Verifier {
         }
     }
 
-    /// Verifies the files that exist now. Later segments wait for the next pass, so that a pass ends even if the log grows faster.
+    /// Verifies the files that exist now. Later segments wait for the next pass, so that a pass
+    /// ends even if the log grows faster.
     fn verify_all(&self) {
         let Target {
             directory, shared, ..
@@ -98,7 +102,8 @@ impl Verifier {
             .for_each(|log| self.verify_newest_snapshot(log));
     }
 
-    /// Records the result of verifying `subject`. A failure counts only if `is_needed` returns `true`.
+    /// Records the result of verifying `subject`. A failure counts only if `is_needed` returns
+    /// `true`.
     fn record(&self, subject: Subject, result: Result<(), Failed>, is_needed: impl Fn() -> bool) {
         let damage = &self.target.shared.damage;
         let Err((error, offset)) = result else {
@@ -192,7 +197,8 @@ impl Verifier {
             .target
             .snapshot_directory(log)
             .join(snapshots::file_name(index.0));
-        // An older snapshot is removed only after the newer snapshot has its name, so a listing after the failure shows that name.
+        // An older snapshot is removed only after the newer snapshot has its name, so a listing
+        // after the failure shows that name.
         let is_needed = || self.needed_snapshot(log) == Some(index);
         self.record(
             Subject::Snapshot(log, index),
@@ -201,8 +207,9 @@ impl Verifier {
         );
     }
 
-    /// Returns the index of the snapshot that a start would need: the newest file, unless the log records a newer snapshot. Returns `None`
-    /// if the log was removed or has no snapshot, or if the directory cannot be listed.
+    /// Returns the index of the snapshot that a start would need: the newest file, unless the log
+    /// records a newer snapshot. Returns `None` if the log was removed or has no snapshot, or if
+    /// the directory cannot be listed.
     fn needed_snapshot(&self, log: LogId) -> Option<Index> {
         let logged = self.target.shared.logs().get(log)?.summary.snapshot_index();
         let newest = match fs::read_dir(self.target.snapshot_directory(log)) {

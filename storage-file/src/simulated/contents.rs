@@ -17,7 +17,8 @@ pub(super) struct Contents {
     pub(super) written: u64,
 }
 
-/// Truncates `bytes` or pads it with zeros. In unoptimized builds `Vec::resize` works byte by byte, and would take half of a test's time.
+/// Truncates `bytes` or pads it with zeros. In unoptimized builds `Vec::resize` works byte by byte,
+/// and would take half of a test's time.
 fn resize(bytes: &mut Vec<u8>, len: usize) {
     bytes.truncate(len);
     bytes.extend_from_slice(&vec![0; len - bytes.len()]);
@@ -71,7 +72,8 @@ impl Contents {
             len = self.current.len();
         }
         resize(&mut self.durable, len);
-        // Keep all sectors, none, or each at random. Independent draws alone would make the 2 extremes too rare.
+        // Keep all sectors, none, or each at random. Independent draws alone would make the 2
+        // extremes too rare.
         let mode = prng.roll() % 4;
         for (sector, versions) in std::mem::take(&mut self.unsynced) {
             let start = sector * SECTOR_BYTES;

@@ -1,4 +1,5 @@
-//! [`Folder`], [`File`] and [`Lock`] handles of the simulated disk. The next crash or kill invalidates them.
+//! [`Folder`], [`File`] and [`Lock`] handles of the simulated disk. The next crash or kill
+//! invalidates them.
 
 use std::io;
 use std::path::{Path, PathBuf};

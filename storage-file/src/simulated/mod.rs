@@ -1,10 +1,13 @@
-//! An in-memory disk that tracks written and durable data separately. A crash loses a random part of the difference.
+//! An in-memory disk that tracks written and durable data separately. A crash loses a random part
+//! of the difference.
 //!
-//! * Unsynced writes survive a crash **per sector of 512 bytes, in any combination**, and in any version written since the last sync. The
-//!   file has either its old or its new length.
+//! * Unsynced writes survive a crash **per sector of 512 bytes, in any combination**, and in any
+//!   version written since the last sync. The file has either its old or its new length.
 //! * Each creation, rename and removal survives **or not**, unless the directory was synced since.
-//! * A failed sync leaves the data readable but marked clean, as on real systems: a crash loses the data, and no later sync writes it.
-//! * Any operation can fail or be interrupted by a power failure. Syncs can be skipped, and bytes can be flipped.
+//! * A failed sync leaves the data readable but marked clean, as on real systems: a crash loses the
+//!   data, and no later sync writes it.
+//! * Any operation can fail or be interrupted by a power failure. Syncs can be skipped, and bytes
+//!   can be flipped.
 //!
 //! All randomness derives from one seed. After a crash, old handles fail and locks are released.
 
@@ -63,7 +66,8 @@ pub struct Counts {
 pub struct Faults {
     /// Number of an operation that fails once, and its error.
     pub fail_at: Option<(u64, io::ErrorKind)>,
-    /// Number of the operation during which the power fails. All later operations fail too, until [`crash`](SimulatedDisk::crash).
+    /// Number of the operation during which the power fails. All later operations fail too, until
+    /// [`crash`](SimulatedDisk::crash).
     pub power_off_at: Option<u64>,
     /// If true, file syncs report success and do nothing.
     pub skip_syncs: bool,
@@ -96,8 +100,8 @@ impl SimulatedDisk {
         })
     }
 
-    /// Sets the file system properties. If `volume` renumbers files, as FAT does, a crash after an unsynced rename over an existing file
-    /// may lose both files.
+    /// Sets the file system properties. If `volume` renumbers files, as FAT does, a crash after an
+    /// unsynced rename over an existing file may lose both files.
     pub fn set_volume(&self, volume: Volume) {
         self.state().volume = volume;
     }
@@ -112,7 +116,8 @@ impl SimulatedDisk {
         self.state().faults = faults;
     }
 
-    /// Simulates a power failure and a reboot: unsynced changes survive at random. Cancels all faults.
+    /// Simulates a power failure and a reboot: unsynced changes survive at random. Cancels all
+    /// faults.
     pub fn crash(&self) {
         let mut state = self.state();
         let state = &mut *state;
@@ -125,7 +130,8 @@ impl SimulatedDisk {
         state.restart();
     }
 
-    /// Simulates a killed process: nothing is lost, nothing becomes durable, and all handles become invalid. Cancels all faults.
+    /// Simulates a killed process: nothing is lost, nothing becomes durable, and all handles become
+    /// invalid. Cancels all faults.
     pub fn kill(&self) {
         self.state().restart();
     }
@@ -147,7 +153,8 @@ impl SimulatedDisk {
         }
     }
 
-    /// Returns a file-level copy of the disk, as restored from a backup: the files get new inode numbers.
+    /// Returns a file-level copy of the disk, as restored from a backup: the files get new inode
+    /// numbers.
     #[must_use]
     pub fn copied(&self, seed: u64) -> Self {
         let copy = self.fork(seed);
@@ -190,7 +197,8 @@ impl SimulatedDisk {
             .map_or(0, |id| state.files[id].written)
     }
 
-    /// Changes a file's content durably with `how`, bypassing all handles. Does nothing if the file is missing.
+    /// Changes a file's content durably with `how`, bypassing all handles. Does nothing if the file
+    /// is missing.
     pub fn damage(&self, file: impl AsRef<Path>, how: impl FnOnce(&mut Vec<u8>)) {
         let mut state = self.state();
         if let Some(id) = state.find(file.as_ref()) {
@@ -205,8 +213,9 @@ impl SimulatedDisk {
         lock(&self.state)
     }
 
-    /// Counts an operation of a handle opened after `restarts` restarts, and applies `effect` unless a fault is planned. An operation
-    /// that a power failure interrupts has begun, so its `effect` may still reach the disk.
+    /// Counts an operation of a handle opened after `restarts` restarts, and applies `effect`
+    /// unless a fault is planned. An operation that a power failure interrupts has begun, so its
+    /// `effect` may still reach the disk.
     fn operate<T>(
         &self,
         restarts: u64,

@@ -38,7 +38,8 @@ impl Names {
         self.sync();
     }
 
-    /// Keeps or drops each unsynced change at random. If `loses_replaced` is set, a rename over an existing file may lose both files.
+    /// Keeps or drops each unsynced change at random. If `loses_replaced` is set, a rename over an
+    /// existing file may lose both files.
     pub(super) fn crash(&mut self, prng: &mut Prng, loses_replaced: bool) {
         for change in std::mem::take(&mut self.unsynced) {
             if !prng.roll().is_multiple_of(2) {
@@ -55,7 +56,8 @@ impl Names {
 }
 
 impl NameChange {
-    /// Applies the change to `names`. Returns the target name if a rename replaced an existing file.
+    /// Applies the change to `names`. Returns the target name if a rename replaced an existing
+    /// file.
     fn apply(&self, names: &mut BTreeMap<String, usize>) -> Option<&str> {
         match self {
             Self::Created(name, file) => {

@@ -1,7 +1,8 @@
 //! [`BlockGuard`]: frees the disk blocks of a large snapshot incrementally.
 //!
-//! A file system that frees a file of several GB at once stalls the log's syncs, especially if it issues discards. Only the latency of
-//! real disks is affected, so this module bypasses the `Folder` abstraction: a simulated disk has no real file at the given path.
+//! A file system that frees a file of several GB at once stalls the log's syncs, especially if it
+//! issues discards. Only the latency of real disks is affected, so this module bypasses the
+//! `Folder` abstraction: a simulated disk has no real file at the given path.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind::NotADirectory, ErrorKind::NotFound};
@@ -13,20 +14,22 @@ use crate::disk::freeing_stalls_syncs;
 /// Number of bytes freed between 2 syncs.
 const STEP_BYTES: u64 = 16 << 20;
 
-/// A shared lock on a snapshot file. Dropping the last guard truncates the file in steps, if the file has no links left. Readers of the
-/// snapshot and an operator's hard links are therefore unaffected.
+/// A shared lock on a snapshot file. Dropping the last guard truncates the file in steps, if the
+/// file has no links left. Readers of the snapshot and an operator's hard links are therefore
+/// unaffected.
 pub(super) struct BlockGuard(File);
 
 impl BlockGuard {
-    /// Locks the file `path`. Returns `None` if the file is missing, is at most one step long, or is on a file system that gains nothing
-    /// from steps.
+    /// Locks the file `path`. Returns `None` if the file is missing, is at most one step long, or
+    /// is on a file system that gains nothing from steps.
     pub(super) fn acquire(path: &Path) -> io::Result<Option<Self>> {
         match fs::metadata(path) {
             Ok(found) if found.len() > STEP_BYTES && freeing_stalls_syncs(path)? => {}
             Err(error) if !matches!(error.kind(), NotFound | NotADirectory) => return Err(error),
             _ => return Ok(None),
         }
-        // The file may be read-only, for example in a copy. The guard then only keeps other guards from truncating the file.
+        // The file may be read-only, for example in a copy. The guard then only keeps other guards
+        // from truncating the file.
         let file = File::options()
             .read(true)
             .write(true)
@@ -70,7 +73,8 @@ mod tests {
     use super::*;
     use crate::FileLog;
 
-    /// Writes a snapshot larger than one step. Returns its open file, whose length the test can query after the file is unlinked.
+    /// Writes a snapshot larger than one step. Returns its open file, whose length the test can
+    /// query after the file is unlinked.
     fn write(snapshots: &dyn SnapshotStorage, directory: &Path, index: u64) -> File {
         let membership = Membership::of_voters([NodeId(1)]).unwrap();
         let mark = SnapshotMark {

@@ -10,7 +10,8 @@ use crate::format::operation::LogId;
 /// Name of the snapshot directory within the data directory.
 pub(crate) const DIRECTORY: &str = "snapshots";
 
-/// Returns the name of the snapshot directory of the log `id`, for a group other than 0. `store` is the store ID of the data directory.
+/// Returns the name of the snapshot directory of the log `id`, for a group other than 0. `store` is
+/// the store ID of the data directory.
 pub(crate) fn directory_name(id: LogId, store: StoreId) -> String {
     format!("{}-{}", id.group, id.store(store))
 }
@@ -22,7 +23,8 @@ pub(crate) struct SnapshotDirectory {
     pub(crate) root: Arc<dyn Folder>,
     /// Name of the group's subdirectory, or `None` for group 0.
     group_name: Option<String>,
-    /// The subdirectory, cached once its name is durable. Opening it takes 2 syncs, as many as writing a small snapshot.
+    /// The subdirectory, cached once its name is durable. Opening it takes 2 syncs, as many as
+    /// writing a small snapshot.
     opened: Arc<OnceLock<Arc<dyn Folder>>>,
 }
 

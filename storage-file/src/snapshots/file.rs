@@ -1,6 +1,7 @@
 //! Encoding of a snapshot file: a header with the snapshot mark, checksummed blocks, and a footer.
 //!
-//! Blocks have a fixed size regardless of the chunks written, so that the block of an offset is found by division.
+//! Blocks have a fixed size regardless of the chunks written, so that the block of an offset is
+//! found by division.
 
 use std::io;
 use std::path::PathBuf;
@@ -27,7 +28,8 @@ const BLOCK_BYTES: usize = 256 << 10;
 /// Size in bytes of the length and checksum that precede each block.
 const BLOCK_HEADER_BYTES: usize = 8;
 const FOOTER_BYTES: usize = 24;
-/// Number of bytes between syncs, so that the final sync is short and does not delay the log's syncs.
+/// Number of bytes between syncs, so that the final sync is short and does not delay the log's
+/// syncs.
 const SYNC_BYTES: u64 = 8 << 20;
 
 fn checksum(salt: u64, number: u64, bytes: &[u8]) -> u32 {
@@ -85,8 +87,9 @@ impl UnfinishedFile {
         })
     }
 
-    /// Reopens the partial file `name`, and truncates it before its first incomplete or damaged block. `len` is the length of the
-    /// complete snapshot. Returns `None` if the file is missing or belongs to another snapshot.
+    /// Reopens the partial file `name`, and truncates it before its first incomplete or damaged
+    /// block. `len` is the length of the complete snapshot. Returns `None` if the file is missing
+    /// or belongs to another snapshot.
     pub(crate) fn resume(
         directory: &dyn Folder,
         name: &str,
@@ -184,8 +187,8 @@ impl UnfinishedFile {
         self.sync()
     }
 
-    /// Syncs the file. If the sync reports a full disk, this snapshot fails, and a recycled file is deleted to make space for the next
-    /// snapshot.
+    /// Syncs the file. If the sync reports a full disk, this snapshot fails, and a recycled file is
+    /// deleted to make space for the next snapshot.
     fn sync(&self) -> io::Result<()> {
         let synced = self.file.sync();
         if synced.as_ref().is_err_and(is_full) {
@@ -195,7 +198,8 @@ impl UnfinishedFile {
     }
 }
 
-/// A complete snapshot file with a verified header and footer. Blocks are verified when they are read.
+/// A complete snapshot file with a verified header and footer. Blocks are verified when they are
+/// read.
 pub(crate) struct FinishedFile {
     file: Arc<dyn File>,
     path: PathBuf,
@@ -286,7 +290,8 @@ impl FinishedFile {
     }
 }
 
-/// Reads the block `number`, which begins at the offset `at` and holds `len` bytes. Returns `None` if the block is damaged.
+/// Reads the block `number`, which begins at the offset `at` and holds `len` bytes. Returns `None`
+/// if the block is damaged.
 fn read_block(
     file: &dyn File,
     at: u64,
@@ -315,8 +320,8 @@ fn damaged(file: PathBuf, offset: u64, fault: &str) -> StorageError {
     }
 }
 
-/// Returns the mark, the salt and the offset of the first block, or `Err` with an unsupported version. Returns `None` if the header is
-/// damaged.
+/// Returns the mark, the salt and the offset of the first block, or `Err` with an unsupported
+/// version. Returns `None` if the header is damaged.
 fn decode_header(bytes: &[u8]) -> Option<Result<(SnapshotMark, u64, u64), u32>> {
     let mut from = bytes.strip_prefix(&MAGIC)?;
     let version = from.try_get_u32_le().ok()?;

@@ -6,12 +6,13 @@
 //! 0000000000000bb8.<store ID>.<length>.part     being received, with the sender's store ID
 //! ```
 //!
-//! A snapshot is written under a temporary name, synced and renamed, so it appears atomically. All file I/O runs on the background
-//! thread, so a chunk never blocks a single-threaded runtime. A partly received snapshot survives a crash. The transfer resumes after the
-//! last complete block, and each block is verified.
+//! A snapshot is written under a temporary name, synced and renamed, so it appears atomically. All
+//! file I/O runs on the background thread, so a chunk never blocks a single-threaded runtime. A
+//! partly received snapshot survives a crash. The transfer resumes after the last complete block,
+//! and each block is verified.
 //!
-//! On a full disk, recycled segment files are deleted to make space for a snapshot, because the log can only be compacted after a
-//! snapshot.
+//! On a full disk, recycled segment files are deleted to make space for a snapshot, because the log
+//! can only be compacted after a snapshot.
 
 mod block_guard;
 mod directory;
@@ -63,7 +64,8 @@ pub struct FileSnapshots {
 }
 
 impl FileSnapshots {
-    /// Runs `make` on the I/O thread to create or resume a file, and returns a writer for that file.
+    /// Runs `make` on the I/O thread to create or resume a file, and returns a writer for that
+    /// file.
     async fn write(
         &self,
         make: impl FnOnce(Arc<dyn Folder>) -> Result<UnfinishedSnapshot, StorageError> + Send + 'static,
@@ -124,8 +126,8 @@ fn remove_partial(directory: &dyn Folder, is_kept: impl Fn(&str) -> bool) -> io:
         .try_for_each(|name| directory.remove(&name))
 }
 
-/// Removes all finished snapshots but the newest, and partly received snapshots that are not newer. Open readers and writers are not
-/// affected.
+/// Removes all finished snapshots but the newest, and partly received snapshots that are not newer.
+/// Open readers and writers are not affected.
 fn remove_obsolete(directory: &dyn Folder) -> io::Result<()> {
     let mut indices = finished_indices(directory)?;
     let Some(newest) = indices.pop().map(file_name) else {
@@ -139,12 +141,14 @@ fn remove_obsolete(directory: &dyn Folder) -> io::Result<()> {
     remove_partial(directory, |name| *name > *newest)
 }
 
-/// Removes the temporary files that a crash left in the snapshot directory of group 0, and makes the finished snapshots durable.
+/// Removes the temporary files that a crash left in the snapshot directory of group 0, and makes
+/// the finished snapshots durable.
 pub(crate) fn remove_leftovers(parent: &dyn Folder) -> Result<(), StorageError> {
     remove_leftovers_in(&*open_group_0_directory(parent)?)
 }
 
-/// Removes temporary and obsolete files from the snapshot directory `directory`, and makes the finished snapshots durable.
+/// Removes temporary and obsolete files from the snapshot directory `directory`, and makes the
+/// finished snapshots durable.
 pub(crate) fn remove_leftovers_in(directory: &dyn Folder) -> Result<(), StorageError> {
     let remove = || {
         for name in directory
@@ -201,7 +205,8 @@ pub(crate) fn store_of(parent: &dyn Folder) -> Result<Option<StoreId>, StorageEr
     identity::store_of(&*open_group_0_directory(parent)?)
 }
 
-/// Reads and verifies the newest snapshot. Returns its last log index, or 0 if there is no snapshot.
+/// Reads and verifies the newest snapshot. Returns its last log index, or 0 if there is no
+/// snapshot.
 #[cfg(feature = "tool")]
 pub(crate) fn verify(directory: &SnapshotDirectory) -> Result<Index, StorageError> {
     let Some(file) = newest_file(&*directory.open()?)? else {
@@ -284,7 +289,8 @@ impl SnapshotStorage for FileSnapshots {
     }
 }
 
-/// A snapshot that is being written. Dropping it removes the file, unless the transfer can be resumed.
+/// A snapshot that is being written. Dropping it removes the file, unless the transfer can be
+/// resumed.
 struct UnfinishedSnapshot {
     directory: Arc<dyn Folder>,
     recycled: Arc<Recycled>,
@@ -337,8 +343,9 @@ impl UnfinishedSnapshot {
         let name = file_name(self.mark.index.0);
         let finish = || {
             file.finish()?;
-            // Keep an existing snapshot with the same mark. The 2 snapshots may differ in their bytes, and a peer that is receiving the
-            // existing snapshot must not get bytes of the new snapshot.
+            // Keep an existing snapshot with the same mark. The 2 snapshots may differ in their
+            // bytes, and a peer that is receiving the existing snapshot must not get bytes of the
+            // new snapshot.
             if !FinishedFile::open(&*self.directory, &name)
                 .is_ok_and(|first| *first.mark() == self.mark)
             {
@@ -379,7 +386,8 @@ impl Drop for UnfinishedSnapshot {
     }
 }
 
-/// A value that is dropped on the I/O thread. Closing an unlinked file of many GB is slow, and would block the runtime.
+/// A value that is dropped on the I/O thread. Closing an unlinked file of many GB is slow, and
+/// would block the runtime.
 struct DropOnIoThread<T: Send + Sync + 'static> {
     /// `None` only during `drop`.
     value: Option<Arc<T>>,
@@ -473,7 +481,8 @@ struct Owner {
 }
 
 impl Owner {
-    /// Records the damage that `error` proves at `offset` of the snapshot at `index`, unless a newer snapshot has replaced that snapshot.
+    /// Records the damage that `error` proves at `offset` of the snapshot at `index`, unless a
+    /// newer snapshot has replaced that snapshot.
     fn report(&self, index: Index, error: &StorageError, offset: u64) {
         let Some(fault) = Fault::of(error, offset) else {
             return;
@@ -501,7 +510,8 @@ struct GuardedFile {
 }
 
 impl GuardedFile {
-    /// Opens the newest snapshot. Records damage if its header or footer is invalid, or if the log records a newer snapshot.
+    /// Opens the newest snapshot. Records damage if its header or footer is invalid, or if the log
+    /// records a newer snapshot.
     fn open_newest(owner: Owner) -> Result<Option<Self>, StorageError> {
         let directory = &*owner.directory;
         let logged = logged_index(&owner.shared, owner.log);

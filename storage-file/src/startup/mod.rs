@@ -1,4 +1,5 @@
-//! Attaches a log: recovers and validates the whole directory first, and only then changes files and starts the writer.
+//! Attaches a log: recovers and validates the whole directory first, and only then changes files
+//! and starts the writer.
 
 pub(crate) mod set_aside;
 pub(crate) mod validation;
@@ -14,8 +15,8 @@ use crate::snapshots;
 use crate::write::spare;
 use crate::write::writer::{RecoveredSegments, Resources, Writer};
 
-/// Recovers or creates the log and prepares it for writing. The returned [`Recovered`] describes group 0. A directory with several groups
-/// is rejected unless `allows_groups` is set.
+/// Recovers or creates the log and prepares it for writing. The returned [`Recovered`] describes
+/// group 0. A directory with several groups is rejected unless `allows_groups` is set.
 pub(crate) fn attach(
     resources: Resources,
     config: FileLogConfig,
@@ -42,7 +43,8 @@ pub(crate) fn attach(
         .into_error());
     }
     resync_tail(&*directory, &last)?;
-    // Keep the first spare (a preallocated, unused segment file) if it has the configured size. Remove all other spares.
+    // Keep the first spare (a preallocated, unused segment file) if it has the configured size.
+    // Remove all other spares.
     let spare_file = spares
         .first()
         .map(|seq| spare::adopt(&*directory, *seq, resources.segment_bytes));
@@ -71,8 +73,8 @@ pub(crate) fn attach(
 
 /// Rewrites and syncs the unconfirmed end of the last segment before the node acts on it.
 ///
-/// A killed process leaves bytes that are readable but not durable. A sync alone is not enough: after a failed sync the kernel may
-/// consider the pages clean.
+/// A killed process leaves bytes that are readable but not durable. A sync alone is not enough:
+/// after a failed sync the kernel may consider the pages clean.
 fn resync_tail(directory: &dyn Folder, last: &LastSegment) -> Result<(), StorageError> {
     let LastSegment {
         segment,

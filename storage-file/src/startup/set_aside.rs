@@ -1,4 +1,5 @@
-//! Sets damaged log files aside by renaming them, for the recovery modes `Quarantine` and `UnsafeTruncate`. No data is deleted.
+//! Sets damaged log files aside by renaming them, for the recovery modes `Quarantine` and
+//! `UnsafeTruncate`. No data is deleted.
 
 use std::io;
 use std::path::Path;
@@ -18,7 +19,8 @@ pub(crate) fn whole_log(directory: &dyn Folder, store: StoreId) -> Result<(), St
         let names = directory.list()?;
         let segments = names.iter().filter(|name| segment::seq_of(name).is_some());
         let with_name = |wanted: &'static str| names.iter().filter(move |name| *name == wanted);
-        // `IDENTITY` is renamed last, so that after a crash in between the remaining files are rejected for the same reason.
+        // `IDENTITY` is renamed last, so that after a crash in between the remaining files are
+        // rejected for the same reason.
         segments
             .chain(with_name(copy_guard::FILE))
             .chain(with_name(identity::FILE))
@@ -31,7 +33,8 @@ pub(crate) fn whole_log(directory: &dyn Folder, store: StoreId) -> Result<(), St
     ))
 }
 
-/// Sets the log aside without creating a new log. The next start finds no owner, and creates a log that replaces the files set aside.
+/// Sets the log aside without creating a new log. The next start finds no owner, and creates a log
+/// that replaces the files set aside.
 #[cfg(feature = "tool")]
 pub(crate) fn for_next_start(directory: &dyn Folder, store: StoreId) -> Result<(), StorageError> {
     whole_log(directory, store)?;
@@ -49,8 +52,9 @@ pub(crate) fn for_next_start(directory: &dyn Folder, store: StoreId) -> Result<(
     ))
 }
 
-/// Truncates the log at `offset` of the segment `file`. Later segments and a copy of the segment are set aside, and the rest of the
-/// segment is zeroed. Returns `false`, and changes nothing, if the log would be empty.
+/// Truncates the log at `offset` of the segment `file`. Later segments and a copy of the segment
+/// are set aside, and the rest of the segment is zeroed. Returns `false`, and changes nothing, if
+/// the log would be empty.
 pub(crate) fn truncate_log(
     directory: &dyn Folder,
     file: &Path,
@@ -79,7 +83,8 @@ pub(crate) fn truncate_log(
         let size = segment.size()?;
         let mut bytes = vec![0; size as usize];
         segment.read_at(&mut bytes, 0)?;
-        // Keep the copy made by an interrupted attempt: the copy is complete, but the segment may be zeroed already.
+        // Keep the copy made by an interrupted attempt: the copy is complete, but the segment may
+        // be zeroed already.
         let copy = format!("{offset}.{}", name_aside(name, store));
         if !directory.list()?.contains(&copy) {
             segment::write_atomically(directory, &copy, &bytes)?;
@@ -87,7 +92,8 @@ pub(crate) fn truncate_log(
         let kept_bytes = bytes.len().min(offset as usize);
         bytes[kept_bytes..].fill(0);
         segment.write_at(&bytes[kept_bytes..], kept_bytes as u64)?;
-        // The file must be as long as any length recorded in the segment, or recovery reports a truncated file.
+        // The file must be as long as any length recorded in the segment, or recovery reports a
+        // truncated file.
         let stated_len = segment::stated_bytes(&bytes[..kept_bytes]).max(size);
         segment.set_size(stated_len)?;
         segment.sync()
@@ -119,7 +125,8 @@ pub(crate) fn is_aside(name: &str) -> bool {
         .is_some_and(|name| name.ends_with('.'))
 }
 
-/// Returns a name that is not in `names` for setting `name` aside. An interrupted attempt may have taken the usual name.
+/// Returns a name that is not in `names` for setting `name` aside. An interrupted attempt may have
+/// taken the usual name.
 fn free_name(names: &[String], name: &str, store: StoreId) -> String {
     let numbered = |number: usize| match number {
         0 => name_aside(name, store),

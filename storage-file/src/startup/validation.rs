@@ -1,4 +1,5 @@
-//! Validates a data directory at startup, creates a new log if there is none, and applies the [`RecoveryMode`] to a rejected log.
+//! Validates a data directory at startup, creates a new log if there is none, and applies the
+//! [`RecoveryMode`] to a rejected log.
 
 use consensus_api::{Identity, SnapshotMark, StorageError, StoreId};
 
@@ -23,8 +24,8 @@ pub(crate) struct Validated {
     pub(crate) recovery: RecoveredLog,
 }
 
-/// Recovers or creates the log in `directory`, and applies the recovery mode if the log is damaged. Without a matching mode, a rejected log
-/// is not changed.
+/// Recovers or creates the log in `directory`, and applies the recovery mode if the log is damaged.
+/// Without a matching mode, a rejected log is not changed.
 pub(crate) fn validate(
     directory: &dyn Folder,
     identity: &Identity,
@@ -99,7 +100,8 @@ fn truncate(
     }
 }
 
-/// Returns the directory's store ID from `IDENTITY`, `snapshots/IDENTITY` or a segment header, whichever is still readable.
+/// Returns the directory's store ID from `IDENTITY`, `snapshots/IDENTITY` or a segment header,
+/// whichever is still readable.
 pub(crate) fn store_of(directory: &dyn Folder) -> Result<Option<StoreId>, StorageError> {
     if let Some(store) = identity::store_of(directory)?.or(snapshots::store_of(directory)?) {
         return Ok(Some(store));
@@ -109,7 +111,8 @@ pub(crate) fn store_of(directory: &dyn Folder) -> Result<Option<StoreId>, Storag
     Ok(segments.next().map(|segment| segment.header.store))
 }
 
-/// Recovers the log, or creates a log if there is none. After an unsafe truncation, the snapshot `newest` may replace missing segments.
+/// Recovers the log, or creates a log if there is none. After an unsafe truncation, the snapshot
+/// `newest` may replace missing segments.
 fn recover_or_create(
     directory: &dyn Folder,
     identity: &Identity,
@@ -130,7 +133,8 @@ fn recover_or_create(
     };
     let recovery = recovery::recover(directory, store, threads, newest, &mut |_| ())?;
     if config.confirmed == RecoveryMode::Quarantine || config.confirmed.truncates(store) {
-        // Recovery skips the checksums of small entries that are stored together, so the damage may be visible only to a reader.
+        // Recovery skips the checksums of small entries that are stored together, so the damage may
+        // be visible only to a reader.
         recovery.logs.iter().try_for_each(|(_, log)| {
             reader::read_all_entries(directory, &log.extents, |_| Ok(()))
         })?;
@@ -163,7 +167,8 @@ fn create(
     Ok((store, is_substitute))
 }
 
-/// Returns whether `directory` holds a log. Fails if `IDENTITY` is missing but other parts of a log exist.
+/// Returns whether `directory` holds a log. Fails if `IDENTITY` is missing but other parts of a log
+/// exist.
 pub(crate) fn exists(directory: &dyn Folder) -> Result<bool, ReadError> {
     let names = directory
         .list()
@@ -177,7 +182,8 @@ pub(crate) fn exists(directory: &dyn Folder) -> Result<bool, ReadError> {
             format!("it is missing, though the snapshots of store {snapshot_store} are there");
         return Err(DamagedLog::lost(file, 0, fault).into());
     }
-    // `IDENTITY` is written last, so without it only an empty segment 1 from an interrupted creation may exist.
+    // `IDENTITY` is written last, so without it only an empty segment 1 from an interrupted
+    // creation may exist.
     let segments = recovery::list(directory)?;
     if segments.iter().any(|seq| *seq != 1) || (segments == [1] && holds_batches(directory)?) {
         let file = directory.path().join(identity::FILE);
@@ -194,7 +200,8 @@ fn holds_batches(directory: &dyn Folder) -> Result<bool, ReadError> {
     Ok(ReadBuffer::new(&segment, directory)?.file_bytes() > segment::HEADER_BYTES)
 }
 
-/// Removes temporary files and the spares (preallocated, unused segment files) with the given segment numbers.
+/// Removes temporary files and the spares (preallocated, unused segment files) with the given
+/// segment numbers.
 pub(super) fn remove_leftovers(directory: &dyn Folder, spares: &[u64]) -> Result<(), StorageError> {
     let remove = || {
         for name in directory
@@ -204,7 +211,8 @@ pub(super) fn remove_leftovers(directory: &dyn Folder, spares: &[u64]) -> Result
         {
             directory.remove(&name)?;
         }
-        // Newest first, and each removal is durable before the next, so that a crash leaves no gap in the numbers.
+        // Newest first, and each removal is durable before the next, so that a crash leaves no gap
+        // in the numbers.
         for seq in spares.iter().rev() {
             directory.remove(&segment::file_name(*seq))?;
             directory.sync()?;

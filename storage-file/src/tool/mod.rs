@@ -1,7 +1,9 @@
-//! The program `quorate-log`, also available as `quorate log`: examines and repairs the log of a stopped node.
+//! The program `quorate-log`, also available as `quorate log`: examines and repairs the log of a
+//! stopped node.
 //!
-//! A [`Command`] changes nothing and needs no write permission, so it also works on a disk that was remounted read-only. A [`Repair`]
-//! changes the directory. Each accepts a data directory whose log is in the subdirectory `log`.
+//! A [`Command`] changes nothing and needs no write permission, so it also works on a disk that was
+//! remounted read-only. A [`Repair`] changes the directory. Each accepts a data directory whose log
+//! is in the subdirectory `log`.
 
 mod repair;
 mod report;
@@ -53,7 +55,8 @@ impl Action {
 /// The subcommands that examine a log.
 #[derive(Subcommand, Clone, PartialEq, Eq, Debug)]
 pub enum Command {
-    /// Checks whether a node would start from the log in this directory, and shows what the node would report.
+    /// Checks whether a node would start from the log in this directory, and shows what the node
+    /// would report.
     Verify {
         /// Data directory of the log.
         folder: PathBuf,
@@ -92,9 +95,9 @@ pub enum Command {
 }
 
 impl Command {
-    /// Runs the command, prints the result, and returns the exit code: 0 if the log is intact, 1 if a node would reject it, 2 if it
-    /// cannot be examined. Shows a progress bar unless the output itself goes to the terminal. Error messages are prefixed with
-    /// `program`.
+    /// Runs the command, prints the result, and returns the exit code: 0 if the log is intact, 1 if
+    /// a node would reject it, 2 if it cannot be examined. Shows a progress bar unless the output
+    /// itself goes to the terminal. Error messages are prefixed with `program`.
     pub fn run(&self, program: &str) -> ExitCode {
         let json = matches!(
             self,
@@ -103,7 +106,8 @@ impl Command {
         self.run_with(|error| print_error(program, error, json))
     }
 
-    /// Runs the command like [`run`](Self::run), but passes an error to `report_error` instead of printing it.
+    /// Runs the command like [`run`](Self::run), but passes an error to `report_error` instead of
+    /// printing it.
     pub fn run_with(&self, report_error: impl FnOnce(&StartError)) -> ExitCode {
         let result = match self {
             Self::Verify { folder, copy, json } => verify(folder, *copy, *json),
@@ -186,7 +190,8 @@ fn bar(len: u64, style: &str) -> ProgressBar {
 const BYTES_TEMPLATE: &str = "{bar:40} {bytes} of {total_bytes}, {bytes_per_sec}, {eta} left";
 const ENTRIES_TEMPLATE: &str = "{bar:40} {pos} of {len} entries, {eta} left";
 
-/// Creates a progress bar for a command that prints lines. The bar is hidden if the lines go to the terminal.
+/// Creates a progress bar for a command that prints lines. The bar is hidden if the lines go to the
+/// terminal.
 fn bar_beside_lines(len: u64, style: &str) -> ProgressBar {
     if io::stdout().is_terminal() {
         ProgressBar::hidden()

@@ -25,8 +25,9 @@ use crate::{reader, recovery};
 #[derive(Subcommand, Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Repair {
-    /// Confirms that a copied or moved directory holds the node's newest state, and that the original will never be used again. Not for a
-    /// backup of the directory if the node has run since.
+    /// Confirms that a copied or moved directory holds the node's newest state, and that the
+    /// original will never be used again. Not for a backup of the directory if the node has run
+    /// since.
     AcceptMoved {
         /// Data directory of the log.
         #[arg(value_name = "DIR")]
@@ -35,7 +36,8 @@ pub enum Repair {
         #[arg(long)]
         json: bool,
     },
-    /// Sets a damaged log aside, so that the node rejoins its cluster at its next start. Leaves an intact log as it is.
+    /// Sets a damaged log aside, so that the node rejoins its cluster at its next start. Leaves an
+    /// intact log as it is.
     Quarantine {
         /// Data directory of the log.
         #[arg(value_name = "DIR")]
@@ -44,12 +46,14 @@ pub enum Repair {
         #[arg(long)]
         json: bool,
     },
-    /// UNSAFE: cuts a damaged log off before the damage, which loses acknowledged data. Only if no majority is left to readmit the node.
+    /// UNSAFE: cuts a damaged log off before the damage, which loses acknowledged data. Only if no
+    /// majority is left to readmit the node.
     Truncate {
         /// Data directory of the log.
         #[arg(value_name = "DIR")]
         directory: PathBuf,
-        /// Accept the loss of data, for the disk with this store ID only. Without this option, the damage is only shown.
+        /// Accept the loss of data, for the disk with this store ID only. Without this option, the
+        /// damage is only shown.
         #[arg(long, value_name = "STORE")]
         accept_loss_of: Option<String>,
         /// Print one JSON object instead of text.
@@ -95,7 +99,8 @@ impl Repair {
     }
 }
 
-/// Returns the directory of the log. Fails unless this process runs as the log's user, because the node could not open another user's files.
+/// Returns the directory of the log. Fails unless this process runs as the log's user, because the
+/// node could not open another user's files.
 fn locate(path: &Path) -> Result<PathBuf, StorageError> {
     fs::read_dir(path).map_err(StorageError::io("cannot open", path))?;
     let path = StoppedLog::locate(path).ok_or_else(|| no_log(path))?;
@@ -140,7 +145,8 @@ fn accept_moved(path: &Path) -> Result<Outcome, StorageError> {
     }
 }
 
-/// Reads the whole log, and returns the place at which data is lost, if any. Fails with any other reason for which a node refuses the log.
+/// Reads the whole log, and returns the place at which data is lost, if any. Fails with any other
+/// reason for which a node refuses the log.
 fn damage(directory: &dyn Folder) -> Result<Option<DamagedLog>, StorageError> {
     let read = || -> Result<(), ReadError> {
         if !validation::exists(directory)? {

@@ -1,4 +1,5 @@
-//! The write path: the queue of submitted batches, group commit, segment rotation, and the preallocation and recycling of segment files.
+//! The write path: the queue of submitted batches, group commit, segment rotation, and the
+//! preallocation and recycling of segment files.
 
 pub(crate) mod queue;
 pub(crate) mod recycled;

@@ -15,8 +15,8 @@ const GROUP_BYTES: usize = 4 << 20;
 /// Number of empty write groups kept for reuse: one group is written while another is filled.
 const FREE_GROUPS_MAX: usize = 2;
 
-/// Queue of [`WriteGroup`]s. Submitting threads fill the groups, and the writer drains them. Buffers are reused, so a batch needs no
-/// allocation.
+/// Queue of [`WriteGroup`]s. Submitting threads fill the groups, and the writer drains them.
+/// Buffers are reused, so a batch needs no allocation.
 #[derive(Default)]
 pub(crate) struct Queue {
     state: Mutex<State>,
@@ -79,8 +79,8 @@ impl Queue {
         }
     }
 
-    /// Makes the writer thread recompute its deadline, if it sleeps without a deadline or is about to. Needed after another thread has
-    /// written batches.
+    /// Makes the writer thread recompute its deadline, if it sleeps without a deadline or is about
+    /// to. Needed after another thread has written batches.
     pub(crate) fn wake_for_deadline(&self) {
         let mut state = lock(&self.state);
         if !std::mem::replace(&mut state.needs_deadline, true)
@@ -101,13 +101,15 @@ impl Queue {
         lock(&self.state).groups.is_empty()
     }
 
-    /// Replaces `group` by the oldest queued group if `group` is completely written. Returns whether `group` then has batches to write.
+    /// Replaces `group` by the oldest queued group if `group` is completely written. Returns
+    /// whether `group` then has batches to write.
     pub(crate) fn refill(&self, group: &mut WriteGroup) -> bool {
         if !group.is_done() {
             return true;
         }
         let mut state = lock(&self.state);
-        // Recycle the buffer even if nothing is queued, so that the next batch uses memory that is still in the CPU cache.
+        // Recycle the buffer even if nothing is queued, so that the next batch uses memory that is
+        // still in the CPU cache.
         if !group.batches().is_empty() {
             let mut done = std::mem::take(group);
             done.clear();
@@ -122,7 +124,8 @@ impl Queue {
         true
     }
 
-    /// Sleeps until there is work or `timeout` expires. Queued batches end the sleep only if `wants_batches` is set.
+    /// Sleeps until there is work or `timeout` expires. Queued batches end the sleep only if
+    /// `wants_batches` is set.
     pub(crate) fn wait(&self, timeout: Option<Duration>, wants_batches: bool) -> WakeReason {
         let until = timeout.map(|timeout| Instant::now() + timeout);
         let mut state = lock(&self.state);

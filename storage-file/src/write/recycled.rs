@@ -1,5 +1,6 @@
-//! Pool of compacted segment files that are reused as spares (preallocated segments). Their blocks are already allocated, so the log can
-//! continue on a full disk. The files are deleted when another write needs their space.
+//! Pool of compacted segment files that are reused as spares (preallocated segments). Their blocks
+//! are already allocated, so the log can continue on a full disk. The files are deleted when
+//! another write needs their space.
 
 use std::collections::VecDeque;
 use std::io;
@@ -31,8 +32,9 @@ impl Recycled {
         }
     }
 
-    /// Removes the segment `seq` durably. The file is recycled if it has the configured size, no reader uses it (`unused_file` is `Some`), and
-    /// the pool has fewer than `pool_files_max` files.
+    /// Removes the segment `seq` durably. The file is recycled if it has the configured size, no
+    /// reader uses it (`unused_file` is `Some`), and the pool has fewer than `pool_files_max`
+    /// files.
     pub(crate) fn dispose(
         &self,
         seq: u64,
@@ -50,14 +52,16 @@ impl Recycled {
             self.directory.remove(&name)
         };
         match &removed {
-            // An interrupted attempt has already renamed or removed the file. A renamed file is not in `names`, so remove it.
+            // An interrupted attempt has already renamed or removed the file. A renamed file is not
+            // in `names`, so remove it.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 drop(self.directory.remove(&recycled_name));
             }
             Err(_) => return removed,
             Ok(()) => {}
         }
-        // Until this sync, a power failure may restore the segment, so the file must not be overwritten earlier.
+        // Until this sync, a power failure may restore the segment, so the file must not be
+        // overwritten earlier.
         self.directory.sync()?;
         if is_recycled && removed.is_ok() {
             lock(&self.names).push_back(recycled_name);
@@ -65,7 +69,8 @@ impl Recycled {
         Ok(())
     }
 
-    /// Renames the newest recycled file to `to`. Returns `false` if the pool is empty. After an error the file stays in the pool.
+    /// Renames the newest recycled file to `to`. Returns `false` if the pool is empty. After an
+    /// error the file stays in the pool.
     pub(crate) fn take(&self, to: &str) -> io::Result<bool> {
         let Some(name) = lock(&self.names).pop_back() else {
             return Ok(false);
@@ -77,7 +82,8 @@ impl Recycled {
         renamed.map(|()| true)
     }
 
-    /// Deletes the oldest recycled file durably, to free its space. Returns `false` if the pool is empty.
+    /// Deletes the oldest recycled file durably, to free its space. Returns `false` if the pool is
+    /// empty.
     pub(crate) fn delete_recycled(&self) -> io::Result<bool> {
         let Some(name) = lock(&self.names).pop_front() else {
             return Ok(false);
@@ -91,7 +97,8 @@ impl Recycled {
 
     /// Runs `attempt`. While it fails on a full disk, deletes one recycled file and retries.
     ///
-    /// Must not wrap a sync: after a failed sync the state of the disk is unknown, and a successful retry proves nothing.
+    /// Must not wrap a sync: after a failed sync the state of the disk is unknown, and a successful
+    /// retry proves nothing.
     pub(crate) fn retry_when_full<T>(
         &self,
         mut attempt: impl FnMut() -> io::Result<T>,

@@ -1,8 +1,9 @@
 //! [`WriteGroup`]: the encoded batches of one group commit, which share one write and one sync.
 //!
-//! The submitting thread encodes each batch, because the entries are in its CPU cache. The writer thread, which is usually in a sync at
-//! that time, only adds the header with the batch's position. If the log has rotated to another segment in between, the writer also
-//! recomputes the operation checksums ([`WriteGroup::write_header`]).
+//! The submitting thread encodes each batch, because the entries are in its CPU cache. The writer
+//! thread, which is usually in a sync at that time, only adds the header with the batch's position.
+//! If the log has rotated to another segment in between, the writer also recomputes the operation
+//! checksums ([`WriteGroup::write_header`]).
 
 use consensus_api::{Batch, WriteSeq};
 
@@ -43,8 +44,8 @@ impl EncodedBatch {
 }
 
 impl WriteGroup {
-    /// Appends `batch`, preceded by `log_op`, with checksums for a segment with `seed`. The batch header stays zeroed until
-    /// `write_header`.
+    /// Appends `batch`, preceded by `log_op`, with checksums for a segment with `seed`. The batch
+    /// header stays zeroed until `write_header`.
     pub(crate) fn push(&mut self, seq: WriteSeq, log_op: Option<LogOp>, batch: &Batch, seed: Seed) {
         let start = self.bytes.len();
         let first_part = self.parts.len();
@@ -84,7 +85,8 @@ impl WriteGroup {
         });
     }
 
-    /// Writes the header of the batch `number` once its position is known. Returns the header's checksum.
+    /// Writes the header of the batch `number` once its position is known. Returns the header's
+    /// checksum.
     pub(crate) fn write_header(&mut self, number: usize, position: &BatchPosition) -> u32 {
         let batch = &mut self.batches[number];
         let bytes = &mut self.bytes[batch.start..batch.end];
@@ -96,7 +98,8 @@ impl WriteGroup {
         batch.body.write_header(bytes, position)
     }
 
-    /// Appends a batch without operations, padded with `zeros` zeros. Returns the header's checksum.
+    /// Appends a batch without operations, padded with `zeros` zeros. Returns the header's
+    /// checksum.
     pub(crate) fn push_padding_batch(&mut self, zeros: usize, position: &BatchPosition) -> u32 {
         batch::encode(&[], zeros, position, &mut self.bytes)
     }

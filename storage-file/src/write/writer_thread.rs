@@ -14,13 +14,13 @@ use crate::shared::Shared;
 use crate::write::queue::{Queue, WakeReason};
 use crate::write::writer::{EndMarker, Writer};
 
-/// Time without batches after which the log counts as idle and writes an end marker, which confirms all earlier batches as
-/// durable.
+/// Time without batches after which the log counts as idle and writes an end marker, which confirms
+/// all earlier batches as durable.
 const IDLE_AFTER: Duration = Duration::from_millis(20);
 /// Retry interval on a full disk.
 const FULL_DISK_RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// Interval at which groups are asked for a snapshot again on a full disk. A group may not have been running, or its snapshot may have
-/// failed.
+/// Interval at which groups are asked for a snapshot again on a full disk. A group may not have
+/// been running, or its snapshot may have failed.
 const REPLAN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Owner of the [`Writer`] and, except in inline mode, of the thread that runs it.
@@ -82,7 +82,8 @@ impl WriterThread {
         self.thread.is_none()
     }
 
-    /// Writes the queued batches on the calling thread, after the writer thread has finished its current work.
+    /// Writes the queued batches on the calling thread, after the writer thread has finished its
+    /// current work.
     pub(crate) fn write(&self) {
         self.cell.with_writer(|cell, writer| {
             let has_work = !writer.group().is_done() || !cell.queue.is_empty();
@@ -94,7 +95,8 @@ impl WriterThread {
         });
     }
 
-    /// Writes the queued batches on the calling thread, and wakes the writer thread only if it must schedule the end marker.
+    /// Writes the queued batches on the calling thread, and wakes the writer thread only if it must
+    /// schedule the end marker.
     pub(crate) fn write_on_caller(&self) {
         self.write();
         self.cell.queue.wake_for_deadline();
@@ -122,8 +124,8 @@ impl Drop for WriterThread {
 }
 
 impl WriterCell {
-    /// Runs `work` with the writer locked. Returns `None` if `work` fails or the log has failed earlier. Nothing is written after a
-    /// failure.
+    /// Runs `work` with the writer locked. Returns `None` if `work` fails or the log has failed
+    /// earlier. Nothing is written after a failure.
     fn with_writer<T>(
         &self,
         work: impl FnOnce(&Self, &mut Writer) -> Result<T, StorageError>,
@@ -139,7 +141,8 @@ impl WriterCell {
 
     /// Writes the queued batches until the disk is full, and reports them as durable.
     fn write(&self, writer: &mut Writer) -> Result<(), StorageError> {
-        // Alternate between submitted batches and entries that are copied forward, so that neither starves.
+        // Alternate between submitted batches and entries that are copied forward, so that neither
+        // starves.
         let mut has_copied = false;
         loop {
             writer.evict_damaged()?;
@@ -159,8 +162,8 @@ impl WriterCell {
         Ok(())
     }
 
-    /// Main loop of the writer thread: writes and syncs all queued batches, and reports them as durable. The next batches queue up during
-    /// the sync, so group commit needs no timer.
+    /// Main loop of the writer thread: writes and syncs all queued batches, and reports them as
+    /// durable. The next batches queue up during the sync, so group commit needs no timer.
     fn run_loop(&self) -> Option<()> {
         let mut planned_at = Instant::now();
         loop {
@@ -198,7 +201,8 @@ fn idle_timeout(writer: &mut Writer) -> Option<Duration> {
         .map(|unmarked| IDLE_AFTER.saturating_sub(unmarked));
     unmarked
         .or_else(|| waits_for_space.then_some(FULL_DISK_RETRY_INTERVAL))
-        // A write on a caller's thread does not interrupt a wait with a timeout, and needs its end marker in time.
+        // A write on a caller's thread does not interrupt a wait with a timeout, and needs its end
+        // marker in time.
         .or_else(|| {
             writer
                 .startup_remaining()
@@ -222,8 +226,8 @@ fn do_idle_work(writer: &mut Writer) -> Result<(), StorageError> {
     Ok(())
 }
 
-/// Guard that fails the log when the writer thread exits for any reason, so that no caller waits forever. After a regular exit no callers
-/// are left.
+/// Guard that fails the log when the writer thread exits for any reason, so that no caller waits
+/// forever. After a regular exit no callers are left.
 struct FailOnDrop(Arc<Shared>);
 
 impl Drop for FailOnDrop {

@@ -76,8 +76,8 @@ impl Gates {
     }
 }
 
-/// Opens a threaded log, and waits until the next segment is preallocated and the previous segment is sealed (its end is
-/// marked), so that only the writer thread syncs.
+/// Opens a threaded log, and waits until the next segment is preallocated and the previous segment
+/// is sealed (its end is marked), so that only the writer thread syncs.
 fn open_gated(disk: &SimulatedDisk, gate: &Gate) -> FileLog {
     let gates = Gates {
         syncs: gate.clone(),
@@ -137,7 +137,8 @@ fn batches_queued_during_sync_share_next_sync() {
             notifications += 1;
         }
         let after = disk.counts();
-        // One sync for the first batch, and one for all others. An idle log may also write an end marker, without a sync.
+        // One sync for the first batch, and one for all others. An idle log may also write an end
+        // marker, without a sync.
         assert_eq!(after.syncs - before.syncs, 2, "{writers} writers");
         assert!(
             (1..=2).contains(&(after.writes - before.writes)),

@@ -1,4 +1,5 @@
-//! Tests a power failure at every single disk operation. Each failure loses a random part of the unsynced data.
+//! Tests a power failure at every single disk operation. Each failure loses a random part of the
+//! unsynced data.
 
 use std::task::Poll;
 
@@ -17,8 +18,8 @@ pub(crate) struct Observed {
     pub(crate) recycled: bool,
 }
 
-/// Runs one incarnation: opens the log and writes the remaining batches until all are durable or the disk fails. Panics if the log is
-/// rejected as damaged.
+/// Runs one incarnation: opens the log and writes the remaining batches until all are durable or
+/// the disk fails. Panics if the log is rejected as damaged.
 pub(crate) fn run_incarnation(
     disk: &SimulatedDisk,
     batches: &[Batch],
@@ -81,7 +82,8 @@ fn power_loss_at_any_operation_keeps_acknowledged_prefix() {
             power_fails_in(&disk, power_off_at);
             run_incarnation(&disk, &batches, &mut observed, &mut prng);
             let finished = disk.counts().operations < power_off_at;
-            // Crash again during recovery. The next recovery must find everything that an earlier recovery accepted.
+            // Crash again during recovery. The next recovery must find everything that an earlier
+            // recovery accepted.
             disk.crash();
             power_fails_in(&disk, 1 + prng.below(30));
             run_incarnation(&disk, &batches, &mut observed, &mut prng);
@@ -99,8 +101,8 @@ fn power_loss_at_any_operation_keeps_acknowledged_prefix() {
     }
 }
 
-/// A killed process leaves bytes and names that are readable but not durable. State that a start recovers from them must survive a later
-/// power failure.
+/// A killed process leaves bytes and names that are readable but not durable. State that a start
+/// recovers from them must survive a later power failure.
 #[test]
 #[ignore = "takes long"]
 fn state_recovered_after_kill_survives_power_loss() {

@@ -1,5 +1,5 @@
-//! Tests damage to acknowledged data. Either the log is rejected with the file's name and left unchanged, or all data is intact. Data is
-//! never lost silently.
+//! Tests damage to acknowledged data. Either the log is rejected with the file's name and left
+//! unchanged, or all data is intact. Data is never lost silently.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -71,7 +71,8 @@ fn open_copy(copy: &SimulatedDisk, batches: &[Batch]) -> Outcome {
     }
 }
 
-/// Returns the offsets to damage: every byte, but only a sample within runs of equal bytes, which are padding.
+/// Returns the offsets to damage: every byte, but only a sample within runs of equal bytes, which
+/// are padding.
 fn offsets(bytes: &[u8]) -> impl Iterator<Item = usize> + '_ {
     (0..bytes.len()).filter(|at| *at == 0 || bytes[*at] != bytes[at - 1] || at % 61 == 0)
 }
@@ -124,7 +125,8 @@ fn missing_or_swapped_file_is_rejected() {
     let (disk, batches) = written_log();
     let files = files(&disk);
     let segments = segments(&disk);
-    // The last file is a spare: a preallocated segment without data. `PLACE` only detects copies. Neither file is required.
+    // The last file is a spare: a preallocated segment without data. `PLACE` only detects copies.
+    // Neither file is required.
     let spare = segments.last();
     let is_required = |path: &&PathBuf| {
         Some(*path) != spare
@@ -214,7 +216,8 @@ fn last_write_damaged_is_rejected_only_after_end_marker() {
         write_entries(&mut log, 1..=1, 40);
         let path = segment(2);
         if marked {
-            // Watch the segment's content. Counting writes would not work, because the next segment is preallocated at the same time.
+            // Watch the segment's content. Counting writes would not work, because the next segment
+            // is preallocated at the same time.
             let last_written_byte = |bytes: Vec<u8>| bytes.iter().rposition(|byte| *byte != 0);
             let end = last_written_byte(disk.bytes(&path).unwrap());
             for _ in 0..1000 {

@@ -78,8 +78,9 @@ fn large_backlog_is_written_in_bounded_writes() {
     let after = disk.counts();
     let writes = after.writes - before.writes;
     let syncs = after.syncs - before.syncs;
-    // Expect 4 log writes: 2 batches each, and the last batch alone. Meanwhile the next segment is zero-filled in chunks of at most 1
-    // MiB, so that it is ready when the current segment is 3/4 full.
+    // Expect 4 log writes: 2 batches each, and the last batch alone. Meanwhile the next segment is
+    // zero-filled in chunks of at most 1 MiB, so that it is ready when the current segment is 3/4
+    // full.
     let filled = 7 * 3 * 4 / 3;
     assert!((4 + filled..=4 + filled + 4).contains(&writes), "{writes}");
     assert_eq!(syncs, writes);
@@ -186,8 +187,8 @@ fn failed_write_or_sync_is_reported_once_and_poisons_log() {
                 // The fault hit the removal of a segment, which is retried later.
                 drop(log);
             }
-            // Whether the power fails now or later, acknowledged and recovered entries must survive, although the failed sync left pages
-            // that the kernel considers clean.
+            // Whether the power fails now or later, acknowledged and recovered entries must
+            // survive, although the failed sync left pages that the kernel considers clean.
             if crashes {
                 disk.crash();
             } else {

@@ -1,4 +1,5 @@
-//! Tests on file systems that cannot replace a file safely, such as FAT. A start continues in the last segment unless its tail is torn.
+//! Tests on file systems that cannot replace a file safely, such as FAT. A start continues in the
+//! last segment unless its tail is torn.
 
 use consensus_api::{Batch, StorageError};
 use quorate_storage_file::FileLogConfig;
@@ -85,7 +86,8 @@ fn power_loss_on_fat_keeps_acknowledged_batches() {
     assert!(resumed > 500, "{resumed}");
 }
 
-/// Returns a log that was closed twice, resumed in the same segment and then killed, and the batches written to it.
+/// Returns a log that was closed twice, resumed in the same segment and then killed, and the
+/// batches written to it.
 fn resumed_log() -> (SimulatedDisk, Vec<Batch>) {
     let disk = fat(2);
     let mut batches = Vec::new();

@@ -1,4 +1,5 @@
-//! Tests a full disk: submitted batches wait in order until there is space, and votes and compactions still get through.
+//! Tests a full disk: submitted batches wait in order until there is space, and votes and
+//! compactions still get through.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -26,7 +27,8 @@ fn submit(log: &mut FileLog, seq: u64, batch: Batch) -> bool {
         .is_ready()
 }
 
-/// Submits entries from the index `from` until an entry has to wait. Returns the last durable index.
+/// Submits entries from the index `from` until an entry has to wait. Returns the last durable
+/// index.
 fn fill(log: &mut FileLog, from: u64) -> u64 {
     for index in from.. {
         if !submit(log, index, one_entry_batch(index)) {
@@ -63,8 +65,9 @@ fn batches_on_full_disk_wait_in_order_until_space() {
     assert_eq!(read_all(&log).unwrap().len() as u64, durable + 2);
 }
 
-/// A full disk is reported while the current segment still has space, so a node that stops proposing is never stuck. At scale 1024 the
-/// next segment is preallocated gradually, and is half filled when the disk fills up.
+/// A full disk is reported while the current segment still has space, so a node that stops
+/// proposing is never stuck. At scale 1024 the next segment is preallocated gradually, and is half
+/// filled when the disk fills up.
 #[test]
 #[ignore = "takes long"]
 fn full_disk_is_reported_while_votes_and_compactions_fit() {
@@ -128,7 +131,8 @@ fn check_full_disk_reported_early(scale: usize) {
     );
 }
 
-/// The spare (the next segment file) is partly preallocated. It is deleted, so that the current segment can be extended.
+/// The spare (the next segment file) is partly preallocated. It is deleted, so that the current
+/// segment can be extended.
 #[test]
 fn large_batch_takes_space_of_partial_spare() {
     let (_, plan, mut log) = new_faulty_log(6, inline_config().segment_bytes(16 << 20));
@@ -142,7 +146,8 @@ fn large_batch_takes_space_of_partial_spare() {
     assert!(poll(&mut log).is_ready());
 }
 
-/// A node that rejects proposals on a full disk writes nothing, but must still learn that space is available again.
+/// A node that rejects proposals on a full disk writes nothing, but must still learn that space is
+/// available again.
 #[test]
 fn idle_log_reports_freed_space() {
     for votes in 0..12 {
@@ -227,7 +232,8 @@ fn power_loss_on_full_disk_keeps_acknowledged_prefix() {
     }
 }
 
-/// btrfs is copy-on-write, so even an overwrite needs free space. Retrying such a write is safe: the same bytes go to the same offset.
+/// btrfs is copy-on-write, so even an overwrite needs free space. Retrying such a write is safe:
+/// the same bytes go to the same offset.
 #[test]
 fn any_write_without_space_is_retried() {
     let batches: Vec<Batch> = (1..=40).map(one_entry_batch).collect();
@@ -264,8 +270,8 @@ fn any_write_without_space_is_retried() {
     }
 }
 
-/// The segment must be extended, for which recycled files cannot be reused. The next segment is ready, so no preallocation would notice
-/// the free space.
+/// The segment must be extended, for which recycled files cannot be reused. The next segment is
+/// ready, so no preallocation would notice the free space.
 #[test]
 fn oversized_batch_is_written_when_space_returns() {
     for config in [threaded_config(), inline_config()] {
@@ -322,7 +328,8 @@ impl Drop for SmallDisk {
     }
 }
 
-/// Waits until the submitted batch is durable. Returns `false` if the batch is waiting for disk space.
+/// Waits until the submitted batch is durable. Returns `false` if the batch is waiting for disk
+/// space.
 fn durable_or_full(log: &mut FileLog) -> bool {
     const POLLS_WITHOUT_SPACE_MAX: usize = 400;
     let mut polls_without_space = 0;
@@ -356,8 +363,8 @@ fn full_tmpfs_delays_writes_until_space_returns() {
     assert!(Path::new(&ballast).exists() && last > 100, "{last}");
     log.submit(WriteSeq(last + 1), [hard_state(7)].into_iter().collect())
         .unwrap();
-    // Preallocation runs concurrently. An entry may reach the end of the segment before the full disk is reported, and then blocks all
-    // later batches.
+    // Preallocation runs concurrently. An entry may reach the end of the segment before the full
+    // disk is reported, and then blocks all later batches.
     if !is_waiting {
         assert_eq!(
             durable(&mut log).unwrap(),

@@ -1,9 +1,10 @@
-//! Fuzzes all code that decodes files. The log directories in `corpus/` are mutated deterministically from a seed. No special build or
-//! compiler is needed.
+//! Fuzzes all code that decodes files. The log directories in `corpus/` are mutated
+//! deterministically from a seed. No special build or compiler is needed.
 //!
 //! The test suite includes a short run. For a long run:
-//! `QUORATE_FUZZ_SECONDS=600 cargo test --release -p quorate-storage-file --test storage fuzz -- --include-ignored --nocapture`. A
-//! failure prints the run's number, and `QUORATE_FUZZ_FROM=<number>` starts at that run. `QUORATE_WRITE_CORPUS=1` rewrites the corpus.
+//! `QUORATE_FUZZ_SECONDS=600 cargo test --release -p quorate-storage-file --test storage fuzz -- --include-ignored --nocapture`.
+//! A failure prints the run's number, and `QUORATE_FUZZ_FROM=<number>` starts at that run.
+//! `QUORATE_WRITE_CORPUS=1` rewrites the corpus.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -36,7 +37,8 @@ fn files(disk: &SimulatedDisk) -> Files {
         .into_iter()
         .map(|name| Path::new(DIRECTORY).join(SNAPSHOTS).join(name));
     let paths = paths.chain(group_directories.flat_map(paths_in));
-    // `LOCK` belongs to a process, and `PLACE`, which detects copies, to the directory in which the log was written.
+    // `LOCK` belongs to a process, and `PLACE`, which detects copies, to the directory in which the
+    // log was written.
     let paths = paths.filter(|path| !path.ends_with("LOCK") && !path.ends_with("PLACE"));
     paths
         .filter_map(|path| Some((path.clone(), disk.bytes(path)?)))
@@ -57,7 +59,8 @@ fn disk_with(files: &Files) -> SimulatedDisk {
     disk
 }
 
-/// Returns a disk with a log that was opened `incarnations` times and uses all features of the format.
+/// Returns a disk with a log that was opened `incarnations` times and uses all features of the
+/// format.
 fn written(seed: u64, incarnations: usize) -> SimulatedDisk {
     let disk = SimulatedDisk::new(seed);
     crate::snapshots::write_incarnations(batches(seed, 12 * incarnations).chunks(12), || {
@@ -201,8 +204,8 @@ pub(crate) fn put_crc(bytes: &mut [u8], at: usize, covered: &[&[u8]]) -> u32 {
     checksum
 }
 
-/// Recomputes the checksums of a run of entries as far as the run can be parsed, regardless of entry kind. Returns the concatenated
-/// checksums.
+/// Recomputes the checksums of a run of entries as far as the run can be parsed, regardless of
+/// entry kind. Returns the concatenated checksums.
 fn fix_entry_checksums(payload: &mut [u8]) -> Vec<u8> {
     let mut checksums = Vec::new();
     if payload.len() < 72 {
@@ -232,8 +235,8 @@ fn fix_entry_checksums(payload: &mut [u8]) -> Vec<u8> {
     checksums
 }
 
-/// Recomputes all checksums of a segment as far as its batches can be parsed, so that mutations reach the code behind the checksum
-/// checks. Follows `docs/log-format.md`.
+/// Recomputes all checksums of a segment as far as its batches can be parsed, so that mutations
+/// reach the code behind the checksum checks. Follows `docs/log-format.md`.
 pub(crate) fn fix_checksums(bytes: &mut [u8]) {
     // Skip spares: preallocated segment files without a header.
     if bytes.len() < 4096 || bytes[..4] != *b"QRMW" {
@@ -312,8 +315,8 @@ enum Outcome {
     Refused,
 }
 
-/// Opens a log as a single node and reads all of it. Asserts that a rejected log is unchanged, and that an accepted log reopens with the
-/// same content.
+/// Opens a log as a single node and reads all of it. Asserts that a rejected log is unchanged, and
+/// that an accepted log reopens with the same content.
 fn read(disk: &SimulatedDisk) -> Outcome {
     let before = files(disk);
     let (log, recovered) = match open(disk, inline_config()) {
@@ -346,8 +349,8 @@ fn read(disk: &SimulatedDisk) -> Outcome {
     Outcome::Opened
 }
 
-/// Checks a log like [`read`], but as a host. Also asserts that every group's log can be removed, and that its successor gets another
-/// store ID.
+/// Checks a log like [`read`], but as a host. Also asserts that every group's log can be removed,
+/// and that its successor gets another store ID.
 fn read_groups(disk: &SimulatedDisk) -> Outcome {
     let before = files(disk);
     let mut host = match Host::open_in(disk.folder(DIRECTORY), small_config()) {

@@ -1,8 +1,9 @@
-//! Tests that the data directories in `tests/golden`, written by earlier format versions, are still read correctly. A failure means that
-//! existing logs can no longer be opened.
+//! Tests that the data directories in `tests/golden`, written by earlier format versions, are still
+//! read correctly. A failure means that existing logs can no longer be opened.
 //!
-//! To add a directory for a new format version, run `QUORATE_WRITE_GOLDEN=v5 cargo test -p quorate-storage-file golden`. For a host, use
-//! a name such as `v6-groups`.
+//! To add a directory for a new format version, run
+//! `QUORATE_WRITE_GOLDEN=v5 cargo test -p quorate-storage-file golden`. For a host, use a name such
+//! as `v6-groups`.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -116,7 +117,8 @@ fn golden_logs_of_every_version_match_description() {
         let scratch = tempfile::tempdir().unwrap();
         copy_directory(&golden_path(version), scratch.path());
         let expected = std::fs::read_to_string(golden_path(version).with_extension("txt")).unwrap();
-        // The first open continues the log in the current format, and the second open reads the result.
+        // The first open continues the log in the current format, and the second open reads the
+        // result.
         for _ in 0..2 {
             assert_eq!(describe(scratch.path()), expected, "{version}");
         }

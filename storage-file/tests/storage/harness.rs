@@ -1,4 +1,5 @@
-//! Shared test helpers: opening logs, writing and generating batches, and comparing a log with a model.
+//! Shared test helpers: opening logs, writing and generating batches, and comparing a log with a
+//! model.
 
 use std::fmt::Display;
 use std::ops::{Range, RangeInclusive};
@@ -58,7 +59,8 @@ pub(crate) fn identity() -> Identity {
     }
 }
 
-/// Returns a configuration with small segments, so that short tests rotate often, and inline I/O for determinism.
+/// Returns a configuration with small segments, so that short tests rotate often, and inline I/O
+/// for determinism.
 pub(crate) fn inline_config() -> FileLogConfig {
     FileLogConfig::default().segment_bytes(8 << 10).inline(true)
 }
@@ -115,7 +117,8 @@ fn attached(mut log: FileLog) -> Opened {
     Ok((log, recovered))
 }
 
-/// Returns the log's directory with a listener that is called before each file operation. The listener may block or panic.
+/// Returns the log's directory with a listener that is called before each file operation. The
+/// listener may block or panic.
 pub(crate) fn with_listener(
     disk: &SimulatedDisk,
     listener: impl Fn(Operation, &str) + Send + Sync + 'static,
@@ -125,7 +128,8 @@ pub(crate) fn with_listener(
     plan.over(disk.folder(DIRECTORY))
 }
 
-/// Schedules a power failure during the n-th operation from now. Returns the absolute number of that operation.
+/// Schedules a power failure during the n-th operation from now. Returns the absolute number of
+/// that operation.
 pub(crate) fn power_fails_in(disk: &SimulatedDisk, operations: u64) -> u64 {
     let at = disk.counts().operations + operations;
     disk.set_faults(Faults {
@@ -140,7 +144,8 @@ pub(crate) fn segment(seq: u64) -> PathBuf {
     Path::new(DIRECTORY).join(format!("{seq:016x}.wal"))
 }
 
-/// Returns the paths of all segment files, oldest first, including segment 1 and the spare (the preallocated next segment).
+/// Returns the paths of all segment files, oldest first, including segment 1 and the spare (the
+/// preallocated next segment).
 pub(crate) fn segments(disk: &SimulatedDisk) -> Vec<PathBuf> {
     let names = disk
         .names(DIRECTORY)
@@ -166,8 +171,8 @@ pub(crate) fn write_next(log: &mut FileLog, batches: &mut Vec<Batch>, batch: Bat
     write(log, batches.len() as u64, batch);
 }
 
-/// Submits batches with sequence numbers from `first` on, and polls after each, until the log fails. Returns the last acknowledged
-/// number, or 0, and the failure.
+/// Submits batches with sequence numbers from `first` on, and polls after each, until the log
+/// fails. Returns the last acknowledged number, or 0, and the failure.
 pub(crate) fn write_each(
     log: &mut FileLog,
     first: u64,
@@ -208,7 +213,8 @@ pub(crate) fn read(
     block_on(log.reader().read(range, bytes_max))
 }
 
-/// Opens the log, and asserts that it holds a prefix of `batches` with at least `acked` batches. Returns the prefix length.
+/// Opens the log, and asserts that it holds a prefix of `batches` with at least `acked` batches.
+/// Returns the prefix length.
 pub(crate) fn assert_holds(
     disk: &SimulatedDisk,
     batches: &[Batch],
@@ -220,7 +226,8 @@ pub(crate) fn assert_holds(
     found.unwrap_or_else(|error| panic!("{when}: {error} {:?}", disk.names(DIRECTORY)))
 }
 
-/// Returns the length of the prefix of `batches` that an open log holds. Fails unless the prefix has at least `acked` batches.
+/// Returns the length of the prefix of `batches` that an open log holds. Fails unless the prefix
+/// has at least `acked` batches.
 pub(crate) fn check(
     log: &FileLog,
     recovered: &Recovered,
@@ -297,8 +304,8 @@ pub(crate) fn compact(upto: u64, round: u64) -> Op {
     }
 }
 
-/// Generates `count` random batches, including some that no engine would write: holes, overwrites, truncations, compactions and
-/// watermarks.
+/// Generates `count` random batches, including some that no engine would write: holes, overwrites,
+/// truncations, compactions and watermarks.
 pub(crate) fn batches(seed: u64, count: usize) -> Vec<Batch> {
     let mut prng = Prng(seed);
     let mut last = 0;

@@ -1,5 +1,5 @@
-//! Tests every kind of I/O error at every operation. Acknowledged batches survive, nothing is acknowledged after a failure, and a failed
-//! read never returns wrong data.
+//! Tests every kind of I/O error at every operation. Acknowledged batches survive, nothing is
+//! acknowledged after a failure, and a failed read never returns wrong data.
 
 use std::io::ErrorKind;
 use std::task::Poll;
@@ -10,7 +10,8 @@ use quorate_storage_file::simulated::SimulatedDisk;
 
 use crate::harness::*;
 
-/// The log continues in its current segment, and rotates once files and directories can be opened again.
+/// The log continues in its current segment, and rotates once files and directories can be opened
+/// again.
 #[test]
 fn too_many_open_files_only_delays_rotation() {
     const TOO_MANY: Failure = Failure::Code(24);
@@ -36,7 +37,8 @@ fn too_many_open_files_only_delays_rotation() {
     }
 }
 
-/// For every n, fails the n-th `operation` and then crashes or kills the process. Returns the number of runs in which the log failed.
+/// For every n, fails the n-th `operation` and then crashes or kills the process. Returns the
+/// number of runs in which the log failed.
 fn fail_everywhere(operation: Operation, failure: Failure, power_fails: bool) -> u64 {
     let batches = batches(21, 60);
     let mut failed = 0;

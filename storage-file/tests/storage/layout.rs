@@ -1,5 +1,5 @@
-//! Builds logs byte by byte from `docs/log-format.md` and opens them. A failure means that the format has changed and needs a new
-//! version.
+//! Builds logs byte by byte from `docs/log-format.md` and opens them. A failure means that the
+//! format has changed and needs a new version.
 
 use bytes::{BufMut, Bytes};
 use consensus_api::{Entry, Generation, Index, Membership, NodeId, SnapshotMark, StoreId, record};
@@ -50,7 +50,8 @@ fn operation(kind: u8, payload: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Encodes 2 consecutive entries as one operation. Large entries are covered by their own checksums.
+/// Encodes 2 consecutive entries as one operation. Large entries are covered by their own
+/// checksums.
 fn two_entries(first: &Entry, second: &Entry) -> Vec<u8> {
     let mut payload = Vec::new();
     record::encode(first, &mut payload);
@@ -309,7 +310,8 @@ fn shared_log_built_from_specification_is_read() {
     }
 }
 
-/// The writer never reuses a log number, but even then the index must not keep entries that the summary lacks.
+/// The writer never reuses a log number, but even then the index must not keep entries that the
+/// summary lacks.
 #[test]
 fn log_removed_and_reselected_is_empty() {
     let entries = two_entries(&entry(1, 3, 21), &entry(2, 3, 21));

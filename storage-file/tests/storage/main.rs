@@ -1,4 +1,5 @@
-//! Tests of the storage on a simulated disk that loses unsynced data, and on real file systems where simulation is not enough.
+//! Tests of the storage on a simulated disk that loses unsynced data, and on real file systems
+//! where simulation is not enough.
 
 #![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 

@@ -1,6 +1,8 @@
-//! The durability matrix: damages a log of a few segments at every byte. A batch is *confirmed* if a later batch, or the end marker
-//! of a clean shutdown, proves that it was durable. Recovery must either return every confirmed batch, or reject the log and name a file.
-//! Only an unconfirmed last batch may be truncated, with a warning. Every case runs on new files and on recycled files with stale data.
+//! The durability matrix: damages a log of a few segments at every byte. A batch is *confirmed* if
+//! a later batch, or the end marker of a clean shutdown, proves that it was durable. Recovery must
+//! either return every confirmed batch, or reject the log and name a file. Only an unconfirmed last
+//! batch may be truncated, with a warning. Every case runs on new files and on recycled files with
+//! stale data.
 //!
 //! `QUORATE_MATRIX=full` flips each of the 8 bits of every byte instead of 1 bit.
 
@@ -66,8 +68,8 @@ fn write_until_segments(
     }
 }
 
-/// Writes 12 batches to the last segment and closes the log. Only in the last segment does recovery need a later batch to distinguish
-/// damage from a torn write.
+/// Writes 12 batches to the last segment and closes the log. Only in the last segment does recovery
+/// need a later batch to distinguish damage from a torn write.
 fn fill_last_and_close(disk: &SimulatedDisk, mut log: FileLog, batches: &mut Vec<Batch>) {
     let before = segments(disk);
     for _ in 0..12 {
@@ -83,14 +85,16 @@ fn fill_last_and_close(disk: &SimulatedDisk, mut log: FileLog, batches: &mut Vec
 }
 
 impl IntactLog {
-    /// Writes several segments, all full but the last. If `is_closed` is set, the log is closed cleanly. Otherwise the process is killed
-    /// right after the last batch is acknowledged.
+    /// Writes several segments, all full but the last. If `is_closed` is set, the log is closed
+    /// cleanly. Otherwise the process is killed right after the last batch is acknowledged.
     fn new(files: Files, is_closed: bool) -> Self {
         let disk = SimulatedDisk::new(31);
         let segment_bytes = match (is_closed, files) {
-            // The end marker of a closed log takes up to a page, and must fit into the same segment.
+            // The end marker of a closed log takes up to a page, and must fit into the same
+            // segment.
             (true, _) => 20 << 10,
-            // The rest of the last written page is zeroed, so stale data remains only in later pages.
+            // The rest of the last written page is zeroed, so stale data remains only in later
+            // pages.
             (false, Files::Recycled) => 12 << 10,
             (false, Files::New) => inline_config().segment_bytes,
         };
@@ -105,7 +109,8 @@ impl IntactLog {
         write_until_segments(&disk, &mut log, &mut batches, 5, &mut prng);
         let segments = segments(&disk);
         let last = disk.bytes(&segments[segments.len() - 2]).unwrap();
-        // The last quarter of the last written segment is unused: zeros in a new file, stale data in a recycled file.
+        // The last quarter of the last written segment is unused: zeros in a new file, stale data
+        // in a recycled file.
         let has_stale_data = last
             .rchunks(last.len() / 4)
             .next()
@@ -126,7 +131,8 @@ impl IntactLog {
         }
     }
 
-    /// Opens a fork of the log with `file` damaged by `how`, checks the outcome, and counts it in `tally`.
+    /// Opens a fork of the log with `file` damaged by `how`, checks the outcome, and counts it in
+    /// `tally`.
     fn damage(&self, file: &Path, how: impl FnOnce(&mut Vec<u8>), tally: &mut Tally) {
         let copy = self.disk.fork(1);
         copy.damage(file, how);
@@ -248,7 +254,8 @@ fn zeroed_sector_or_page_loses_nothing_silently() {
             let closed = damage_everywhere(files, true, 512, zero);
             assert!(closed.truncated == 0 && closed.refused > 5, "{closed:?}");
             println!("{bytes_zeroed} zeros, {files:?}: closed {closed:?}");
-            // Skip page-sized damage after a kill: one page may hold the last batches and all markers that confirm them.
+            // Skip page-sized damage after a kill: one page may hold the last batches and all
+            // markers that confirm them.
             if killed_too {
                 println!(
                     "{bytes_zeroed} zeros, {files:?}: killed {:?}",
@@ -259,8 +266,8 @@ fn zeroed_sector_or_page_loses_nothing_silently() {
     }
 }
 
-/// Bytes after the end of a closed log are stale data. After the end of a log that was not closed, they may be a torn batch. The warning
-/// names a torn batch only if a batch header shows that.
+/// Bytes after the end of a closed log are stale data. After the end of a log that was not closed,
+/// they may be a torn batch. The warning names a torn batch only if a batch header shows that.
 #[test]
 fn possible_torn_tail_in_recycled_file_is_reported() {
     for (is_closed, message) in [

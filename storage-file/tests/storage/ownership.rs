@@ -126,7 +126,8 @@ fn creation_interrupted_by_power_loss_starts_over() {
     }
 }
 
-/// Returns the error for a log whose segment header has the writer version `writer` and the minimum reader version `reader`.
+/// Returns the error for a log whose segment header has the writer version `writer` and the minimum
+/// reader version `reader`.
 fn version_error(writer: u8, reader: u8) -> StorageError {
     let (disk, _) = new_log(7, inline_config());
     disk.damage(segment(2), |bytes| {

@@ -1,4 +1,5 @@
-//! Tests panics in the storage threads: the caller gets an error, no request waits forever, and the directory is unlocked.
+//! Tests panics in the storage threads: the caller gets an error, no request waits forever, and the
+//! directory is unlocked.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -13,7 +14,8 @@ use quorate_storage_file::{FileLog, FileLogConfig};
 use crate::harness::*;
 use crate::snapshots;
 
-/// Opens a log with one entry. While the returned flag is set, the operation `at` panics on files whose name ends with `suffix`.
+/// Opens a log with one entry. While the returned flag is set, the operation `at` panics on files
+/// whose name ends with `suffix`.
 fn open_panicking(
     disk: &SimulatedDisk,
     config: FileLogConfig,
@@ -89,7 +91,8 @@ fn panic_in_snapshot_write_fails_only_that_snapshot() {
     assert!(snapshots::latest(&log).unwrap().is_some());
 }
 
-/// No request waits for the preallocation thread, but without that thread the log would stall at the end of a segment.
+/// No request waits for the preallocation thread, but without that thread the log would stall at
+/// the end of a segment.
 #[test]
 fn panic_in_preallocation_fails_log_with_cause() {
     let disk = SimulatedDisk::new(45);

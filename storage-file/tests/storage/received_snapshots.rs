@@ -1,4 +1,5 @@
-//! Tests receiving snapshots from other nodes: a transfer resumes after a crash, and never yields wrong bytes.
+//! Tests receiving snapshots from other nodes: a transfer resumes after a crash, and never yields
+//! wrong bytes.
 
 use bytes::Bytes;
 use consensus_api::{IncomingSnapshot, LogStorage, SnapshotWriter, StorageError, StoreId};
@@ -52,7 +53,8 @@ fn partly_received(
     disk
 }
 
-/// Resumes and finishes a transfer, and asserts that the snapshot equals `content`. Returns the offset at which the transfer resumed.
+/// Resumes and finishes a transfer, and asserts that the snapshot equals `content`. Returns the
+/// offset at which the transfer resumed.
 fn receive_rest(log: &FileLog, incoming: &IncomingSnapshot, content: &[u8]) -> usize {
     let mut writer = receive(log, incoming);
     let resumed_at = writer.len() as usize;
@@ -170,7 +172,8 @@ fn damaged_partial_snapshot_resumes_before_damage() {
         damaged.damage(&path, |bytes| bytes[at] ^= 1 << (at % 8));
         let (log, _) = open(&damaged, inline_config()).unwrap();
         let resumed_at = receive_rest(&log, &incoming, &bytes);
-        // A damaged header invalidates the whole file: the header is verified as a whole, and its salt seeds all blocks.
+        // A damaged header invalidates the whole file: the header is verified as a whole, and its
+        // salt seeds all blocks.
         let intact_bytes = if at < header {
             0
         } else {
@@ -292,7 +295,8 @@ fn transfer_after_write_error_starts_over() {
     }
 }
 
-/// Otherwise a receiver that has a part of the first snapshot would get the rest of the second snapshot.
+/// Otherwise a receiver that has a part of the first snapshot would get the rest of the second
+/// snapshot.
 #[test]
 fn second_snapshot_with_same_mark_is_discarded() {
     let (disk, log) = new_log(7, inline_config());

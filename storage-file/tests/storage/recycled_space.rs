@@ -1,4 +1,5 @@
-//! Tests that recycled segment files are deleted when another write needs their space on a full disk.
+//! Tests that recycled segment files are deleted when another write needs their space on a full
+//! disk.
 
 use std::io::ErrorKind;
 use std::sync::{Mutex, mpsc};
@@ -225,7 +226,8 @@ fn idle_log_reports_freed_space_after_late_full_disk() {
         }
     });
     let (log, _) = open_faulty(&disk, &plan, threaded_config()).unwrap();
-    // Let the writer thread write the end marker and go to sleep. If the thread is slower, the test only covers less.
+    // Let the writer thread write the end marker and go to sleep. If the thread is slower, the test
+    // only covers less.
     std::thread::sleep(Duration::from_millis(200));
     let wait_for = |is_ample: bool| {
         eventually_blocking("the disk space changes", || {

@@ -12,8 +12,8 @@ use quorate_storage_file::simulated::SimulatedDisk;
 use crate::fuzz::{fix_checksums, number};
 use crate::harness::*;
 
-/// A disk may lose a whole page of 4096 bytes, and both header copies are in one page. The file must not be mistaken for
-/// an unused preallocated file and removed.
+/// A disk may lose a whole page of 4096 bytes, and both header copies are in one page. The file
+/// must not be mistaken for an unused preallocated file and removed.
 #[test]
 fn segment_with_zeroed_header_page_is_rejected() {
     let disk = SimulatedDisk::new(1);
@@ -30,7 +30,8 @@ fn segment_with_zeroed_header_page_is_rejected() {
     );
 }
 
-/// No manifest lists the segments, so the seal (a marker at the end) of the previous segment must reveal the loss.
+/// No manifest lists the segments, so the seal (a marker at the end) of the previous segment must
+/// reveal the loss.
 #[test]
 fn missing_last_segment_is_rejected() {
     let disk = SimulatedDisk::new(2);
@@ -66,8 +67,8 @@ fn extended_segment_truncated_anywhere_is_rejected() {
     }
 }
 
-/// If the disk loses the last sector after a kill, a batch that began in that sector leaves no trace. A start therefore warns about every
-/// log without an end marker.
+/// If the disk loses the last sector after a kill, a batch that began in that sector leaves no
+/// trace. A start therefore warns about every log without an end marker.
 #[test]
 fn log_without_end_marker_is_reported() {
     let mut lost = 0;
@@ -89,7 +90,8 @@ fn log_without_end_marker_is_reported() {
             recovered_count == count || !recovered.notes.is_empty(),
             "{recovered_count} of {count}"
         );
-        // At most the last batch is lost, because each other batch is confirmed from another sector.
+        // At most the last batch is lost, because each other batch is confirmed from another
+        // sector.
         assert!(recovered_count + 1 >= count, "{recovered_count} of {count}");
     }
     assert!(lost > 0);
@@ -112,8 +114,8 @@ fn start_rewrites_only_unconfirmed_bytes() {
     assert!((1000..3000).contains(&again), "{again}");
 }
 
-/// The truncation discards a compaction, so the remaining segments need older segments that were already removed. The snapshot must
-/// replace those segments.
+/// The truncation discards a compaction, so the remaining segments need older segments that were
+/// already removed. The snapshot must replace those segments.
 #[test]
 fn unsafe_truncate_of_compacted_log_keeps_entries_after_snapshot() {
     for power_off_at in 0..30 {
@@ -223,7 +225,8 @@ fn undecodable_batch_with_valid_checksums_is_not_truncated() {
             refusal.contains("all its checksums are right"),
             "{what}: {refusal}"
         );
-        // Quarantine must not apply: after a downgrade, every node of a cluster may have such a log.
+        // Quarantine must not apply: after a downgrade, every node of a cluster may have such a
+        // log.
         let quarantine = inline_config().confirmed(RecoveryMode::Quarantine);
         assert_eq!(
             open(&disk, quarantine).map(drop).unwrap_err().to_string(),
@@ -275,7 +278,8 @@ fn bit_flip_in_end_marker_padding_is_harmless() {
     assert_eq!(read_all(&log).unwrap().len(), 2);
 }
 
-/// Returns a log with an entry that was corrupted in memory before it was written, and the log's store ID.
+/// Returns a log with an entry that was corrupted in memory before it was written, and the log's
+/// store ID.
 fn log_with_corrupted_entry(bytes: usize) -> (SimulatedDisk, StoreId) {
     let disk = SimulatedDisk::new(19);
     let (mut log, recovered) = open(&disk, inline_config()).unwrap();
@@ -296,7 +300,8 @@ fn large_entry_corrupted_in_memory_is_rejected_at_start() {
     );
 }
 
-/// Recovery normally skips the checksums of small entries. With `Quarantine` it must verify them, or the log would never be set aside.
+/// Recovery normally skips the checksums of small entries. With `Quarantine` it must verify them,
+/// or the log would never be set aside.
 #[test]
 fn small_entry_corrupted_in_memory_triggers_quarantine() {
     let (disk, store) = log_with_corrupted_entry(40);
@@ -315,7 +320,8 @@ fn small_entry_corrupted_in_memory_triggers_quarantine() {
     );
 }
 
-/// The entries in the damaged operation cannot be identified, so the message says "at least" for the intact entries.
+/// The entries in the damaged operation cannot be identified, so the message says "at least" for
+/// the intact entries.
 #[test]
 fn damage_error_gives_entry_range_as_lower_bound() {
     let config = inline_config().segment_bytes(1 << 20);

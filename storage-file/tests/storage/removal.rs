@@ -53,7 +53,8 @@ fn compacted_segments_are_removed_oldest_first_and_durably() {
     assert_eq!(read_all(&log).unwrap().len(), 30);
 }
 
-/// A newer segment holds the truncation that hides an older segment's entries, so the newer segment must not be removed first.
+/// A newer segment holds the truncation that hides an older segment's entries, so the newer segment
+/// must not be removed first.
 #[test]
 fn truncated_entries_stay_gone_after_power_loss_in_removal() {
     for power_off_at in 1..40 {
@@ -90,7 +91,8 @@ fn failed_segment_removal_stops_and_is_retried() {
     let (disk, mut log) = new_log(2, inline_config());
     write_entries(&mut log, 1..=60, 500);
     let all = segments(&disk);
-    // 4 operations write and sync the compaction and the oldest needed segment. Operation 5 is the first removal.
+    // 4 operations write and sync the compaction and the oldest needed segment. Operation 5 is the
+    // first removal.
     let at = disk.counts().operations + 5;
     disk.set_faults(Faults {
         fail_at: Some((at, std::io::ErrorKind::Other)),

@@ -36,7 +36,8 @@ fn restarts_do_not_accumulate_files() {
             _ => disk.crash(),
         }
     }
-    // Each segment is at least half filled before the next segment starts, and a preallocated segment may exist.
+    // Each segment is at least half filled before the next segment starts, and a preallocated
+    // segment may exist.
     let segments_max = written / (config.segment_bytes / 4) as usize + 3;
     let segments = segments(&disk);
     assert!(
@@ -110,9 +111,9 @@ fn idle_log_preallocates_only_after_startup_phase() {
     );
 }
 
-/// Even a log with a single segment must renew the copy guard (the file `PLACE`, which detects copies) at once.
-/// Otherwise a directory that was accepted as moved would be rejected again
-/// at the next start.
+/// Even a log with a single segment must renew the copy guard (the file `PLACE`, which detects
+/// copies) at once. Otherwise a directory that was accepted as moved would be rejected again at the
+/// next start.
 #[test]
 fn start_renews_copy_guard_immediately() {
     let config = inline_config().segment_bytes(64 << 10);
@@ -130,7 +131,8 @@ fn start_renews_copy_guard_immediately() {
     }
 }
 
-/// The power fails during a rotation, and only the new segment's header reaches the disk. The vote is then only in older segments.
+/// The power fails during a rotation, and only the new segment's header reaches the disk. The vote
+/// is then only in older segments.
 #[test]
 fn vote_survives_segment_with_torn_checkpoint() {
     let (disk, mut log) = new_log(36, inline_config());

@@ -1,7 +1,8 @@
-//! Tests recycled segment files: a continuously compacted log overwrites its own old segments while the power fails repeatedly. Stale
-//! bytes must never be read as part of the log.
+//! Tests recycled segment files: a continuously compacted log overwrites its own old segments while
+//! the power fails repeatedly. Stale bytes must never be read as part of the log.
 //!
-//! For a longer run: `QUORATE_REUSE_SEEDS=100 cargo test --release -p quorate-storage-file --test storage reuse -- --include-ignored`.
+//! For a longer run:
+//! `QUORATE_REUSE_SEEDS=100 cargo test --release -p quorate-storage-file --test storage reuse -- --include-ignored`.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -51,7 +52,8 @@ fn compacting_batches(seed: u64, count: usize) -> Vec<Batch> {
     (0..count).map(&mut batch_of).collect()
 }
 
-/// Runs 4 incarnations, each ended by a power failure or a kill. The first incarnation ends at the operation `first_ends_at`.
+/// Runs 4 incarnations, each ended by a power failure or a kill. The first incarnation ends at the
+/// operation `first_ends_at`.
 fn run_incarnations(
     seed: u64,
     batches: &[Batch],
@@ -115,8 +117,9 @@ fn recycled_segment_hides_old_data_after_io_error_and_power_loss() {
     power_fails_everywhere(true, 5);
 }
 
-/// If the directory sync after a removal fails, a power failure may undo the removal. The file may then be a segment again, so it must
-/// not be overwritten, and the next segment must not be removed yet.
+/// If the directory sync after a removal fails, a power failure may undo the removal. The file may
+/// then be a segment again, so it must not be overwritten, and the next segment must not be removed
+/// yet.
 #[test]
 #[ignore = "takes long"]
 fn segment_with_unsynced_removal_is_not_overwritten() {
@@ -254,7 +257,8 @@ fn first_write_to_recycled_page_covers_whole_page() {
     assert!(before_leftovers > 20, "{before_leftovers}");
 }
 
-/// A disk may acknowledge a write that it has lost. The file then holds stale bytes, or the magic number of a spare (an unused preallocated file).
+/// A disk may acknowledge a write that it has lost. The file then holds stale bytes, or the magic
+/// number of a spare (an unused preallocated file).
 #[test]
 fn lost_write_over_stale_data_is_detected() {
     for (is_closed, step) in [(true, 512), (true, 4096), (false, 512)] {
@@ -281,8 +285,8 @@ fn lost_write_over_stale_data_is_detected() {
                 match open(&copy, inline_config()) {
                     Ok((log, recovered)) => {
                         let all = subject.batches.len();
-                        // After a kill, no end marker confirms the last batch, and only the last batch's header confirms the batch before
-                        // it.
+                        // After a kill, no end marker confirms the last batch, and only the last
+                        // batch's header confirms the batch before it.
                         let confirmed = if is_closed { all } else { all - 2 };
                         let found = check(&log, &recovered, &subject.batches, confirmed);
                         assert!(found.is_ok(), "{} at {at}: {found:?}", path.display());

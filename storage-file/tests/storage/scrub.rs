@@ -99,7 +99,8 @@ fn scrub_beside_recycling_and_snapshots_reports_nothing() {
 
 #[test]
 fn damaged_entry_is_reported_until_compacted() {
-    // An even entry has the same payload as the next entry, so the damage may hit the entry before `damaged`.
+    // An even entry has the same payload as the next entry, so the damage may hit the entry before
+    // `damaged`.
     for damaged in [5, 29] {
         let directory = tempdir().unwrap();
         let (mut log, _) = open_at(directory.path(), scrubbing()).unwrap();

@@ -10,8 +10,8 @@ use quorate_storage_file::simulated::SimulatedDisk;
 
 use crate::harness::{DIRECTORY, entry, inline_config, open_in, put, read_all, write};
 
-/// A directory that behaves like an SMB share mounted on Linux. A rename over an open file fails and deletes that file. The name is
-/// usable again once the file is closed.
+/// A directory that behaves like an SMB share mounted on Linux. A rename over an open file fails
+/// and deletes that file. The name is usable again once the file is closed.
 struct Share {
     inner: Arc<dyn Folder>,
     open: Mutex<Vec<(String, Weak<dyn File>)>>,
@@ -36,7 +36,8 @@ impl Share {
             .any(|(open_name, file)| open_name == name && file.strong_count() > 0)
     }
 
-    /// Returns whether `name` was deleted but is still open. Completes the deletion of files that are closed.
+    /// Returns whether `name` was deleted but is still open. Completes the deletion of files that
+    /// are closed.
     fn is_removed(&self, name: &str) -> bool {
         let mut removed = self.removed.lock().unwrap();
         removed.retain(|name| self.is_open(name) || self.inner.remove(name).is_err());
@@ -118,7 +119,8 @@ impl Folder for Share {
     }
 }
 
-/// Returns a configuration whose segments have space for several starts, so that a start would replace the last segment.
+/// Returns a configuration whose segments have space for several starts, so that a start would
+/// replace the last segment.
 fn log_config() -> FileLogConfig {
     inline_config().segment_bytes(64 << 10)
 }

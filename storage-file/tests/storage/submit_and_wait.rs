@@ -1,4 +1,5 @@
-//! Tests of `FileLog::submit_and_wait`, which writes on the caller's thread, with and without a writer thread.
+//! Tests of `FileLog::submit_and_wait`, which writes on the caller's thread, with and without a
+//! writer thread.
 
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -19,7 +20,8 @@ fn awaited_batch_and_predecessors_survive_crash() {
             let mut seq = WriteSeq(0);
             for (number, batch) in batches.iter().enumerate() {
                 seq.0 += 1;
-                // Wait for every third batch. The other batches are written with it, or earlier by the writer thread.
+                // Wait for every third batch. The other batches are written with it, or earlier by
+                // the writer thread.
                 if number % 3 == 2 {
                     log.submit_and_wait(seq, batch.clone()).unwrap();
                 } else {

@@ -98,8 +98,9 @@ fn quarantine_interrupted_by_power_loss_keeps_all_segments() {
     }
 }
 
-/// A stray file has the name of segment 1, and is set aside with the damaged log. If the power fails while the replacement log is being
-/// created, the next quarantine sets aside another segment 1, which must not overwrite the stray file.
+/// A stray file has the name of segment 1, and is set aside with the damaged log. If the power
+/// fails while the replacement log is being created, the next quarantine sets aside another segment
+/// 1, which must not overwrite the stray file.
 #[test]
 fn repeated_quarantine_does_not_overwrite_aside_files() {
     for power_off_at in 1..60 {
@@ -115,7 +116,8 @@ fn repeated_quarantine_does_not_overwrite_aside_files() {
     }
 }
 
-/// Interrupts a quarantine with a power failure, and asserts that every original segment ends up in an `*.aside` file.
+/// Interrupts a quarantine with a power failure, and asserts that every original segment ends up in
+/// an `*.aside` file.
 fn assert_fully_set_aside(power_off_at: u64, disk: SimulatedDisk, store: StoreId) {
     let original: Vec<_> = segments(&disk)
         .iter()
@@ -145,7 +147,8 @@ fn assert_fully_set_aside(power_off_at: u64, disk: SimulatedDisk, store: StoreId
 
 #[test]
 fn unsafe_truncate_keeps_prefix_and_warns() {
-    // The offsets hit the segment header, the first batch's header, the second batch's record header and the third batch's operation header.
+    // The offsets hit the segment header, the first batch's header, the second batch's record
+    // header and the third batch's operation header.
     for offset in [50, 4100, 5200, 6200] {
         let (disk, store) = damaged(2);
         disk.damage(segment(4), |bytes| {
@@ -241,8 +244,9 @@ fn copied_directory_is_rejected_unless_accepted() {
     open_and_append(&dir.path().join("c"), RecoveryMode::Strict).unwrap();
 }
 
-/// The backup is restored either into new files, which may reuse the old inode numbers, or over the newer files, which keep their inodes.
-/// In both cases the node must not lose what it acknowledged since the backup.
+/// The backup is restored either into new files, which may reuse the old inode numbers, or over the
+/// newer files, which keep their inodes. In both cases the node must not lose what it acknowledged
+/// since the backup.
 #[test]
 fn restored_backup_is_rejected_unless_accepted() {
     let dir = tempfile::tempdir().unwrap();
@@ -312,7 +316,8 @@ fn restored_older_copy_on_simulated_disk_is_rejected() {
     );
 }
 
-/// A file system snapshot has the same inodes and birth times, but on some file systems another file system ID.
+/// A file system snapshot has the same inodes and birth times, but on some file systems another
+/// file system ID.
 #[test]
 fn restored_file_system_snapshot_with_new_id_is_rejected() {
     let disk = SimulatedDisk::new(17);

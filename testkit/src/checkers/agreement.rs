@@ -1,4 +1,5 @@
-//! State machine safety: all nodes apply the same entry at each index. (Raft paper, figure 3; in Paxos, agreement.)
+//! State machine safety: all nodes apply the same entry at each index. (Raft paper, figure 3; in
+//! Paxos, agreement.)
 
 use std::collections::BTreeMap;
 

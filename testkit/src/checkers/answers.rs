@@ -1,4 +1,5 @@
-//! Responses are truthful: no acknowledged write is lost, no rejected write is applied, and no write is applied twice.
+//! Responses are truthful: no acknowledged write is lost, no rejected write is applied, and no
+//! write is applied twice.
 
 use super::{Checked, require};
 use crate::cluster::{History, Ledger, OperationResult as Outcome};

@@ -47,8 +47,8 @@ pub(super) fn stepped<E: Engine>(member: &Member<E>) -> Checked {
     )
 }
 
-/// Returns whether a node holds entries in memory that its disk lacks, at the end of its log or in holes. Entries from a leader stay in
-/// memory until they are durable.
+/// Returns whether a node holds entries in memory that its disk lacks, at the end of its log or in
+/// holes. Entries from a leader stay in memory until they are durable.
 fn has_unwritten_entries(
     status: EngineStatus,
     summary: &LogSummary,

@@ -1,7 +1,9 @@
-//! Single-slot agreement for Paxos: all values that a quorum ever accepts at one ballot in a slot are equal.
+//! Single-slot agreement for Paxos: all values that a quorum ever accepts at one ballot in a slot
+//! are equal.
 //!
-//! Acceptances are counted on the disks and over the whole run, even if no member learns of them. The memberships chosen below a slot
-//! determine the slot's voters. No member proposes in a slot before these memberships are durable on a quorum.
+//! Acceptances are counted on the disks and over the whole run, even if no member learns of them.
+//! The memberships chosen below a slot determine the slot's voters. No member proposes in a slot
+//! before these memberships are durable on a quorum.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,7 +38,8 @@ impl Chosen {
         let commit = member
             .engine()
             .map_or(Index::ZERO, |engine| engine.standing().commit);
-        // Slots that this member knew to be chosen cannot change on its disk, and were checked earlier.
+        // Slots that this member knew to be chosen cannot change on its disk, and were checked
+        // earlier.
         let from = self.checked.insert(member.id, commit).unwrap_or_default();
         for (index, entry) in member.disk.image().entries().range(from.next()..) {
             let acceptors = self.accepted.entry((*index, entry.generation)).or_default();

@@ -1,4 +1,5 @@
-//! Durability: a write is acknowledged only once it is on the disks of a quorum. An entry is applied only once it is on the node's own disk.
+//! Durability: a write is acknowledged only once it is on the disks of a quorum. An entry is
+//! applied only once it is on the node's own disk.
 
 use consensus_api::{Engine, Index};
 
@@ -8,7 +9,8 @@ use crate::cluster::Member;
 
 pub(super) const NAME: &str = "durability";
 
-/// Checks that an applied entry is durable on the node. If the node may apply ahead of its disk, durability on a quorum is enough.
+/// Checks that an applied entry is durable on the node. If the node may apply ahead of its disk,
+/// durability on a quorum is enough.
 pub(super) fn applied<E: Engine>(
     memberships: &Memberships,
     members: &[Member<E>],
@@ -28,7 +30,8 @@ pub(super) fn applied<E: Engine>(
     })
 }
 
-/// Checks that an entry is durable on a quorum, in a log or in a snapshot. A disk that was lost counts if it held the entry.
+/// Checks that an entry is durable on a quorum, in a log or in a snapshot. A disk that was lost
+/// counts if it held the entry.
 pub(super) fn acknowledged<E: Engine>(
     memberships: &Memberships,
     members: &[Member<E>],

@@ -1,5 +1,6 @@
-//! Durable before send: no member counts a peer's entry or vote that is not on the peer's disk. The checker verifies that a leader's round
-//! is on the disks of a quorum, and that each peer's match index is on that peer's disk.
+//! Durable before send: no member counts a peer's entry or vote that is not on the peer's disk. The
+//! checker verifies that a leader's round is on the disks of a quorum, and that each peer's match
+//! index is on that peer's disk.
 
 use consensus_api::{Engine, PeerProgress, Role};
 
@@ -36,8 +37,9 @@ pub(super) fn stepped<E: Engine>(
     Ok(1 + progress.len() as u64)
 }
 
-/// Checks that a quorum would still know the leader's round after a power loss on all nodes, so that no other member could win that round.
-/// The quorum is of the voters of the entries that the leader has proposed so far, except entries that some member knows to be chosen.
+/// Checks that a quorum would still know the leader's round after a power loss on all nodes, so
+/// that no other member could win that round. The quorum is of the voters of the entries that the
+/// leader has proposed so far, except entries that some member knows to be chosen.
 fn votes_are_durable<E: Engine>(
     memberships: &Memberships,
     members: &[Member<E>],

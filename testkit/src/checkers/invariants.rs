@@ -6,7 +6,8 @@ use crate::cluster::Member;
 
 pub(super) const NAME: &str = "invariants";
 
-/// Evaluates [`Engine::check`], [`Engine::check_step`] and [`Engine::check_cluster`] after every step.
+/// Evaluates [`Engine::check`], [`Engine::check_step`] and [`Engine::check_cluster`] after every
+/// step.
 #[derive(Debug)]
 pub(super) struct EngineChecker<E> {
     before: Vec<Option<E>>,
@@ -19,7 +20,8 @@ impl<E: Engine> EngineChecker<E> {
         }
     }
 
-    /// Returns the number of invariants evaluated. `counts` selects the members that take part in the invariants of the cluster.
+    /// Returns the number of invariants evaluated. `counts` selects the members that take part in
+    /// the invariants of the cluster.
     pub(super) fn stepped(
         &mut self,
         members: &[Member<E>],

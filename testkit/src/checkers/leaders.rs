@@ -1,4 +1,5 @@
-//! Election safety: at most one leader per term. (Raft paper, figure 3; in Paxos, each ballot has one owner.)
+//! Election safety: at most one leader per term. (Raft paper, figure 3; in Paxos, each ballot has
+//! one owner.)
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,8 @@ pub(super) struct Leaders {
 }
 
 impl Leaders {
-    /// Checks a node after a step. If `by_round`, leaders must be unique per round, and not only per generation.
+    /// Checks a node after a step. If `by_round`, leaders must be unique per round, and not only
+    /// per generation.
     pub(super) fn stepped(
         &mut self,
         node: NodeId,

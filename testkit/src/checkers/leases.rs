@@ -1,5 +1,6 @@
-//! Lease safety: while a leader may serve reads from its lease, no other member is the leader. If several members act as leader, a copy of
-//! each outdated leader's engine gets a lease read, and must not serve it locally.
+//! Lease safety: while a leader may serve reads from its lease, no other member is the leader. If
+//! several members act as leader, a copy of each outdated leader's engine gets a lease read, and
+//! must not serve it locally.
 
 use consensus_api::{Effects, Engine, Event, Generation, ReadId, Role, Time};
 

@@ -1,5 +1,6 @@
-//! Read levels: each read sees at least what its level guarantees. At any level, a read sees the state after some prefix of the committed
-//! commands, never a partial command or a state that no replica has had.
+//! Read levels: each read sees at least what its level guarantees. At any level, a read sees the
+//! state after some prefix of the committed commands, never a partial command or a state that no
+//! replica has had.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -48,7 +49,8 @@ pub(super) fn ended(history: &History, ledger: &Ledger) -> Checked {
     Ok(())
 }
 
-/// For each key, its commands in log order. Each command is paired with the number of earlier commands on all keys.
+/// For each key, its commands in log order. Each command is paired with the number of earlier
+/// commands on all keys.
 struct CommandOrder(BTreeMap<u64, Vec<(u64, u64)>>);
 
 impl CommandOrder {
@@ -78,7 +80,8 @@ impl CommandOrder {
     }
 }
 
-/// Pairs of a time and the number of commands that acknowledged writes had proved committed by then, both ascending.
+/// Pairs of a time and the number of commands that acknowledged writes had proved committed by
+/// then, both ascending.
 struct AcknowledgedWrites(Vec<(Time, u64)>);
 
 impl AcknowledgedWrites {

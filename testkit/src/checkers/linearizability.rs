@@ -1,5 +1,6 @@
-//! Linearizability: the total order of operations is consistent with real time. It is checked twice: by the log positions in the responses,
-//! and independently by the values that were written to and read from each key ([`crate::linearizability`]).
+//! Linearizability: the total order of operations is consistent with real time. It is checked
+//! twice: by the log positions in the responses, and independently by the values that were written
+//! to and read from each key ([`crate::linearizability`]).
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,8 @@ pub(super) fn ended(history: &History) -> Checked {
     check_by_value(history)
 }
 
-/// Returns the rank of an operation in the total order. Writes get odd ranks, and reads get the even ranks between them.
+/// Returns the rank of an operation in the total order. Writes get odd ranks, and reads get the
+/// even ranks between them.
 fn rank(operation: &Operation) -> Option<u64> {
     match operation.result {
         Outcome::Wrote((_, _, before)) => Some(2 * before + 1),
@@ -23,7 +25,8 @@ fn rank(operation: &Operation) -> Option<u64> {
     }
 }
 
-/// Checks that an operation that completed before another operation began precedes it in the total order.
+/// Checks that an operation that completed before another operation began precedes it in the total
+/// order.
 fn check_by_position(history: &History) -> Checked {
     let mut invocations: Vec<_> = history
         .operations()

@@ -7,18 +7,22 @@ use crate::cluster::{Member, Violation};
 
 pub(crate) const NAME: &str = "log time";
 
-/// Maximum skew of a wall clock that counts as correct. It equals the largest skew of clocks that do not jump.
+/// Maximum skew of a wall clock that counts as correct. It equals the largest skew of clocks that
+/// do not jump.
 const CORRECT_SKEW_MS_MAX: u64 = 5_000;
-/// Further error that is allowed for log time: clock reports are delayed or lost, and monotonic clocks drift.
+/// Further error that is allowed for log time: clock reports are delayed or lost, and monotonic
+/// clocks drift.
 const EXTRA_ERROR_MS_MAX: u64 = 5_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct LogTimes {
-    /// Whether the correct clocks were ever fewer than a majority. From then on, log time may have any value.
+    /// Whether the correct clocks were ever fewer than a majority. From then on, log time may have
+    /// any value.
     lost_correct_majority: bool,
     has_begun: bool,
-    /// Whether log time may lag. That is the case once no running member knew the log time, either after it had been known, or while the
-    /// running members with correct clocks were no majority. Log time may then restart from the earlier of 2 clocks, even a wrong clock.
+    /// Whether log time may lag. That is the case once no running member knew the log time, either
+    /// after it had been known, or while the running members with correct clocks were no majority.
+    /// Log time may then restart from the earlier of 2 clocks, even a wrong clock.
     may_be_late: bool,
 }
 

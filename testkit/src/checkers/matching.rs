@@ -1,5 +1,6 @@
-//! Log matching: an index and a generation identify one entry on all disks. In logs without holes, they also identify the preceding entry.
-//! (Raft paper, figure 3. In Paxos, a ballot proposes one value per slot.)
+//! Log matching: an index and a generation identify one entry on all disks. In logs without holes,
+//! they also identify the preceding entry. (Raft paper, figure 3. In Paxos, a ballot proposes one
+//! value per slot.)
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,8 @@ use crate::cluster::{Image, Member, fingerprint};
 
 pub(super) const NAME: &str = "matching";
 
-/// For each index and generation: the first entry seen, the generation of its predecessor, and the node that had it.
+/// For each index and generation: the first entry seen, the generation of its predecessor, and the
+/// node that had it.
 #[derive(Debug, Default)]
 pub(super) struct Matching {
     seen: BTreeMap<(Index, Generation), (Fingerprint, Option<Generation>, NodeId)>,

@@ -1,6 +1,7 @@
-//! Safe membership changes: every quorum of a committed membership intersects every quorum of the next membership, so that no 2 quorums
-//! decide independently (Raft thesis, sections 4.1 and 4.3). If changes take effect at a log index, each membership names its predecessor
-//! and that index. A change that was acknowledged to an operator is committed.
+//! Safe membership changes: every quorum of a committed membership intersects every quorum of the
+//! next membership, so that no 2 quorums decide independently (Raft thesis, sections 4.1 and 4.3).
+//! If changes take effect at a log index, each membership names its predecessor and that index. A
+//! change that was acknowledged to an operator is committed.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +24,8 @@ pub(super) struct Memberships {
     committed: BTreeMap<Index, Membership>,
     /// The highest commit index of any leader.
     leader_commit: Index,
-    /// The membership by which that leader counted its quorum. The leader may have crashed before any disk stored it.
+    /// The membership by which that leader counted its quorum. The leader may have crashed before
+    /// any disk stored it.
     leader_membership: Membership,
 }
 
@@ -96,7 +98,8 @@ impl Memberships {
         if mark.membership == *committed {
             return Ok(());
         }
-        // The bootstrap records the disks of the initial members without a log entry, and changes nothing else.
+        // The bootstrap records the disks of the initial members without a log entry, and changes
+        // nothing else.
         let is_bootstrap = self
             .committed
             .range(..=mark.index)
@@ -121,11 +124,13 @@ impl Memberships {
         newest.expect("the initial members are at index 0").1
     }
 
-    /// Returns whether `holds` is true for a quorum of a membership that may decide the entry at `entry_index`.
+    /// Returns whether `holds` is true for a quorum of a membership that may decide the entry at
+    /// `entry_index`.
     ///
-    /// Without holes, that is the newest committed membership or any newer membership, because a membership takes effect when it is appended.
-    /// A newer membership may be on any disk, or in a leader that has just stepped down or crashed. With holes, the index
-    /// alone determines the voters.
+    /// Without holes, that is the newest committed membership or any newer membership, because a
+    /// membership takes effect when it is appended. A newer membership may be on any disk, or in a
+    /// leader that has just stepped down or crashed. With holes, the index alone determines the
+    /// voters.
     pub(super) fn quorum_holds<E: Engine>(
         &self,
         members: &[Member<E>],
@@ -167,7 +172,8 @@ impl Memberships {
             || entry_index <= *upto && membership.quorum_holds(&holds)
     }
 
-    /// Returns the newest membership below `entry_index`, among the applied memberships and those `known` to be chosen.
+    /// Returns the newest membership below `entry_index`, among the applied memberships and those
+    /// `known` to be chosen.
     fn chosen_below(
         &self,
         entry_index: Index,
@@ -205,7 +211,8 @@ impl Memberships {
     }
 }
 
-/// Returns, for each member, the newest membership below `entry_index` that the member knows to be chosen, applied or not.
+/// Returns, for each member, the newest membership below `entry_index` that the member knows to be
+/// chosen, applied or not.
 fn known_below<E: Engine>(
     members: &[Member<E>],
     entry_index: Index,
@@ -224,7 +231,8 @@ fn known_below<E: Engine>(
     })
 }
 
-/// Returns whether `holds` is true for a quorum of the voters of the entry at `entry_index`. `membership` is the newest committed membership below that index.
+/// Returns whether `holds` is true for a quorum of the voters of the entry at `entry_index`.
+/// `membership` is the newest committed membership below that index.
 pub(super) fn decides(
     membership: &Membership,
     entry_index: Index,
@@ -310,7 +318,8 @@ mod tests {
         assert!(disjoint_quorum(&three, &voters(&[3, 4, 5], &[])).is_some());
     }
 
-    /// Returns a membership in which nodes 1 to 3 vote below index 24, and nodes 3 to 5 vote from index 24 on.
+    /// Returns a membership in which nodes 1 to 3 vote below index 24, and nodes 3 to 5 vote from
+    /// index 24 on.
     fn with_effect_from() -> Membership {
         voters(&[3, 4, 5], &[])
             .with_effect_from([1, 2, 3].map(NodeId), Index(24))

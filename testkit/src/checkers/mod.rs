@@ -1,4 +1,5 @@
-//! The checkers of the [simulator](crate::simulator), one for each property. They run after every step, and work with any engine.
+//! The checkers of the [simulator](crate::simulator), one for each property. They run after every
+//! step, and work with any engine.
 //!
 //! [`Run::watched_by`](crate::simulator::Run::watched_by) enables a single checker.
 
@@ -33,12 +34,14 @@ use crate::cluster::{
     fingerprint,
 };
 
-/// The checksum and the proposal sequence of an entry. Both are equal on every node once the entry is committed.
+/// The checksum and the proposal sequence of an entry. Both are equal on every node once the entry
+/// is committed.
 pub(crate) type Fingerprint = (u32, u64);
 
 type Checked = Result<(), Violation>;
 
-/// The names of all checkers. `monotony` checks monotonicity, `outsiders` checks wiped members, and `speech` checks durability before a send.
+/// The names of all checkers. `monotony` checks monotonicity, `outsiders` checks wiped members, and
+/// `speech` checks durability before a send.
 pub const CHECKERS: [&str; 21] = [
     agreement::NAME,
     answers::NAME,
@@ -117,7 +120,8 @@ impl<E: Engine> Checkers<E> {
         }
     }
 
-    /// Runs the checks after a step of the member at position `at`. `before` is its engine status before the step.
+    /// Runs the checks after a step of the member at position `at`. `before` is its engine status
+    /// before the step.
     pub(crate) fn stepped(
         &mut self,
         now: Time,
@@ -202,7 +206,8 @@ impl<E: Engine> Checkers<E> {
         }
     }
 
-    /// Runs the checks after a member has applied `entry`. `digest` is the digest of the resulting state.
+    /// Runs the checks after a member has applied `entry`. `digest` is the digest of the resulting
+    /// state.
     pub(crate) fn applied(
         &mut self,
         members: &[Member<E>],

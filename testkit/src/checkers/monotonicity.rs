@@ -1,5 +1,5 @@
-//! Monotonicity: the snapshot index never decreases, even across restarts. Round, commit index and applied index never
-//! decrease within an incarnation.
+//! Monotonicity: the snapshot index never decreases, even across restarts. Round, commit index and
+//! applied index never decrease within an incarnation.
 
 use consensus_api::{Engine, Index};
 

@@ -1,4 +1,5 @@
-//! FIFO order: the writes of one incarnation of a node appear in the log in the order in which they were proposed.
+//! FIFO order: the writes of one incarnation of a node appear in the log in the order in which they
+//! were proposed.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Exactly-once sessions: a command in a session is applied once, however often and on whichever nodes it is proposed. All responses to
-//! the command have the same bytes.
+//! Exactly-once sessions: a command in a session is applied once, however often and on whichever
+//! nodes it is proposed. All responses to the command have the same bytes.
 
 use bytes::Bytes;
 use consensus_api::{Error, Payload, StateMachine};
@@ -44,7 +44,8 @@ pub(super) fn unexpected_reply(
     )
 }
 
-/// Checks that no command was applied twice, and that each acknowledged command is at the position in its response.
+/// Checks that no command was applied twice, and that each acknowledged command is at the position
+/// in its response.
 pub(super) fn ended(session_requests: &SessionRequests, ledger: &Ledger) -> Checked {
     if let Some(twice) = ledger
         .doubled

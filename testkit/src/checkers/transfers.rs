@@ -1,5 +1,6 @@
-//! An acknowledged leadership transfer has happened: the target has been the leader, in a generation no older than that of the request.
-//! Without a target, some member has been the leader in a later round.
+//! An acknowledged leadership transfer has happened: the target has been the leader, in a
+//! generation no older than that of the request. Without a target, some member has been the leader
+//! in a later round.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,6 @@
-//! A wiped member takes no part: its new disk stays empty, and it is neither leader nor candidate, until it is removed and added again.
-//! The member counts as added once some node's membership lists it without a disk, or with its new disk.
+//! A wiped member takes no part: its new disk stays empty, and it is neither leader nor candidate,
+//! until it is removed and added again. The member counts as added once some node's membership
+//! lists it without a disk, or with its new disk.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +23,8 @@ impl WipedMembers {
         member.wiped && !self.added.contains(&member.id)
     }
 
-    /// Records the wiped members that the membership of the member at position `at` has added again.
+    /// Records the wiped members that the membership of the member at position `at` has added
+    /// again.
     pub(super) fn record_additions<E: Engine>(&mut self, members: &[Member<E>], at: usize) {
         let Some(engine) = members[at]
             .engine()
@@ -31,7 +33,8 @@ impl WipedMembers {
             return;
         };
         let membership = engine.membership();
-        // A member's own disk is not recorded during the bootstrap, or while that member is being added again.
+        // A member's own disk is not recorded during the bootstrap, or while that member is being
+        // added again.
         if membership.store(members[at].id).is_none() {
             return;
         }

@@ -24,7 +24,8 @@ pub struct AdminRequestRecord {
     pub(crate) removes_leader: bool,
     /// The members that the request removes from the receiving node's membership.
     pub(crate) leaving: Vec<NodeId>,
-    /// The outcome, or `None` while the request is open. The outcome is unknown if the receiving node has crashed.
+    /// The outcome, or `None` while the request is open. The outcome is unknown if the receiving
+    /// node has crashed.
     pub end: Option<Result<(), Error>>,
 }
 
@@ -39,7 +40,8 @@ impl AdminRequests {
         self.iter().filter(|record| record.end.is_none())
     }
 
-    /// Returns whether some request may add `node` again: an open request, or a request after ticket `after` that was not rejected.
+    /// Returns whether some request may add `node` again: an open request, or a request after
+    /// ticket `after` that was not rejected.
     pub(crate) fn may_add_again(&self, node: NodeId, after: u64) -> bool {
         let may_have_effect = |ticket: u64, record: &AdminRequestRecord| match &record.end {
             None => true,

@@ -1,7 +1,8 @@
 //! [`Disk`]: the log and the snapshot of a simulated node, and the pending writes that a crash may lose.
 //!
-//! By default a disk is a model that loses only unacknowledged writes. With a [`Medium`], the writes also go to a real log storage, which is
-//! compared with the model at every start. The log must contain all acknowledged batches, followed by a prefix of the interrupted batches.
+//! By default a disk is a model that loses only unacknowledged writes. With a [`Medium`], the
+//! writes also go to a real log storage, which is compared with the model at every start. The log
+//! must contain all acknowledged batches, followed by a prefix of the interrupted batches.
 
 use std::fmt;
 use std::ops::Range;
@@ -17,8 +18,8 @@ use crate::Random;
 use crate::kernel::disk::{DiskFault, Writes, is_valid_recovery};
 use crate::kernel::image::Image;
 
-/// The disk of one simulated node. Unlike an [`EngineDisk`](crate::protocol::EngineDisk), it also stores a snapshot, may keep some pending
-/// writes in a crash, and can be corrupted.
+/// The disk of one simulated node. Unlike an [`EngineDisk`](crate::protocol::EngineDisk), it also
+/// stores a snapshot, may keep some pending writes in a crash, and can be corrupted.
 #[derive(Default)]
 pub struct Disk {
     writes: Writes,
@@ -32,7 +33,8 @@ pub struct Disk {
     pub(crate) damaged: Option<DiskFault>,
     /// The durable contents of the disk that this disk replaced.
     replaced_image: Option<Image>,
-    /// Whether the disk reports that it replaced a lost disk. Its node then rejoins without an operator.
+    /// Whether the disk reports that it replaced a lost disk. Its node then rejoins without an
+    /// operator.
     pub(crate) is_substitute: bool,
     /// Whether the node of a substitute disk has become a voter again.
     pub(crate) votes_again: bool,
@@ -56,7 +58,8 @@ impl Disk {
         }
     }
 
-    /// Opens the disk for a starting node. On a medium, also checks the recovered log and snapshot against the model.
+    /// Opens the disk for a starting node. On a medium, also checks the recovered log and snapshot
+    /// against the model.
     pub(crate) fn open(&mut self, identity: &Identity) -> Result<Recovered, StartFailure> {
         let Some(backing) = &mut self.backing else {
             let store = StoreId(
@@ -127,7 +130,8 @@ impl Disk {
         self.writes.pending.len()
     }
 
-    /// Completes the oldest write in flight; on a medium, all writes that the medium reports durable. Returns the last completed write.
+    /// Completes the oldest write in flight; on a medium, all writes that the medium reports
+    /// durable. Returns the last completed write.
     pub(crate) fn finish(&mut self) -> Result<Option<WriteSeq>, StorageError> {
         let Some((oldest, _)) = self.writes.pending.front() else {
             return Ok(None);

@@ -43,7 +43,8 @@ pub enum Kind {
     Read {
         /// The consistency level.
         level: ReadLevel,
-        /// Minimum number of commands that the read must see. Used only with [`ReadLevel::AtLeast`].
+        /// Minimum number of commands that the read must see. Used only with
+        /// [`ReadLevel::AtLeast`].
         floor: u64,
     },
 }
@@ -55,7 +56,8 @@ impl Kind {
         floor: 0,
     };
 
-    /// Returns whether this is a read that must be linearizable: at level `Linearizable` or `Lease`.
+    /// Returns whether this is a read that must be linearizable: at level `Linearizable` or
+    /// `Lease`.
     pub const fn is_linearizable_read(self) -> bool {
         matches!(
             self,
@@ -72,7 +74,8 @@ impl Kind {
 pub enum Result {
     /// The operation has no response yet.
     Open,
-    /// The response to a write: the entry's index, the offset in the entry, and the number of earlier commands.
+    /// The response to a write: the entry's index, the offset in the entry, and the number of
+    /// earlier commands.
     Wrote(Answer),
     /// The response to a read.
     Read {
@@ -123,7 +126,8 @@ impl History {
         }
     }
 
-    /// Records the response to a read, and returns its coverage mark. `is_sole_quorum` says whether the node is a quorum by itself.
+    /// Records the response to a read, and returns its coverage mark. `is_sole_quorum` says whether
+    /// the node is a quorum by itself.
     pub(crate) fn end_read(
         &mut self,
         op: OpId,

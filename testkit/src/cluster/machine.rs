@@ -62,7 +62,8 @@ impl StateMachine for Ledger {
         self.runs
     }
 
-    /// Adds the version to the digest, which detects members that switch versions at different log positions.
+    /// Adds the version to the digest, which detects members that switch versions at different log
+    /// positions.
     fn version_agreed(&mut self, version: u32) {
         if version != self.version {
             self.version = version;

@@ -13,9 +13,11 @@ use consensus_api::{
 use crate::Random;
 use crate::kernel::disk::{DiskFault, expect_ready};
 
-/// A simulated disk with a real log on it. The simulator opens the log, cuts the power, and opens the log again.
+/// A simulated disk with a real log on it. The simulator opens the log, cuts the power, and opens
+/// the log again.
 ///
-/// The log must be deterministic and synchronous: it must do all its work in the calling thread, and never wait.
+/// The log must be deterministic and synchronous: it must do all its work in the calling thread,
+/// and never wait.
 pub trait Medium: fmt::Debug + 'static {
     /// The log storage under test.
     type Log: LogStorage;

@@ -20,8 +20,9 @@ pub(crate) type OpId = u64;
 /// Interval at which a new version of the state machine is released.
 const VERSION_EVERY_NANOS: u64 = 5_000_000_000;
 
-/// One simulated node: a replica with its state machine. The simulator executes the replica's outputs after random delays.
-/// For a bare engine, see [`EngineMember`](crate::protocol::EngineMember).
+/// One simulated node: a replica with its state machine. The simulator executes the replica's
+/// outputs after random delays. For a bare engine, see
+/// [`EngineMember`](crate::protocol::EngineMember).
 #[derive(Debug)]
 pub struct Member<E: Engine> {
     /// The node's id.
@@ -116,7 +117,8 @@ impl<E: Engine> Member<E> {
         self.disk.image().covers(index, fingerprint)
     }
 
-    /// Returns whether the entry is durable on this node's disk, or was durable on the disk that it lost.
+    /// Returns whether the entry is durable on this node's disk, or was durable on the disk that it
+    /// lost.
     pub(crate) fn has_held(&self, index: Index, fingerprint: (u32, u64)) -> bool {
         self.disk
             .images()
@@ -151,7 +153,8 @@ impl<E: Engine> Member<E> {
         self.running.as_ref()?.replica.log_time(self.local(now))
     }
 
-    /// Starts the node from its disk. If `has_workload`, the snapshot also contains the workload's state.
+    /// Starts the node from its disk. If `has_workload`, the snapshot also contains the workload's
+    /// state.
     pub(crate) fn start(&mut self, now: Time, has_workload: bool) -> Result<(), StartFailure> {
         self.incarnation += 1;
         let wrong = |what: String| StartFailure::Wrong(what);
@@ -229,8 +232,8 @@ impl<E: Engine> Member<E> {
         self.disk.close();
     }
 
-    /// Returns engines recovered from the node's current disk and from the disk that it lost. They show what the node would know after a
-    /// power loss, and what it had promised earlier.
+    /// Returns engines recovered from the node's current disk and from the disk that it lost. They
+    /// show what the node would know after a power loss, and what it had promised earlier.
     pub(crate) fn recovered_engines(&self) -> impl Iterator<Item = E> {
         self.disk
             .images()
@@ -292,7 +295,8 @@ impl<E: Engine> Member<E> {
 }
 
 impl<E: Engine> Running<E> {
-    /// Returns the bytes of the entries in the apply queue. The newest entry is excluded, because it may exceed the budget.
+    /// Returns the bytes of the entries in the apply queue. The newest entry is excluded, because
+    /// it may exceed the budget.
     pub(crate) fn apply_bytes(&self) -> usize {
         let bytes = |work: &ApplyWork<OpId>| match work {
             // Entries that a restored snapshot covers will be skipped.

@@ -1,6 +1,8 @@
-//! The state of a simulated cluster: members, their disks and state machines, and the requests of clients and operators.
+//! The state of a simulated cluster: members, their disks and state machines, and the requests of
+//! clients and operators.
 //!
-//! The [simulator](crate::simulator) changes this state, and the [checkers](crate::checkers) read it. The simulator's module re-exports the types.
+//! The [simulator](crate::simulator) changes this state, and the [checkers](crate::checkers) read
+//! it. The simulator's module re-exports the types.
 
 mod admin_requests;
 mod disk;

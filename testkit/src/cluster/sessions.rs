@@ -34,7 +34,8 @@ pub struct Request {
 const IN_FLIGHT_MAX: usize = 3;
 
 impl SessionRequests {
-    /// Returns the requests with their tickets. A ticket is also the number of the request's command.
+    /// Returns the requests with their tickets. A ticket is also the number of the request's
+    /// command.
     pub fn requests(&self) -> impl Iterator<Item = (u64, &Request)> {
         self.requests
             .iter()
@@ -48,7 +49,8 @@ impl SessionRequests {
             .all(|request| request.answer.is_some() || request.ended)
     }
 
-    /// Records a client's next request, and returns its ticket. Returns `None` if the client has too many requests in flight.
+    /// Records a client's next request, and returns its ticket. Returns `None` if the client has
+    /// too many requests in flight.
     pub(crate) fn begin(&mut self, client: u64) -> Option<u64> {
         let session = *self.clients.entry(client).or_default();
         let of_session =
@@ -75,7 +77,8 @@ impl SessionRequests {
         Some(ticket)
     }
 
-    /// Returns the lowest sequence number without a response in `session`, or `u64::MAX` if there is none.
+    /// Returns the lowest sequence number without a response in `session`, or `u64::MAX` if there
+    /// is none.
     pub(crate) fn lowest_open(&self, session: SessionId) -> u64 {
         let open =
             |request: &&Request| request.session == Some(session) && request.answer.is_none();

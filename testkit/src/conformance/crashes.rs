@@ -14,12 +14,14 @@ const SUITE: &str = "The suite of crashes";
 /// An upper bound on the disk operations that the suite's batches need.
 const OPERATIONS_MAX: u64 = 20_000;
 
-/// Cuts the power at every disk operation in turn, and checks the guarantees Atomic, Durable and Poisoned.
+/// Cuts the power at every disk operation in turn, and checks the guarantees Atomic, Durable and
+/// Poisoned.
 ///
-/// `fresh` creates an empty disk, and returns a function that opens the log on that disk. The suite calls the function twice:
+/// `fresh` creates an empty disk, and returns a function that opens the log on that disk. The suite
+/// calls the function twice:
 ///
-/// * With `Some(n)`, the power must fail during the `n`-th disk operation from now. That operation may or may not take effect. It and all
-///   later operations return errors.
+/// * With `Some(n)`, the power must fail during the `n`-th disk operation from now. That operation
+///   may or may not take effect. It and all later operations return errors.
 /// * With `None`, the power is back, all unsynced data is lost, and the disk works.
 ///
 /// ```
@@ -94,7 +96,8 @@ where
     ))
 }
 
-/// Writes the batches until the power fails. Returns the number of batches reported durable, and whether all batches were written.
+/// Writes the batches until the power fails. Returns the number of batches reported durable, and
+/// whether all batches were written.
 fn write_until_power_fails<S: LogStorage>(
     log: S,
     batches: &[Batch],
@@ -126,7 +129,8 @@ fn write_until_power_fails<S: LogStorage>(
 /// Checks that every call fails after a failed write.
 fn check_stays_poisoned<S: LogStorage>(log: &mut S, batch: &Batch) -> Result<(), Broken> {
     for seq in 1..=3 {
-        // The first error may have come from `submit`, so `poll_durable` may still have to report the cause.
+        // The first error may have come from `submit`, so `poll_durable` may still have to report
+        // the cause.
         let poll = log.poll_durable(&mut Context::from_waker(Waker::noop()));
         require(matches!(poll, Poll::Ready(Err(_))), POISONED, || {
             format!("after a failed write, `poll_durable` returned {poll:?}, not an error")

@@ -1,8 +1,10 @@
-//! Checks for the guarantees of [`DiskStateMachine`]. They apply the same encoded entries to several databases, through the code that a node
-//! uses, and compare the responses and the observed states.
+//! Checks for the guarantees of [`DiskStateMachine`]. They apply the same encoded entries to
+//! several databases, through the code that a node uses, and compare the responses and the observed
+//! states.
 //!
-//! A crash is a copy of the files of the open database. That detects data that is still buffered in the process, but not a missing sync.
-//! The checks run in 1 thread, so they do not test guarantee 4 (Isolated).
+//! A crash is a copy of the files of the open database. That detects data that is still buffered in
+//! the process, but not a missing sync. The checks run in 1 thread, so they do not test guarantee 4
+//! (Isolated).
 
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
@@ -70,7 +72,8 @@ fn directory_of<D: DiskStateMachine>(replica: &Applier<OnDisk<D>>) -> PathBuf {
         .unwrap_or_default()
 }
 
-/// Checks the guarantees. The arguments are as for [`disk_state_machine`](fn@super::disk_state_machine).
+/// Checks the guarantees. The arguments are as for
+/// [`disk_state_machine`](fn@super::disk_state_machine).
 ///
 /// # Errors
 /// The first violated guarantee.
@@ -224,7 +227,8 @@ fn reopening<D: DiskStateMachine>(
     )
 }
 
-/// Checks that the state after a crash matches the records. If `flushes`, checks that the crash loses nothing.
+/// Checks that the state after a crash matches the records. If `flushes`, checks that the crash
+/// loses nothing.
 fn crashes<D: DiskStateMachine>(
     subject: &Subject<'_, OnDisk<D>>,
     script: &Script,

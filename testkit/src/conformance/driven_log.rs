@@ -11,7 +11,8 @@ use super::workload::identity;
 use super::{Broken, require};
 use crate::model::Model;
 
-/// Difference between consecutive write sequence numbers. A log must not assume that they are contiguous.
+/// Difference between consecutive write sequence numbers. A log must not assume that they are
+/// contiguous.
 const SEQ_STEP: u64 = 3;
 
 /// Time that a log gets for writing lazy batches, which it need not report.
@@ -164,7 +165,8 @@ impl<S: LogStorage> DrivenLog<S> {
         Ok(())
     }
 
-    /// Waits until all submitted batches are durable, and gives trailing lazy batches `LAZY_TIMEOUT` to be written.
+    /// Waits until all submitted batches are durable, and gives trailing lazy batches
+    /// `LAZY_TIMEOUT` to be written.
     pub(crate) fn settle_with_lazy(&mut self) -> Result<(), Broken> {
         self.settle()?;
         while self.durable < self.submitted {

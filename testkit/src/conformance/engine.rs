@@ -1,5 +1,6 @@
-//! Checks for the guarantees of [`Engine`], one function each. They drive a [`Workbench`] with random choices: lost, late and duplicated
-//! packets, crashes that lose unsynced writes, and elections.
+//! Checks for the guarantees of [`Engine`], one function each. They drive a [`Workbench`] with
+//! random choices: lost, late and duplicated packets, crashes that lose unsynced writes, and
+//! elections.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
@@ -51,7 +52,8 @@ fn bounds(crashes_max: u64) -> Bounds {
     }
 }
 
-/// Makes random choices, and calls `check` after each choice. A panic counts as a violation of `promise`.
+/// Makes random choices, and calls `check` after each choice. A panic counts as a violation of
+/// `promise`.
 fn check_random_runs<E: Engine>(
     promise: &'static str,
     options: &E::Options,
@@ -83,8 +85,8 @@ fn check_random_runs<E: Engine>(
     Ok(())
 }
 
-/// Checks that committed entries and the leader's round are on the disks of a majority. If all nodes lost power, no sent message would
-/// turn out to be false.
+/// Checks that committed entries and the leader's round are on the disks of a majority. If all
+/// nodes lost power, no sent message would turn out to be false.
 ///
 /// # Errors
 /// The entry or the vote that is not durable.
@@ -186,8 +188,8 @@ pub fn safe_on_a_bad_network<E: Engine>(options: &E::Options) -> Result<(), Brok
     })
 }
 
-/// Checks that a proposal is accepted or refused in the step that receives it, that an accepted proposal is committed on a healthy
-/// network, and that every read gets a response.
+/// Checks that a proposal is accepted or refused in the step that receives it, that an accepted
+/// proposal is committed on a healthy network, and that every read gets a response.
 ///
 /// # Errors
 /// The request without a response.
@@ -229,7 +231,8 @@ pub fn every_request_is_answered<E: Engine>(options: &E::Options) -> Result<(), 
     Ok(())
 }
 
-/// Reads on `node`, and checks that the read index covers all entries that were committed when the read began.
+/// Reads on `node`, and checks that the read index covers all entries that were committed when the
+/// read began.
 fn check_read_index<E: Engine>(
     bench: &mut Workbench<E>,
     node: NodeId,
@@ -274,7 +277,8 @@ fn await_proposer<E: Engine>(bench: &mut Workbench<E>) -> Result<NodeId, Broken>
     ))
 }
 
-/// Checks that the engine refuses exactly the operations that its capabilities exclude as unsupported.
+/// Checks that the engine refuses exactly the operations that its capabilities exclude as
+/// unsupported.
 ///
 /// # Errors
 /// The operation with the wrong outcome.

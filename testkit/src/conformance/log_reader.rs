@@ -1,6 +1,7 @@
 //! Checks for the guarantees of [`LogReader`](consensus_api::LogReader), one function each.
 //!
-//! Each function takes `fresh`, which creates a new, empty location and returns a function that opens the log there.
+//! Each function takes `fresh`, which creates a new, empty location and returns a function that
+//! opens the log there.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -15,7 +16,8 @@ use crate::model::Model;
 const WHOLE_BATCHES: &str = "LogReader promise 1 (whole batches)";
 const BYTES_MAX: &str = "LogReader::read (bytes_max)";
 
-/// Checks that a read stops once its records reach the limit, returns at least 1 entry if there is any, and skips holes.
+/// Checks that a read stops once its records reach the limit, returns at least 1 entry if there is
+/// any, and skips holes.
 ///
 /// # Errors
 /// A description of the violation.
@@ -96,7 +98,8 @@ fn check_read(found: &[Entry], expected: &[&Entry], limit: usize) -> Result<(), 
     }
 }
 
-/// Checks guarantee 1: a reader sees each batch completely or not at all, and sees all batches that were reported durable earlier.
+/// Checks guarantee 1: a reader sees each batch completely or not at all, and sees all batches that
+/// were reported durable earlier.
 ///
 /// # Errors
 /// A description of the violation.

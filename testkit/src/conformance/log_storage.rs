@@ -1,7 +1,8 @@
-//! Checks for the guarantees of [`LogStorage`], one function each. The checks for its reader are in [`log_reader`](super::log_reader).
+//! Checks for the guarantees of [`LogStorage`], one function each. The checks for its reader are in
+//! [`log_reader`](super::log_reader).
 //!
-//! Each function takes `fresh`, which creates a new, empty location and returns a function that opens the log there. A check drops a log
-//! before it reopens the log.
+//! Each function takes `fresh`, which creates a new, empty location and returns a function that
+//! opens the log there. A check drops a log before it reopens the log.
 
 use bytes::Bytes;
 use consensus_api::{
@@ -24,7 +25,8 @@ const HOLES: &str = "LogStorage promise 7 (Holes)";
 const COMPACTED: &str = "LogStorage promise 8 (Compacted stays compacted)";
 const LAZY: &str = "LogStorage::submit (a batch of hints may be put off)";
 
-/// Checks all guarantees that are observable through the trait. Simple checks run first, so that the error points to the cause.
+/// Checks all guarantees that are observable through the trait. Simple checks run first, so that
+/// the error points to the cause.
 ///
 /// # Errors
 /// The first violated guarantee.
@@ -61,7 +63,8 @@ fn check_while_open<O: FnMut() -> S, S: LogStorage>(
     check_compacted(LogLocation::new(fresh(), reopens, COMPACTED))
 }
 
-/// Checks guarantee 5: a new log is empty, and the store id is stable. Attaching for another cluster, node or engine fails and changes nothing.
+/// Checks guarantee 5: a new log is empty, and the store id is stable. Attaching for another
+/// cluster, node or engine fails and changes nothing.
 ///
 /// # Errors
 /// A description of the violation.
@@ -139,7 +142,8 @@ pub fn attached<O: FnMut() -> S, S: LogStorage>(
     )
 }
 
-/// Checks guarantee 6: overlapping batches take effect in the order of submission, and are reported in that order.
+/// Checks guarantee 6: overlapping batches take effect in the order of submission, and are reported
+/// in that order.
 ///
 /// # Errors
 /// A description of the violation.
@@ -193,7 +197,8 @@ fn check_holes<O: FnMut() -> S, S: LogStorage>(mut location: LogLocation<O>) -> 
     location.verify(log, &model).map(drop)
 }
 
-/// Checks guarantee 8: compacted entries never reappear, whatever is put, truncated or compacted later.
+/// Checks guarantee 8: compacted entries never reappear, whatever is put, truncated or compacted
+/// later.
 ///
 /// # Errors
 /// A description of the violation.
@@ -231,7 +236,8 @@ fn check_compacted<O: FnMut() -> S, S: LogStorage>(
     Ok(())
 }
 
-/// Checks that a lazy batch delays no other batch, and is present after a clean close. The lazy batch itself may be delayed.
+/// Checks that a lazy batch delays no other batch, and is present after a clean close. The lazy
+/// batch itself may be delayed.
 ///
 /// # Errors
 /// A description of the violation.
@@ -258,7 +264,8 @@ pub fn lazy<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> Re
     })
 }
 
-/// Checks guarantee 2: every batch that was reported durable is present after reopening. Uses batches of a single operation.
+/// Checks guarantee 2: every batch that was reported durable is present after reopening. Uses
+/// batches of a single operation.
 ///
 /// # Errors
 /// A description of the violation.
@@ -287,8 +294,8 @@ pub fn atomic<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> 
     reopen_after_each(&mut LogLocation::new(fresh(), true, ATOMIC), &batches)
 }
 
-/// Checks guarantees 1, 2, 6, 7 and 8 with long random sequences of all operations, and reopens the log after each prefix. The batches are
-/// written once one at a time, and once pipelined.
+/// Checks guarantees 1, 2, 6, 7 and 8 with long random sequences of all operations, and reopens the
+/// log after each prefix. The batches are written once one at a time, and once pipelined.
 ///
 /// # Errors
 /// A description of the violation.
@@ -337,7 +344,8 @@ fn require_new<S: LogStorage>(log: &DrivenLog<S>) -> Result<(), Broken> {
     })
 }
 
-/// Checks that the log contains a prefix of `batches`, of at least `durable` batches. Returns the length of the prefix.
+/// Checks that the log contains a prefix of `batches`, of at least `durable` batches. Returns the
+/// length of the prefix.
 pub(crate) fn check_prefix_of_batches<S: LogStorage>(
     log: &DrivenLog<S>,
     batches: &[Batch],

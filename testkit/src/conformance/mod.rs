@@ -1,4 +1,5 @@
-//! Conformance suites for engines, storages, transports and state machines. One call checks an implementation against the guarantees of its trait.
+//! Conformance suites for engines, storages, transports and state machines. One call checks an
+//! implementation against the guarantees of its trait.
 //!
 //! ```
 //! use quorate_testkit::conformance;
@@ -27,7 +28,8 @@
 //! # }
 //! ```
 //!
-//! A call that fails panics with one line, which names the violated guarantee (a "promise" in the message) and the observation:
+//! A call that fails panics with one line, which names the violated guarantee (a "promise" in the
+//! message) and the observation:
 //!
 //! ```text
 //! LogStorage promise 2 (Durable): batch 3 of 3 was reported durable and is not there when the log is opened again
@@ -35,21 +37,24 @@
 //!
 //! # Running single checks
 //!
-//! Each guarantee has its own function in [`engine`](mod@engine), [`state_machine`](mod@state_machine),
-//! [`log_storage`](mod@log_storage), [`log_reader`],
-//! [`snapshot_storage`](mod@snapshot_storage) or [`transport`](mod@transport). These functions return [`Broken`] instead of
-//! panicking. Use them to test one guarantee at a time while you write a backend.
+//! Each guarantee has its own function in [`engine`](mod@engine),
+//! [`state_machine`](mod@state_machine), [`log_storage`](mod@log_storage), [`log_reader`],
+//! [`snapshot_storage`](mod@snapshot_storage) or [`transport`](mod@transport). These functions
+//! return [`Broken`] instead of panicking. Use them to test one guarantee at a time while you write
+//! a backend.
 //!
 //! # Limits
 //!
-//! [`log_storage`](fn@log_storage) drops and reopens the log after every prefix of a generated sequence of batches, and compares the log with
-//! an in-memory model. That detects data that is never written or never read back. It does not detect a missing sync, because written data
-//! stays visible while the machine runs. If you have a simulated disk that can lose unsynced data, [`crashing_log_storage`] cuts its power at
-//! every single operation. No suite can corrupt your files, so test [`LogStorage`] guarantee 4 and
+//! [`log_storage`](fn@log_storage) drops and reopens the log after every prefix of a generated
+//! sequence of batches, and compares the log with an in-memory model. That detects data that is
+//! never written or never read back. It does not detect a missing sync, because written data stays
+//! visible while the machine runs. If you have a simulated disk that can lose unsynced data,
+//! [`crashing_log_storage`] cuts its power at every single operation. No suite can corrupt your
+//! files, so test [`LogStorage`] guarantee 4 and
 //! [`SnapshotStorage`](consensus_api::SnapshotStorage) guarantee 3 yourself.
 //!
-//! The suites need no runtime. They poll with a waker, and time out after [10 seconds](waiting::TIMEOUT). A backend that does not wake its
-//! caller therefore fails too.
+//! The suites need no runtime. They poll with a waker, and time out after [10
+//! seconds](waiting::TIMEOUT). A backend that does not wake its caller therefore fails too.
 
 mod crashes;
 pub mod disk_state_machine;
@@ -120,8 +125,9 @@ fn panic_on_violation(result: Result<(), Broken>) {
     }
 }
 
-/// Checks all guarantees of a durable log. `fresh` creates a new, empty location, and returns a function that opens the log there. That
-/// function is called again each time after the log was dropped.
+/// Checks all guarantees of a durable log. `fresh` creates a new, empty location, and returns a
+/// function that opens the log there. That function is called again each time after the log was
+/// dropped.
 ///
 /// # Panics
 /// If a guarantee is violated.
@@ -133,7 +139,8 @@ where
     panic_on_violation(log_storage::all(fresh));
 }
 
-/// Checks the guarantees of a log that loses its contents when it is dropped: all except those about reopening.
+/// Checks the guarantees of a log that loses its contents when it is dropped: all except those
+/// about reopening.
 ///
 /// # Panics
 /// If a guarantee is violated.
@@ -141,7 +148,8 @@ pub fn volatile_log_storage<S: LogStorage>(make: impl FnMut() -> S) {
     panic_on_violation(log_storage::all_volatile(make));
 }
 
-/// Checks all guarantees of a durable log's snapshot storage. `fresh` works as for [`log_storage`](fn@log_storage).
+/// Checks all guarantees of a durable log's snapshot storage. `fresh` works as for
+/// [`log_storage`](fn@log_storage).
 ///
 /// # Panics
 /// If a guarantee is violated.
@@ -153,7 +161,8 @@ where
     panic_on_violation(snapshot_storage::all(fresh));
 }
 
-/// Checks the guarantees of the snapshot storage of a log that loses its contents when it is dropped.
+/// Checks the guarantees of the snapshot storage of a log that loses its contents when it is
+/// dropped.
 ///
 /// # Panics
 /// If a guarantee is violated.
@@ -161,8 +170,9 @@ pub fn volatile_snapshot_storage<S: LogStorage>(make: impl FnMut() -> S) {
     panic_on_violation(snapshot_storage::all_volatile(make));
 }
 
-/// Checks all guarantees of a transport. `make` returns the unattached transports of nodes 1, 2 and 3, in this order, which must be able to
-/// reach each other. It is called at least once for each guarantee.
+/// Checks all guarantees of a transport. `make` returns the unattached transports of nodes 1, 2 and
+/// 3, in this order, which must be able to reach each other. It is called at least once for each
+/// guarantee.
 ///
 /// # Panics
 /// If a guarantee is violated.
@@ -178,8 +188,8 @@ pub fn engine<E: Engine>(options: &E::Options) {
     panic_on_violation(engine::all::<E>(options));
 }
 
-/// Checks all guarantees of a state machine. `make` returns the initial state. `commands` returns the commands to apply, which should cover
-/// all of your code.
+/// Checks all guarantees of a state machine. `make` returns the initial state. `commands` returns
+/// the commands to apply, which should cover all of your code.
 ///
 /// # Panics
 /// If a guarantee is violated.
@@ -190,8 +200,9 @@ pub fn state_machine<S: StateMachine>(
     panic_on_violation(state_machine::all(make, commands));
 }
 
-/// Checks the guarantees of a state on disk, in temporary directories. `open` is the function that you pass to `OnDisk::open`. `commands`
-/// returns the commands to apply, which should cover all of your code. `observe` returns a value that is equal for equal states.
+/// Checks the guarantees of a state on disk, in temporary directories. `open` is the function that
+/// you pass to `OnDisk::open`. `commands` returns the commands to apply, which should cover all of
+/// your code. `observe` returns a value that is equal for equal states.
 ///
 /// # Panics
 /// If a guarantee is violated.

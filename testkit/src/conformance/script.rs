@@ -16,7 +16,8 @@ use crate::encodings::{encode, is_same_payload};
 
 /// Maximum number of commands in an entry.
 const ENTRY_COMMANDS_MAX: usize = 3;
-/// Number of timers that fire at the end of a script. A timer that is unchanged after all of them never ends.
+/// Number of timers that fire at the end of a script. A timer that is unchanged after all of them
+/// never ends.
 const LAST_TIMERS: usize = 200;
 
 /// A state machine under test.
@@ -30,7 +31,8 @@ pub(super) struct Subject<'a, S> {
 
 type IsSameFn<'a, S> = dyn Fn(&Applier<S>, &Applier<S>) -> Result<bool, Failure> + 'a;
 
-/// Runs code of the state machine, and converts its failure or its panic to a violation of `promise`.
+/// Runs code of the state machine, and converts its failure or its panic to a violation of
+/// `promise`.
 pub(super) fn attempt<T>(
     promise: &'static str,
     what: impl Display,
@@ -87,7 +89,8 @@ impl<S: StateMachine> Subject<'_, S> {
         })
     }
 
-    /// Fails unless 2 replicas have the same state, digest and earliest timer. `what` describes the violation.
+    /// Fails unless 2 replicas have the same state, digest and earliest timer. `what` describes the
+    /// violation.
     pub(super) fn require_same(
         &self,
         one: &Applier<S>,
@@ -125,7 +128,8 @@ impl<S: StateMachine> Subject<'_, S> {
 
 /// The entries of a log, and the responses of the first replica that applied them.
 ///
-/// Besides the user's commands, the log has a version agreement, a membership change, and the commands of the timers that become due.
+/// Besides the user's commands, the log has a version agreement, a membership change, and the
+/// commands of the timers that become due.
 #[derive(Default)]
 pub(super) struct Script {
     pub(super) entries: Vec<Entry>,
@@ -133,7 +137,8 @@ pub(super) struct Script {
     responses: Vec<Vec<Bytes>>,
     /// For each entry, the number of the user's commands up to and including it.
     command_counts: Vec<usize>,
-    /// The number of no-ops that stand for the entries which a persistent state machine has applied already.
+    /// The number of no-ops that stand for the entries which a persistent state machine has applied
+    /// already.
     first: usize,
 }
 
@@ -182,7 +187,8 @@ impl Script {
                     .map_err(|error| refused(error.0))?,
             ));
         }
-        // The commands before the agreement run as in a cluster that still has members with version 0.
+        // The commands before the agreement run as in a cluster that still has members with
+        // version 0.
         let agreed_at = encoded
             .iter()
             .take(encoded.len() / 2)
@@ -222,7 +228,8 @@ impl Script {
         .map(|()| replica)
     }
 
-    /// Checks that a snapshot is unaffected by later entries, and that a restored replica behaves like the original.
+    /// Checks that a snapshot is unaffected by later entries, and that a restored replica behaves
+    /// like the original.
     pub(super) fn check_snapshots<S: StateMachine>(
         &self,
         subject: &Subject<'_, S>,
@@ -282,7 +289,8 @@ impl Script {
         Ok(())
     }
 
-    /// Applies `entries` in batches of `batch_entries`, and compares the responses. `who` describes the replica.
+    /// Applies `entries` in batches of `batch_entries`, and compares the responses. `who` describes
+    /// the replica.
     pub(super) fn apply<S: StateMachine>(
         &self,
         promise: &'static str,
@@ -423,7 +431,8 @@ impl<S: StateMachine> Writer<'_, S> {
             .attempt("`next_timer` fails", || next_timer(&self.replica))
     }
 
-    /// Advances log time from timer to timer. Periodic timers never run out, so the number of timers is limited.
+    /// Advances log time from timer to timer. Periodic timers never run out, so the number of
+    /// timers is limited.
     fn fire_last_timers(&mut self) -> Result<(), Broken> {
         let first = self.next_timer()?;
         for _ in 0..LAST_TIMERS {

@@ -1,7 +1,7 @@
 //! Checks for the guarantees of [`SnapshotStorage`], one function each.
 //!
-//! A snapshot storage is obtained from a log. So each function takes `fresh`, which creates a new, empty location and returns a function
-//! that opens the log there.
+//! A snapshot storage is obtained from a log. So each function takes `fresh`, which creates a new,
+//! empty location and returns a function that opens the log there.
 
 use bytes::Bytes;
 use consensus_api::{
@@ -93,7 +93,8 @@ impl<S: LogStorage> Snapshots<S> {
         self.append(writer, bytes, bytes.len())
     }
 
-    /// Receives a snapshot from the disk `store`: writes `bytes` up to `upto`, starting at the offset at which the storage resumes.
+    /// Receives a snapshot from the disk `store`: writes `bytes` up to `upto`, starting at the
+    /// offset at which the storage resumes.
     fn receive(
         &self,
         index: u64,
@@ -202,7 +203,8 @@ fn contents(seed: u64, len: usize) -> Bytes {
         .collect()
 }
 
-/// Checks guarantee 1: an unfinished snapshot is invisible and leaves the previous snapshot intact, also after a crash.
+/// Checks guarantee 1: an unfinished snapshot is invisible and leaves the previous snapshot intact,
+/// also after a crash.
 ///
 /// # Errors
 /// A description of the violation.
@@ -252,7 +254,8 @@ fn check_all_or_nothing<O: FnMut() -> S, S: LogStorage>(
     Ok(())
 }
 
-/// Checks guarantee 2: the newest snapshot is the snapshot with the highest index, in whatever order the snapshots were finished.
+/// Checks guarantee 2: the newest snapshot is the snapshot with the highest index, in whatever
+/// order the snapshots were finished.
 ///
 /// # Errors
 /// A description of the violation.
@@ -288,7 +291,8 @@ fn check_newest_wins<O: FnMut() -> S, S: LogStorage>(
     snapshots.expect("after a snapshot at index 300", 300, &contents(44, 64))
 }
 
-/// Checks guarantee 5: a resumed transfer continues only a prefix of the same snapshot from the same disk.
+/// Checks guarantee 5: a resumed transfer continues only a prefix of the same snapshot from the
+/// same disk.
 ///
 /// # Errors
 /// A description of the violation.
@@ -328,7 +332,8 @@ fn check_resumable<O: FnMut() -> S, S: LogStorage>(
     )
 }
 
-/// Checks guarantee 4: an open snapshot can be read to its end, even if newer snapshots are finished meanwhile.
+/// Checks guarantee 4: an open snapshot can be read to its end, even if newer snapshots are
+/// finished meanwhile.
 ///
 /// # Errors
 /// A description of the violation.
@@ -360,7 +365,8 @@ pub fn a_reader_stays_whole<O: FnMut() -> S, S: LogStorage>(
     )
 }
 
-/// Checks that a read returns at most the requested bytes, at least 1 byte before the end, and no bytes at the end.
+/// Checks that a read returns at most the requested bytes, at least 1 byte before the end, and no
+/// bytes at the end.
 ///
 /// # Errors
 /// A description of the violation.

@@ -1,8 +1,10 @@
-//! Checks for the guarantees of [`StateMachine`], one function each. They apply the same encoded entries to several replicas, through the
-//! code that a node uses, and compare the responses and the states.
+//! Checks for the guarantees of [`StateMachine`], one function each. They apply the same encoded
+//! entries to several replicas, through the code that a node uses, and compare the responses and
+//! the states.
 //!
-//! States are compared by their [canonical encoding](Snapshot::write_canonical). All replicas run in this process, within seconds. So the
-//! checks cannot detect a dependency on the process, the machine or the date.
+//! States are compared by their [canonical encoding](Snapshot::write_canonical). All replicas run
+//! in this process, within seconds. So the checks cannot detect a dependency on the process, the
+//! machine or the date.
 
 use std::thread;
 use std::time::{Duration, SystemTime};
@@ -19,7 +21,8 @@ const DETERMINISTIC: &str = "StateMachine promise 1 (Deterministic)";
 const TOTAL: &str = "StateMachine promise 2 (Total)";
 const RESTORABLE: &str = "StateMachine promise 3 (Restorable)";
 
-/// Checks all guarantees. `make` returns the initial state. `commands` returns the commands to apply, which should cover all of your code.
+/// Checks all guarantees. `make` returns the initial state. `commands` returns the commands to
+/// apply, which should cover all of your code.
 ///
 /// # Errors
 /// The first violated guarantee.
@@ -48,7 +51,8 @@ fn with_script<S: StateMachine>(
     check(&subject, &Script::record(&subject, commands)?)
 }
 
-/// Compares the canonical encodings of 2 replicas. A snapshot without a canonical encoding may have hash order.
+/// Compares the canonical encodings of 2 replicas. A snapshot without a canonical encoding may have
+/// hash order.
 fn has_same_state<S: StateMachine>(
     make: &impl Fn() -> S,
     one: &Applier<S>,
@@ -79,8 +83,9 @@ fn has_same_state<S: StateMachine>(
     ))
 }
 
-/// Checks that replicas return the same responses to the same commands, and end in the same state. One replica runs on another thread, and
-/// in a later second of the wall clock, so this check takes up to 1 s.
+/// Checks that replicas return the same responses to the same commands, and end in the same state.
+/// One replica runs on another thread, and in a later second of the wall clock, so this check takes
+/// up to 1 s.
 ///
 /// # Errors
 /// The first command with different responses, or the difference of the final states.
@@ -110,7 +115,8 @@ pub fn deterministic<S: StateMachine>(
     })
 }
 
-/// Checks that every command returns a response that can be encoded and decoded, and that every timer ends.
+/// Checks that every command returns a response that can be encoded and decoded, and that every
+/// timer ends.
 ///
 /// # Errors
 /// The command that failed or panicked.
@@ -121,7 +127,8 @@ pub fn total<S: StateMachine>(
     with_script(TOTAL, make, commands(), |_, _| Ok(()))
 }
 
-/// Checks that a snapshot is unaffected by later commands, and that a state machine restored from it behaves like the original.
+/// Checks that a snapshot is unaffected by later commands, and that a state machine restored from
+/// it behaves like the original.
 ///
 /// # Errors
 /// The first difference between the restored state machine and the original.

@@ -1,7 +1,8 @@
 //! Checks for the guarantees of [`Transport`], one function each.
 //!
-//! Each function takes `make`, which returns the unattached transports of nodes 1, 2 and 3, and runs in the caller's runtime. A transport
-//! may lose frames, so frames that must arrive are sent repeatedly.
+//! Each function takes `make`, which returns the unattached transports of nodes 1, 2 and 3, and
+//! runs in the caller's runtime. A transport may lose frames, so frames that must arrive are sent
+//! repeatedly.
 
 use std::time::Duration;
 
@@ -47,7 +48,8 @@ fn cluster() -> [Identity; 3] {
     [1, 2, 3].map(identity_of)
 }
 
-/// Checks guarantee 1: every received frame was sent by the peer that it names, with the same head and body. Covers empty and large frames.
+/// Checks guarantee 1: every received frame was sent by the peer that it names, with the same head
+/// and body. Covers empty and large frames.
 ///
 /// # Errors
 /// A description of the violation.
@@ -97,7 +99,8 @@ pub async fn nothing_invented<T: Transport>(
     trio.until(QUIET_PERIOD, |_| false).await.map(drop)
 }
 
-/// Checks a recommended property beyond the guarantees: while a connection lasts, a lane keeps its order and loses no frame.
+/// Checks a recommended property beyond the guarantees: while a connection lasts, a lane keeps its
+/// order and loses no frame.
 ///
 /// # Errors
 /// A description of the violation.
@@ -212,7 +215,8 @@ pub async fn unknown_peer<T: Transport>(
     })
 }
 
-/// Checks guarantee 3: every lane's queue is bounded, and reports when it is full or a frame is too large. The link keeps working afterwards.
+/// Checks guarantee 3: every lane's queue is bounded, and reports when it is full or a frame is too
+/// large. The link keeps working afterwards.
 ///
 /// # Errors
 /// A description of the violation.

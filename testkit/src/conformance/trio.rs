@@ -13,7 +13,8 @@ use super::{Broken, require};
 /// Interval at which a frame is resent until it arrives. A transport may lose frames.
 const RESEND_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Maximum time that counts towards a timeout between 2 polls. [`Ticker`] causes a poll every few milliseconds.
+/// Maximum time that counts towards a timeout between 2 polls. [`Ticker`] causes a poll every few
+/// milliseconds.
 const POLL_GAP_MAX: Duration = Duration::from_millis(50);
 
 const INTEGRITY: &str = "Transport promise 1 (Integrity)";
@@ -104,8 +105,8 @@ impl<T: Transport> Trio<T> {
         result
     }
 
-    /// Sends a frame that the transport has no reason to reject. `Unreachable` is tolerated: the link may have broken, and the frame is then
-    /// lost like a frame in flight.
+    /// Sends a frame that the transport has no reason to reject. `Unreachable` is tolerated: the
+    /// link may have broken, and the frame is then lost like a frame in flight.
     pub(crate) fn must_send(
         &mut self,
         from: u64,
@@ -147,8 +148,8 @@ impl<T: Transport> Trio<T> {
         self.end(node).unreachable
     }
 
-    /// Receives events until `holds` returns true. Returns false after `timeout`. Time in which this process was not scheduled does not count,
-    /// because no frame can arrive then.
+    /// Receives events until `holds` returns true. Returns false after `timeout`. Time in which
+    /// this process was not scheduled does not count, because no frame can arrive then.
     pub(crate) async fn until(
         &mut self,
         timeout: Duration,

@@ -1,4 +1,5 @@
-//! Test data for the suites: entries, and sequences of batches with all operations that an engine may use.
+//! Test data for the suites: entries, and sequences of batches with all operations that an engine
+//! may use.
 
 use bytes::{Bytes, BytesMut};
 use consensus_api::{
@@ -67,8 +68,9 @@ pub(crate) fn mark(index: u64, round: u64) -> SnapshotMark {
     }
 }
 
-/// Generates batches with puts, overwrites, holes, truncations, compactions, hard states, snapshot marks and watermarks, in an order that
-/// an engine might produce. Each batch changes the log, so the loss of any batch is detected.
+/// Generates batches with puts, overwrites, holes, truncations, compactions, hard states, snapshot
+/// marks and watermarks, in an order that an engine might produce. Each batch changes the log, so
+/// the loss of any batch is detected.
 pub(crate) fn batches(seed: u64, count: usize) -> Vec<Batch> {
     let mut generator = Generator {
         random: Random::new(seed),
@@ -91,7 +93,8 @@ pub(crate) fn batches(seed: u64, count: usize) -> Vec<Batch> {
 
 struct Generator {
     random: Random,
-    /// The log as of the last batch. An operation is generated without regard to earlier operations in its own batch.
+    /// The log as of the last batch. An operation is generated without regard to earlier operations
+    /// in its own batch.
     model: Model,
     round: u64,
 }

@@ -34,7 +34,8 @@ struct LogModel {
 }
 
 impl LogModels {
-    /// Returns whether the group's log has reported the entry at `index` durable, or a snapshot that covers it.
+    /// Returns whether the group's log has reported the entry at `index` durable, or a snapshot
+    /// that covers it.
     pub(super) fn holds(&self, group: GroupId, index: Index) -> bool {
         self.logs.get(&group).is_some_and(
             |LogModel {
@@ -56,7 +57,8 @@ impl LogModels {
             .count()
     }
 
-    /// Compares a newly opened log with its model, and resets the model to the log. Returns a description of any violation.
+    /// Compares a newly opened log with its model, and resets the model to the log. Returns a
+    /// description of any violation.
     fn compare(&mut self, group: GroupId, store: StoreId, found: Image) -> Option<String> {
         let writes = Writes {
             durable: found.clone(),

@@ -1,4 +1,5 @@
-//! Simulated clients. Each client sends one request to one replica, and adds the response to the group's history.
+//! Simulated clients. Each client sends one request to one replica, and adds the response to the
+//! group's history.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -93,7 +94,8 @@ impl<E: Engine> Service<E> {
         .await
     }
 
-    /// Waits for a response. Records a violation if none arrives within the request timeout plus `GRACE`.
+    /// Waits for a response. Records a violation if none arrives within the request timeout plus
+    /// `GRACE`.
     async fn await_response<T>(
         &self,
         group: GroupId,
@@ -103,7 +105,8 @@ impl<E: Engine> Service<E> {
         let state = &self.auditor.state;
         let mut request = pin!(request);
         state.lock().group(group).busy_at = process.now();
-        // Use 2 separate timeouts: after a pause of the process, the first expires before the replica has been polled.
+        // Use 2 separate timeouts: after a pause of the process, the first expires before the
+        // replica has been polled.
         for limit in [self.request_deadline, GRACE] {
             if let Some(response) = process.timeout(limit, &mut request).await {
                 state.lock().group(group).busy_at = process.now();

@@ -18,9 +18,11 @@ use crate::hosts::{Boot, Disk, Health, Scenario, Simulation, Task, bundle};
 use crate::recording::{Event, Kind, Recording};
 use crate::shared::Shared;
 
-/// Simulated hosts with groups on engine `E`. The methods that advance time fail the run as soon as a [`Property`](super::Property) is violated.
+/// Simulated hosts with groups on engine `E`. The methods that advance time fail the run as soon as
+/// a [`Property`](super::Property) is violated.
 pub struct Cluster<E: Engine> {
-    /// The underlying simulation, for injecting faults. Advance time through the cluster's methods, because only they run the checkers.
+    /// The underlying simulation, for injecting faults. Advance time through the cluster's methods,
+    /// because only they run the checkers.
     pub simulation: Simulation<Service<E>>,
     pub(super) plan: Plan,
     pub(super) state: Shared<ClusterState>,
@@ -35,7 +37,8 @@ pub struct Cluster<E: Engine> {
 }
 
 impl<E: Engine> Cluster<E> {
-    /// Starts the plan's groups, and injects no fault. `disk` creates each machine's disk from a seed.
+    /// Starts the plan's groups, and injects no fault. `disk` creates each machine's disk from a
+    /// seed.
     pub fn start<D: Disk>(plan: Plan, disk: impl FnMut(u64) -> D, options: E::Options) -> Self {
         let state = Shared::new(ClusterState::new(&plan));
         let models: Vec<Shared<LogModels>> =
@@ -77,8 +80,9 @@ impl<E: Engine> Cluster<E> {
         }
     }
 
-    /// Records the run into `recording` from now on; [`Simulation::take_recording`] returns the result. The lanes of the nodes show the
-    /// roles and commits of `group`. Role changes in other groups appear as notes. Recording does not change the run.
+    /// Records the run into `recording` from now on; [`Simulation::take_recording`] returns the
+    /// result. The lanes of the nodes show the roles and commits of `group`. Role changes in other
+    /// groups appear as notes. Recording does not change the run.
     pub fn start_recording(&mut self, group: impl Into<GroupId>, recording: Recording) {
         self.recorded_group = Some(group.into());
         self.simulation
@@ -122,12 +126,14 @@ impl<E: Engine> Cluster<E> {
             .map(|(node, _)| *node)
     }
 
-    /// Returns the number of commands in each replica's state, as of its last applied command. Unlike a status, this number never lags.
+    /// Returns the number of commands in each replica's state, as of its last applied command.
+    /// Unlike a status, this number never lags.
     pub fn applied(&self, group: impl Into<GroupId>) -> BTreeMap<NodeId, usize> {
         self.state.lock().group(group.into()).applied.clone()
     }
 
-    /// Returns the number of hits of a coverage mark, named as in [`Report::counts`](super::Report::counts).
+    /// Returns the number of hits of a coverage mark, named as in
+    /// [`Report::counts`](super::Report::counts).
     pub fn count(&self, what: &str) -> u64 {
         self.state
             .lock()
@@ -148,7 +154,8 @@ impl<E: Engine> Cluster<E> {
         Scenario::run_for(self, duration);
     }
 
-    /// Runs until `holds` returns true, but for at most `limit`. `holds` is called after each poll of the checkers. Returns its last result.
+    /// Runs until `holds` returns true, but for at most `limit`. `holds` is called after each poll
+    /// of the checkers. Returns its last result.
     pub fn run_until(&mut self, limit: Duration, mut holds: impl FnMut(&Self) -> bool) -> bool {
         Scenario::run_until(self, limit, |cluster| holds(cluster))
     }
@@ -199,8 +206,8 @@ impl<E: Engine> Cluster<E> {
         })
     }
 
-    /// Runs until `task` ends, and returns its result. Returns `None` if the task dies or exceeds the timeout
-    /// [`Setup::patience`](crate::hosts::Setup::patience).
+    /// Runs until `task` ends, and returns its result. Returns `None` if the task dies or exceeds
+    /// the timeout [`Setup::patience`](crate::hosts::Setup::patience).
     pub fn wait<T>(&mut self, task: Task<T>) -> Option<T> {
         self.run_until(self.plan.setup.patience, |_| task.is_over());
         task.take()
@@ -289,7 +296,8 @@ impl<E: Engine> Cluster<E> {
         view
     }
 
-    /// Returns the state of a running replica. Starts the replica if it is not running and `is_due`.
+    /// Returns the state of a running replica. Starts the replica if it is not running and
+    /// `is_due`.
     fn supervise(
         &mut self,
         service: &Service<E>,

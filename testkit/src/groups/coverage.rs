@@ -24,8 +24,9 @@ const WITH_LEADERS: [&str; 1] = ["rests"];
 /// Marks that need membership changes, and about 20 seeds.
 const WITH_CHANGES: [&str; 2] = ["replicas replaced", "logs lost"];
 
-/// Returns the coverage marks that `counts`, the sum of several [`Report::counts`](super::Report::counts), should have and does not.
-/// Marks of rare events are expected only if `is_large_sample`.
+/// Returns the coverage marks that `counts`, the sum of several
+/// [`Report::counts`](super::Report::counts), should have and does not. Marks of rare events are
+/// expected only if `is_large_sample`.
 pub fn absent(
     counts: &BTreeMap<&'static str, u64>,
     engine: Capabilities,

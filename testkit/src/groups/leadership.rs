@@ -1,7 +1,8 @@
 //! [`Leadership`]: checks the properties of leadership and quiescence for one group.
 //!
-//! Most are liveness properties: a bad condition must end within a number of election timeouts. Their timers restart whenever the group's
-//! faults change, and do not run while the faults allow no progress.
+//! Most are liveness properties: a bad condition must end within a number of election timeouts.
+//! Their timers restart whenever the group's faults change, and do not run while the faults allow
+//! no progress.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,10 +18,12 @@ const FAILOVER_TIMEOUTS: u32 = 2;
 const ELECTIONS_TIMEOUTS: u32 = 6;
 /// Election timeouts for which a replica may stay quiescent on outdated information.
 const STALE_QUIESCENCE_TIMEOUTS: u32 = 1;
-/// Election timeouts for which an idle group may stay active, and for which a group may still change its leader after a fault.
+/// Election timeouts for which an idle group may stay active, and for which a group may still
+/// change its leader after a fault.
 const SETTLING_TIMEOUTS: u32 = 3;
 
-/// A bad condition that is tolerated for a while: the property, the node (`None` for the quorum), and a description.
+/// A bad condition that is tolerated for a while: the property, the node (`None` for the quorum),
+/// and a description.
 type Anomaly = (Property, Option<NodeId>, &'static str);
 
 pub(super) struct Leadership {
@@ -109,7 +112,8 @@ impl Leadership {
         let mut violations = Vec::new();
         for (node, replica) in &view.replicas {
             if replica.role == Role::Leader {
-                // A Raft term has one leader. In Paxos, each member has its own ballot in every round.
+                // A Raft term has one leader. In Paxos, each member has its own ballot in every
+                // round.
                 let owner = if self.capabilities.holes {
                     replica.generation.node
                 } else {
@@ -169,7 +173,8 @@ impl Leadership {
         })
     }
 
-    /// Reports a follower that loses a healthy leader. That follower would start an election if the other members allowed it.
+    /// Reports a follower that loses a healthy leader. That follower would start an election if the
+    /// other members allowed it.
     fn check_followers(&mut self, view: &View) -> Option<(Property, String)> {
         let clique = self
             .clique
@@ -205,7 +210,8 @@ impl Leadership {
         })
     }
 
-    /// Returns the replicas that are quiescent and should not be, each with the election timeouts for which that is tolerated.
+    /// Returns the replicas that are quiescent and should not be, each with the election timeouts
+    /// for which that is tolerated.
     fn stale_quiescence(&self, view: &View) -> Vec<(Anomaly, u32)> {
         let faults = &self.faults;
         let stale_reason = |node: NodeId, replica: &ReplicaView| {
@@ -242,7 +248,8 @@ impl Leadership {
             .collect()
     }
 
-    /// Returns the progress that is still due, each item with its limit in election timeouts: an election, following the leader, or quiescing.
+    /// Returns the progress that is still due, each item with its limit in election timeouts: an
+    /// election, following the leader, or quiescing.
     fn pending_progress(&self, view: &View) -> Vec<(Anomaly, u32)> {
         let (faults, Some(clique)) = (&self.faults, &self.clique) else {
             return Vec::new();

@@ -1,8 +1,11 @@
-//! Many groups on simulated [`hosts`](crate::hosts), with clients, an operator, and checkers of externally visible behaviour.
+//! Many groups on simulated [`hosts`](crate::hosts), with clients, an operator, and checkers of
+//! externally visible behaviour.
 //!
-//! [`run`] executes a random [`Plan`]: groups with different members, busy and idle periods, and faults of machines and of single replicas.
-//! In the recovery phase that follows, all groups must converge and quiesce. A [`Cluster`] runs the same simulation under a script.
-//! Both check every [`Property`] continuously. [`shrink`] simplifies a failing plan, and [`run_recorded`] records a run for the HTML viewer.
+//! [`run`] executes a random [`Plan`]: groups with different members, busy and idle periods, and
+//! faults of machines and of single replicas. In the recovery phase that follows, all groups must
+//! converge and quiesce. A [`Cluster`] runs the same simulation under a script. Both check every
+//! [`Property`] continuously. [`shrink`] simplifies a failing plan, and [`run_recorded`] records a
+//! run for the HTML viewer.
 
 mod audit;
 mod clients;

@@ -49,9 +49,11 @@ pub fn run<E: Engine, D: Disk>(
     Cluster::<E>::start(plan.clone(), disk, options).run_plan()
 }
 
-/// Runs a plan as [`run`] does, and records it into `recording`. Returns the result of the run, and the recording.
+/// Runs a plan as [`run`] does, and records it into `recording`. Returns the result of the run, and
+/// the recording.
 ///
-/// The lanes of the nodes show the roles and commits of `group`. For a failed run, pass [`Failed::group`]. `None` selects the plan's first group.
+/// The lanes of the nodes show the roles and commits of `group`. For a failed run, pass
+/// [`Failed::group`]. `None` selects the plan's first group.
 pub fn run_recorded<E: Engine, D: Disk>(
     plan: &Plan,
     disk: impl FnMut(u64) -> D,
@@ -73,8 +75,8 @@ pub fn run_recorded<E: Engine, D: Disk>(
     )
 }
 
-/// 1 in `LASTING_ONE_IN` faults lasts for `LASTING_TIMEOUTS` election timeouts, with no other fault meanwhile. The liveness properties
-/// need such a stable period to detect a violation.
+/// 1 in `LASTING_ONE_IN` faults lasts for `LASTING_TIMEOUTS` election timeouts, with no other fault
+/// meanwhile. The liveness properties need such a stable period to detect a violation.
 const LASTING_ONE_IN: u64 = 6;
 const LASTING_TIMEOUTS: u32 = 4;
 
@@ -129,8 +131,9 @@ impl<E: Engine> Cluster<E> {
 
     /// Runs clients and injects faults for the plan's duration.
     ///
-    /// Each group's clients and each fault have their own random stream. Removing a group or skipping a fault thus changes neither the
-    /// load on the other groups nor the times of the other faults, which lets [`shrink`](super::shrink) keep a failure.
+    /// Each group's clients and each fault have their own random stream. Removing a group or
+    /// skipping a fault thus changes neither the load on the other groups nor the times of the
+    /// other faults, which lets [`shrink`](super::shrink) keep a failure.
     fn run_fault_phase(&mut self) {
         let root = Random::new(self.plan.setup.seed);
         let rounds = &mut root.stream("rounds", 0);
@@ -234,7 +237,8 @@ impl<E: Engine> Cluster<E> {
         }
     }
 
-    /// Starts a write on every member of every group, so that a disk fault hits the batches of several groups.
+    /// Starts a write on every member of every group, so that a disk fault hits the batches of
+    /// several groups.
     fn write_everywhere(&mut self, rng: &mut Random) {
         for group in self.groups() {
             for node in self.members(group) {

@@ -20,7 +20,8 @@ impl<E: Engine> Cluster<E> {
         self.state.lock().bootstrap(group, members);
     }
 
-    /// Stops a replica: shuts it down if `shuts_down`, or else drops its handle. The replica restarts after `duration`, or in the recovery phase.
+    /// Stops a replica: shuts it down if `shuts_down`, or else drops its handle. The replica
+    /// restarts after `duration`, or in the recovery phase.
     pub fn stop(
         &mut self,
         node: impl Into<NodeId>,
@@ -38,7 +39,8 @@ impl<E: Engine> Cluster<E> {
         });
     }
 
-    /// Prevents the start of a replica for `duration`, or until the recovery phase. A running replica is not affected.
+    /// Prevents the start of a replica for `duration`, or until the recovery phase. A running
+    /// replica is not affected.
     pub fn hold(&mut self, node: impl Into<NodeId>, group: impl Into<GroupId>, duration: Duration) {
         let node = node.into();
         let group = group.into();
@@ -70,7 +72,8 @@ impl<E: Engine> Cluster<E> {
         }
     }
 
-    /// Kills a process and restarts it, with support for host heartbeats and quiescence if `quiesces`.
+    /// Kills a process and restarts it, with support for host heartbeats and quiescence if
+    /// `quiesces`.
     pub fn restart_as(&mut self, node: impl Into<NodeId>, quiesces: bool) {
         let node = node.into();
         self.simulation.log(format_args!(
@@ -106,7 +109,8 @@ impl<E: Engine> Cluster<E> {
         })
     }
 
-    /// Removes a replica's log without a membership change. The replica then restarts with an empty log.
+    /// Removes a replica's log without a membership change. The replica then restarts with an empty
+    /// log.
     pub fn lose(&mut self, node: impl Into<NodeId>, group: impl Into<GroupId>) {
         let node = node.into();
         let group = group.into();
@@ -127,8 +131,9 @@ impl<E: Engine> Cluster<E> {
             .extend(placement.map(|placement| (node, placement)));
     }
 
-    /// Starts to replace a member: removes `old` with its log, and adds `new`, which may be the same host. Returns false if the group
-    /// cannot tolerate a replacement now, or the engine does not support membership changes.
+    /// Starts to replace a member: removes `old` with its log, and adds `new`, which may be the
+    /// same host. Returns false if the group cannot tolerate a replacement now, or the engine does
+    /// not support membership changes.
     pub fn replace(
         &mut self,
         group: impl Into<GroupId>,

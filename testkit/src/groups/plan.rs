@@ -20,7 +20,8 @@ pub enum GroupFault {
     Stall,
     /// A host restarts with only some of its groups, and starts the other groups later.
     LateStart,
-    /// A host restarts with or without support for host heartbeats, as in a rolling upgrade or downgrade.
+    /// A host restarts with or without support for host heartbeats, as in a rolling upgrade or
+    /// downgrade.
     Version,
     /// A replica is removed with its log, and added again on the same host or on another host.
     Replace,
@@ -78,7 +79,8 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Returns a plan without faults and with default options. It has the groups 1 to `groups`, each with all machines as members.
+    /// Returns a plan without faults and with default options. It has the groups 1 to `groups`,
+    /// each with all machines as members.
     pub fn quiet(seed: u64, nodes: u64, groups: u32) -> Self {
         Self {
             setup: Setup::new(seed, nodes),
@@ -97,9 +99,11 @@ impl Plan {
         }
     }
 
-    /// Draws a plan from `seed`, with 3 to 5 machines and 1 to 64 groups. Most plans have at most 5 groups.
+    /// Draws a plan from `seed`, with 3 to 5 machines and 1 to 64 groups. Most plans have at most 5
+    /// groups.
     ///
-    /// Each plan enables only some kinds of faults, so that bugs that need fault-free periods can show.
+    /// Each plan enables only some kinds of faults, so that bugs that need fault-free periods can
+    /// show.
     pub fn drawn(seed: u64) -> Self {
         let rng = &mut Random::new(seed).stream("plan", 0);
         let nodes = rng.choose([3, 3, 4, 5]);
@@ -134,7 +138,8 @@ impl Plan {
     }
 }
 
-/// Draws 1 to 64 groups, 4 on average. A run costs about the same for each group, so only 1 plan in 12 has more than 5 groups.
+/// Draws 1 to 64 groups, 4 on average. A run costs about the same for each group, so only 1 plan in
+/// 12 has more than 5 groups.
 fn draw_group_count(rng: &mut Random) -> u32 {
     let (low, high) = match rng.below(48) {
         0 => (17, 64),

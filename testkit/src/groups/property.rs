@@ -6,18 +6,20 @@ use std::fmt;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[non_exhaustive]
 pub enum Property {
-    /// All replicas apply the same commands in the same order, each command once. A snapshot contains a state from that sequence.
+    /// All replicas apply the same commands in the same order, each command once. A snapshot
+    /// contains a state from that sequence.
     Agreement,
     /// No command, snapshot or entry of one group appears in another group.
     Isolation,
-    /// An acknowledged write is in the final state, at the position in its response. A rejected write is not in the final state.
+    /// An acknowledged write is in the final state, at the position in its response. A rejected
+    /// write is not in the final state.
     Answers,
     /// Writes, linearizable reads and lease reads are linearizable.
     Linearizability,
     /// Every request gets a response within its timeout.
     Deadlines,
-    /// A reopened log contains all batches that it reported durable, followed by a prefix of the other batches. A removed log stays removed,
-    /// and its successor has another id.
+    /// A reopened log contains all batches that it reported durable, followed by a prefix of the
+    /// other batches. A removed log stays removed, and its successor has another id.
     Disks,
     /// If `apply_ahead_bytes_max` is 0, a replica applies only what its log has reported durable.
     Durability,
@@ -25,16 +27,19 @@ pub enum Property {
     Survival,
     /// A generation has at most one leader.
     Leaders,
-    /// A quorum replaces an unresponsive leader within 2 timeouts, or within 6 after a split vote, whether or not the group is quiescent.
-    /// Every member that reaches the leader follows it.
+    /// A quorum replaces an unresponsive leader within 2 timeouts, or within 6 after a split vote,
+    /// whether or not the group is quiescent. Every member that reaches the leader follows it.
     Failover,
-    /// Without faults and admin requests, a group keeps its leader, and no member stops following that leader.
+    /// Without faults and admin requests, a group keeps its leader, and no member stops following
+    /// that leader.
     Stability,
-    /// A replica is quiescent only while its leader is reachable and quiescent, at the same generation and commit index.
+    /// A replica is quiescent only while its leader is reachable and quiescent, at the same
+    /// generation and commit index.
     RestAgreement,
     /// An idle group quiesces, even if a member is down.
     Rest,
-    /// In the recovery phase, every member accepts writes and reaches the same state, and each host's status counts its replicas correctly.
+    /// In the recovery phase, every member accepts writes and reaches the same state, and each
+    /// host's status counts its replicas correctly.
     Convergence,
 }
 

@@ -9,13 +9,14 @@ use super::property::Property;
 use crate::cluster::Ledger;
 use crate::hosts::Task;
 
-/// Timeout for each step of the recovery phase: completing the replacements, and a write or a read on every member.
+/// Timeout for each step of the recovery phase: completing the replacements, and a write or a read
+/// on every member.
 const CONVERGENCE_MAX: Duration = Duration::from_secs(90);
 const RETRY: Duration = Duration::from_millis(100);
 
 impl<E: Engine> Cluster<E> {
-    /// Ends all faults, and checks convergence, responses, linearizability and quiescence. Then cuts the power of all machines, and checks that
-    /// the disks have lost nothing.
+    /// Ends all faults, and checks convergence, responses, linearizability and quiescence. Then
+    /// cuts the power of all machines, and checks that the disks have lost nothing.
     pub fn finish(&mut self) {
         self.simulation.stop_faults();
         let now = self.simulation.now();
@@ -82,7 +83,8 @@ impl<E: Engine> Cluster<E> {
         self.fail_on_violation();
     }
 
-    /// Spawns a task that returns a replica's state. If `writes`, the task writes first. It retries each request until the request succeeds.
+    /// Spawns a task that returns a replica's state. If `writes`, the task writes first. It retries
+    /// each request until the request succeeds.
     fn read_state_with_retries(
         &mut self,
         group: GroupId,
@@ -103,8 +105,8 @@ impl<E: Engine> Cluster<E> {
             })
     }
 
-    /// Sends no requests until all groups are quiescent, or until the checkers would report a violation. Then checks the
-    /// counts in each host's status.
+    /// Sends no requests until all groups are quiescent, or until the checkers would report a
+    /// violation. Then checks the counts in each host's status.
     fn await_quiescence(&mut self) {
         let groups = self.groups();
         let quiesces = |cluster: &Self, group: &GroupId| {

@@ -27,7 +27,8 @@ pub(super) struct ReplacementGoal {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Step {
-    /// The old replica's log is removed without a membership change. The replica restarts with its earlier settings.
+    /// The old replica's log is removed without a membership change. The replica restarts with its
+    /// earlier settings.
     Lose,
     /// The old replica is removed from the membership.
     Leave,
@@ -161,7 +162,8 @@ impl<E: Engine> Service<E> {
         } else if step == Step::Join && !members.is_voter(new) {
             replica.promote(new).await?;
         } else {
-            // A membership is visible before it is committed. A later committed write proves that it is committed.
+            // A membership is visible before it is committed. A later committed write proves that
+            // it is committed.
             self.write(group, 0).await?;
             return Ok(!members.is_joint() && replica.members().await? == members);
         }
@@ -170,7 +172,8 @@ impl<E: Engine> Service<E> {
 
     /// Stops a replica and removes its log.
     pub(super) async fn remove(&self, group: GroupId) -> Result<(), Error> {
-        // Keep the handle until the removal ends, so that the host stops the replica, and not the drop of the handle.
+        // Keep the handle until the removal ends, so that the host stops the replica, and not the
+        // drop of the handle.
         let _replica = self.release(group);
         self.host().remove(group).await
     }

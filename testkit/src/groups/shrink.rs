@@ -22,8 +22,9 @@ pub struct Shrunk {
 
 /// Searches for a simpler plan that violates the same property as `failed`, or that also panics.
 ///
-/// The search shortens [`Plan::duration`], removes groups, skips single faults ([`Setup::skip`](crate::hosts::Setup::skip)), and removes
-/// kinds of faults. `fails` runs a plan and returns its failure. It is called at most `runs_max` times.
+/// The search shortens [`Plan::duration`], removes groups, skips single faults
+/// ([`Setup::skip`](crate::hosts::Setup::skip)), and removes kinds of faults. `fails` runs a plan
+/// and returns its failure. It is called at most `runs_max` times.
 pub fn shrink(
     plan: Plan,
     failed: Failed,
@@ -63,7 +64,8 @@ pub fn shrink(
     }
 }
 
-/// Removes half of the groups at a time, then ever smaller blocks of groups. At least 1 group remains.
+/// Removes half of the groups at a time, then ever smaller blocks of groups. At least 1 group
+/// remains.
 fn remove_groups(shrinker: &mut Shrinker<Plan, Failed, impl FnMut(&Plan) -> Option<Failed>>) {
     let mut block_len = shrinker.plan.groups.len();
     while block_len > 1 {

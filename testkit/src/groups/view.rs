@@ -59,7 +59,8 @@ pub(super) struct ActiveFaults {
     pub(super) members: BTreeMap<NodeId, MemberHealth>,
     /// The cut links, as sender and receiver.
     pub(super) cuts: BTreeSet<(NodeId, NodeId)>,
-    /// Whether frames are being lost or delayed, the membership is changing, or the bootstrap may be incomplete.
+    /// Whether frames are being lost or delayed, the membership is changing, or the bootstrap may
+    /// be incomplete.
     pub(super) is_unstable: bool,
 }
 

@@ -1,4 +1,5 @@
-//! Parses the bundles in which hosts exchange the frames of their groups. `docs/wire-format.md` specifies the encoding.
+//! Parses the bundles in which hosts exchange the frames of their groups. `docs/wire-format.md`
+//! specifies the encoding.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -34,7 +35,8 @@ pub(crate) fn describe<M: Message>(frame: Frame) -> (String, Option<RangeInclusi
     )
 }
 
-/// Removes the messages for `group` from a frame, by readdressing them. Host-level items about the group stay. Returns `None` if nothing is left.
+/// Removes the messages for `group` from a frame, by readdressing them. Host-level items about the
+/// group stay. Returns `None` if nothing is left.
 pub(super) fn without(group: GroupId, frame: Frame) -> Option<Frame> {
     let Some(addresses) = addresses(&frame) else {
         return (group != GroupId::ZERO).then_some(frame);
@@ -52,15 +54,16 @@ pub(super) fn without(group: GroupId, frame: Frame) -> Option<Frame> {
     })
 }
 
-/// Returns the group of each message in a bundle, with the offset of the group number in the head. Returns `None` for a frame of group 0,
-/// which is not bundled.
+/// Returns the group of each message in a bundle, with the offset of the group number in the head.
+/// Returns `None` for a frame of group 0, which is not bundled.
 fn addresses(frame: &Frame) -> Option<Vec<(GroupId, usize)>> {
     let mut rest = frame.head.clone();
     let mut found = Vec::new();
     rest.try_get_u8().ok().filter(|kind| *kind == BUNDLE)?;
     while let Ok(kind) = rest.try_get_u8() {
         let skipped = match kind {
-            // A message of a group. Kind 2 is the last message, whose body is the body of the bundle.
+            // A message of a group. Kind 2 is the last message, whose body is the body of the
+            // bundle.
             1 | 2 => {
                 let offset = frame.head.len() - rest.len();
                 found.push((GroupId(rest.get_u32_le()), offset));

@@ -23,7 +23,8 @@ pub(super) struct WallClock {
     pub(super) bound: Option<Duration>,
 }
 
-/// The clocks of a process: a monotonic clock with a random origin and drift, and a wall clock that may be skewed.
+/// The clocks of a process: a monotonic clock with a random origin and drift, and a wall clock that
+/// may be skewed.
 #[derive(Clone)]
 pub struct SimulatedClock {
     scheduler: Shared<Scheduler>,
@@ -104,7 +105,8 @@ struct SimulatedTimer {
 
 impl SimulatedTimer {
     fn cancel(&mut self) {
-        // The waker is dropped after the lock is released, because it may be the last reference to a task that owns timers.
+        // The waker is dropped after the lock is released, because it may be the last reference to
+        // a task that owns timers.
         let _waker = self
             .slot
             .take()

@@ -14,12 +14,15 @@ use crate::Random;
 use crate::kernel::disk::{DiskFault, DiskLatency};
 use crate::shared::Shared;
 
-/// Interval at which a storage on a faulty or stalled disk is polled again. A storage with its own thread would retry by itself.
+/// Interval at which a storage on a faulty or stalled disk is polled again. A storage with its own
+/// thread would retry by itself.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// A simulated disk with the logs of a host. It is the counterpart of [`Medium`](crate::simulator::Medium) for a [`GroupStorage`].
+/// A simulated disk with the logs of a host. It is the counterpart of
+/// [`Medium`](crate::simulator::Medium) for a [`GroupStorage`].
 ///
-/// The storage must be deterministic and synchronous: it must do all its work in the calling thread, and never wait.
+/// The storage must be deterministic and synchronous: it must do all its work in the calling
+/// thread, and never wait.
 pub trait Disk: 'static {
     /// The storage under test.
     type Storage: GroupStorage;
@@ -30,8 +33,8 @@ pub trait Disk: 'static {
     /// The storage refuses the contents of the disk.
     fn open(&mut self) -> Result<Self::Storage, StorageError>;
 
-    /// Schedules a power loss for the disk operation that follows the next `operations` operations. The disk then stays off until
-    /// [`crash`](Self::crash) or [`kill`](Self::kill).
+    /// Schedules a power loss for the disk operation that follows the next `operations` operations.
+    /// The disk then stays off until [`crash`](Self::crash) or [`kill`](Self::kill).
     fn let_power_fail_after(&mut self, operations: u64);
 
     /// Cuts the power, unless it has failed already, and restores it. Unsynced data may be lost.
@@ -47,8 +50,8 @@ pub trait Disk: 'static {
     fn calm(&mut self);
 }
 
-/// A storage that writes and syncs only after the disk's latency. Meanwhile the batches of several groups accumulate, and a crash loses them.
-/// A failed write or sync ends the process.
+/// A storage that writes and syncs only after the disk's latency. Meanwhile the batches of several
+/// groups accumulate, and a crash loses them. A failed write or sync ends the process.
 pub struct SlowStorage<S> {
     storage: S,
     process: Process,
@@ -61,7 +64,8 @@ pub struct SlowStorage<S> {
     retry: Duration,
 }
 
-/// The waker that the inner storage gets. It distinguishes the storage's wake-ups from other wake-ups of the same task.
+/// The waker that the inner storage gets. It distinguishes the storage's wake-ups from other
+/// wake-ups of the same task.
 struct StorageWaker {
     is_woken: AtomicBool,
     task: Shared<Option<Waker>>,

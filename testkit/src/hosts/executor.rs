@@ -12,7 +12,8 @@ use tokio::task::JoinHandle;
 
 use crate::shared::Shared;
 
-/// Number of clock reads in one poll at which a process counts as busy-waiting. Time does not advance within a poll.
+/// Number of clock reads in one poll at which a process counts as busy-waiting. Time does not
+/// advance within a poll.
 const CLOCK_READS_MAX: u64 = 5_000_000;
 
 thread_local! {
@@ -72,7 +73,8 @@ impl Executor {
         self.runtime.spawn(task)
     }
 
-    /// Returns whether a task was woken since the last poll. A wake-up from outside the runtime goes to the runtime's global queue.
+    /// Returns whether a task was woken since the last poll. A wake-up from outside the runtime
+    /// goes to the runtime's global queue.
     pub(super) fn has_work(&self) -> bool {
         self.runtime.metrics().global_queue_depth() > 0
     }
@@ -100,7 +102,8 @@ impl Executor {
     }
 }
 
-/// Installs a panic hook. The runtime and the node both catch the panics of their tasks, so only a hook sees all panics.
+/// Installs a panic hook. The runtime and the node both catch the panics of their tasks, so only a
+/// hook sees all panics.
 fn install_panic_hook() {
     static HOOKED: Once = Once::new();
     HOOKED.call_once(|| {

@@ -35,7 +35,8 @@ const DISK_ERRORS: [DiskFault; 4] = [
 pub enum Fault {
     /// A machine loses power, usually during a write.
     Crash,
-    /// A process is killed, usually during a write. Its unsynced data is lost only if the power fails later.
+    /// A process is killed, usually during a write. Its unsynced data is lost only if the power
+    /// fails later.
     Kill,
     /// All machines lose power, each during one of its next writes.
     Blackout,
@@ -112,7 +113,8 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         self.start(node);
     }
 
-    /// Cuts the power of a machine during the disk operation that follows the next `operations` operations, or after 500 ms at the latest.
+    /// Cuts the power of a machine during the disk operation that follows the next `operations`
+    /// operations, or after 500 ms at the latest.
     pub fn crash_amid_writes(&mut self, node: impl Into<NodeId>, operations: u64) {
         self.schedule_crash(
             node.into(),
@@ -124,7 +126,8 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         );
     }
 
-    /// Works like [`crash_amid_writes`](Self::crash_amid_writes), and restarts the process after `down_for`.
+    /// Works like [`crash_amid_writes`](Self::crash_amid_writes), and restarts the process after
+    /// `down_for`.
     pub fn crash_amid_writes_for(
         &mut self,
         node: impl Into<NodeId>,
@@ -202,7 +205,8 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         self.machine(node).disk_state.lock().stalled_until = until;
     }
 
-    /// Sets a wall clock's offset from true time, and the error bound that it reports. A bound below the skew simulates a faulty time service.
+    /// Sets a wall clock's offset from true time, and the error bound that it reports. A bound
+    /// below the skew simulates a faulty time service.
     pub fn set_wall(&mut self, node: impl Into<NodeId>, skew_millis: i64, bound: Option<Duration>) {
         let node = node.into();
         self.log_event(
@@ -215,8 +219,9 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         *self.machine(node).wall.lock() = WallClock { skew_millis, bound };
     }
 
-    /// Starts the recovery phase: runs every process, heals every link, and resets the network faults and the wall clocks to the setup.
-    /// A process whose disk had a fault is restarted, because one of its groups may have stopped.
+    /// Starts the recovery phase: runs every process, heals every link, and resets the network
+    /// faults and the wall clocks to the setup. A process whose disk had a fault is restarted,
+    /// because one of its groups may have stopped.
     pub fn stop_faults(&mut self) {
         self.log("faults stop");
         self.heal();
@@ -316,7 +321,8 @@ fn until_when(until: Duration) -> String {
     }
 }
 
-/// Random faults. Each fault ends by itself, within [`Setup::fault_duration_max`](super::Setup::fault_duration_max).
+/// Random faults. Each fault ends by itself, within
+/// [`Setup::fault_duration_max`](super::Setup::fault_duration_max).
 impl<A: Clone + Send + 'static> Simulation<A> {
     /// Runs for `duration`, and injects a fault of one of `kinds` every `gap` on average.
     pub fn run_with_faults(&mut self, kinds: &[Fault], gap: Duration, duration: Duration) {
@@ -333,7 +339,8 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         }
     }
 
-    /// Numbers the next random fault, and returns a stream for its parameters. Returns `None` if [`Setup::skip`](super::Setup::skip) names it.
+    /// Numbers the next random fault, and returns a stream for its parameters. Returns `None` if
+    /// [`Setup::skip`](super::Setup::skip) names it.
     pub(crate) fn admit_fault(&self, parent: &Random) -> Option<Random> {
         self.scheduler.lock().faults.admit_with_stream(parent)
     }
@@ -344,7 +351,8 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         self.inject_at(node, fault);
     }
 
-    /// Injects one fault for a random duration. A fault that affects a single machine affects `node`.
+    /// Injects one fault for a random duration. A fault that affects a single machine affects
+    /// `node`.
     pub fn inject_at(&mut self, node: impl Into<NodeId>, fault: Fault) {
         let duration = skewed(&mut self.rng, self.setup.fault_duration_max);
         self.inject_for(node, fault, duration);

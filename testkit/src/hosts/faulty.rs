@@ -14,7 +14,8 @@ use super::process::Process;
 use super::replica_faults::{PendingWork, ReplicaFault, ReplicaFaults};
 use super::scheduler::Event;
 
-/// The storage or the transport of a process, subject to [`ReplicaFaults`]. See [`ReplicaFaults::wrap`].
+/// The storage or the transport of a process, subject to [`ReplicaFaults`]. See
+/// [`ReplicaFaults::wrap`].
 #[derive(Debug)]
 pub struct Faulty<T> {
     inner: T,

@@ -9,7 +9,8 @@ use super::simulation::Simulation;
 pub enum Health {
     /// The process is running, with a healthy disk and a correct wall clock.
     Well,
-    /// The process is running, but degraded: its disk stalls or may fail, or its wall clock is wrong.
+    /// The process is running, but degraded: its disk stalls or may fail, or its wall clock is
+    /// wrong.
     Ailing,
     /// The process is paused.
     Paused,
@@ -43,7 +44,8 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         self.sockets.lock().is_cut(from.into(), to.into())
     }
 
-    /// Returns whether frames may be lost on links that are not cut, or late frames are still in flight.
+    /// Returns whether frames may be lost on links that are not cut, or late frames are still in
+    /// flight.
     pub fn is_network_unreliable(&self) -> bool {
         let now = self.now();
         self.sockets.lock().network.is_unreliable(now)

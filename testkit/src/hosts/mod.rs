@@ -1,20 +1,25 @@
-//! A deterministic simulator of processes, each with many replicas on one disk. It runs the real host, and any async code on top of it.
+//! A deterministic simulator of processes, each with many replicas on one disk. It runs the real
+//! host, and any async code on top of it.
 //!
-//! Each process has its own tokio runtime, without tokio's time and I/O drivers. It gets a [clock](SimulatedClock), a
-//! [transport](SimulatedTransport), and a [storage](SlowStorage) on your [`Disk`]. The [`Simulation`] pops events from one queue in virtual
-//! time, and runs each woken runtime until all its tasks are pending. A crash drops the runtime with all its tasks.
+//! Each process has its own tokio runtime, without tokio's time and I/O drivers. It gets a
+//! [clock](SimulatedClock), a [transport](SimulatedTransport), and a [storage](SlowStorage) on your
+//! [`Disk`]. The [`Simulation`] pops events from one queue in virtual time, and runs each woken
+//! runtime until all its tasks are pending. A crash drops the runtime with all its tasks.
 //!
-//! A [`Fault`] affects machines. [`ReplicaFaults`] affect single replicas. A [`Scenario`] adds clients and checkers.
+//! A [`Fault`] affects machines. [`ReplicaFaults`] affect single replicas. A [`Scenario`] adds
+//! clients and checkers.
 //!
 //! If a task panics or never yields to the clock, the run fails with a panic that names the seed.
 //!
 //! # Determinism
 //!
 //! A seed determines the whole run if the code in the processes
-//! * takes all time, timers and timeouts from its clock, and all randomness from [`Process::random`];
+//! * takes all time, timers and timeouts from its clock, and all randomness from
+//!   [`Process::random`];
 //! * starts no thread, calls no `spawn_blocking`, and iterates no hash map;
 //! * uses `tokio::select!` only with `biased`;
-//! * lets only one task at a time wait on a `tokio::sync::watch` channel. Tokio wakes several in a random order.
+//! * lets only one task at a time wait on a `tokio::sync::watch` channel. Tokio wakes several in a
+//!   random order.
 //!
 //! To test for determinism, run a seed twice and compare the [digests](Simulation::digest).
 

@@ -1,4 +1,5 @@
-//! [`SimulatedTransport`] and its connections. As with TCP, each node sends on its own connections, and detects a broken connection late.
+//! [`SimulatedTransport`] and its connections. As with TCP, each node sends on its own connections,
+//! and detects a broken connection late.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -126,7 +127,8 @@ impl Sockets {
         self.probe_links(|from, to| from == node || to == node, CONNECT_DELAY_MAX);
     }
 
-    /// Closes the sockets of a process. If `is_silent`, as after a power loss, the peers get no reset and must time out.
+    /// Closes the sockets of a process. If `is_silent`, as after a power loss, the peers get no
+    /// reset and must time out.
     pub(super) fn close_port(&mut self, node: NodeId, is_silent: bool) {
         self.ports.remove(&node);
         for (_, connection) in self
@@ -146,7 +148,8 @@ impl Sockets {
         );
     }
 
-    /// Cuts one direction of a link until `until`, and schedules the probes that detect the cut and its end.
+    /// Cuts one direction of a link until `until`, and schedules the probes that detect the cut and
+    /// its end.
     pub(super) fn cut(&mut self, from: NodeId, to: NodeId, until: Duration) {
         if !self.connections.contains_key(&(from, to)) {
             return;
@@ -209,7 +212,8 @@ impl Sockets {
         }
     }
 
-    /// Puts a frame into its receiver's inbox. Drops the frame if the link was cut meanwhile, the receiver is down, or the inbox is full.
+    /// Puts a frame into its receiver's inbox. Drops the frame if the link was cut meanwhile, the
+    /// receiver is down, or the inbox is full.
     pub(super) fn deliver(&mut self, packet: Packet) {
         let from = packet.from;
         let to = packet.to;

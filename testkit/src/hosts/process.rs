@@ -80,22 +80,26 @@ impl Process {
         builder.clock(self.clock()).simulated(self.seed())
     }
 
-    /// Returns the true time since the start of the simulation, for checkers. It does not advance while the process is polled.
+    /// Returns the true time since the start of the simulation, for checkers. It does not advance
+    /// while the process is polled.
     pub fn now(&self) -> Duration {
         self.scheduler.lock().queue.elapsed()
     }
 
-    /// Returns a logical timestamp that is greater than all earlier timestamps of all processes. It orders invocations and responses in a history.
+    /// Returns a logical timestamp that is greater than all earlier timestamps of all processes. It
+    /// orders invocations and responses in a history.
     pub fn stamp(&self) -> u64 {
         self.scheduler.lock().queue.next_sequence()
     }
 
-    /// Returns whether faults have stopped. See [`Simulation::stop_faults`](super::Simulation::stop_faults).
+    /// Returns whether faults have stopped. See
+    /// [`Simulation::stop_faults`](super::Simulation::stop_faults).
     pub fn is_recovery_phase(&self) -> bool {
         self.scheduler.lock().faults.stopped_at().is_some()
     }
 
-    /// Returns whether the disk had a fault during this incarnation. Without a fault, a storage error is a bug.
+    /// Returns whether the disk had a fault during this incarnation. Without a fault, a storage
+    /// error is a bug.
     pub fn may_disk_fail(&self) -> bool {
         let disk_state = self.disk_state.lock();
         disk_state.had_fault || disk_state.has_pending_crash
@@ -107,7 +111,8 @@ impl Process {
         self.scheduler.lock().log(Kind::Note, Some(self.node), line);
     }
 
-    /// Records an event on this process's node, if the simulation is recording. `complete` fills in the details.
+    /// Records an event on this process's node, if the simulation is recording. `complete` fills in
+    /// the details.
     pub(crate) fn record(&self, kind: Kind, complete: impl FnOnce(Event) -> Event) {
         let mut scheduler = self.scheduler.lock();
         let now = scheduler.queue.now();
@@ -116,7 +121,8 @@ impl Process {
             .record(|| complete(Event::when(now, kind).on(self.node)));
     }
 
-    /// Ends the process after the current poll. The process is restarted a little later, as by a supervisor.
+    /// Ends the process after the current poll. The process is restarted a little later, as by a
+    /// supervisor.
     pub fn exit(&self, cause: impl Display) {
         self.exit.lock().get_or_insert_with(|| cause.to_string());
     }
@@ -126,7 +132,8 @@ impl Process {
         self.timeout(wait, std::future::pending::<()>()).await;
     }
 
-    /// Returns the output of `work`, or `None` if `work` takes longer than `limit` on the process's clock.
+    /// Returns the output of `work`, or `None` if `work` takes longer than `limit` on the process's
+    /// clock.
     pub async fn timeout<T>(&self, limit: Duration, work: impl Future<Output = T>) -> Option<T> {
         let deadline = self.clock.now() + limit;
         let mut timer = self.clock.timer();

@@ -19,9 +19,11 @@ const KEPT_FRAMES_MAX: usize = 4;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[non_exhaustive]
 pub enum ReplicaFault {
-    /// The replica's log cannot be opened, so the replica cannot start. A running replica is not affected.
+    /// The replica's log cannot be opened, so the replica cannot start. A running replica is not
+    /// affected.
     Absent,
-    /// The replica's incoming frames are dropped. Its outgoing frames and the host heartbeats are delivered.
+    /// The replica's incoming frames are dropped. Its outgoing frames and the host heartbeats are
+    /// delivered.
     Deaf,
     /// The replica's log reports no write as durable, so its state machine gets no further entries.
     Stalled,
@@ -67,19 +69,22 @@ pub(super) struct State {
     removed_replicas: BTreeMap<(NodeId, GroupId), Vec<(GroupLink, Frame)>>,
 }
 
-/// A shared handle to the faults of all replicas of a simulation. The faults apply to hosts whose storage and transport are
-/// [wrapped](Self::wrap). Wrapping does not change a run until a fault is set. A fault ends at its own time, not with the recovery phase.
+/// A shared handle to the faults of all replicas of a simulation. The faults apply to hosts whose
+/// storage and transport are [wrapped](Self::wrap). Wrapping does not change a run until a fault is
+/// set. A fault ends at its own time, not with the recovery phase.
 #[derive(Clone, Default)]
 pub struct ReplicaFaults(pub(super) Shared<State>);
 
 impl ReplicaFaults {
-    /// Sets a fault of a replica until the [time](super::Simulation::now) `until`. The fault survives restarts.
+    /// Sets a fault of a replica until the [time](super::Simulation::now) `until`. The fault
+    /// survives restarts.
     pub fn set(&self, node: NodeId, group: GroupId, fault: ReplicaFault, until: Duration) {
         self.0.lock().until.insert((node, fault, group), until);
     }
 
-    /// Enables the replay of stale frames. When a replica starts on a disk from which an earlier replica of its group was removed, the last
-    /// frames from and to the earlier replica arrive again within `delay_max`.
+    /// Enables the replay of stale frames. When a replica starts on a disk from which an earlier
+    /// replica of its group was removed, the last frames from and to the earlier replica arrive
+    /// again within `delay_max`.
     pub fn replay_within(&self, delay_max: Duration) {
         self.0.lock().replay_delay_max = Some(delay_max);
     }
@@ -122,7 +127,8 @@ impl State {
             .filter(|until| process.now() < *until)
     }
 
-    /// Filters an incoming frame, and keeps it for replay. Returns the part that the process receives.
+    /// Filters an incoming frame, and keeps it for replay. Returns the part that the process
+    /// receives.
     pub(super) fn admit(
         &mut self,
         from: NodeId,
@@ -156,7 +162,8 @@ impl State {
             .insert((node, group), frames.collect());
     }
 
-    /// Schedules the replay of the frames that were saved for the predecessor of a starting replica.
+    /// Schedules the replay of the frames that were saved for the predecessor of a starting
+    /// replica.
     pub(super) fn replay(&mut self, process: &Process, group: GroupId) {
         let frames = self.removed_replicas.remove(&(process.id(), group));
         let Some((frames, delay_max)) = frames.zip(self.replay_delay_max) else {

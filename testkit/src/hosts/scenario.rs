@@ -32,8 +32,8 @@ pub trait Scenario: Sized {
         self.run_until(duration, |_| false);
     }
 
-    /// Runs until `holds` returns true, but for at most `limit`. `holds` is called after each check.
-    /// Returns its last result.
+    /// Runs until `holds` returns true, but for at most `limit`. `holds` is called after each
+    /// check. Returns its last result.
     fn run_until(&mut self, limit: Duration, mut holds: impl FnMut(&mut Self) -> bool) -> bool {
         let end = self.simulation().now() + limit;
         let interval = self.poll_interval();

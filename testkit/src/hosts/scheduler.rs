@@ -17,7 +17,8 @@ use crate::recording::Kind;
 /// Number of lines that the journal keeps.
 const JOURNAL_LINES_MAX: usize = 2000;
 
-/// Bytes of a frame's body that enter the digest. Hashing whole snapshots would take most of a run's time.
+/// Bytes of a frame's body that enter the digest. Hashing whole snapshots would take most of a
+/// run's time.
 const HASHED_BODY_BYTES_MAX: usize = 256;
 
 /// An event of the simulation.
@@ -74,7 +75,8 @@ impl Scheduler {
         }
     }
 
-    /// Pops the next event, and adds it to the digest. Advances time to `end` if no event is due by then.
+    /// Pops the next event, and adds it to the digest. Advances time to `end` if no event is due by
+    /// then.
     pub(super) fn next_event(&mut self, end: Duration) -> Option<Event> {
         let (key, event) = self.queue.pop_until(end)?;
         key.hash(&mut self.trace);

@@ -7,7 +7,8 @@ use crate::kernel::delay::Resolution;
 use crate::kernel::disk::DiskLatency;
 use crate::kernel::network::{FrameOrder, LinkModel};
 
-/// The configuration of a [`Simulation`](super::Simulation). Start from [`Setup::new`], and change the fields that you need.
+/// The configuration of a [`Simulation`](super::Simulation). Start from [`Setup::new`], and change
+/// the fields that you need.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Setup {
@@ -19,13 +20,15 @@ pub struct Setup {
     pub weather: NetworkFaults,
     /// Time that a disk takes to write and sync all queued batches.
     pub disk_delay: RangeInclusive<Duration>,
-    /// Scheduling delay: the time from the wake-up of a process until it is polled. That poll also handles all wake-ups in between.
+    /// Scheduling delay: the time from the wake-up of a process until it is polled. That poll also
+    /// handles all wake-ups in between.
     pub turn_delay: RangeInclusive<Duration>,
     /// Maximum drift of a monotonic clock from true time, in parts per million.
     pub drift_ppm_max: u64,
     /// Maximum skew of a wall clock without a fault. The skew also stays within `wall_bound`.
     pub wall_skew_max: Duration,
-    /// The error bound that wall clocks report in [`Clock::wall_bound`](consensus_api::Clock::wall_bound).
+    /// The error bound that wall clocks report in
+    /// [`Clock::wall_bound`](consensus_api::Clock::wall_bound).
     pub wall_bound: Option<Duration>,
     /// Maximum duration of a random fault.
     pub fault_duration_max: Duration,
@@ -33,8 +36,9 @@ pub struct Setup {
     pub patience: Duration,
     /// Whether each journal line is also printed to standard error.
     pub tells: bool,
-    /// Bit mask of the random faults to skip, by their number in the run; only the first 64 can be skipped. It applies to
-    /// [`Simulation::run_with_faults`](super::Simulation::run_with_faults) and [`groups::run`](crate::groups::run).
+    /// Bit mask of the random faults to skip, by their number in the run; only the first 64 can be
+    /// skipped. It applies to [`Simulation::run_with_faults`](super::Simulation::run_with_faults)
+    /// and [`groups::run`](crate::groups::run).
     pub skip: u64,
 }
 
@@ -57,7 +61,8 @@ impl Setup {
         }
     }
 
-    /// Returns the latency of a disk. Stalls are injected as [`Fault::DiskStall`](super::Fault::DiskStall) instead.
+    /// Returns the latency of a disk. Stalls are injected as
+    /// [`Fault::DiskStall`](super::Fault::DiskStall) instead.
     pub(super) fn disk_latency(&self) -> DiskLatency {
         let normal = self.disk_delay.clone();
         DiskLatency {
@@ -69,7 +74,8 @@ impl Setup {
     }
 }
 
-/// The delay and the fault rates of the network. A field `*_one_in` is a probability of 1/n; 0 means never.
+/// The delay and the fault rates of the network. A field `*_one_in` is a probability of 1/n; 0
+/// means never.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NetworkFaults {
     /// Delay of a frame. The frames of a lane stay in order, except for late frames and duplicates.

@@ -29,9 +29,11 @@ const RESTART_DELAY: Duration = Duration::from_millis(200);
 /// Number of journal lines in a failure message.
 const FAILURE_LINES_MAX: usize = 40;
 
-/// A set of processes, each on its own machine, in one thread and in virtual time. `A` is the value that a process's program returns at its start.
+/// A set of processes, each on its own machine, in one thread and in virtual time. `A` is the value
+/// that a process's program returns at its start.
 ///
-/// Time advances only inside the methods that run the simulation. A method that takes a node panics if there is no such machine.
+/// Time advances only inside the methods that run the simulation. A method that takes a node panics
+/// if there is no such machine.
 pub struct Simulation<A> {
     pub(super) setup: Setup,
     pub(super) scheduler: Shared<Scheduler>,
@@ -50,22 +52,26 @@ pub struct Task<T> {
 }
 
 impl<T> Task<T> {
-    /// Returns whether the task has finished, has died with its process, or never started because the machine was down.
+    /// Returns whether the task has finished, has died with its process, or never started because
+    /// the machine was down.
     pub fn is_over(&self) -> bool {
         self.handle.as_ref().is_none_or(JoinHandle::is_finished)
     }
 
-    /// Takes the task's result. Returns `None` if the task has not finished, or the result was taken before.
+    /// Takes the task's result. Returns `None` if the task has not finished, or the result was
+    /// taken before.
     pub fn take(&self) -> Option<T> {
         self.result.lock().take()
     }
 }
 
 impl<A: Clone + Send + 'static> Simulation<A> {
-    /// Creates the machines, and starts `program` on each. `disk` creates a machine's disk from a seed.
+    /// Creates the machines, and starts `program` on each. `disk` creates a machine's disk from a
+    /// seed.
     ///
-    /// The program runs at every start of a process, inside the process's runtime. Its result is kept until the process ends. If the program
-    /// returns an error, the process [exits](Process::exit).
+    /// The program runs at every start of a process, inside the process's runtime. Its result is
+    /// kept until the process ends. If the program returns an error, the process
+    /// [exits](Process::exit).
     pub fn new<D, P, F>(setup: Setup, mut disk: impl FnMut(u64) -> D, program: P) -> Self
     where
         D: Disk,
@@ -116,7 +122,8 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         self.scheduler.lock().queue.elapsed()
     }
 
-    /// Returns the result of a process's program. Returns `None` while the machine is down, or the program has not returned yet.
+    /// Returns the result of a process's program. Returns `None` while the machine is down, or the
+    /// program has not returned yet.
     pub fn app(&self, node: impl Into<NodeId>) -> Option<A> {
         self.machines
             .get(&node.into())?
@@ -144,7 +151,8 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         self.sockets.lock().traffic()
     }
 
-    /// Sets the extra delay of each frame between 2 machines, in both directions. The delay models distance, so it outlasts the faults.
+    /// Sets the extra delay of each frame between 2 machines, in both directions. The delay models
+    /// distance, so it outlasts the faults.
     pub fn set_link_delay(
         &mut self,
         one: impl Into<NodeId>,
@@ -157,7 +165,8 @@ impl<A: Clone + Send + 'static> Simulation<A> {
             .set_extra_delay(one.into(), other.into(), &delay);
     }
 
-    /// Returns a hash of the times of all events and the contents of all frames. Equal seeds give equal digests.
+    /// Returns a hash of the times of all events and the contents of all frames. Equal seeds give
+    /// equal digests.
     pub fn digest(&self) -> u64 {
         self.scheduler.lock().digest()
     }
@@ -190,7 +199,8 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         journal.line(queue.now(), text);
     }
 
-    /// Records frames, starts, crashes, faults and journal lines into `recording` from now on. Recording does not change the run.
+    /// Records frames, starts, crashes, faults and journal lines into `recording` from now on.
+    /// Recording does not change the run.
     pub fn start_recording(&mut self, recording: Recording) {
         self.start_recording_with(recording, |frame| {
             (format!("Frame {{ bytes: {} }}", frame.len()), None)
@@ -213,12 +223,14 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         }
     }
 
-    /// Stops recording, and returns the recording. Returns `None` if the simulation was not recording.
+    /// Stops recording, and returns the recording. Returns `None` if the simulation was not
+    /// recording.
     pub fn take_recording(&mut self) -> Option<Recording> {
         self.scheduler.lock().journal.take_recording()
     }
 
-    /// Fails the run: records a violation, and panics with the seed, the time and the last lines of the journal.
+    /// Fails the run: records a violation, and panics with the seed, the time and the last lines of
+    /// the journal.
     #[track_caller]
     pub fn fail(&self, what: impl Display) -> ! {
         let what = what.to_string();
@@ -241,7 +253,8 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         while self.step(end) {}
     }
 
-    /// Runs until `holds` returns true, but for at most `limit`. `holds` is called after every event. Returns its last result.
+    /// Runs until `holds` returns true, but for at most `limit`. `holds` is called after every
+    /// event. Returns its last result.
     pub fn run_until(&mut self, limit: Duration, mut holds: impl FnMut(&Self) -> bool) -> bool {
         let end = self.now().saturating_add(limit);
         while !holds(self) {
@@ -252,7 +265,8 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         true
     }
 
-    /// Spawns a task on a process. The task starts once the program has returned, and dies with the process.
+    /// Spawns a task on a process. The task starts once the program has returned, and dies with the
+    /// process.
     pub fn spawn<T, F>(
         &mut self,
         node: impl Into<NodeId>,
@@ -282,7 +296,8 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         Task { result, handle }
     }
 
-    /// Spawns a task, and runs until it ends. Returns `None` if the process is down or dies. Fails the run after the timeout [`Setup::patience`].
+    /// Spawns a task, and runs until it ends. Returns `None` if the process is down or dies. Fails
+    /// the run after the timeout [`Setup::patience`].
     #[track_caller]
     pub fn call<T, F>(
         &mut self,
@@ -388,7 +403,8 @@ impl<A: Clone + Send + 'static> Simulation<A> {
             "loses power"
         };
         self.log_event(Kind::Stop, node, format_args!("node {node} {how}"));
-        // Disconnect the network and the disk first, so that the destructors of the tasks have no effect.
+        // Disconnect the network and the disk first, so that the destructors of the tasks have no
+        // effect.
         self.sockets.lock().close_port(node, end == End::PowerLoss);
         let machine = self.machine(node);
         machine.installation.end(end);

@@ -9,7 +9,8 @@ use super::service::Replica;
 use super::world::World;
 use crate::shared::Shared;
 
-/// Idle timeout of a session. It is longer than a run, so that only a new incarnation ends a session.
+/// Idle timeout of a session. It is longer than a run, so that only a new incarnation ends a
+/// session.
 const IDLE_MAX_MS: u64 = 3_600_000;
 
 #[derive(Default)]
@@ -31,7 +32,8 @@ pub(super) struct Consumer {
 }
 
 impl World {
-    /// Returns the sequence number and the command that a client sends next. A command is retried only within one incarnation.
+    /// Returns the sequence number and the command that a client sends next. A command is retried
+    /// only within one incarnation.
     fn next_command(&mut self, client: usize, incarnation: usize) -> (u64, u64) {
         let client = &mut self.clients[client];
         if let Some((command, _)) = client
@@ -120,7 +122,8 @@ impl Replica {
             .get_or_insert((session, self.incarnation));
     }
 
-    /// Reads the consumer's next change. A consumer without a cursor reads the state instead. Returns whether the consumer has advanced.
+    /// Reads the consumer's next change. A consumer without a cursor reads the state instead.
+    /// Returns whether the consumer has advanced.
     pub(super) async fn consume(self, world: Shared<World>) -> bool {
         if self.incarnation != world.lock().incarnation() {
             return false;

@@ -80,7 +80,8 @@ impl History {
         self.values.get(position).copied()
     }
 
-    /// Checks a client's response to `command`. The response contains a command and that command's position in the state.
+    /// Checks a client's response to `command`. The response contains a command and that command's
+    /// position in the state.
     pub(super) fn acknowledge(
         &mut self,
         command: u64,

@@ -32,7 +32,8 @@ pub(super) struct Machine {
     /// The incarnation that the replica's log belongs to.
     pub(super) incarnation: usize,
     pub(super) values: Values,
-    /// The position after the last command. `None` until this replica applies a command, and after a snapshot is restored.
+    /// The position after the last command. `None` until this replica applies a command, and after
+    /// a snapshot is restored.
     pub(super) next_change: Option<ChangePosition>,
     pub(super) world: Shared<World>,
 }
@@ -58,7 +59,8 @@ impl StateMachine for Machine {
         self.values.restore(from)?;
         self.next_change = None;
         let mut world = self.world.lock();
-        // An initial member with a wrong backup must restore the backup before it can detect the mismatch.
+        // An initial member with a wrong backup must restore the backup before it can detect the
+        // mismatch.
         if world
             .placements
             .get(&self.node)

@@ -1,12 +1,15 @@
-//! Successive incarnations of one group on simulated [`hosts`](crate::hosts), under the mistakes of an operator.
+//! Successive incarnations of one group on simulated [`hosts`](crate::hosts), under the mistakes of
+//! an operator.
 //!
-//! A run bootstraps a group, serves clients, deletes the group, and bootstraps it again under the same cluster name and group number. Each
-//! incarnation begins blank, with a given state, or from a backup. Machines crash and the network fails meanwhile. The seed also draws these
-//! faults:
+//! A run bootstraps a group, serves clients, deletes the group, and bootstraps it again under the
+//! same cluster name and group number. Each incarnation begins blank, with a given state, or from a
+//! backup. Machines crash and the network fails meanwhile. The seed also draws these faults:
 //!
-//! * A host misses the deletion. It returns with its old log, as an initial member or as a new member.
+//! * A host misses the deletion. It returns with its old log, as an initial member or as a new
+//!   member.
 //! * An initial member has another state than the others, or a new member is given a state.
-//! * Clients of earlier incarnations keep using their sessions, and a consumer of changes keeps its cursor.
+//! * Clients of earlier incarnations keep using their sessions, and a consumer of changes keeps its
+//!   cursor.
 //!
 //! The operator corrects each mistake after a while. Then all members must converge.
 
@@ -31,15 +34,20 @@ use scenario::Incarnations;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Property {
-    /// A replica with the log of an earlier incarnation is not recorded as a member, applies no newer command and answers no read.
+    /// A replica with the log of an earlier incarnation is not recorded as a member, applies no
+    /// newer command and answers no read.
     Isolation,
-    /// Every replica begins with the initial state and applies the same commands. A read returns all acknowledged writes.
+    /// Every replica begins with the initial state and applies the same commands. A read returns
+    /// all acknowledged writes.
     Agreement,
-    /// No two clients get the same session ID. A client gets the response to its own command, which is applied once.
+    /// No two clients get the same session ID. A client gets the response to its own command, which
+    /// is applied once.
     Sessions,
-    /// No replica stops without a cause. Once faults and mistakes have ended, every member serves clients.
+    /// No replica stops without a cause. Once faults and mistakes have ended, every member serves
+    /// clients.
     Progress,
-    /// A change stream continues only at a cursor of its own incarnation, and then omits no command.
+    /// A change stream continues only at a cursor of its own incarnation, and then omits no
+    /// command.
     Cursors,
 }
 
@@ -98,8 +106,8 @@ pub struct Failed {
     pub what: String,
 }
 
-/// Runs a plan on engine `E`. `disk` creates each machine's disk from a seed. The disks must support
-/// [`DiskFault::Wiped`](crate::hosts::DiskFault::Wiped).
+/// Runs a plan on engine `E`. `disk` creates each machine's disk from a seed. The disks must
+/// support [`DiskFault::Wiped`](crate::hosts::DiskFault::Wiped).
 ///
 /// # Errors
 /// The first violation.

@@ -1,4 +1,5 @@
-//! The operator: bootstraps, extends, backs up and deletes each incarnation, and makes and corrects mistakes.
+//! The operator: bootstraps, extends, backs up and deletes each incarnation, and makes and corrects
+//! mistakes.
 
 use consensus_api::NodeId;
 
@@ -241,7 +242,8 @@ impl Incarnations {
         self.do_jobs([host], &Job::Backup);
     }
 
-    /// Deletes all logs except that of `stale`, which is down meanwhile. Either the hosts remove the group, or their disks are replaced.
+    /// Deletes all logs except that of `stale`, which is down meanwhile. Either the hosts remove
+    /// the group, or their disks are replaced.
     fn end_incarnation(&mut self, stale: Option<NodeId>) {
         self.world.lock().placements.clear();
         if let Some(stale) = stale {

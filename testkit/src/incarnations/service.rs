@@ -26,7 +26,8 @@ pub(super) struct Replica {
 /// The replica of a process, if one runs.
 pub(super) type Slot = Shared<Option<Replica>>;
 
-/// Starts a host. If a job needs exclusive access to the storage, the process performs that job and exits instead.
+/// Starts a host. If a job needs exclusive access to the storage, the process performs that job and
+/// exits instead.
 pub(super) async fn boot<E: Engine, S: GroupStorage>(
     Boot {
         process,

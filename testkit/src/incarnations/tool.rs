@@ -1,4 +1,5 @@
-//! Backups and restores on the storage of a stopped host. A restore writes the same data as `restore_backup`, but uses no thread.
+//! Backups and restores on the storage of a stopped host. A restore writes the same data as
+//! `restore_backup`, but uses no thread.
 
 use std::future::poll_fn;
 use std::pin::pin;

@@ -50,7 +50,8 @@ pub(super) enum Job {
     Delete,
     /// A tool copies the newest snapshot while the host is down.
     Backup,
-    /// A tool replaces the log with a backup while the host is down. The new log has these initial members.
+    /// A tool replaces the log with a backup while the host is down. The new log has these initial
+    /// members.
     Restore(Backup, Vec<NodeId>),
 }
 

@@ -10,7 +10,8 @@ pub(crate) fn hit(counts: &mut Counts, mark: &'static str) {
     *counts.entry(mark).or_default() += 1;
 }
 
-/// Returns the expected marks that have no hit. Each list of marks comes with a flag that says whether the list is expected.
+/// Returns the expected marks that have no hit. Each list of marks comes with a flag that says
+/// whether the list is expected.
 pub(crate) fn missing(counts: &Counts, lists: &[(bool, &[&'static str])]) -> Vec<&'static str> {
     let expected = lists
         .iter()

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use crate::Random;
 
-/// The unit in which a duration is drawn. The same seed gives different durations in different units.
+/// The unit in which a duration is drawn. The same seed gives different durations in different
+/// units.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Resolution {
     Micros,
@@ -43,7 +44,8 @@ impl Resolution {
     }
 }
 
-/// Draws a duration of at most `max`, skewed towards short durations: many bugs need 2 events close together.
+/// Draws a duration of at most `max`, skewed towards short durations: many bugs need 2 events close
+/// together.
 pub(crate) fn skewed(random: &mut Random, max: Duration) -> Duration {
     let max = max / [1, 1, 4, 32][random.below(4) as usize];
     Resolution::Nanos.uniform(random, &(Duration::ZERO..=max))

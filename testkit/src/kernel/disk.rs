@@ -29,8 +29,8 @@ pub enum DiskFault {
     FlippedBit,
     /// A sector of synced data is zeroed while the node is down.
     ZeroedSector,
-    /// The files are replaced by an older copy while the node is down. (Restoring an image of the whole disk cannot be detected, and no
-    /// consensus protocol survives that on a quorum.)
+    /// The files are replaced by an older copy while the node is down. (Restoring an image of the
+    /// whole disk cannot be detected, and no consensus protocol survives that on a quorum.)
     RolledBack,
     /// The disk is replaced by an empty disk.
     Wiped,
@@ -96,14 +96,16 @@ impl Writes {
         }
     }
 
-    /// Simulates a power loss: the oldest `surviving` pending writes become durable, and the other pending writes are lost.
+    /// Simulates a power loss: the oldest `surviving` pending writes become durable, and the other
+    /// pending writes are lost.
     pub(crate) fn crash(&mut self, surviving: usize) {
         self.pending.truncate(surviving);
         while self.complete().is_some() {}
     }
 }
 
-/// Returns whether a recovered log is correct: `found` must equal `durable` followed by some prefix of the `interrupted` batches.
+/// Returns whether a recovered log is correct: `found` must equal `durable` followed by some prefix
+/// of the `interrupted` batches.
 pub(crate) fn is_valid_recovery(
     found: &Image,
     mut durable: Image,
@@ -119,7 +121,8 @@ pub(crate) fn is_valid_recovery(
     true
 }
 
-/// Returns the output of an operation on a simulated disk. Panics if the operation does not complete in its first poll.
+/// Returns the output of an operation on a simulated disk. Panics if the operation does not
+/// complete in its first poll.
 pub(crate) fn expect_ready<T>(operation: impl Future<Output = T>) -> T {
     match pin!(operation).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(output) => output,

@@ -74,7 +74,8 @@ impl Image {
         self.entries() == other.entries() && without_hints(self) == without_hints(other)
     }
 
-    /// Returns whether the log contains the entry with this index and fingerprint, or a snapshot covers the index.
+    /// Returns whether the log contains the entry with this index and fingerprint, or a snapshot
+    /// covers the index.
     pub(crate) fn covers(&self, index: Index, expected: (u32, u64)) -> bool {
         let in_log = self
             .entries()
@@ -99,7 +100,8 @@ impl Image {
     }
 }
 
-/// Returns the checksum and the proposal sequence of an entry. Both are equal on every node once the entry is committed.
+/// Returns the checksum and the proposal sequence of an entry. Both are equal on every node once
+/// the entry is committed.
 pub(crate) fn fingerprint(entry: &Entry) -> (u32, u64) {
     (entry.checksum, entry.proposal.sequence)
 }

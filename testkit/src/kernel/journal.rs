@@ -7,7 +7,8 @@ use consensus_api::{Frame, Index, NodeId, Time};
 
 use crate::recording::{Event, Kind, Recording};
 
-/// Returns the text that a recording shows for a frame, and the indexes of the entries in the frame.
+/// Returns the text that a recording shows for a frame, and the indexes of the entries in the
+/// frame.
 pub(crate) type DescribeFrame = fn(Frame) -> (String, Option<RangeInclusive<Index>>);
 
 /// The last lines of a run, and its recording. Both are off by default.

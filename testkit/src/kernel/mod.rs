@@ -1,7 +1,7 @@
 //! The discrete-event kernel that both simulators run on.
 //!
-//! [`simulator`](crate::simulator) steps synchronous replicas, and [`hosts`](crate::hosts) runs async programs. They differ in what an
-//! event does to a node. Everything else is here:
+//! [`simulator`](crate::simulator) steps synchronous replicas, and [`hosts`](crate::hosts) runs
+//! async programs. They differ in what an event does to a node. Everything else is here:
 //!
 //! | module | provides |
 //! |---|---|

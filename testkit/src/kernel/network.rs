@@ -25,7 +25,8 @@ pub(crate) struct LinkModel {
     pub(crate) delay: RangeInclusive<Duration>,
     pub(crate) loss_one_in: u64,
     pub(crate) duplicate_one_in: u64,
-    /// Rate of frames that get an extra delay of up to `late_max`, so that later frames overtake them.
+    /// Rate of frames that get an extra delay of up to `late_max`, so that later frames overtake
+    /// them.
     pub(crate) late_one_in: u64,
     pub(crate) late_max: Duration,
     /// Maximum number of frames in flight on a link; further frames are dropped. 0 means no limit.
@@ -37,7 +38,8 @@ pub(crate) struct LinkModel {
 pub(crate) enum FrameOrder {
     /// Each frame and each duplicate has an independent delay, as with UDP.
     Unordered,
-    /// The frames of a lane arrive in order, as with TCP, except for late frames. A duplicate is always late.
+    /// The frames of a lane arrive in order, as with TCP, except for late frames. A duplicate is
+    /// always late.
     FifoPerLane,
 }
 
@@ -170,7 +172,8 @@ impl Network {
         }
     }
 
-    /// Sets the extra delay of each frame between 2 nodes, in both directions. It remains when the model is replaced.
+    /// Sets the extra delay of each frame between 2 nodes, in both directions. It remains when the
+    /// model is replaced.
     pub(crate) fn set_extra_delay(
         &mut self,
         a: NodeId,
@@ -181,7 +184,8 @@ impl Network {
             .extend([(a, b), (b, a)].map(|link| (link, delay.clone())));
     }
 
-    /// Replaces the model, and any temporary model, for the frames that are sent from now on. No link stays slow.
+    /// Replaces the model, and any temporary model, for the frames that are sent from now on. No
+    /// link stays slow.
     pub(crate) fn set_model(&mut self, model: LinkModel) {
         (self.model, self.temporary_model) = (model, None);
         self.links
@@ -194,7 +198,8 @@ impl Network {
         self.temporary_model = Some((model, until));
     }
 
-    /// Returns whether frames may be lost on links that are not cut, or late frames are still in flight.
+    /// Returns whether frames may be lost on links that are not cut, or late frames are still in
+    /// flight.
     pub(crate) fn is_unreliable(&self, now: Duration) -> bool {
         let temporary_until = self
             .temporary_model
@@ -203,7 +208,8 @@ impl Network {
         now < self.late_until.max(temporary_until) || self.model.loss_one_in != 0
     }
 
-    /// Schedules the arrival of a frame, once or twice, and records the send. Returns the cause if the frame is dropped instead.
+    /// Schedules the arrival of a frame, once or twice, and records the send. Returns the cause if
+    /// the frame is dropped instead.
     pub(crate) fn send<E: From<Packet>>(
         &mut self,
         outgoing: Outgoing,
@@ -318,7 +324,8 @@ impl Network {
         Ok([Some(original), duplicate])
     }
 
-    /// Ends the flight of a packet, and records the outcome. Returns the frame, unless its connection has broken or `rejection` is set.
+    /// Ends the flight of a packet, and records the outcome. Returns the frame, unless its
+    /// connection has broken or `rejection` is set.
     pub(crate) fn receive<E>(
         &mut self,
         packet: Packet,
@@ -355,7 +362,8 @@ impl Network {
         }
     }
 
-    /// Drops the frames that are sent from `from` to `to` before `until`. An existing cut is never shortened.
+    /// Drops the frames that are sent from `from` to `to` before `until`. An existing cut is never
+    /// shortened.
     pub(crate) fn cut(&mut self, from: NodeId, to: NodeId, until: Duration) {
         let link = self.links.entry((from, to)).or_default();
         link.cut_until = link.cut_until.max(until);

@@ -7,7 +7,8 @@ use crate::Random;
 /// A sender and a receiver.
 pub(crate) type DirectedLink = (NodeId, NodeId);
 
-/// Returns the links for which `selects` is true. `selects` gets the positions in `nodes` of all senders and receivers, equal ones included.
+/// Returns the links for which `selects` is true. `selects` gets the positions in `nodes` of all
+/// senders and receivers, equal ones included.
 pub(crate) fn links_where(
     nodes: &[NodeId],
     mut selects: impl FnMut(usize, usize) -> bool,
@@ -54,8 +55,9 @@ pub(crate) fn any_shape(
     }
 }
 
-/// Draws a partition around `node`. If `is_complete`, the partition separates `node` and about a quarter of the other nodes from all
-/// remaining nodes. If not, the partition cuts about half of the links from and to `node`.
+/// Draws a partition around `node`. If `is_complete`, the partition separates `node` and about a
+/// quarter of the other nodes from all remaining nodes. If not, the partition cuts about half of
+/// the links from and to `node`.
 pub(crate) fn around(
     node: NodeId,
     nodes: &[NodeId],

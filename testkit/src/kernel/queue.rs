@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use consensus_api::Time;
 
-/// The due time and the sequence number of a scheduled event. Events with the same due time run in the order of scheduling.
+/// The due time and the sequence number of a scheduled event. Events with the same due time run in
+/// the order of scheduling.
 pub(crate) type EventKey = (Duration, u64);
 
 /// A queue of events ordered by due time. Virtual time advances only when an event is popped.
@@ -43,7 +44,8 @@ impl<E> EventQueue<E> {
         self.last_sequence
     }
 
-    /// Schedules an event for `due`, measured from the start of the run. A time in the past means now.
+    /// Schedules an event for `due`, measured from the start of the run. A time in the past means
+    /// now.
     pub(crate) fn schedule_at(&mut self, due: Duration, event: E) -> EventKey {
         let key = (due.max(self.now), self.next_sequence());
         self.events.insert(key, event);
@@ -65,7 +67,8 @@ impl<E> EventQueue<E> {
         Some((key, event))
     }
 
-    /// Pops the next event if it is due by `end`. Advances time to `end` if no event is due by then.
+    /// Pops the next event if it is due by `end`. Advances time to `end` if no event is due by
+    /// then.
     pub(crate) fn pop_until(&mut self, end: Duration) -> Option<(EventKey, E)> {
         if self
             .events

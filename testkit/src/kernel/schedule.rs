@@ -30,8 +30,9 @@ impl FaultSchedule {
         number >= u64::from(u64::BITS) || self.skip >> number & 1 == 0
     }
 
-    /// Numbers the next fault, and returns a random stream for its parameters, or `None` if the fault is to be skipped. The stream is
-    /// derived from `parent` without a draw, so skipping a fault does not change the other faults.
+    /// Numbers the next fault, and returns a random stream for its parameters, or `None` if the
+    /// fault is to be skipped. The stream is derived from `parent` without a draw, so skipping a
+    /// fault does not change the other faults.
     pub(crate) fn admit_with_stream(&mut self, parent: &Random) -> Option<Random> {
         let stream = parent.stream("strike", self.next_number); // the name is part of every regression seed
         self.admit().then_some(stream)
@@ -52,7 +53,8 @@ impl FaultSchedule {
     }
 }
 
-/// Draws the time until the next of a series of events that are `mean` apart on average. The result is never zero.
+/// Draws the time until the next of a series of events that are `mean` apart on average. The result
+/// is never zero.
 pub(crate) fn draw_interval(
     random: &mut Random,
     mean: Duration,

@@ -37,7 +37,8 @@ impl<P, V, F: FnMut(&P) -> Option<V>> Shrinker<P, V, F> {
         true
     }
 
-    /// Reduces a number in the plan, such as its length, by bisection. `get` reads the number, and `with_value` returns a plan with another.
+    /// Reduces a number in the plan, such as its length, by bisection. `get` reads the number, and
+    /// `with_value` returns a plan with another.
     pub(crate) fn minimize(&mut self, get: impl Fn(&P) -> u64, with_value: impl Fn(&P, u64) -> P) {
         let mut low = 0;
         for _ in 0..BISECTIONS_MAX {
@@ -52,8 +53,9 @@ impl<P, V, F: FnMut(&P) -> Option<V>> Shrinker<P, V, F> {
         }
     }
 
-    /// Sets as many bits as possible in the plan's mask of skipped faults: halves of the mask first, then ever smaller blocks.
-    /// `get` reads the mask, and `with_value` returns a plan with another mask.
+    /// Sets as many bits as possible in the plan's mask of skipped faults: halves of the mask
+    /// first, then ever smaller blocks. `get` reads the mask, and `with_value` returns a plan with
+    /// another mask.
     pub(crate) fn skip_faults(
         &mut self,
         get: impl Fn(&P) -> u64,

@@ -1,4 +1,5 @@
-//! Tests of the checker: known histories, small histories compared with a brute-force search, and large histories.
+//! Tests of the checker: known histories, small histories compared with a brute-force search, and
+//! large histories.
 
 use super::*;
 use crate::Random;
@@ -92,7 +93,8 @@ fn unwritten_or_duplicate_value_fails() {
     );
 }
 
-/// Returns whether some order of the calls in `left` is consistent with real time and explains all reads, by brute force.
+/// Returns whether some order of the calls in `left` is consistent with real time and explains all
+/// reads, by brute force.
 fn brute_force(calls: &[Call], left: &mut Vec<usize>, value: Option<u64>) -> bool {
     if left.iter().all(|at| calls[*at].answered.is_none()) {
         return true;

@@ -5,8 +5,9 @@ use consensus_api::{Batch, Entry, EntryRange, Index, WriteSeq};
 use crate::kernel::disk::Writes;
 use crate::kernel::image::Image;
 
-/// The disk of a bare engine. A crash loses all writes that were not completed. Unlike the simulator's [`Disk`](crate::simulator::Disk), it
-/// stores only a log. It also exposes pending writes, because a bare engine has no cache to send entries from.
+/// The disk of a bare engine. A crash loses all writes that were not completed. Unlike the
+/// simulator's [`Disk`](crate::simulator::Disk), it stores only a log. It also exposes pending
+/// writes, because a bare engine has no cache to send entries from.
 #[derive(Clone, Default, Debug)]
 pub struct EngineDisk {
     writes: Writes,

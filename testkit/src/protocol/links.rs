@@ -50,13 +50,15 @@ impl Links {
 /// The seeds that each case runs with, because election timeouts are random.
 const SEEDS: std::ops::Range<u64> = 0..12;
 
-/// Returns the range of times after which a member that receives no further messages may be elected: one election timeout.
+/// Returns the range of times after which a member that receives no further messages may be
+/// elected: one election timeout.
 pub fn one_timeout() -> RangeInclusive<Duration> {
     timing().election_timeout_min..=timing().election_timeout_max + timing().heartbeat
 }
 
-/// Returns the range of times after which a follower of a leader without a quorum may be elected. That leader steps down after the
-/// shortest election timeout, and only then the follower's own timeout starts.
+/// Returns the range of times after which a follower of a leader without a quorum may be elected.
+/// That leader steps down after the shortest election timeout, and only then the follower's own
+/// timeout starts.
 pub fn two_timeouts() -> RangeInclusive<Duration> {
     let first = timing().election_timeout_min;
     let second = one_timeout();
@@ -74,8 +76,8 @@ impl<E: Engine> Cluster<E> {
         self.run_where(time, |from, to| links.0.contains(&(from, to)));
     }
 
-    /// Runs on `links` until a leader commits a new entry. Returns that leader and the time taken, or `None` after 4 of the
-    /// longest election timeouts.
+    /// Runs on `links` until a leader commits a new entry. Returns that leader and the time taken,
+    /// or `None` after 4 of the longest election timeouts.
     pub fn until_committed(&mut self, links: &Links) -> Option<(u64, Duration)> {
         let before = self.committed.len();
         let mut took = Duration::ZERO;
@@ -95,7 +97,8 @@ impl<E: Engine> Cluster<E> {
         None
     }
 
-    /// Asserts that `leader` stays the leader, in the same round, for 5 of the longest election timeouts.
+    /// Asserts that `leader` stays the leader, in the same round, for 5 of the longest election
+    /// timeouts.
     pub fn assert_stays(&mut self, links: &Links, leader: u64) {
         let round = self.round(leader);
         self.run_on(timing().election_timeout_max * 5, links);

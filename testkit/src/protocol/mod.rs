@@ -1,9 +1,9 @@
 //! [`Cluster`]: bare engines for scripted protocol tests. Nothing happens by itself: the test delivers, drops, duplicates or reorders every
-//! packet, completes every write, and advances every clock. After every step, all invariants of the engine are checked, and the committed
-//! entries of all members are compared.
+//! packet, completes every write, and advances every clock. After every step, all invariants of the
+//! engine are checked, and the committed entries of all members are compared.
 //!
-//! Use this module to script a single scenario: members have plain numbers, and all state is accessible. Use the
-//! [`workbench`](crate::workbench) for thousands of generated choices.
+//! Use this module to script a single scenario: members have plain numbers, and all state is
+//! accessible. Use the [`workbench`](crate::workbench) for thousands of generated choices.
 //!
 //! The methods panic if an invariant is violated, or if a test requests something impossible.
 
@@ -48,8 +48,9 @@ pub type Disk = EngineDisk;
 #[deprecated(note = "use `EngineMember`")]
 pub type Member<E> = EngineMember<E>;
 
-/// One member of a [`Cluster`]: its engine, its disk, and the engine's outputs. Unlike the simulator's [`Member`](crate::simulator::Member),
-/// it has no replica and no state machine. The cluster executes the engine's effects itself.
+/// One member of a [`Cluster`]: its engine, its disk, and the engine's outputs. Unlike the
+/// simulator's [`Member`](crate::simulator::Member), it has no replica and no state machine. The
+/// cluster executes the engine's effects itself.
 #[derive(Clone, Debug)]
 pub struct EngineMember<E: Engine> {
     /// The engine, or `None` while the member is down.
@@ -61,7 +62,8 @@ pub struct EngineMember<E: Engine> {
     /// Time of the last start, on the member's clock.
     started: Time,
     effects: Effects<E::Message>,
-    /// Packets with entries that the member sends to itself. They are delivered after the current step.
+    /// Packets with entries that the member sends to itself. They are delivered after the current
+    /// step.
     own_packets: VecDeque<Packet<E::Message>>,
     is_stepping: bool,
     /// Messages that wait until a write is durable, each with that write and its receiver.
@@ -72,7 +74,8 @@ pub struct EngineMember<E: Engine> {
     pub proposals: Vec<(ProposalId, Outcome)>,
     /// The responses to reads, in the order reported.
     pub reads: Vec<(ReadId, Result<Index, Refusal>)>,
-    /// Each generation below which the engine reported uncommitted entries as aborted, with its commit index at that time.
+    /// Each generation below which the engine reported uncommitted entries as aborted, with its
+    /// commit index at that time.
     pub settled: Vec<(Generation, Index)>,
     /// The highest generation below which the engine reported outcomes as unknown.
     pub given_up: Generation,
@@ -87,7 +90,8 @@ pub struct EngineMember<E: Engine> {
     incarnation: u64,
 }
 
-/// The kind, checksum and proposal id of an entry. They are equal on all members, even if the entry has another generation there.
+/// The kind, checksum and proposal id of an entry. They are equal on all members, even if the entry
+/// has another generation there.
 pub type Value = (EntryKind, u32, ProposalId);
 
 /// Returns the [`Value`] of an entry.
@@ -114,7 +118,8 @@ pub struct Cluster<E: Engine> {
     pub seed: u64,
     /// Whether committed entries are applied automatically.
     pub applying: bool,
-    /// The members that must read entries from disk before sending them. [`load`](Self::load) completes the read.
+    /// The members that must read entries from disk before sending them. [`load`](Self::load)
+    /// completes the read.
     pub slow_readers: BTreeSet<u64>,
     /// The nodes that start without a membership, and wait to be added.
     pub joining: BTreeSet<u64>,
@@ -255,7 +260,8 @@ impl<E: Engine> Cluster<E> {
         }
     }
 
-    /// Returns the engine that a start with `setup` would recover from the member's disk. The cluster is not changed.
+    /// Returns the engine that a start with `setup` would recover from the member's disk. The
+    /// cluster is not changed.
     ///
     /// # Errors
     /// The error of [`Engine::recover`].

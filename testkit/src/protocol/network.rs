@@ -48,7 +48,8 @@ impl<E: Engine> Cluster<E> {
         self.packets.clear();
     }
 
-    /// Delivers and returns the packets in flight for which `which` is true. The packets that they cause stay in flight.
+    /// Delivers and returns the packets in flight for which `which` is true. The packets that they
+    /// cause stay in flight.
     pub fn deliver_only(
         &mut self,
         which: impl Fn(&Packet<E::Message>) -> bool,
@@ -58,12 +59,14 @@ impl<E: Engine> Cluster<E> {
         taken
     }
 
-    /// Runs one message round: delivers the packets in flight, and completes every write. Returns the delivered packets.
+    /// Runs one message round: delivers the packets in flight, and completes every write. Returns
+    /// the delivered packets.
     pub fn turn(&mut self) -> Vec<Packet<E::Message>> {
         self.turn_where(|_| true)
     }
 
-    /// Runs one message round like [`turn`](Self::turn), but delivers only the packets for which `which` is true.
+    /// Runs one message round like [`turn`](Self::turn), but delivers only the packets for which
+    /// `which` is true.
     pub fn turn_where(
         &mut self,
         which: impl Fn(&Packet<E::Message>) -> bool,
@@ -73,7 +76,8 @@ impl<E: Engine> Cluster<E> {
         delivered
     }
 
-    /// Runs message rounds, each after advancing the clocks by `time`, until member `id` has completed `request`.
+    /// Runs message rounds, each after advancing the clocks by `time`, until member `id` has
+    /// completed `request`.
     pub fn turn_until_completed(&mut self, id: u64, request: ProposalId, time: Duration) {
         for _ in 0..ROUNDS_MAX {
             if self.is_completed(id, request) {
@@ -93,12 +97,14 @@ impl<E: Engine> Cluster<E> {
         self.settle_where(|_, _| true);
     }
 
-    /// Works like [`settle`](Self::settle), but drops all packets from and to the members in `lost`.
+    /// Works like [`settle`](Self::settle), but drops all packets from and to the members in
+    /// `lost`.
     pub fn settle_without(&mut self, lost: &[u64]) {
         self.settle_where(|from, to| !lost.contains(&from) && !lost.contains(&to));
     }
 
-    /// Works like [`settle`](Self::settle), but drops the packets for which `carries(from, to)` is false.
+    /// Works like [`settle`](Self::settle), but drops the packets for which `carries(from, to)` is
+    /// false.
     pub fn settle_where(&mut self, carries: impl Fn(u64, u64) -> bool) {
         loop {
             let packets = std::mem::take(&mut self.packets);
@@ -116,8 +122,8 @@ impl<E: Engine> Cluster<E> {
         }
     }
 
-    /// Skips the early election of a member that has just started: fires its timer, and drops its vote requests. The member then waits for
-    /// its normal election timeout.
+    /// Skips the early election of a member that has just started: fires its timer, and drops its
+    /// vote requests. The member then waits for its normal election timeout.
     pub(crate) fn pass_early_election(&mut self, id: u64) {
         let member = self.member(id);
         let Some(engine) = &member.engine else { return };
@@ -188,14 +194,16 @@ impl<E: Engine> Cluster<E> {
         member.now = member.now + time;
     }
 
-    /// Advances every clock by the shortest election timeout, without a tick, so that every member would grant a vote.
+    /// Advances every clock by the shortest election timeout, without a tick, so that every member
+    /// would grant a vote.
     pub fn wait_long(&mut self) {
         self.ids()
             .into_iter()
             .for_each(|id| self.advance(id, timing().election_timeout_min));
     }
 
-    /// Lets the election timeout pass on all members, and makes `id` the first member to request votes.
+    /// Lets the election timeout pass on all members, and makes `id` the first member to request
+    /// votes.
     pub fn campaign(&mut self, id: u64) {
         self.wait_long();
         self.fire(id);

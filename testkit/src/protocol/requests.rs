@@ -56,7 +56,8 @@ impl<E: Engine> Cluster<E> {
         }
     }
 
-    /// Proposes `count` entries, and settles the cluster while all packets from and to the members in `lost` are dropped.
+    /// Proposes `count` entries, and settles the cluster while all packets from and to the members
+    /// in `lost` are dropped.
     pub fn write_without(&mut self, id: u64, count: usize, lost: &[u64]) {
         self.propose_many(id, count);
         self.settle_without(lost);
@@ -74,7 +75,8 @@ impl<E: Engine> Cluster<E> {
         self.step(id, Event::Read(ReadId(read)));
     }
 
-    /// Starts a lease read. Returns the response if the member served or refused the read immediately.
+    /// Starts a lease read. Returns the response if the member served or refused the read
+    /// immediately.
     pub fn lease_read(&mut self, id: u64, read: u64) -> Option<Result<u64, Refusal>> {
         self.step(id, Event::LeaseRead(ReadId(read)));
         self.answer(id, read)
@@ -123,7 +125,8 @@ impl<E: Engine> Cluster<E> {
         outcomes.map(|(_, outcome)| *outcome).collect()
     }
 
-    /// Returns the reason for which member `id` refused a request. Panics if the request was not refused.
+    /// Returns the reason for which member `id` refused a request. Panics if the request was not
+    /// refused.
     pub fn refusal(&self, id: u64, proposal: ProposalId) -> String {
         match self.outcomes(id, proposal).last() {
             Some(Outcome::Refused(refusal)) => refusal.to_string(),
@@ -149,7 +152,8 @@ impl<E: Engine> Cluster<E> {
         found.map(|(_, answer)| answer.map(|index| index.0))
     }
 
-    /// Takes a snapshot at the applied index, and keeps the last `kept` entries that the snapshot covers.
+    /// Takes a snapshot at the applied index, and keeps the last `kept` entries that the snapshot
+    /// covers.
     pub fn snapshot(&mut self, id: u64, kept: u64) {
         let applied = self.member(id).applied;
         let summary = self.member(id).disk.view().outline();
@@ -176,7 +180,8 @@ impl<E: Engine> Cluster<E> {
         self.step(id, Event::SnapshotTaken { mark, keep_from });
     }
 
-    /// Delivers a made-up snapshot with this last index, generation and membership from one member to another.
+    /// Delivers a made-up snapshot with this last index, generation and membership from one member
+    /// to another.
     pub fn receive_snapshot(
         &mut self,
         (from, to): (u64, u64),
@@ -198,7 +203,8 @@ impl<E: Engine> Cluster<E> {
         );
     }
 
-    /// Delivers the newest snapshot of `from` to `to`, and reports the transfer as complete to `from`.
+    /// Delivers the newest snapshot of `from` to `to`, and reports the transfer as complete to
+    /// `from`.
     pub fn carry_snapshot(&mut self, from: u64, to: u64) {
         let mark = self
             .member(from)
@@ -287,7 +293,8 @@ impl<E: Engine> Cluster<E> {
             .collect()
     }
 
-    /// Returns a member's log as one character per index: `C` for commands, `n` for a no-op, `M` for a membership or a digest, `.` for a hole.
+    /// Returns a member's log as one character per index: `C` for commands, `n` for a no-op, `M`
+    /// for a membership or a digest, `.` for a hole.
     pub fn shape(&self, id: u64) -> String {
         let kind = |index| match self.held(id, index).map(|entry| entry.kind) {
             Some(EntryKind::Commands | EntryKind::Sessions) => 'C',

@@ -50,7 +50,8 @@ impl<E: Engine> Cluster<E> {
         checks += E::check_cluster(&up);
         self.laws += checks;
         self.execute_effects(id, before.standing().commit);
-        // No client will propose an entry that could carry the unsent commit index, so flush it now.
+        // No client will propose an entry that could carry the unsent commit index, so flush it
+        // now.
         if self.member(id).engine.as_ref().is_some_and(E::has_news) {
             self.step(id, Event::Lull);
             assert!(
@@ -192,7 +193,8 @@ impl<E: Engine> Cluster<E> {
         });
     }
 
-    /// Checks that newly committed entries agree with those of all other members: in value and, for logs without holes, in generation.
+    /// Checks that newly committed entries agree with those of all other members: in value and, for
+    /// logs without holes, in generation.
     fn record_committed(&mut self, id: u64, before: Index, commit: Index) {
         let entries = self.members[&id].disk.view().entries();
         for (index, entry) in entries
@@ -264,7 +266,8 @@ impl<E: Engine> Cluster<E> {
             .fold(false, |any, id| self.complete_writes(id) | any)
     }
 
-    /// Completes the disk reads that a member in [`slow_readers`](Self::slow_readers) is waiting for.
+    /// Completes the disk reads that a member in [`slow_readers`](Self::slow_readers) is waiting
+    /// for.
     pub fn load(&mut self, id: u64) {
         let was_slow = self.slow_readers.remove(&id);
         for to in std::mem::take(&mut self.member_mut(id).loading) {

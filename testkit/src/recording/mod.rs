@@ -1,8 +1,9 @@
 //! [`Recording`]: the events of several nodes, and an HTML viewer for them.
 //!
-//! The [simulator of one cluster](crate::simulator::Run::recording) and the [simulator of many groups](crate::groups::run_recorded) produce
-//! recordings. The example `incident` builds a recording from the log lines of real nodes. [`page`](Recording::page) returns a
-//! self-contained HTML file that needs no network.
+//! The [simulator of one cluster](crate::simulator::Run::recording) and the [simulator of many
+//! groups](crate::groups::run_recorded) produce recordings. The example `incident` builds a
+//! recording from the log lines of real nodes. [`page`](Recording::page) returns a self-contained
+//! HTML file that needs no network.
 //!
 //! # The format
 //!
@@ -34,7 +35,8 @@ pub const EVENTS_MAX: usize = 100_000;
 /// The version of the format.
 const FORMAT: u64 = 1;
 
-/// A bounded sequence of the events of several nodes. When it is full, the oldest events are dropped.
+/// A bounded sequence of the events of several nodes. When it is full, the oldest events are
+/// dropped.
 #[derive(Clone, Debug)]
 pub struct Recording {
     title: String,
@@ -152,7 +154,8 @@ struct Header<'a> {
     from: Option<u64>,
 }
 
-/// Returns `value` as one line of JSON. `<` is escaped, so that recorded text cannot close the HTML element that embeds the line.
+/// Returns `value` as one line of JSON. `<` is escaped, so that recorded text cannot close the HTML
+/// element that embeds the line.
 fn json_line(value: &impl Serialize) -> String {
     serde_json::to_string(value)
         .expect("numbers and strings always serialize")

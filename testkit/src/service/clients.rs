@@ -1,4 +1,5 @@
-//! The simulated clients. The sessions are shared, so several members may send the same request at the same time.
+//! The simulated clients. The sessions are shared, so several members may send the same request at
+//! the same time.
 
 use std::time::Duration;
 

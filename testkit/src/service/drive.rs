@@ -1,7 +1,8 @@
 //! [`Drive`]: the disk of a simulated member. It holds the log in memory, and the database in a temporary directory.
 //!
-//! A crash loses a random suffix of the log's queued batches. It also replaces the database's files with an image, so that the destructor of
-//! the database has no effect. A killed process leaves the current image. A power loss leaves any image since the last flush.
+//! A crash loses a random suffix of the log's queued batches. It also replaces the database's files
+//! with an image, so that the destructor of the database has no effect. A killed process leaves the
+//! current image. A power loss leaves any image since the last flush.
 
 use std::io;
 use std::path::PathBuf;

@@ -13,7 +13,8 @@ use crate::hosts::Findings;
 
 /// Number of characters that a message shows on each side of the first difference between 2 states.
 const EXCERPT_CHARS: usize = 150;
-/// Maximum number of consecutive timers with the same time. The clients send fewer commands in a run.
+/// Maximum number of consecutive timers with the same time. The clients send fewer commands in a
+/// run.
 const TIMER_REPEATS_MAX: u64 = 1000;
 
 /// The result of the user's function that observes a state.
@@ -84,7 +85,8 @@ pub(super) struct History {
     last_timer: Option<(Source, u64)>,
     /// The sequence numbers of all events that were in an outbox.
     pub(super) events: BTreeSet<u64>,
-    /// The members whose program in memory has received a database. They stop, and restart with the new program.
+    /// The members whose program in memory has received a database. They stop, and restart with the
+    /// new program.
     pub(super) outdated: BTreeSet<NodeId>,
     pub(super) findings: Findings<()>,
 }
@@ -99,7 +101,8 @@ impl History {
         self.findings.violate((), what);
     }
 
-    /// Records that `replica` has stopped or cannot start. That is a violation, unless its earlier program has received a database.
+    /// Records that `replica` has stopped or cannot start. That is a violation, unless its earlier
+    /// program has received a database.
     pub(super) fn record_stop(&mut self, replica: Replica, cause: impl Display) {
         let cause = cause.to_string();
         if replica.runs_earlier_program
@@ -191,7 +194,8 @@ impl History {
         }
     }
 
-    /// Checks the response that a client got. `None` is a response that the session could not cache.
+    /// Checks the response that a client got. `None` is a response that the session could not
+    /// cache.
     pub(super) fn record_response<S: StateMachine>(
         &mut self,
         request: u64,
@@ -225,7 +229,8 @@ impl History {
         }
     }
 
-    /// Checks that the change stream of `replica` continues at `from` with the next applied command.
+    /// Checks that the change stream of `replica` continues at `from` with the next applied
+    /// command.
     pub(super) fn record_change(
         &mut self,
         replica: Replica,

@@ -52,7 +52,8 @@ impl<S: StateMachine> Member<S> {
         self.recorder.history.lock()
     }
 
-    /// Runs until the process ends. All parts share 1 task, because tokio wakes the tasks that watch a status in a random order.
+    /// Runs until the process ends. All parts share 1 task, because tokio wakes the tasks that
+    /// watch a status in a random order.
     pub(super) async fn run(&self) {
         let clients = async {
             self.run_clients().await;
@@ -86,7 +87,8 @@ impl<S: StateMachine> Member<S> {
         self.process.exit(error);
     }
 
-    /// Compares the change stream with the applied commands, from the first change that this node has.
+    /// Compares the change stream with the applied commands, from the first change that this node
+    /// has.
     async fn follow_changes(&self) {
         let mut changes = self.node.changes(ChangePosition::START);
         loop {
@@ -218,7 +220,8 @@ impl<S: StateMachine> Member<S> {
         self.world.lock().recovering.remove(&node.id());
     }
 
-    /// Repeats `attempt` until it succeeds. Keeps the last error for the message of a run that does not recover.
+    /// Repeats `attempt` until it succeeds. Keeps the last error for the message of a run that does
+    /// not recover.
     async fn retry<T, F: Future<Output = Result<T, String>>>(
         &self,
         goal: &str,

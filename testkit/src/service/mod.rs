@@ -1,4 +1,5 @@
-//! Runs your state machine or your database on a simulated cluster with faults, and compares the replicas.
+//! Runs your state machine or your database on a simulated cluster with faults, and compares the
+//! replicas.
 //!
 //! ```
 //! use consensus_api::{ApplyContext, Engine, StateMachine, snapshot_with_serde};
@@ -24,8 +25,9 @@
 //! }
 //! ```
 //!
-//! Each seed runs 3 real nodes in the [simulator of hosts](crate::hosts), and adds a fourth node if the engine supports that.
-//! `docs/testing-a-service.md` lists the faults, the checks and the limits.
+//! Each seed runs 3 real nodes in the [simulator of hosts](crate::hosts), and adds a fourth node if
+//! the engine supports that. `docs/testing-a-service.md` lists the faults, the checks and the
+//! limits.
 
 mod clients;
 mod drive;
@@ -48,7 +50,8 @@ use self::history::Observation;
 use self::outbox::OutboxAccess;
 use crate::Random;
 
-/// A service under test. `S` is its state machine, and `Earlier` is the state machine of the program that it is upgraded from.
+/// A service under test. `S` is its state machine, and `Earlier` is the state machine of the
+/// program that it is upgraded from.
 pub struct Service<S: StateMachine, Earlier: StateMachine = S> {
     program: Program<S>,
     earlier: Option<Program<Earlier>>,
@@ -87,8 +90,8 @@ impl<S: StateMachine> Service<S> {
     ///
     /// * `make` returns the initial state, at each start of a node.
     /// * `command` draws a client's command. The commands should cover all of your code.
-    /// * `observe` returns a value that is equal for equal states, such as a clone of the state. It runs after each batch of commands, and
-    ///   may assert your invariants.
+    /// * `observe` returns a value that is equal for equal states, such as a clone of the state. It
+    ///   runs after each batch of commands, and may assert your invariants.
     pub fn in_memory<V: PartialEq + Debug + Send + 'static>(
         make: impl Fn() -> S + Send + Sync + 'static,
         command: impl Fn(&mut Random) -> S::Command + Send + Sync + 'static,
@@ -119,9 +122,11 @@ impl<S: StateMachine> Service<S> {
         }
     }
 
-    /// Starts the cluster with the program `earlier`, and upgrades the members one at a time during the faults.
+    /// Starts the cluster with the program `earlier`, and upgrades the members one at a time during
+    /// the faults.
     ///
-    /// Both programs must give the same encoded response to the same entry. Observed states are compared only within a program.
+    /// Both programs must give the same encoded response to the same entry. Observed states are
+    /// compared only within a program.
     pub fn upgraded_from<Earlier: StateMachine>(
         self,
         earlier: Service<Earlier>,
@@ -136,7 +141,8 @@ impl<S: StateMachine> Service<S> {
 impl<D: DiskStateMachine> Service<OnDisk<D>> {
     /// Describes a service whose state is in a database. Each node gets a temporary directory.
     ///
-    /// `open` is the function that you pass to [`OnDisk::open`]. `command` and `observe` are as for [`in_memory`](Self::in_memory).
+    /// `open` is the function that you pass to [`OnDisk::open`]. `command` and `observe` are as for
+    /// [`in_memory`](Self::in_memory).
     pub fn on_disk<V: PartialEq + Debug + Send + 'static>(
         open: impl Fn(&Path) -> Result<D, DiskError> + Send + Sync + 'static,
         command: impl Fn(&mut Random) -> D::Command + Send + Sync + 'static,
@@ -156,7 +162,8 @@ impl<D: DiskStateMachine> Service<OnDisk<D>> {
 }
 
 impl<S: StateMachine, Earlier: StateMachine> Service<S, Earlier> {
-    /// Delivers the service's [`Outbox`] to a receiver that is slow, fails at random, and checks the fencing tokens.
+    /// Delivers the service's [`Outbox`] to a receiver that is slow, fails at random, and checks
+    /// the fencing tokens.
     #[must_use]
     pub fn with_outbox(mut self) -> Self
     where
@@ -166,7 +173,8 @@ impl<S: StateMachine, Earlier: StateMachine> Service<S, Earlier> {
         self
     }
 
-    /// Changes the options of each node, for example to add labels. `configure` gets the options that the seed has drawn.
+    /// Changes the options of each node, for example to add labels. `configure` gets the options
+    /// that the seed has drawn.
     #[must_use]
     pub fn configure(
         mut self,
@@ -176,7 +184,8 @@ impl<S: StateMachine, Earlier: StateMachine> Service<S, Earlier> {
         self
     }
 
-    /// Runs each of `seeds` on the engine `E` with its default options. Returns the sum of the [counts](Report::counts).
+    /// Runs each of `seeds` on the engine `E` with its default options. Returns the sum of the
+    /// [counts](Report::counts).
     ///
     /// # Panics
     /// At the first seed that fails, with the seed and the cause.

@@ -1,4 +1,5 @@
-//! One run of a [`Service`]: the faults with the rolling upgrade, the recovery, a power loss of all members, and the replay.
+//! One run of a [`Service`]: the faults with the rolling upgrade, the recovery, a power loss of all
+//! members, and the replay.
 
 use std::collections::BTreeSet;
 use std::future::ready;
@@ -161,7 +162,8 @@ fn run_erased(service: ErasedService<'_>, seed: u64) -> Result<Report, Failed> {
 }
 
 impl Cluster {
-    /// Draws the options and the schedule. Snapshots are frequent, so that a short absence needs a snapshot transfer.
+    /// Draws the options and the schedule. Snapshots are frequent, so that a short absence needs a
+    /// snapshot transfer.
     fn drawn(rng: &mut Random, nodes: u64, upgrades: bool) -> std::io::Result<Self> {
         let config = NodeConfig::default()
             .snapshot_every_entries(rng.choose([8, 20, 100]))
@@ -248,7 +250,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Applies all commands to a fresh state machine, 1 entry at a time. Its probe compares the responses and the states.
+    /// Applies all commands to a fresh state machine, 1 entry at a time. Its probe compares the
+    /// responses and the states.
     fn replay<S: StateMachine>(&self, program: &Program<S>, rng: Random) -> Result<(), Failure> {
         let replica = Replica {
             node: None,
@@ -333,7 +336,8 @@ impl Run {
 
     /// Restarts a member with the new program. Returns false if all members are upgraded.
     ///
-    /// The new member is upgraded first, because the other members may agree on the new version before it is added.
+    /// The new member is upgraded first, because the other members may agree on the new version
+    /// before it is added.
     fn upgrade_next(&mut self) -> bool {
         let Some(node) = self.cluster.not_upgraded.lock().pop_last() else {
             return false;

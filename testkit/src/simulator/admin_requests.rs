@@ -1,4 +1,5 @@
-//! Simulated operators. They add, promote and remove members, and transfer leadership, while faults are injected.
+//! Simulated operators. They add, promote and remove members, and transfer leadership, while faults
+//! are injected.
 
 use std::time::Duration;
 
@@ -98,7 +99,8 @@ impl<E: Engine> Simulation<E> {
         self.advance_replica(at)
     }
 
-    /// Draws a membership change for `members`. Some of the changes are invalid, and must be rejected.
+    /// Draws a membership change for `members`. Some of the changes are invalid, and must be
+    /// rejected.
     fn draw_change(&mut self, members: &Membership) -> AdminRequest {
         let all: Vec<NodeId> = self.members.iter().map(|member| member.id).collect();
         let outside: Vec<NodeId> = all

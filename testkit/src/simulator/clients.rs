@@ -1,5 +1,6 @@
-//! Simulated clients. They send single or pipelined requests to random nodes, retry some failed requests, and abandon some requests.
-//! A new kind of operation is added here and to `History`. Clients with sessions are in `sessions`.
+//! Simulated clients. They send single or pipelined requests to random nodes, retry some failed
+//! requests, and abandon some requests. A new kind of operation is added here and to `History`.
+//! Clients with sessions are in `sessions`.
 
 use std::time::Duration;
 

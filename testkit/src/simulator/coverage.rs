@@ -6,7 +6,8 @@ use consensus_api::Capabilities;
 
 use crate::kernel::coverage::missing;
 
-/// Marks that occur on every engine and every disk. `frames of nonsense` are random bytes, and `strangers' frames` come from unknown peers.
+/// Marks that occur on every engine and every disk. `frames of nonsense` are random bytes, and
+/// `strangers' frames` come from unknown peers.
 const ALWAYS: [&str; 36] = [
     "writes answered",
     "reads answered",
@@ -92,8 +93,8 @@ const ON_MEDIA: [&str; 9] = [
     "rolled back disks refused",
 ];
 
-/// Returns the coverage marks that a campaign of several hundred seeds must hit and that `counts` lacks.
-/// `on_media` says whether the campaign ran on a [`Medium`](super::Medium).
+/// Returns the coverage marks that a campaign of several hundred seeds must hit and that `counts`
+/// lacks. `on_media` says whether the campaign ran on a [`Medium`](super::Medium).
 pub fn absent(
     counts: &BTreeMap<&'static str, u64>,
     engine: Capabilities,

@@ -1,5 +1,6 @@
-//! Disk faults: I/O errors, full disks, corruption, rollback to an older copy, and replacement by an empty disk. A run loses at most a
-//! minority of the disks, because nothing is guaranteed beyond that.
+//! Disk faults: I/O errors, full disks, corruption, rollback to an older copy, and replacement by
+//! an empty disk. A run loses at most a minority of the disks, because nothing is guaranteed beyond
+//! that.
 
 use std::time::Duration;
 
@@ -12,8 +13,8 @@ use crate::Random;
 use crate::cluster::DiskFault;
 
 impl<E: Engine> Simulation<E> {
-    /// Returns whether every initial member with an intact disk has recorded the disks of all other initial members. The bootstrap needs all
-    /// initial members, so no disk may be lost earlier.
+    /// Returns whether every initial member with an intact disk has recorded the disks of all other
+    /// initial members. The bootstrap needs all initial members, so no disk may be lost earlier.
     pub(super) fn is_bootstrapped(&self) -> bool {
         let has_bootstrapped = |member: &super::Member<E>| {
             has_disk_fault(member) || member.disk.outline().snapshot.is_some()
@@ -24,7 +25,8 @@ impl<E: Engine> Simulation<E> {
             .all(has_bootstrapped)
     }
 
-    /// Returns whether the member may lose its disk without the cluster losing its majority of intact disks.
+    /// Returns whether the member may lose its disk without the cluster losing its majority of
+    /// intact disks.
     fn may_lose(&self, at: usize) -> bool {
         let faulty_count = self
             .members
@@ -72,7 +74,8 @@ impl<E: Engine> Simulation<E> {
             DiskFault::RolledBack,
             DiskFault::RolledBack,
         ][rng.below(4) as usize];
-        // A failed close leaves no end marker after the last batch. Without the marker, corruption of that batch looks like a torn write.
+        // A failed close leaves no end marker after the last batch. Without the marker, corruption
+        // of that batch looks like a torn write.
         self.members[at].disk.cancel_faults();
         self.members[at].end();
         if self.members[at].disk.inject(fault, rng) {
@@ -87,8 +90,9 @@ impl<E: Engine> Simulation<E> {
         self.process_ended(at, "orderly ends", &how, Duration::from_millis(200));
     }
 
-    /// Crashes a node, and replaces its disk by an empty disk. Peers reject the node's messages, and the node starts no election, until it is
-    /// removed and added again. If the engine supports membership changes, either an operator or the node itself requests that.
+    /// Crashes a node, and replaces its disk by an empty disk. Peers reject the node's messages,
+    /// and the node starts no election, until it is removed and added again. If the engine supports
+    /// membership changes, either an operator or the node itself requests that.
     pub(super) fn wipe(&mut self, at: usize, rng: &mut Random) {
         if !self.may_lose(at) {
             return;
@@ -115,7 +119,8 @@ impl<E: Engine> Simulation<E> {
         }
     }
 
-    /// Acts as the operator who adds a wiped node again: reads the membership on a random member, and requests the next step.
+    /// Acts as the operator who adds a wiped node again: reads the membership on a random member,
+    /// and requests the next step.
     pub(super) fn readmit(&mut self, node: NodeId) -> Checked {
         if self.is_recovering() {
             return Ok(());

@@ -9,7 +9,8 @@ use crate::kernel::delay::Resolution;
 use crate::kernel::disk::DiskLatency;
 use crate::kernel::network::{FrameOrder, LinkModel};
 
-/// The fault rates of a run. A field `*_one_in` is a probability of 1/n. A field `*_every_ms` is a mean interval. In both, 0 means never.
+/// The fault rates of a run. A field `*_one_in` is a probability of 1/n. A field `*_every_ms` is a
+/// mean interval. In both, 0 means never.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Faults {
     /// The faults of the network.
@@ -30,7 +31,8 @@ pub struct Faults {
     pub down_max_ms: u64,
     /// Rate of replica steps that end in a crash after only part of their outputs was executed.
     pub crash_in_step_one_in: u64,
-    /// Rate of restarts with another heartbeat interval and other election timeouts, as after a change of configuration.
+    /// Rate of restarts with another heartbeat interval and other election timeouts, as after a
+    /// change of configuration.
     pub retime_one_in: u64,
     /// Mean interval between network partitions, in milliseconds.
     pub partition_every_ms: u64,
@@ -48,15 +50,18 @@ pub struct Faults {
     pub wall_jump_max_ms: u64,
     /// Maximum drift of a monotonic clock, in parts per thousand.
     pub drift_max_permille: u64,
-    /// Mean interval between I/O errors of a random disk, in milliseconds. Needs a [`Medium`](super::Medium).
+    /// Mean interval between I/O errors of a random disk, in milliseconds. Needs a
+    /// [`Medium`](super::Medium).
     pub disk_error_every_ms: u64,
-    /// Rate of disk errors that are of a rarer kind: a failed read, a short write, or a disk that stays full.
+    /// Rate of disk errors that are of a rarer kind: a failed read, a short write, or a disk that
+    /// stays full.
     pub rare_disk_error_one_in: u64,
-    /// Mean interval between corruptions of a disk, or rollbacks to an older copy, in milliseconds. At most a minority of the disks is affected.
-    /// Needs a [`Medium`](super::Medium).
+    /// Mean interval between corruptions of a disk, or rollbacks to an older copy, in milliseconds.
+    /// At most a minority of the disks is affected. Needs a [`Medium`](super::Medium).
     pub disk_damage_every_ms: u64,
-    /// Mean interval between replacements of a disk by an empty disk, in milliseconds. At most a minority of the members is affected. If the
-    /// engine supports membership changes, the member is removed and added again.
+    /// Mean interval between replacements of a disk by an empty disk, in milliseconds. At most a
+    /// minority of the members is affected. If the engine supports membership changes, the member
+    /// is removed and added again.
     pub disk_wipe_every_ms: u64,
     /// Number of entries between snapshots. 0 disables snapshots.
     pub snapshot_every_entries: u64,
@@ -64,18 +69,23 @@ pub struct Faults {
     pub session_clients: u64,
     /// Rate of reads that use a read level other than linearizable.
     pub read_level_one_in: u64,
-    /// Mean interval between requests for a membership change, in milliseconds. Needs an engine that supports them. With membership changes,
-    /// no disk is corrupted or wiped, because the remaining members might have too few intact disks.
+    /// Mean interval between requests for a membership change, in milliseconds. Needs an engine
+    /// that supports them. With membership changes, no disk is corrupted or wiped, because the
+    /// remaining members might have too few intact disks.
     pub change_every_ms: u64,
-    /// Mean interval between requests for a leadership transfer, in milliseconds. Needs an engine that supports them.
+    /// Mean interval between requests for a leadership transfer, in milliseconds. Needs an engine
+    /// that supports them.
     pub transfer_every_ms: u64,
-    /// Rate of nodes that, as leaders, let followers send snapshots. This is not a fault, but it covers another code path.
+    /// Rate of nodes that, as leaders, let followers send snapshots. This is not a fault, but it
+    /// covers another code path.
     pub relay_one_in: u64,
-    /// Rate of removed members that are shut down permanently and lose their disk once the removal is acknowledged. Needs membership changes.
+    /// Rate of removed members that are shut down permanently and lose their disk once the removal
+    /// is acknowledged. Needs membership changes.
     pub retire_one_in: u64,
     /// Maximum bytes of log that are kept for lagging members. This is not a fault.
     pub keep_bytes_max: u64,
-    /// Bit mask of the faults to skip, by their number in the run. [`shrink`](super::shrink) uses it to simplify a failing run.
+    /// Bit mask of the faults to skip, by their number in the run. [`shrink`](super::shrink) uses
+    /// it to simplify a failing run.
     pub skip: u64,
 }
 
@@ -96,13 +106,16 @@ pub struct NetworkFaults {
     pub duplicate_one_in: u64,
     /// Rate of links that are slow. A slow link multiplies the delay by 50, up to 100 ms.
     pub slow_one_in: u64,
-    /// Maximum number of frames in flight from one node to another; further frames are dropped. 0 means no limit.
+    /// Maximum number of frames in flight from one node to another; further frames are dropped. 0
+    /// means no limit.
     pub queue_frames_max: u64,
-    /// Mean interval between broken connections, in milliseconds. Frames in flight are lost, and both ends are notified.
+    /// Mean interval between broken connections, in milliseconds. Frames in flight are lost, and
+    /// both ends are notified.
     pub break_every_ms: u64,
     /// Mean interval between frames of random bytes, in milliseconds.
     pub nonsense_every_ms: u64,
-    /// Mean interval between connections from unknown peers, in milliseconds: non-members, and nodes of other clusters.
+    /// Mean interval between connections from unknown peers, in milliseconds: non-members, and
+    /// nodes of other clusters.
     pub stranger_every_ms: u64,
 }
 
@@ -289,7 +302,8 @@ impl Faults {
         }
     }
 
-    /// Disables the faults that an engine with these capabilities does not support, and faults that exclude each other.
+    /// Disables the faults that an engine with these capabilities does not support, and faults that
+    /// exclude each other.
     #[must_use]
     pub(crate) fn for_engine(mut self, engine: Capabilities) -> Self {
         if !engine.membership_change {
@@ -307,7 +321,8 @@ impl Faults {
         self
     }
 
-    /// Disables one kind of fault, named as in [`FAULT_KINDS`](super::FAULT_KINDS). An unknown name changes nothing.
+    /// Disables one kind of fault, named as in [`FAULT_KINDS`](super::FAULT_KINDS). An unknown name
+    /// changes nothing.
     #[must_use]
     pub fn without(mut self, kind: &str) -> Self {
         let network = &mut self.network;

@@ -8,7 +8,8 @@ use super::{Simulation, mix, position};
 use crate::kernel::network::{DropCause, Outgoing, Packet};
 
 impl<E: Engine> Simulation<E> {
-    /// Sends the frames of the member at position `at`. Reports a full queue to the replica, as a transport does.
+    /// Sends the frames of the member at position `at`. Reports a full queue to the replica, as a
+    /// transport does.
     pub(super) fn send(&mut self, at: usize, frames: impl Iterator<Item = OutgoingFrame>) {
         let now = self.queue.now();
         let from = self.members[at].id;

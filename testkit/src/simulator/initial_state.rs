@@ -1,4 +1,5 @@
-//! Clusters with a non-empty initial state. The initial members store the state as a snapshot before they vote, and new members must receive it.
+//! Clusters with a non-empty initial state. The initial members store the state as a snapshot
+//! before they vote, and new members must receive it.
 
 use std::time::Duration;
 
@@ -12,7 +13,8 @@ use crate::Random;
 const BOOTSTRAP_NANOS: u64 = 60_000_000;
 
 impl<E: Engine> Simulation<E> {
-    /// Gives the initial members a state, in half of the runs that take snapshots. Some of these runs have a crash during the bootstrap.
+    /// Gives the initial members a state, in half of the runs that take snapshots. Some of these
+    /// runs have a crash during the bootstrap.
     pub(super) fn draw_initial_state(&mut self) {
         let mut rng = Random::new(self.plan.seed).stream("initial state", 0);
         if self.faults.snapshot_every_entries == 0 || rng.one_in(2) {

@@ -1,4 +1,5 @@
-//! Journal entries for the events of a replica: role changes, commits, writes, snapshots and responses.
+//! Journal entries for the events of a replica: role changes, commits, writes, snapshots and
+//! responses.
 
 use consensus_api::{Batch, EngineStatus, Index, NodeId, Op, Time, WriteSeq};
 

@@ -1,12 +1,15 @@
 //! [`Simulation`]: a deterministic simulation of one cluster, in one thread and in virtual time.
 //!
-//! The replicas are real, including engine, batching, forwarding, request queues and snapshots. The network, the disks and the clocks are
-//! simulated, with the faults of [`Faults`]. A disk can also be a [`Medium`] with a real log on it. A seed determines the whole run.
+//! The replicas are real, including engine, batching, forwarding, request queues and snapshots. The
+//! network, the disks and the clocks are simulated, with the faults of [`Faults`]. A disk can also
+//! be a [`Medium`] with a real log on it. A seed determines the whole run.
 //!
-//! A run has 2 phases. In the fault phase, faults are injected and the checkers check every step. In the recovery phase, faults stop and
-//! every node that can start is started. Then a leader must be elected soon, every request must get a response, and the replicas must converge.
+//! A run has 2 phases. In the fault phase, faults are injected and the checkers check every step.
+//! In the recovery phase, faults stop and every node that can start is started. Then a leader must
+//! be elected soon, every request must get a response, and the replicas must converge.
 //!
-//! The state machine is the [`Ledger`]. A [`Workload`] adds your own state machine, with its clients and checkers.
+//! The state machine is the [`Ledger`]. A [`Workload`] adds your own state machine, with its
+//! clients and checkers.
 
 mod admin_requests;
 mod clients;
@@ -149,7 +152,8 @@ struct RandomStreams {
 }
 
 impl RandomStreams {
-    /// Derives all streams from the run's seed. Regression seeds depend on the names of the streams.
+    /// Derives all streams from the run's seed. Regression seeds depend on the names of the
+    /// streams.
     fn new(root: &Random) -> Self {
         Self {
             disk: root.stream("disk", 0),
@@ -242,7 +246,8 @@ enum NodeEvent {
 const CLIENTS: u64 = 4;
 
 impl<E: Engine> Simulation<E> {
-    /// Creates the cluster, and schedules the first starts, requests and faults. `disks` creates each disk; `engine` returns each engine's options.
+    /// Creates the cluster, and schedules the first starts, requests and faults. `disks` creates
+    /// each disk; `engine` returns each engine's options.
     fn new(
         plan: &Plan,
         disks: &mut dyn FnMut(NodeId, u64) -> Disk,

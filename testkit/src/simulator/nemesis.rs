@@ -1,5 +1,5 @@
-//! The nemesis: injects crashes, partitions, pauses, and faults of clocks, connections and disks. A new kind of fault needs a variant of
-//! [`Fault`], a rate in `Faults`, and a mark in `coverage`.
+//! The nemesis: injects crashes, partitions, pauses, and faults of clocks, connections and disks. A
+//! new kind of fault needs a variant of [`Fault`], a rate in `Faults`, and a mark in `coverage`.
 
 use std::time::Duration;
 
@@ -178,7 +178,8 @@ impl<E: Engine> Simulation<E> {
         Ok(())
     }
 
-    /// Offsets a wall clock by anything from seconds to years. Only a fixed minority of the nodes is affected, so most clocks stay correct.
+    /// Offsets a wall clock by anything from seconds to years. Only a fixed minority of the nodes
+    /// is affected, so most clocks stay correct.
     fn jump(&mut self, chosen: usize, rng: &mut crate::Random) {
         let wrong_max = (self.plan.nodes() as usize - 1) / 2;
         let at = chosen % wrong_max.max(1);
@@ -191,7 +192,8 @@ impl<E: Engine> Simulation<E> {
         self.journal.log(self.queue.now(), Kind::Fault, node, what);
     }
 
-    /// Simulates a power loss: the node loses all data that is not durable, and restarts after `down`.
+    /// Simulates a power loss: the node loses all data that is not durable, and restarts after
+    /// `down`.
     pub(super) fn crash(&mut self, at: usize, down: Duration) {
         if self.members[at].running.is_none() {
             return;
@@ -222,7 +224,8 @@ impl<E: Engine> Simulation<E> {
         self.report_down(node);
     }
 
-    /// With a probability of 1/2, reports to the other nodes that `peer` is down. A machine that has lost its power refuses no connection.
+    /// With a probability of 1/2, reports to the other nodes that `peer` is down. A machine that
+    /// has lost its power refuses no connection.
     fn report_down(&mut self, peer: NodeId) {
         if self.rngs.crash.one_in(2) {
             for node in self
@@ -254,8 +257,9 @@ impl<E: Engine> Simulation<E> {
         );
     }
 
-    /// Simulates an unknown peer. A transport rejects a node of another cluster, and reports the rejection. A non-member that knows the secret
-    /// can connect; here it sends an invalid frame. Valid frames from non-members come from the removed members of the run.
+    /// Simulates an unknown peer. A transport rejects a node of another cluster, and reports the
+    /// rejection. A non-member that knows the secret can connect; here it sends an invalid frame.
+    /// Valid frames from non-members come from the removed members of the run.
     fn unknown_peer(&mut self, at: usize, rng: &mut crate::Random) -> Checked {
         let unknown_peer = NodeId(UNKNOWN_PEER_ID_MIN + rng.below(3));
         if rng.one_in(3) {

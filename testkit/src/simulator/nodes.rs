@@ -1,4 +1,5 @@
-//! Handles the events of a node, and executes the outputs of its replica. This module takes the place of the node's driver.
+//! Handles the events of a node, and executes the outputs of its replica. This module takes the
+//! place of the node's driver.
 
 use std::time::Duration;
 
@@ -253,8 +254,9 @@ impl<E: Engine> Simulation<E> {
         self.advance_replica(at)
     }
 
-    /// Handles a failure of the state machine. The failure is a violation, unless the cluster agreed on a later version while the node was not a
-    /// member. In that case the node is upgraded and restarted.
+    /// Handles a failure of the state machine. The failure is a violation, unless the cluster
+    /// agreed on a later version while the node was not a member. In that case the node is upgraded
+    /// and restarted.
     fn machine_failed(&mut self, at: usize, property: &'static str, what: String) -> Checked {
         if !matches!(
             Incompatibility::find_in(&what),
@@ -377,7 +379,8 @@ impl<E: Engine> Simulation<E> {
         }
     }
 
-    /// Crashes a node while it executes the outputs of a step. The order of outputs is unspecified, so any subset of them may have been executed.
+    /// Crashes a node while it executes the outputs of a step. The order of outputs is unspecified,
+    /// so any subset of them may have been executed.
     fn crash_in_step(&mut self, at: usize, mut out: Outputs<OpId, OpId>) -> Checked {
         self.count("crashes in a step");
         let rng = &mut self.rngs.step;
@@ -475,7 +478,8 @@ impl<E: Engine> Simulation<E> {
         self.read(at, reads);
     }
 
-    /// Schedules a wake-up for the time at which the node's own clock reaches `deadline`, unless an earlier wake-up is scheduled.
+    /// Schedules a wake-up for the time at which the node's own clock reaches `deadline`, unless an
+    /// earlier wake-up is scheduled.
     fn schedule_wake(&mut self, at: usize, deadline: Time) {
         let member = &mut self.members[at];
         let wake = member.global(deadline);

@@ -17,7 +17,8 @@ pub(super) struct Placement {
 }
 
 impl Placement {
-    /// Draws the kinds of placement. Placement transfers leadership, so a run without the fault kind `transfers` has none.
+    /// Draws the kinds of placement. Placement transfers leadership, so a run without the fault
+    /// kind `transfers` has none.
     pub(super) fn draw(faults: &Faults, root: &Random) -> Self {
         let mut random = root.stream("placement", 0);
         let has_transfers = faults.transfer_every_ms > 0;
@@ -27,7 +28,8 @@ impl Placement {
         }
     }
 
-    /// Adds the placement options of `node` to its configuration. The members' options may contradict each other.
+    /// Adds the placement options of `node` to its configuration. The members' options may
+    /// contradict each other.
     pub(super) fn configure(
         self,
         node: NodeId,

@@ -1,4 +1,5 @@
-//! Permanent shutdown of removed members. An operator may shut a member down as soon as its removal is acknowledged.
+//! Permanent shutdown of removed members. An operator may shut a member down as soon as its removal
+//! is acknowledged.
 
 use std::time::Duration;
 
@@ -7,7 +8,8 @@ use consensus_api::{Engine, NodeId, Role, Time};
 use super::{SimEvent, Simulation, position};
 
 impl<E: Engine> Simulation<E> {
-    /// Schedules the shutdown of some of the members that an acknowledged change has removed, immediately or a little later.
+    /// Schedules the shutdown of some of the members that an acknowledged change has removed,
+    /// immediately or a little later.
     pub(super) fn schedule_retirements(&mut self, ticket: u64, leaving: Vec<NodeId>) {
         for node in leaving {
             let rng = &mut self.rngs.retirement;
@@ -23,8 +25,8 @@ impl<E: Engine> Simulation<E> {
         }
     }
 
-    /// Shuts a removed node down permanently, and wipes its disk. Does nothing if the node may have been added again, or if the bootstrap
-    /// still needs the node.
+    /// Shuts a removed node down permanently, and wipes its disk. Does nothing if the node may have
+    /// been added again, or if the bootstrap still needs the node.
     pub(super) fn retire(&mut self, node: NodeId, ticket: u64) {
         let at = position(node);
         let is_needed =

@@ -16,14 +16,15 @@ pub(crate) type Checked = Result<(), Violation>;
 /// The violation that ended a run, and the report up to that point.
 type Failed = Box<(Violation, Report)>;
 
-/// Simulated time in which all requests must get responses and all replicas must converge, once faults have stopped. It covers request
-/// timeouts, 2 elections and a snapshot transfer.
+/// Simulated time in which all requests must get responses and all replicas must converge, once
+/// faults have stopped. It covers request timeouts, 2 elections and a snapshot transfer.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time for which clients keep sending requests in the recovery phase.
 const RECOVERY_REQUEST_TIME: Duration = Duration::from_secs(6);
 /// Maximum number of events in the recovery phase. It detects a livelock.
 const RECOVERY_STEPS_MAX: u64 = 2_000_000;
-/// Time in which a leader must be elected once faults have stopped, in multiples of the longest election timeout.
+/// Time in which a leader must be elected once faults have stopped, in multiples of the longest
+/// election timeout.
 const LEADER_TIMEOUTS: u32 = 10;
 /// Number of log lines that a run keeps.
 const JOURNAL_LINES_MAX: usize = 200;
@@ -42,9 +43,11 @@ pub struct Run {
     watch: Enabled,
     workload: Option<Box<dyn Workload>>,
     lines_max: usize,
-    /// The last lines of the run's log. Filled by [`go`](Self::go) if [`logging`](Self::logging) was called.
+    /// The last lines of the run's log. Filled by [`go`](Self::go) if [`logging`](Self::logging)
+    /// was called.
     pub told: Vec<String>,
-    /// The recording of the run. Filled by [`go`](Self::go) if [`recording`](Self::recording) was called.
+    /// The recording of the run. Filled by [`go`](Self::go) if [`recording`](Self::recording) was
+    /// called.
     pub recorded: Option<Recording>,
 }
 
@@ -65,14 +68,16 @@ impl Run {
         }
     }
 
-    /// Runs on real logs instead of model disks. `make` is called once for each node, with the node's id and a seed.
+    /// Runs on real logs instead of model disks. `make` is called once for each node, with the
+    /// node's id and a seed.
     #[must_use]
     pub fn on<M: Medium>(mut self, mut make: impl FnMut(NodeId, u64) -> M + 'static) -> Self {
         self.disks = Box::new(move |node, seed| Disk::on(make(node, seed)));
         self
     }
 
-    /// Runs your own state machine on each node. The workload's clients send the requests. A workload serves a single run.
+    /// Runs your own state machine on each node. The workload's clients send the requests. A
+    /// workload serves a single run.
     #[must_use]
     pub fn serving(mut self, workload: impl Workload + 'static) -> Self {
         self.workload = Some(Box::new(workload));
@@ -93,7 +98,8 @@ impl Run {
         self
     }
 
-    /// Records the run into `into`, which keeps the newest events. Recording does not change the run.
+    /// Records the run into `into`, which keeps the newest events. Recording does not change the
+    /// run.
     #[must_use]
     pub fn recording(mut self, into: Recording) -> Self {
         self.recorded = Some(into);
@@ -108,7 +114,8 @@ impl Run {
         self.go_with::<E>(|_| E::Options::default())
     }
 
-    /// Runs the plan to its end. `engine` is called once for each node, and returns the options of that node's engine.
+    /// Runs the plan to its end. `engine` is called once for each node, and returns the options of
+    /// that node's engine.
     ///
     /// # Errors
     /// The first [`Violation`], with the report up to that point.
@@ -310,7 +317,8 @@ impl<E: Engine> Simulation<E> {
     /// Returns whether the cluster has converged:
     ///
     /// * Every request has a response.
-    /// * A leader (without leaders, any proposer) has committed its whole log, and no node has ever committed more.
+    /// * A leader (without leaders, any proposer) has committed its whole log, and no node has ever
+    ///   committed more.
     /// * No membership change is in progress.
     /// * All members have applied that log, and have the same state.
     fn has_converged(&self) -> bool {

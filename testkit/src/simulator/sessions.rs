@@ -1,5 +1,5 @@
-//! Simulated clients with sessions. They send each command several times to random nodes: while an earlier attempt is in flight, and
-//! sometimes after the response.
+//! Simulated clients with sessions. They send each command several times to random nodes: while an
+//! earlier attempt is in flight, and sometimes after the response.
 
 use std::time::Duration;
 
@@ -77,8 +77,8 @@ impl<E: Engine> Simulation<E> {
         Ok(())
     }
 
-    /// Draws the node for the next attempt. In the recovery phase, prefers nodes that know a leader or need none, because a removed node
-    /// may never learn of a leader again.
+    /// Draws the node for the next attempt. In the recovery phase, prefers nodes that know a leader
+    /// or need none, because a removed node may never learn of a leader again.
     fn next_node(&mut self) -> usize {
         let decides = |member: &super::Member<E>| {
             let status = member.engine().map(Engine::standing);

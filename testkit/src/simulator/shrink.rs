@@ -17,8 +17,9 @@ pub struct Shrunk {
     pub without: Vec<&'static str>,
 }
 
-/// Searches for a simpler plan that violates the same property: with fewer steps, fewer nodes, fewer kinds of faults, and single faults
-/// skipped. `fails` runs a plan and returns its violation. It is called at most `runs_max` times.
+/// Searches for a simpler plan that violates the same property: with fewer steps, fewer nodes,
+/// fewer kinds of faults, and single faults skipped. `fails` runs a plan and returns its violation.
+/// It is called at most `runs_max` times.
 pub fn shrink(
     plan: Plan,
     violation: Violation,

@@ -12,16 +12,20 @@ use super::run::Checked;
 use super::{SimEvent, Simulation, Violation, position};
 use crate::cluster::{History, OpId, OperationKind as Kind, split_snapshot};
 
-/// A state machine on each simulated node, with its clients and checkers. See [`Run::serving`](super::Run::serving).
+/// A state machine on each simulated node, with its clients and checkers. See
+/// [`Run::serving`](super::Run::serving).
 ///
-/// The workload owns the state machines, and the simulator calls it for each operation of a node on its state machine. Commands are carried
-/// in the padding of [`Ledger`](super::Ledger) commands, and states in the ledger's snapshots, so the simulator's checkers cover them too.
-/// All times are true simulated time, which no node can read.
+/// The workload owns the state machines, and the simulator calls it for each operation of a node on
+/// its state machine. Commands are carried in the padding of [`Ledger`](super::Ledger) commands,
+/// and states in the ledger's snapshots, so the simulator's checkers cover them too. All times are
+/// true simulated time, which no node can read.
 pub trait Workload: fmt::Debug {
-    /// Polls the clients, which may send requests through `turn`. Returns the time until the next poll.
+    /// Polls the clients, which may send requests through `turn`. Returns the time until the next
+    /// poll.
     fn turn(&mut self, turn: &mut Turn<'_>) -> Duration;
 
-    /// Called when a node starts with an empty state machine. The node's earlier requests get no response.
+    /// Called when a node starts with an empty state machine. The node's earlier requests get no
+    /// response.
     fn start(&mut self, node: NodeId);
 
     /// Called when a node applies the command of `request`.
@@ -33,7 +37,8 @@ pub trait Workload: fmt::Debug {
     /// Called when a node restores a snapshot, which any node may have taken.
     fn restore(&mut self, node: NodeId, snapshot: &[u8]);
 
-    /// Called when `request` succeeds on the node that received it: the node has applied the command, or its state machine may be read now.
+    /// Called when `request` succeeds on the node that received it: the node has applied the
+    /// command, or its state machine may be read now.
     fn answer(&mut self, now: Time, request: u64);
 
     /// Called when `request` ends with an error. A command may be applied nevertheless.
@@ -42,7 +47,8 @@ pub trait Workload: fmt::Debug {
     /// Returns the first violated property, if there is any. Called after each event.
     fn violation(&self) -> Option<Violation>;
 
-    /// Returns a liveness property that does not hold yet. The recovery phase continues until there is none, and fails with it after 1 minute.
+    /// Returns a liveness property that does not hold yet. The recovery phase continues until there
+    /// is none, and fails with it after 1 minute.
     fn outstanding(&self) -> Option<Violation>;
 
     /// Returns the workload's coverage marks, for the [`Report`](super::Report).
@@ -68,7 +74,8 @@ pub struct Turn<'a> {
     pub now: Time,
     /// The nodes that are running and not paused. Only these nodes accept requests.
     pub nodes: Vec<RunningNode>,
-    /// Whether the run is ending. It ends once all requests have responses, and nothing is [outstanding](Workload::outstanding).
+    /// Whether the run is ending. It ends once all requests have responses, and nothing is
+    /// [outstanding](Workload::outstanding).
     pub is_closing: bool,
     history: &'a mut History,
     incarnations: Vec<u64>,
@@ -106,7 +113,8 @@ impl Turn<'_> {
 }
 
 impl<E: Engine> Simulation<E> {
-    /// Installs a workload. Its clients replace the simulator's clients, except those with sessions.
+    /// Installs a workload. Its clients replace the simulator's clients, except those with
+    /// sessions.
     pub(super) fn serve(&mut self, workload: Box<dyn Workload>) {
         self.workload = Some(workload);
         self.queue
@@ -233,7 +241,8 @@ impl<E: Engine> Simulation<E> {
         }
     }
 
-    /// Takes a node's snapshot. With a workload, the layout is: the node's part, the workload's part, the length of the node's part.
+    /// Takes a node's snapshot. With a workload, the layout is: the node's part, the workload's
+    /// part, the length of the node's part.
     pub(super) fn snapshot(&mut self, at: usize) -> Result<(SnapshotMark, Bytes), Violation> {
         let running = self.members[at]
             .running

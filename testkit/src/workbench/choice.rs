@@ -85,8 +85,8 @@ impl<E: Engine> Workbench<E> {
         choices
     }
 
-    /// Executes a choice, checks all invariants of the engines, and checks that committed entries never change. Returns false if the choice
-    /// is not possible.
+    /// Executes a choice, checks all invariants of the engines, and checks that committed entries
+    /// never change. Returns false if the choice is not possible.
     ///
     /// # Panics
     /// If an invariant is violated.
@@ -136,7 +136,8 @@ impl<E: Engine> Workbench<E> {
         self.cluster.step(node.0, Event::Propose(entry));
     }
 
-    /// Reports to `node` that `peer` is unreachable, so that messages in flight to `peer` may be lost.
+    /// Reports to `node` that `peer` is unreachable, so that messages in flight to `peer` may be
+    /// lost.
     pub fn report_unreachable(&mut self, node: NodeId, peer: NodeId) {
         self.cluster.step(node.0, Event::Unreachable(peer));
     }

@@ -1,7 +1,7 @@
 //! [`Workbench`]: the bare engines of [`protocol`](crate::protocol), driven by one [`Choice`] at a time.
 //!
-//! The choices can be [random](Workbench::chance), exhaustive ([`search`]), or scripted ([`transcript`](crate::transcript)). A list of choices
-//! determines a run, and replays it.
+//! The choices can be [random](Workbench::chance), exhaustive ([`search`]), or scripted
+//! ([`transcript`](crate::transcript)). A list of choices determines a run, and replays it.
 
 mod choice;
 mod disks;
@@ -95,8 +95,8 @@ impl<E: Engine> Workbench<E> {
         self.cluster.packets.retain(|packet| !which(packet));
     }
 
-    /// Delivers packets and completes writes until none are left, or `packets_max` packets were delivered. Drops the packets for which
-    /// `lost(from, to)` is true.
+    /// Delivers packets and completes writes until none are left, or `packets_max` packets were
+    /// delivered. Drops the packets for which `lost(from, to)` is true.
     pub fn settle_without(&mut self, lost: impl Fn(NodeId, NodeId) -> bool, packets_max: usize) {
         for _ in 0..packets_max {
             for node in self.nodes() {
@@ -129,7 +129,8 @@ impl<E: Engine> Workbench<E> {
         )
     }
 
-    /// Returns a hash of the state that determines the possible futures. Times and random numbers are excluded.
+    /// Returns a hash of the state that determines the possible futures. Times and random numbers
+    /// are excluded.
     pub fn fingerprint(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
         (self.proposals, self.reads, self.crashes).hash(&mut hasher);

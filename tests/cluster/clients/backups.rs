@@ -74,7 +74,8 @@ pub(crate) async fn slow_backup_blocks_no_request_and_restores<E: Engine>() {
     let others = async {
         let mut backup = vec![0; 1000];
         from.read_exact(&mut backup).await.unwrap();
-        // The backup is blocked on its reader. Other requests are served, and their writes are not in the backup.
+        // The backup is blocked on its reader. Other requests are served, and their writes are not
+        // in the backup.
         assert_eq!(operator.members().await.unwrap().voters().len(), 3);
         nodes[1].propose(1).await.unwrap();
         operator.take_snapshot().await.unwrap();

@@ -1,7 +1,8 @@
 //! Exactly-once execution of client commands under faults.
 //!
-//! `QUORATE_CLIENT_SECONDS=600 cargo test --release --features long --test cluster exactly_once` runs the first test for longer.
-//! These tests shut members down. `tests/nemesis` kills processes instead.
+//! `QUORATE_CLIENT_SECONDS=600 cargo test --release --features long --test cluster exactly_once`
+//! runs the first test for longer. These tests shut members down. `tests/nemesis` kills processes
+//! instead.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,7 +18,8 @@ use testkit::Random;
 
 use super::served::{Counter, LONG, Served};
 
-/// Returns the duration of the fault test: `QUORATE_CLIENT_SECONDS`, or 15 s, which is enough for several faults.
+/// Returns the duration of the fault test: `QUORATE_CLIENT_SECONDS`, or 15 s, which is enough for
+/// several faults.
 pub(crate) fn duration() -> Duration {
     let configured = std::env::var("QUORATE_CLIENT_SECONDS")
         .ok()
@@ -160,7 +162,8 @@ pub(crate) async fn client_continues_while_all_members_are_replaced<E: Engine>()
     for (old, new) in [(1, 4), (2, 5), (3, 6)] {
         cluster.start_member(new).await;
         let wanted = Membership::of_voters((old + 1..=new).map(NodeId)).unwrap();
-        // If the leader is lost meanwhile, the outcome is unknown; repeating the request is harmless.
+        // If the leader is lost meanwhile, the outcome is unknown; repeating the request is
+        // harmless.
         while let Err(error) = cluster
             .node(new - 1)
             .change_membership(wanted.clone())

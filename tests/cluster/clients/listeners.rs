@@ -258,7 +258,8 @@ pub(crate) async fn listener_with_extreme_options_serves_or_fails_to_open<E: Eng
     );
 }
 
-/// A failure of the client's machine does not close the connection, so the listener needs keepalive.
+/// A failure of the client's machine does not close the connection, so the listener needs
+/// keepalive.
 pub(crate) async fn idle_connection_has_keepalive<E: Engine>() {
     let cluster = Served::start::<E>(ClientListenerConfig::default()).await;
     let stream = connected(&cluster).await;

@@ -1,5 +1,5 @@
-//! Remote clients: exactly-once execution under restarts, partitions and lost responses, and client listeners with invalid input.
-//! Each test listed here runs once per engine.
+//! Remote clients: exactly-once execution under restarts, partitions and lost responses, and client
+//! listeners with invalid input. Each test listed here runs once per engine.
 
 mod access;
 mod backups;

@@ -81,7 +81,8 @@ impl Served {
         self.members.stop(id).await;
     }
 
-    /// Closes a member's client listener with all its connections, if it is open, and opens the listener.
+    /// Closes a member's client listener with all its connections, if it is open, and opens the
+    /// listener.
     pub(crate) async fn reopen(&mut self, id: u64) {
         self.listeners.remove(&id);
         // A dropped listener releases its address asynchronously.

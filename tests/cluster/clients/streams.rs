@@ -45,7 +45,8 @@ fn listen(network: &DuplexNetwork, address: &str) -> Incoming {
     incoming
 }
 
-/// Returns the transport of member `id`, which listens at `address` and knows the 3 initial members.
+/// Returns the transport of member `id`, which listens at `address` and knows the 3 initial
+/// members.
 fn transport(network: &DuplexNetwork, id: u64, address: &str) -> Tcp {
     let mut peers = quorate::transport::Peers::from(urls("members"));
     peers.set(id, address);
@@ -85,7 +86,8 @@ pub(crate) async fn member_is_added_and_moved_by_url<E: Engine>() {
     let learner = start(4, "/run/node 4.sock");
     admin.add_learner(4, "/run/node 4.sock").await.unwrap();
     assert_eq!(learner.read(|sum| sum.0).await.unwrap(), 5);
-    // The change of address closes the connections to the old address, which cannot be dialled again.
+    // The change of address closes the connections to the old address, which cannot be dialled
+    // again.
     network.rename("/run/node 4.sock", &url(4, "moved"));
     admin.set_address(4, url(4, "moved")).await.unwrap();
     assert_eq!(

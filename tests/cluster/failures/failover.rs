@@ -12,7 +12,8 @@ use crate::harness::ledger::number;
 const ROUND_TRIP: Duration = Duration::from_millis(2);
 const ELECTION_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
-/// Cuts the leader off just after a write, and returns the time until a write at a follower succeeds.
+/// Cuts the leader off just after a write, and returns the time until a write at a follower
+/// succeeds.
 async fn gap<E: Engine>(members: u64, options: E::Options, is_reported: bool) -> Duration {
     let (mut cluster, network) = distant_cluster::<E>(members, ROUND_TRIP, options).await;
     let [leader, follower] = cluster.roles().await.map(|id| cluster.node(id));
@@ -79,7 +80,8 @@ pub(crate) async fn reset_links_and_minority_of_false_reports_cause_no_election<
     );
 }
 
-/// The leader may be alive behind a firewall that refuses connections, and serve reads until its lease ends.
+/// The leader may be alive behind a firewall that refuses connections, and serve reads until its
+/// lease ends.
 #[cfg(all(feature = "raft", feature = "multi-paxos"))]
 #[tokio::test(start_paused = true)]
 async fn leader_with_lease_reported_down_is_replaced_only_after_timeout() {

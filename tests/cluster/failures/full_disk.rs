@@ -1,4 +1,5 @@
-//! Full disks: requests are refused without effect, no node stops, and service resumes when space is freed.
+//! Full disks: requests are refused without effect, no node stops, and service resumes when space
+//! is freed.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -72,8 +73,8 @@ pub(crate) async fn full_disk_refuses_writes_until_space_is_freed<E: Engine>() {
     node.shutdown().await;
 }
 
-/// Starts 3 nodes, and fills the disk of a follower. Returns the cluster, the fault plan of that disk,
-/// and the IDs of the leader, the node with the full disk and the third node.
+/// Starts 3 nodes, and fills the disk of a follower. Returns the cluster, the fault plan of that
+/// disk, and the IDs of the leader, the node with the full disk and the third node.
 async fn with_full_follower<E: Engine>() -> (TestCluster<Ledger>, FaultPlan, [u64; 3]) {
     let plans = [(); 3].map(|()| FaultPlan::default());
     let disks = plans.clone();
@@ -98,8 +99,8 @@ async fn with_full_follower<E: Engine>() -> (TestCluster<Ledger>, FaultPlan, [u6
     (cluster, plan, [leader, full, third])
 }
 
-/// Waits until the follower has written all committed entries, or refuses entries. The entries in flight at that time must fit into a
-/// quarter of a segment.
+/// Waits until the follower has written all committed entries, or refuses entries. The entries in
+/// flight at that time must fit into a quarter of a segment.
 async fn wait_for_follower(follower: &Node<Ledger>) {
     let mut status = follower.watch();
     let refuses = |status: &Status| {

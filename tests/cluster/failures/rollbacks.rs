@@ -1,4 +1,5 @@
-//! A host or a node that restarts on an older image of its disk. `tests/replica` covers the protocol.
+//! A host or a node that restarts on an older image of its disk. `tests/replica` covers the
+//! protocol.
 
 use quorate::FileLog;
 use quorate::config::RecoveryMode;

@@ -1,4 +1,5 @@
-//! Node termination: if a component fails, the node reports the cause, completes all requests, and releases its resources.
+//! Node termination: if a component fails, the node reports the cause, completes all requests, and
+//! releases its resources.
 
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -30,7 +31,8 @@ fn log(dir: &Path) -> FileLog {
     FileLog::open_with_config(dir, short_segments()).expect("the directory is unlocked")
 }
 
-/// Returns a builder for node `id`, whose log, transport, clock and engine are controlled by `switch`.
+/// Returns a builder for node `id`, whose log, transport, clock and engine are controlled by
+/// `switch`.
 fn faulty_node<E: Engine, L>(
     setup: &ClusterSetup<Faulty<E>, L>,
     id: u64,
@@ -219,7 +221,8 @@ fn on_runtime<L>(log: L) -> Faulty<L> {
     Faulty::new(log, FaultSwitch::on_runtime())
 }
 
-/// The snapshot storage needs the runtime's only thread, so a node that blocked that thread on the storage would deadlock.
+/// The snapshot storage needs the runtime's only thread, so a node that blocked that thread on the
+/// storage would deadlock.
 pub(crate) async fn snapshot_storage_on_single_thread_does_not_deadlock<E: Engine>() {
     for apply_on in [ApplyOn::Thread, ApplyOn::Inline] {
         let (done, is_done) = mpsc::channel();
@@ -264,8 +267,8 @@ pub(crate) async fn snapshot_storage_on_single_thread_does_not_deadlock<E: Engin
 /// The number of values to write, which makes a snapshot longer than 1 chunk.
 const MANY: usize = 150_000;
 
-/// Starts 3 members. Nodes 1 and 2 have compacted their logs. Node 3 is isolated, and needs a snapshot
-/// once the network heals.
+/// Starts 3 members. Nodes 1 and 2 have compacted their logs. Node 3 is isolated, and needs a
+/// snapshot once the network heals.
 async fn lagging_cluster<E: Engine>(
     switches: &[FaultSwitch; 3],
     apply_on: ApplyOn,
@@ -316,7 +319,8 @@ pub(crate) async fn snapshot_transfer_panic_stops_node_with_cause<E: Engine>() {
     }
 }
 
-/// All nodes share a single thread, so a receiver that blocked on its snapshot storage would deadlock.
+/// All nodes share a single thread, so a receiver that blocked on its snapshot storage would
+/// deadlock.
 pub(crate) async fn snapshot_install_on_single_thread_does_not_deadlock<E: Engine>() {
     let (done, is_done) = mpsc::channel();
     thread::spawn(move || {

@@ -12,7 +12,8 @@ use tokio::time::sleep;
 
 use super::ledger::{Ledger, ledgers, number};
 
-/// Starts a cluster, and waits until the nodes have committed the entries of their start. The runtime's time must be paused.
+/// Starts a cluster, and waits until the nodes have committed the entries of their start. The
+/// runtime's time must be paused.
 pub(crate) async fn distant_cluster<E: Engine>(
     members: u64,
     round_trip: Duration,

@@ -1,4 +1,5 @@
-//! Fault injection: wrappers that make a node's log, transport, clock or engine panic or misbehave on demand.
+//! Fault injection: wrappers that make a node's log, transport, clock or engine panic or misbehave
+//! on demand.
 
 use std::hash::{Hash, Hasher};
 use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
@@ -22,7 +23,8 @@ use quorate::transport::{
 };
 use quorate::{NodeId, StartError};
 
-/// The operation at which a fault is injected. The fault is a panic unless the variant documents another.
+/// The operation at which a fault is injected. The fault is a panic unless the variant documents
+/// another.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub(crate) enum FaultPoint {

@@ -1,4 +1,5 @@
-//! All members get new addresses at once, and restart with the new peer list. Later starts need no peer list.
+//! All members get new addresses at once, and restart with the new peer list. Later starts need no
+//! peer list.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -97,7 +98,8 @@ async fn bootstrapped<E: Engine>(
     members
 }
 
-/// No admin request has supplied the addresses of the initial members, so the members must record them on their own.
+/// No admin request has supplied the addresses of the initial members, so the members must record
+/// them on their own.
 async fn initial_members_need_no_list_after_their_first_start<E: Engine>() {
     let setup = on_files::<E>(1..=3);
     let served = async {

@@ -7,7 +7,8 @@ use tests::TcpNetwork;
 
 use crate::harness::ledger::{Ledger, ledgers, number};
 
-/// A node refuses unknown peers, and a new node has no log yet that contains the addresses of the other members.
+/// A node refuses unknown peers, and a new node has no log yet that contains the addresses of the
+/// other members.
 pub(crate) async fn new_node_with_one_address_discovers_other_members<E: Engine>() {
     let network = TcpNetwork::new(1..=4);
     let setup = ledgers::<E>(1..=3);

@@ -6,8 +6,8 @@ use quorate::runtime::Role;
 
 use crate::harness::ledger::{led_by_node_1, number};
 
-/// Nodes 2 and 3 start an election only after an hour without a leader. So node 1 leads first, and every
-/// later leader got its leadership by a transfer.
+/// Nodes 2 and 3 start an election only after an hour without a leader. So node 1 leads first, and
+/// every later leader got its leadership by a transfer.
 pub(crate) async fn leadership_transfers_on_request_and_before_shutdown<E: Engine>() {
     let [one, two, _three] = led_by_node_1::<E>().await;
     one.propose(number(1)).await.unwrap();

@@ -135,7 +135,8 @@ pub(crate) async fn cluster_under_load_grows_to_five_and_shrinks_back<E: Engine>
     assert_contains_once(cluster.node(1), &acknowledged).await;
 }
 
-/// Writes resume after each replacement. `tests/replica/forwarded.rs` bounds the interruption in virtual time.
+/// Writes resume after each replacement. `tests/replica/forwarded.rs` bounds the interruption in
+/// virtual time.
 pub(crate) async fn replacing_all_members_under_load_loses_no_write<E: Engine>() {
     let mut cluster = ledgers::<E>(1..=3).start(Ledger::default);
     let load = Load::on(cluster.nodes().to_vec());
@@ -210,8 +211,8 @@ pub(crate) async fn invalid_change_is_refused_without_effect<E: Engine>() {
     );
 }
 
-/// A node loses its disk and restarts with the same ID. The node is refused, reports the refusal, and causes no election.
-/// Then it is removed and added again while it runs.
+/// A node loses its disk and restarts with the same ID. The node is refused, reports the refusal,
+/// and causes no election. Then it is removed and added again while it runs.
 pub(crate) async fn wiped_node_is_refused_and_rejoins_as_learner<E: Engine>() {
     let mut cluster = ledgers::<E>(1..=3).start(Ledger::default);
     let [leader, wiped, other] = cluster.roles().await;
@@ -264,7 +265,8 @@ pub(crate) async fn wiped_node_is_refused_and_rejoins_as_learner<E: Engine>() {
     assert_eq!(cluster.node(wiped).status().refused_stores, []);
 }
 
-/// A node learns of its removal from its own log or, if it was unreachable, from another member. Its requests then fail with that cause.
+/// A node learns of its removal from its own log or, if it was unreachable, from another member.
+/// Its requests then fail with that cause.
 pub(crate) async fn removed_node_reports_removal<E: Engine>() {
     assert_removed_member_fails_requests_at_once::<E>().await;
     let cluster = ledgers::<E>(1..=3).start(Ledger::default);
@@ -328,7 +330,8 @@ pub(crate) async fn removed_node_reports_removal<E: Engine>() {
         "the isolated node cannot know of its removal"
     );
     cluster.network.heal();
-    // Another member reports the removal. With Multi-Paxos any member sends chosen entries, so the log entry may arrive first.
+    // Another member reports the removal. With Multi-Paxos any member sends chosen entries, so the
+    // log entry may arrive first.
     wait_for_removal((E::NAME.0 != "multi-paxos").then_some(true)).await;
     remaining.shutdown().await;
 }
@@ -345,8 +348,8 @@ pub(crate) async fn request_without_engine_capability_is_refused<E: Engine>() {
     }
 }
 
-/// The leader fails before it completes a change. The request at a follower ends with an unknown outcome, long before the timeout of
-/// membership changes (15 min; a test times out after 3 min).
+/// The leader fails before it completes a change. The request at a follower ends with an unknown
+/// outcome, long before the timeout of membership changes (15 min; a test times out after 3 min).
 pub(crate) async fn change_after_leader_loss_ends_with_unknown_outcome<E: Engine>() {
     let cluster = ledgers::<E>(1..=3).start(Ledger::default);
     let [leader, follower] = cluster.roles().await.map(|id| cluster.node(id));
@@ -397,7 +400,8 @@ pub(crate) async fn membership_larger_than_entry_is_refused<E: Engine>() {
     assert!(refused.contains("an entry has room for 2000"), "{refused}");
 }
 
-/// Nodes 2 and 3 have timeouts of 1 hour. So a write at the removed member either fails at once, or waits until the test times out.
+/// Nodes 2 and 3 have timeouts of 1 hour. So a write at the removed member either fails at once, or
+/// waits until the test times out.
 async fn assert_removed_member_fails_requests_at_once<E: Engine>() {
     let [one, _two, three] = led_by_node_1::<E>().await;
     three.propose(number(0)).await.unwrap();

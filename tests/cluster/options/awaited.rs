@@ -1,8 +1,9 @@
 //! [`Awaited`]: a state machine that stops virtual time while its snapshot threads run.
 //!
-//! A node takes, writes and restores snapshots on real threads, which then wake it. If the system suspends such a thread in the middle
-//! of the wake-up, the node is marked as woken but not yet queued, and no timer can wake it. The runtime looks idle, virtual seconds
-//! pass, and the other members elect a leader.
+//! A node takes, writes and restores snapshots on real threads, which then wake it. If the system
+//! suspends such a thread in the middle of the wake-up, the node is marked as woken but not yet
+//! queued, and no timer can wake it. The runtime looks idle, virtual seconds pass, and the other
+//! members elect a leader.
 
 use std::cell::OnceCell;
 use std::convert::Infallible;
@@ -17,7 +18,8 @@ use tests::sum::Sum;
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
-/// A [`Sum`] or its snapshot. When another thread uses the value, virtual time stops until that thread exits.
+/// A [`Sum`] or its snapshot. When another thread uses the value, virtual time stops until that
+/// thread exits.
 pub(crate) struct Awaited<T = Sum> {
     inner: T,
     runtime: Handle,
@@ -93,9 +95,11 @@ impl StateMachine for Awaited {
     }
 }
 
-/// Checks after each `interval` whether `node` has applied its committed entries. Until then, virtual time is no faster than real time.
+/// Checks after each `interval` whether `node` has applied its committed entries. Until then,
+/// virtual time is no faster than real time.
 ///
-/// [`Awaited`] stops the time only once a thread runs. A request could reach its deadline before the system has started that thread.
+/// [`Awaited`] stops the time only once a thread runs. A request could reach its deadline before
+/// the system has started that thread.
 pub(crate) async fn await_apply_threads(node: &Node<Awaited>, interval: Duration) -> Infallible {
     const STEP: Duration = Duration::from_millis(1);
     loop {

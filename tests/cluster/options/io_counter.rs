@@ -17,14 +17,16 @@ pub(crate) struct Counts {
     /// The syncs of files and directories.
     pub(crate) syncs: u64,
     pub(crate) frames: u64,
-    /// The bytes on all sockets, including those that a transport or a client listener sends on its own.
+    /// The bytes on all sockets, including those that a transport or a client listener sends on its
+    /// own.
     pub(crate) bytes: u64,
     pub(crate) connections: u64,
 }
 
 /// A source of directories, transports and proxies that count their operations.
 pub(crate) struct IoCounter {
-    /// All clusters share a thread. On a busy real disk, the syncs of a starting node would block the other clusters for seconds.
+    /// All clusters share a thread. On a busy real disk, the syncs of a starting node would block
+    /// the other clusters for seconds.
     disk: SimulatedDisk,
     /// The totals of `disk` and `relays` at the last call of `take`.
     taken: Mutex<[u64; 4]>,

@@ -1,4 +1,5 @@
-//! Node and engine options, on clusters in virtual time. Each cluster serves writes, changes its membership, and does little when idle.
+//! Node and engine options, on clusters in virtual time. Each cluster serves writes, changes its
+//! membership, and does little when idle.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -20,9 +21,11 @@ use super::values::{Choose, ENDS, assert_none, drawn, ends, names, seeds};
 
 const INITIAL_MEMBERS: u64 = 3;
 const WRITES: u64 = 30;
-/// The limit on writes, syncs and frames per second in an idle cluster, in addition to heartbeats and health checks.
+/// The limit on writes, syncs and frames per second in an idle cluster, in addition to heartbeats
+/// and health checks.
 const IDLE_OPERATIONS_PER_SECOND: u64 = 20;
-/// The frames per round of heartbeats or health checks: a request and a response from each member to each other member.
+/// The frames per round of heartbeats or health checks: a request and a response from each member
+/// to each other member.
 const FRAMES_PER_ROUND: u64 = 2 * INITIAL_MEMBERS * (INITIAL_MEMBERS - 1);
 /// The maximum number of attempts at a membership change.
 const CHANGES_MAX: usize = 20;
@@ -127,7 +130,8 @@ impl<'a> Trial<'a> {
                 error_text = ended
                     .err()
                     .map_or_else(String::new, |error| error.to_string());
-                // If the first outcome was unknown, the repeated request may be refused because there is nothing left to do.
+                // If the first outcome was unknown, the repeated request may be refused because
+                // there is nothing left to do.
                 if error_text.is_empty() || error_text.contains("there is nothing to remove") {
                     error_text.clear();
                     break;
@@ -152,7 +156,8 @@ impl<'a> Trial<'a> {
     async fn check_idle(&self) -> Result<(), String> {
         let heartbeat = self.options.heartbeat;
         let idle_time = (heartbeat * 20).max(Duration::from_secs(1));
-        // Let the last write settle. Without a leader, members also compare clocks for a while after a start.
+        // Let the last write settle. Without a leader, members also compare clocks for a while
+        // after a start.
         sleep(idle_time + self.options.election_timeout_max * 3).await;
         let take_counts = || [&self.writes, &self.frames].map(|count| count.swap(0, Relaxed));
         take_counts();
@@ -186,7 +191,8 @@ impl<'a> Trial<'a> {
     }
 }
 
-/// Checks that a cluster with these options serves writes and membership changes, and is idle afterwards. Returns the first failure.
+/// Checks that a cluster with these options serves writes and membership changes, and is idle
+/// afterwards. Returns the first failure.
 async fn check_cluster<E: Engine>(options: &NodeConfig, engine: &E::Options) -> Result<(), String> {
     let mut trial = Trial::bootstrap::<E>(options, engine.clone())?;
     trial.write(WRITES).await?;
@@ -199,8 +205,8 @@ async fn check_cluster<E: Engine>(options: &NodeConfig, engine: &E::Options) -> 
     Ok(())
 }
 
-/// Returns the engine's options, with each ranged option set by `choose`. Quorum sizes keep their defaults, because a node refuses sizes
-/// that do not fit the membership.
+/// Returns the engine's options, with each ranged option set by `choose`. Quorum sizes keep their
+/// defaults, because a node refuses sizes that do not fit the membership.
 #[allow(unused_variables, reason = "not every engine is compiled in")]
 fn choose_for<E: Engine>(choose: Choose<'_>) -> E::Options {
     let choose = &mut |option: &'static str, range| {
@@ -241,11 +247,12 @@ fn problem<E: Engine>(what: &str, options: &NodeConfig, engine: &E::Options) -> 
 }
 
 const FRAME_BYTES_MAX: usize = 16 << 20;
-/// A membership change of Multi-Paxos fills the whole window. With a single entry in each frame, the largest window takes many minutes, so
-/// only the test of the range bounds uses it.
+/// A membership change of Multi-Paxos fills the whole window. With a single entry in each frame,
+/// the largest window takes many minutes, so only the test of the range bounds uses it.
 const RANDOM_WINDOW_MAX: u128 = 20_000;
 
-/// Sets 1 option at a time to each bound of its range. Skips values that conflict with the defaults of other options.
+/// Sets 1 option at a time to each bound of its range. Skips values that conflict with the defaults
+/// of other options.
 pub(crate) fn cluster_with_options_at_range_bounds_works<E: Engine>() {
     let names = names(&mut |choose| {
         let _ = (
@@ -294,7 +301,8 @@ pub(crate) fn cluster_with_random_valid_options_works<E: Engine>() {
                 break (options, engine);
             }
         };
-        // A run lasts for hundreds of heartbeat intervals, which may be hours. A health check in each millisecond would take too long.
+        // A run lasts for hundreds of heartbeat intervals, which may be hours. A health check in
+        // each millisecond would take too long.
         if !options.health_interval.is_zero() {
             options.health_interval = options.health_interval.max(options.heartbeat);
         }

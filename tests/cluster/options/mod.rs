@@ -1,4 +1,5 @@
-//! Every configuration that passes validation works: the cluster serves clients, and does little work when idle.
+//! Every configuration that passes validation works: the cluster serves clients, and does little
+//! work when idle.
 
 mod awaited;
 #[cfg(feature = "client")]

@@ -1,5 +1,6 @@
-//! Options of the TCP transport, the file log, the client listener and the client. With any valid values, a cluster serves clients and
-//! does little when idle. Real sockets need real time, so several clusters run concurrently.
+//! Options of the TCP transport, the file log, the client listener and the client. With any valid
+//! values, a cluster serves clients and does little when idle. Real sockets need real time, so
+//! several clusters run concurrently.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -20,7 +21,8 @@ use tokio::time::{Instant, sleep, timeout};
 use super::io_counter::IoCounter;
 use super::values::{Choose, assert_none, ends};
 
-/// A state machine that counts the bytes of its commands. A query returns the count and a payload of the requested size.
+/// A state machine that counts the bytes of its commands. A query returns the count and a payload
+/// of the requested size.
 ///
 /// The payloads are strings, because an unoptimised build is slow to serialise a `Vec<u8>`.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -61,8 +63,8 @@ const MILLISECOND: u128 = 1_000_000;
 /// The largest tested segment size. It is small because the log zero-fills the next segment.
 const SEGMENT_BYTES_MAX: u128 = 1 << 20;
 
-/// Returns the values to test for an option. Durations are tested only at their maximum, because no machine reliably meets a timeout of
-/// 1 ms on real sockets.
+/// Returns the values to test for an option. Durations are tested only at their maximum, because no
+/// machine reliably meets a timeout of 1 ms on real sockets.
 fn ends_of(option: &str, range: &RangeInclusive<u128>) -> Vec<u128> {
     let [minimum, next, maximum] = ends(option, range);
     match (option, *range.start()) {
@@ -72,7 +74,8 @@ fn ends_of(option: &str, range: &RangeInclusive<u128>) -> Vec<u128> {
     }
 }
 
-/// Returns a named configuration for each option and each tested value, with defaults for all other options.
+/// Returns a named configuration for each option and each tested value, with defaults for all other
+/// options.
 fn variants<T: Default>(set: impl Fn(T, Choose<'_>) -> T) -> Vec<(String, T)> {
     let mut all = Vec::new();
     let _ = set(T::default(), &mut |option, range| {
@@ -100,7 +103,8 @@ const COMMANDS: [usize; 6] = [1, 70_000, 10, 100, 70_000, 1000];
 
 const HEARTBEAT: Duration = Duration::from_millis(200);
 
-/// Checks that a cluster serves a client and is idle afterwards. A node may instead refuse to start because of the frame size.
+/// Checks that a cluster serves a client and is idle afterwards. A node may instead refuse to start
+/// because of the frame size.
 async fn check_cluster<E: Engine>(configs: &Configs) -> Result<(), String> {
     let network = TcpNetwork::new(1..=MEMBERS);
     let mut io_counter = IoCounter::new();
@@ -126,7 +130,8 @@ async fn check_cluster<E: Engine>(configs: &Configs) -> Result<(), String> {
             Err(error) => return Err(format!("the node does not start: {error}")),
         });
     }
-    // With the maximum backoff, a client makes a single attempt. That attempt must not wait for the bootstrap.
+    // With the maximum backoff, a client makes a single attempt. That attempt must not wait for the
+    // bootstrap.
     for node in &nodes {
         while node.read(|_| ()).await.is_err() {
             sleep(HEARTBEAT).await;
@@ -174,14 +179,17 @@ async fn serves(client: &Client<ByteCounter>) -> Result<(), String> {
 
 /// The limit on writes, syncs and frames per second in an idle cluster, in addition to heartbeats.
 const IDLE_OPERATIONS_PER_SECOND: u64 = 20;
-/// The frames per heartbeat interval: a request and a response from each member to each other member, as without a leader.
+/// The frames per heartbeat interval: a request and a response from each member to each other
+/// member, as without a leader.
 const FRAMES_PER_HEARTBEAT: u64 = 2 * MEMBERS * (MEMBERS - 1);
 /// The size limit of a frame without entries, including the transport's overhead.
 const FRAME_BYTES_MAX: u64 = 128;
-/// The number of seconds to observe, at least one of which must be idle. A loaded machine causes elections in the others.
+/// The number of seconds to observe, at least one of which must be idle. A loaded machine causes
+/// elections in the others.
 const IDLE_ATTEMPTS_MAX: usize = 30;
 
-/// Checks that disks and sockets are nearly idle without requests, while the client stays connected.
+/// Checks that disks and sockets are nearly idle without requests, while the client stays
+/// connected.
 async fn check_idle(io_counter: &IoCounter) -> Result<(), String> {
     let mut counts = io_counter.take();
     let seen = [
@@ -219,7 +227,8 @@ async fn check_idle(io_counter: &IoCounter) -> Result<(), String> {
 const AT_ONCE_MAX: usize = 4;
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Each cluster varies 2 options: 1 of the transport or the log, and 1 of the client or its listener.
+/// Each cluster varies 2 options: 1 of the transport or the log, and 1 of the client or its
+/// listener.
 fn clients_with_options_at_range_bounds_are_served<E: Engine>() {
     let clients = variants(
         |(port, client): (ClientListenerConfig, ClientConfig), choose| {

@@ -9,12 +9,14 @@ use testkit::Random;
 /// A callback that picks an option's value from its name and range. `None` keeps the default.
 pub(crate) type Choose<'a> = &'a mut dyn FnMut(&'static str, RangeInclusive<u128>) -> Option<u128>;
 
-/// The cap on heartbeat intervals and election timeouts. With an election timeout of a year, no client would be served for a year.
+/// The cap on heartbeat intervals and election timeouts. With an election timeout of a year, no
+/// client would be served for a year.
 const WAIT_MAX: Duration = Duration::from_secs(600);
 
 pub(crate) const ENDS: [&str; 3] = ["minimum", "minimum plus 1", "maximum"];
 
-/// Returns the minimum, the minimum plus 1 (0 often means "never"), and the maximum. [`WAIT_MAX`] caps the timing options.
+/// Returns the minimum, the minimum plus 1 (0 often means "never"), and the maximum. [`WAIT_MAX`]
+/// caps the timing options.
 pub(crate) fn ends(option: &str, range: &RangeInclusive<u128>) -> [u128; 3] {
     let is_wait = ["heartbeat", "election_timeout_min", "election_timeout_max"].contains(&option);
     let maximum = if is_wait {

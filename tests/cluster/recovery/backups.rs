@@ -52,7 +52,8 @@ async fn backup_of<E: Engine>(numbers: impl IntoIterator<Item = u64>) -> Vec<u8>
     backup
 }
 
-/// Restores `backup` on 3 members with engine `E`, and retries a session command there. Returns the restored state.
+/// Restores `backup` on 3 members with engine `E`, and retries a session command there. Returns the
+/// restored state.
 async fn restored_on<E: Engine>(backup: &[u8], retried: (SessionOp, Bytes)) -> Vec<u64> {
     let setup = ClusterSetup::<E>::new(NEW, 1..=3).on_files();
     for id in [1, 2, 3] {
@@ -178,7 +179,8 @@ pub(crate) async fn slow_backup_survives_newer_snapshot_and_shutdown<E: Engine>(
         let mut backup = vec![0; 1000];
         reader.read_exact(&mut backup).await.unwrap();
         nodes[0].propose(number(0)).await.unwrap();
-        // Sessions come first in a snapshot, so a new session shifts every byte of the next snapshot.
+        // Sessions come first in a snapshot, so a new session shifts every byte of the next
+        // snapshot.
         let open = SessionOp::Open {
             idle_max_ms: 3_600_000,
         };

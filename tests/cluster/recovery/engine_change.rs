@@ -16,7 +16,8 @@ fn start<E: Engine>(setup: &ClusterSetup<E, FileLog>) -> [Node<Ledger>; 3] {
     setup.start(Ledger::default).into_nodes()
 }
 
-/// Writes `numbers`, takes a snapshot on node 1, and stops all nodes. Returns the index of the last write.
+/// Writes `numbers`, takes a snapshot on node 1, and stops all nodes. Returns the index of the last
+/// write.
 async fn write_and_stop(nodes: [Node<Ledger>; 3], numbers: std::ops::Range<u64>) -> Index {
     let mut last = Index::ZERO;
     for count in numbers {

@@ -1,4 +1,5 @@
-//! Cluster IDs: directories, snapshots and sessions from an earlier cluster of the same name are refused.
+//! Cluster IDs: directories, snapshots and sessions from an earlier cluster of the same name are
+//! refused.
 
 use std::io::Cursor;
 
@@ -40,7 +41,8 @@ async fn id_of(node: &Node<Ledger>) -> ClusterId {
     node.cluster_id().unwrap()
 }
 
-/// Checks that a node of an earlier cluster, which `new` has added as node 2, is refused and keeps its own data.
+/// Checks that a node of an earlier cluster, which `new` has added as node 2, is refused and keeps
+/// its own data.
 async fn assert_refused(new: &Node<Ledger>, old: &Node<Ledger>, old_numbers: &[u64]) {
     let ids = [new, old].map(|node| node.cluster_id().unwrap().to_string());
     assert_ne!(ids[0], ids[1]);

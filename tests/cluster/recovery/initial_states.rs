@@ -1,4 +1,5 @@
-//! All replicas start from the same state, whether it comes from memory, from a database or from a backup.
+//! All replicas start from the same state, whether it comes from memory, from a database or from a
+//! backup.
 
 use std::collections::HashMap;
 use std::io::{Cursor, Read};

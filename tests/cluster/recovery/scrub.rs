@@ -39,14 +39,16 @@ fn files(directory: &Path, extension: &str) -> Vec<PathBuf> {
     paths
 }
 
-/// Damages the last block of the first snapshot in the data directory `directory`. Returns the snapshot's file.
+/// Damages the last block of the first snapshot in the data directory `directory`. Returns the
+/// snapshot's file.
 fn damage_snapshot(directory: &Path) -> PathBuf {
     let file = files(&directory.join("snapshots"), "snap").remove(0);
     flip_byte(&file, fs::metadata(&file).unwrap().len() - 25);
     file
 }
 
-/// Damages the first batch of the new log in the data directory `directory`. Returns the segment's file.
+/// Damages the first batch of the new log in the data directory `directory`. Returns the segment's
+/// file.
 fn damage_segment(directory: &Path) -> PathBuf {
     // Segment 1 has no batches, and any compaction removes it.
     let file = directory.join("0000000000000002.wal");

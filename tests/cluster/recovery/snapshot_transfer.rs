@@ -1,4 +1,5 @@
-//! Snapshot transfer: delegation to a follower, failure of the sender or receiver, and no transfer to a member that lags only slightly.
+//! Snapshot transfer: delegation to a follower, failure of the sender or receiver, and no transfer
+//! to a member that lags only slightly.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -69,7 +70,8 @@ impl Chunks {
     }
 }
 
-/// Starts 3 nodes that send snapshots from followers, and retain `keep_bytes` of log behind a snapshot.
+/// Starts 3 nodes that send snapshots from followers, and retain `keep_bytes` of log behind a
+/// snapshot.
 fn start<E: Engine>(keep_bytes: u64) -> (TestCluster<Heavy>, Arc<Chunks>) {
     let config = NodeConfig::default()
         .snapshot_every_entries(30)
@@ -99,7 +101,8 @@ fn start<E: Engine>(keep_bytes: u64) -> (TestCluster<Heavy>, Arc<Chunks>) {
     )
 }
 
-/// Stops a follower and writes until it needs a snapshot. Returns the IDs of the leader, the running follower and the stopped follower.
+/// Stops a follower and writes until it needs a snapshot. Returns the IDs of the leader, the
+/// running follower and the stopped follower.
 async fn leave_one_behind(cluster: &mut TestCluster<Heavy>) -> [u64; 3] {
     cluster.node(1).propose(1).await.unwrap();
     let [leader, follower, lagging] = cluster.roles().await;
@@ -121,7 +124,8 @@ async fn leave_one_behind(cluster: &mut TestCluster<Heavy>) -> [u64; 3] {
 pub(crate) async fn slightly_lagging_follower_gets_no_snapshot<E: Engine>() {
     let (cluster, chunks) = start::<E>(256 << 10);
     cluster.node(1).propose(1).await.unwrap();
-    // The first snapshot, of the initial state, retains no log. So every node must have that snapshot before one falls behind.
+    // The first snapshot, of the initial state, retains no log. So every node must have that
+    // snapshot before one falls behind.
     for id in 1..=3 {
         assert_eq!(cluster.node(id).read(|heavy| heavy.count).await, Ok(1));
         cluster.node(id).take_snapshot().await.unwrap();
@@ -162,8 +166,8 @@ pub(crate) async fn delegated_snapshot_is_sent_only_by_follower<E: Engine>() {
     cluster.node(lagging).propose(1).await.unwrap();
 }
 
-/// The leader's snapshot replaces the partial snapshot from the follower. Snapshots of 2 members at the same index may differ in their
-/// bytes, so a transfer cannot resume from another sender.
+/// The leader's snapshot replaces the partial snapshot from the follower. Snapshots of 2 members at
+/// the same index may differ in their bytes, so a transfer cannot resume from another sender.
 pub(crate) async fn delegate_failure_makes_leader_send_snapshot<E: Engine>() {
     let (mut cluster, chunks) = start::<E>(0);
     let [leader, follower, lagging] = leave_one_behind(&mut cluster).await;
@@ -225,7 +229,8 @@ pub(crate) async fn restarted_receiver_resumes_transfer<E: Engine>() {
             .await
     };
     while read().await != Ok((101, 5 << 19)) {}
-    // 3 chunks were missing. The first may be requested twice, and a slow machine may resend another.
+    // 3 chunks were missing. The first may be requested twice, and a slow machine may resend
+    // another.
     let sent = chunks.sent(sender) - before;
     assert!(
         sent < CHUNKS,

@@ -1,4 +1,5 @@
-//! Unsafe recovery: a majority of disks is lost permanently, and a new cluster is bootstrapped from a surviving disk.
+//! Unsafe recovery: a majority of disks is lost permanently, and a new cluster is bootstrapped from
+//! a surviving disk.
 
 use std::time::Duration;
 
@@ -127,7 +128,8 @@ pub(crate) async fn recovered_cluster_grows_and_refuses_former_members<E: Engine
     assert_eq!(one.members().await.unwrap().voters(), [1, 4, 5].map(NodeId));
     // Two members of the old cluster return.
     let old_members = [2, 3].map(|id| old.start_node(id, Ledger::default()));
-    // They are a majority of the old cluster, so they can commit. A new cluster name cannot prevent that.
+    // They are a majority of the old cluster, so they can commit. A new cluster name cannot prevent
+    // that.
     while old_members[0].propose(number(1000)).await.is_err() {}
     for count in 31..40 {
         one.propose(number(count)).await.unwrap();

@@ -10,7 +10,8 @@ use tests::sum::Sum;
 pub(crate) async fn writes_across_several_polls_share_an_entry<E: Engine>() {
     let setup = ClusterSetup::<E>::new("batching", [1]).on_files();
     let node = setup.start_node(1, Sum(0));
-    // Writes are not batched if the log syncs before the node polls it, or if a poll is slow. So try repeatedly.
+    // Writes are not batched if the log syncs before the node polls it, or if a poll is slow. So
+    // try repeatedly.
     let mut fewest = usize::MAX;
     for _ in 0..1000 {
         node.propose(0).await.unwrap();

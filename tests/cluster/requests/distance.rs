@@ -70,7 +70,8 @@ pub(crate) async fn overlapping_reads_wait_for_no_earlier_round_trip<E: Engine>(
     );
 }
 
-/// The responses to earlier read rounds arrive while an entry is in flight. They do not show that the entry is lost.
+/// The responses to earlier read rounds arrive while an entry is in flight. They do not show that
+/// the entry is lost.
 pub(crate) async fn entries_beside_reads_are_sent_once<E: Engine>() {
     const WRITES: usize = 8;
     const BYTES: usize = 100_000;

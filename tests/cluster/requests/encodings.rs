@@ -1,4 +1,5 @@
-//! Values that do not survive an encoding round trip: such a command is refused, and such a state fails its snapshot and keeps its log.
+//! Values that do not survive an encoding round trip: such a command is refused, and such a state
+//! fails its snapshot and keeps its log.
 
 use quorate::engine::Engine;
 use quorate::machine::Index;

@@ -133,7 +133,8 @@ fn with_leases<E: Engine>() -> E::Options {
     options
 }
 
-/// A partitioned leader cannot confirm its leadership with a quorum, so any read that it serves relies on its lease.
+/// A partitioned leader cannot confirm its leadership with a quorum, so any read that it serves
+/// relies on its lease.
 pub(crate) async fn partitioned_leader_serves_lease_reads<E: Engine>() {
     let cluster = ledgers::<E>(1..=3)
         .start_with(|setup, id| {

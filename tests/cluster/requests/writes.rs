@@ -180,7 +180,8 @@ pub(crate) async fn full_budget_fails_try_propose_and_delays_propose<E: Engine>(
     assert_eq!(node.try_propose((99, vec![0; 1000])).await, Ok(51));
 }
 
-/// A request as large as the whole budget is admitted at once, which proves that earlier requests released their shares.
+/// A request as large as the whole budget is admitted at once, which proves that earlier requests
+/// released their shares.
 pub(crate) async fn finished_requests_release_their_budget<E: Engine>() {
     let small = NodeConfig::default()
         .request_bytes_max(4000)
@@ -214,7 +215,8 @@ pub(crate) async fn finished_requests_release_their_budget<E: Engine>() {
     );
 }
 
-/// The task that proposed the waiting write does not poll it, and sends another request to the node.
+/// The task that proposed the waiting write does not poll it, and sends another request to the
+/// node.
 pub(crate) async fn unpolled_write_waiting_for_budget_blocks_no_other<E: Engine>() {
     let small = NodeConfig::default()
         .request_bytes_max(4000)

@@ -34,7 +34,8 @@ fn new_cluster() -> (Site, NewCluster) {
     )
 }
 
-/// Asserts that the cluster at `site` has the numbers below 10, and keeps further numbers across a restart.
+/// Asserts that the cluster at `site` has the numbers below 10, and keeps further numbers across a
+/// restart.
 async fn assert_continues<E: Engine>(site: &Site) {
     for round in 10..12 {
         let nodes = site.start_all::<E>().await;
@@ -159,7 +160,8 @@ pub(crate) async fn unsafe_recovery_from_copy_of_database_keeps_data<E: Engine>(
     assert_continues::<E>(&site).await;
 }
 
-/// A state machine that stores the version of each batch would migrate again after a batch with an older version.
+/// A state machine that stores the version of each batch would migrate again after a batch with an
+/// older version.
 pub(crate) async fn installed_copy_gets_version_of_its_content<E: Engine>() {
     let old = Site::new(&[1]).with_version(1);
     let node = old.start::<E>(1).await;

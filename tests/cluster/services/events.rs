@@ -37,7 +37,8 @@ async fn three<E: Engine>(site: &Site) -> Vec<Node<Jobs>> {
     ]
 }
 
-/// Waits until the local state of `node` satisfies `holds`, and returns that state. It wakes no group.
+/// Waits until the local state of `node` satisfies `holds`, and returns that state. It wakes no
+/// group.
 async fn wait_for<S: StateMachine + Clone>(node: &Node<S>, holds: impl Fn(&S) -> bool) -> S {
     let state = async || Some(node.read_at(LOCAL, S::clone).await.unwrap()).filter(&holds);
     eventually("a state of the node", state).await
@@ -321,7 +322,8 @@ pub(crate) async fn changes_omit_retries_and_resume_on_any_member<E: Engine>() {
         .unwrap();
     let all: Vec<_> = (0..5).map(Command::Add).collect();
     assert_eq!(take(&mut changes, 4).await, all[..4]);
-    // After the restart, the retries are known only from the database, and the entries are only in the log.
+    // After the restart, the retries are known only from the database, and the entries are only in
+    // the log.
     nodes[1]
         .read_barrier(ReadLevel::Linearizable)
         .await
@@ -367,7 +369,8 @@ pub(crate) async fn changes_at_compacted_position_fail_with_first_position<E: En
 }
 
 pub(crate) async fn changes_after_last_command_survive_compaction_and_restore<E: Engine>() {
-    /// Asserts that a stream at `position` returns the next command, which is proposed after a compaction.
+    /// Asserts that a stream at `position` returns the next command, which is proposed after a
+    /// compaction.
     async fn assert_continues(node: &DiskNode, position: ChangePosition) -> ChangePosition {
         node.propose_noop(Vec::new().into()).await.unwrap();
         node.take_snapshot().await.unwrap();
@@ -440,7 +443,8 @@ pub(crate) async fn changes_at_cursor_from_before_restore_are_refused<E: Engine>
     .await
     .unwrap();
     let node = in_memory::<E, false>(&site, 1).await;
-    // The log has not reached the position in the first round, and has passed it in the second round.
+    // The log has not reached the position in the first round, and has passed it in the second
+    // round.
     for _ in 0..2 {
         let refused = node.resume_changes(cursor).next().await;
         assert_eq!(

@@ -1,4 +1,5 @@
-//! The stored formats of a state on disk. `data/<commit>` has what that commit wrote, and every later version must read it.
+//! The stored formats of a state on disk. `data/<commit>` has what that commit wrote, and every
+//! later version must read it.
 //!
 //! To write the data of a new format, run this test with `QUORATE_WRITE_DATA=<directory>`.
 
@@ -53,7 +54,8 @@ async fn write(to: &Path) {
     .unwrap();
 }
 
-/// Checks the data that [`write`] has written. `cached_response` is what the service responded to the number 1.
+/// Checks the data that [`write`] has written. `cached_response` is what the service responded to
+/// the number 1.
 async fn check(data: &Path, cached_response: impl Payload) {
     let mut site = Site::new(&[1]);
     fs::create_dir_all(site.state_directory(2).join("db-1")).unwrap();

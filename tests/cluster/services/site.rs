@@ -70,7 +70,8 @@ impl Site {
             .collect()
     }
 
-    /// Returns whether the database of node `id` has a file that only an export creates. With Paxos, several members may send a database.
+    /// Returns whether the database of node `id` has a file that only an export creates. With
+    /// Paxos, several members may send a database.
     pub(crate) fn has_received_database(&self, id: u64) -> bool {
         let has_padding = |name: &str| self.state_directory(id).join(name).join("padding").exists();
         self.names(id)
@@ -124,7 +125,8 @@ pub(crate) async fn open_session<S: StateMachine>(node: &Node<S>) -> SessionId {
     }
 }
 
-/// Adds `number` as the command with this sequence number in `session`, and retries after an unknown outcome. Returns the response.
+/// Adds `number` as the command with this sequence number in `session`, and retries after an
+/// unknown outcome. Returns the response.
 pub(crate) async fn add_once<S: StateMachine>(
     node: &Node<S>,
     session: SessionId,

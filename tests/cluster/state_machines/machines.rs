@@ -1,4 +1,5 @@
-//! State machines that persist their own state, cannot restore their snapshots, or are not deterministic.
+//! State machines that persist their own state, cannot restore their snapshots, or are not
+//! deterministic.
 
 use std::io::Read;
 use std::path::Path;
@@ -228,7 +229,8 @@ pub(crate) async fn diverged_replica_stops_and_names_entry<E: Engine>() {
     let mut status = nodes[1].watch();
     let mut add = 13;
     while status.borrow_and_update().stopped.is_none() {
-        // The diverged node may be the leader. Proposals forwarded to it may then have an unknown outcome.
+        // The diverged node may be the leader. Proposals forwarded to it may then have an unknown
+        // outcome.
         let _ = healthy.propose(add).await;
         add += 1;
         assert!(add < 10_000, "the difference is never found");

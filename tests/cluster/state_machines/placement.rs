@@ -1,4 +1,5 @@
-//! Placement of a state machine: inline on the node's task while it applies quickly, otherwise on a thread.
+//! Placement of a state machine: inline on the node's task while it applies quickly, otherwise on a
+//! thread.
 
 use std::ops::Range;
 use std::thread;
@@ -43,7 +44,8 @@ fn start<E: Engine>(sleeper: Sleeper, config: NodeConfig) -> Node<Sleeper> {
         .unwrap()
 }
 
-/// Returns a configuration with this heartbeat interval. An inline batch may take half of the interval.
+/// Returns a configuration with this heartbeat interval. An inline batch may take half of the
+/// interval.
 fn with_heartbeat(heartbeat: Duration) -> NodeConfig {
     let config = NodeConfig::default()
         .heartbeat(heartbeat)
@@ -53,7 +55,8 @@ fn with_heartbeat(heartbeat: Duration) -> NodeConfig {
         .election_timeout_max(heartbeat * 2)
 }
 
-/// Applies a command that takes `ms`. Returns whether it ran on this thread, which is the runtime's only thread.
+/// Applies a command that takes `ms`. Returns whether it ran on this thread, which is the runtime's
+/// only thread.
 async fn runs_inline(node: &Node<Sleeper>, ms: u64) -> bool {
     node.propose(ms).await.unwrap().1 == format!("{:?}", thread::current().id())
 }

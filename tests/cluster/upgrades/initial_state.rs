@@ -56,7 +56,8 @@ impl Slow {
     }
 }
 
-/// Starts 3 initial members that write the snapshot of their initial state, and no further snapshot until their gates open.
+/// Starts 3 initial members that write the snapshot of their initial state, and no further snapshot
+/// until their gates open.
 fn start_gated(
     initial_jobs: &[&str],
     start: impl Fn(u64, Slow) -> Node<Slow>,
@@ -93,7 +94,8 @@ async fn until_bootstrapped<S: StateMachine>(node: &Node<S>) {
         .unwrap();
 }
 
-/// The initial state also reaches a member that joins while the first regular snapshot is being written.
+/// The initial state also reaches a member that joins while the first regular snapshot is being
+/// written.
 pub(crate) async fn initial_state_of_three_members_reaches_new_node<E: Engine>() {
     if !E::CAPABILITIES.membership_change {
         return;
@@ -113,7 +115,8 @@ pub(crate) async fn initial_state_of_three_members_reaches_new_node<E: Engine>()
     stop(initial_members.into_iter().chain([joined])).await;
 }
 
-/// The members stop during their first regular snapshot. So their logs still begin at entry 1, and record many later commits.
+/// The members stop during their first regular snapshot. So their logs still begin at entry 1, and
+/// record many later commits.
 pub(crate) async fn initial_state_after_interrupted_snapshot_reaches_new_node<E: Engine>() {
     if !E::CAPABILITIES.membership_change {
         return;
@@ -145,7 +148,8 @@ pub(crate) async fn initial_state_after_interrupted_snapshot_reaches_new_node<E:
     stop(nodes.into_iter().chain([joined])).await;
 }
 
-/// A lagging initial member has the initial state, so it needs only the log. A snapshot would leave the outcome of its commands unknown.
+/// A lagging initial member has the initial state, so it needs only the log. A snapshot would leave
+/// the outcome of its commands unknown.
 pub(crate) async fn initial_member_lagging_at_first_entry_gets_responses<E: Engine>() {
     // With a leader, the first entry is the no-op of the election and not a command.
     if E::CAPABILITIES.leader {
@@ -173,7 +177,8 @@ pub(crate) async fn initial_member_lagging_at_first_entry_gets_responses<E: Engi
     stop(nodes).await;
 }
 
-/// An operator has restored a backup on only 1 of 3 initial members. If the cluster bootstrapped, the replicas would differ permanently.
+/// An operator has restored a backup on only 1 of 3 initial members. If the cluster bootstrapped,
+/// the replicas would differ permanently.
 pub(crate) async fn initial_members_with_different_states_do_not_bootstrap<E: Engine>() {
     let setup = on_files::<E>();
     let initial_jobs = |jobs: &[&str]| first::Jobs {
@@ -230,7 +235,8 @@ pub(crate) async fn initial_state_of_single_member_reaches_new_node<E: Engine>()
     stop([joined, initial_member]).await;
 }
 
-/// An initial member is given its state only at its first start. The state must survive a restart even before the first write.
+/// An initial member is given its state only at its first start. The state must survive a restart
+/// even before the first write.
 pub(crate) async fn initial_members_keep_the_state_they_bootstrapped_with<E: Engine>() {
     let mut setup = on_files::<E>();
     // Delay the first election.

@@ -1,6 +1,8 @@
-//! Rolling upgrades of a state machine whose second version has another command and a larger state. Also clusters with an initial state.
+//! Rolling upgrades of a state machine whose second version has another command and a larger state.
+//! Also clusters with an initial state.
 
-/// Defines a state machine `Jobs`, without a declared version, for the enum `Command` in scope. Each arm maps a command to its job.
+/// Defines a state machine `Jobs`, without a declared version, for the enum `Command` in scope.
+/// Each arm maps a command to its job.
 macro_rules! jobs_with {
     ($($pattern:pat => $job:expr,)+) => {
         #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
@@ -152,7 +154,8 @@ mod second {
     }
 }
 
-/// Describes 3 members with logs in files. The election timeouts are short, because members restart often.
+/// Describes 3 members with logs in files. The election timeouts are short, because members restart
+/// often.
 fn on_files<E>() -> ClusterSetup<E, FileLog> {
     let config = NodeConfig::default()
         .heartbeat(Duration::from_millis(30))
@@ -189,7 +192,8 @@ fn add_urgent(job: &str) -> second::Command {
     }
 }
 
-/// Asserts that a version 1 command is refused because of node 1, at the latest once node 1 has reported its version.
+/// Asserts that a version 1 command is refused because of node 1, at the latest once node 1 has
+/// reported its version.
 async fn assert_urgent_job_is_refused(node: &Node<second::Jobs>) {
     let fragment =
         "the command needs version 1 of the state machine: node 1 runs version 0; upgrade it first";
@@ -238,7 +242,8 @@ async fn new_command_is_refused_until_last_member_is_upgraded<E: Engine>() {
     stop([one, two, three]).await;
 }
 
-/// A member can be downgraded while any member runs version 0. After all members are upgraded, a downgrade is refused.
+/// A member can be downgraded while any member runs version 0. After all members are upgraded, a
+/// downgrade is refused.
 async fn downgrade_after_all_members_upgraded_is_refused<E: Engine>() {
     let setup = on_files::<E>();
     let one = version_0(&setup, 1);

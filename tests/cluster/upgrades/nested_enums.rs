@@ -57,7 +57,8 @@ fn job<D>(due: D) -> (String, Option<D>) {
     ("a".to_owned(), Some(due))
 }
 
-/// The schema check covers every variant, because the other members would stop at a changed variant.
+/// The schema check covers every variant, because the other members would stop at a changed
+/// variant.
 pub(crate) async fn nested_enum_may_grow_but_not_change<E: Engine>() {
     let setup = on_files::<E>();
     let [one, two, three] = [1, 2, 3].map(|id| setup.start_node(id, none::<Due>()));

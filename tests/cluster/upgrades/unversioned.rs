@@ -1,4 +1,5 @@
-//! State machines without a declared version: command changes that JSON would tolerate, and those that the first release documented.
+//! State machines without a declared version: command changes that JSON would tolerate, and those
+//! that the first release documented.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
@@ -42,7 +43,8 @@ mod more {
     );
 }
 
-/// Proposes `command`, and returns the reason for its refusal. The node responds once it knows which members can decode the command.
+/// Proposes `command`, and returns the reason for its refusal. The node responds once it knows
+/// which members can decode the command.
 pub(crate) async fn refused<S: StateMachine>(node: &Node<S>, command: S::Command) -> String {
     match timeout(Duration::from_secs(60), node.propose(command))
         .await
@@ -87,7 +89,8 @@ pub(crate) async fn command_undecodable_by_peers_is_refused<E: Engine>() {
     stop([one, two, three]).await;
 }
 
-/// The first release documented this procedure: append new commands to the enum, and propose them once all members are upgraded.
+/// The first release documented this procedure: append new commands to the enum, and propose them
+/// once all members are upgraded.
 pub(crate) async fn appended_variant_is_refused_until_all_members_know_it<E: Engine>() {
     let setup = on_files::<E>();
     let [one, two, three] = setup.start(first::Jobs::default).into_nodes();

@@ -1,4 +1,5 @@
-//! Backends that each violate a single promise of their trait. The conformance suite must fail each backend, and name the promise.
+//! Backends that each violate a single promise of their trait. The conformance suite must fail each
+//! backend, and name the promise.
 
 pub(crate) mod snapshots;
 mod transports;

@@ -24,7 +24,8 @@ pub(crate) enum SnapshotFlaw {
     PullsFromReaders,
     /// A read returns more bytes than requested.
     ReadsTooMuch,
-    /// A transfer resumes from a partial snapshot with the same mark, even from another sender's disk.
+    /// A transfer resumes from a partial snapshot with the same mark, even from another sender's
+    /// disk.
     MixesDisks,
 }
 

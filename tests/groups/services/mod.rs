@@ -1,5 +1,5 @@
-//! A service with sessions, timers, labels, an outbox and change streams under random faults, in memory and on disk, on every engine.
-//! `QUORATE_SEEDS=0..1000` runs those seeds.
+//! A service with sessions, timers, labels, an outbox and change streams under random faults, in
+//! memory and on disk, on every engine. `QUORATE_SEEDS=0..1000` runs those seeds.
 
 mod counters;
 mod flawed;

@@ -1,9 +1,12 @@
-//! Checks the synchronisation between threads with loom. `docs/dev/concurrency.md` describes the models.
+//! Checks the synchronisation between threads with loom. `docs/dev/concurrency.md` describes the
+//! models.
 //!
-//! The modules `node`, `transport`, `client`, `coordination` and `etcd` include source files of those crates. The files are compiled
-//! against the doubles in `../doubles`. The re-exports below give the files the `crate::` paths that they import.
+//! The modules `node`, `transport`, `client`, `coordination` and `etcd` include source files of
+//! those crates. The files are compiled against the doubles in `../doubles`. The re-exports below
+//! give the files the `crate::` paths that they import.
 
-/// Declares a value for each of loom's threads. Loom's threads would share a thread-local of the standard library.
+/// Declares a value for each of loom's threads. Loom's threads would share a thread-local of the
+/// standard library.
 macro_rules! thread_local {
     ($(#[$attribute:meta])* static $name:ident: $type:ty = const $init:block;) => {
         $(#[$attribute])*

@@ -1,5 +1,5 @@
-//! Runs each model in a process of its own. A failed model ends its process, because loom cannot unwind through destructors that
-//! synchronise, and because the checked code catches panics.
+//! Runs each model in a process of its own. A failed model ends its process, because loom cannot
+//! unwind through destructors that synchronise, and because the checked code catches panics.
 
 use core::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::backtrace::Backtrace;
@@ -60,7 +60,8 @@ pub(crate) fn run(models: &[Model]) -> ExitCode {
     }
 }
 
-/// Checks `model` in a child process, prints the result, and returns whether the result is the expected result.
+/// Checks `model` in a child process, prints the result, and returns whether the result is the
+/// expected result.
 fn check_in_child(model: &Model) -> bool {
     let mut child = Command::new(env::current_exe().expect("the program has a path"));
     let output = child

@@ -1,4 +1,5 @@
-//! Stubs of the modules that the included files import, and that take no part in their synchronisation.
+//! Stubs of the modules that the included files import, and that take no part in their
+//! synchronisation.
 
 pub(crate) mod storage {
     use std::task::Context;

@@ -22,7 +22,8 @@ use tests::process::{Process, kill_all};
 use crate::options::programs;
 use crate::sandbox::Unsupported;
 
-/// Maximum time for anything that must happen eventually. It is generous, because the machine may be busy.
+/// Maximum time for anything that must happen eventually. It is generous, because the machine may
+/// be busy.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 /// The port at which members reach each other.
 pub(crate) const PEER_PORT: u16 = 7000;
@@ -30,16 +31,19 @@ pub(crate) const PEER_PORT: u16 = 7000;
 pub(crate) const CLIENT_PORT: u16 = 6400;
 /// The file with the secret of members, clients and operators, in the directory of the run.
 pub(crate) const SECRET_FILE: &str = "secret";
-/// The number of machines for members. Member 1 runs on the first machine, and so does member `MACHINES + 1`.
+/// The number of machines for members. Member 1 runs on the first machine, and so does member
+/// `MACHINES + 1`.
 const MACHINES: usize = 8;
 /// The host of the network on which all clients run.
 pub(crate) const CLIENT_HOST: usize = MACHINES;
-/// Bound for a data directory, which holds at most a snapshot, the entries since the last 2 snapshots, and preallocated segments.
+/// Bound for a data directory, which holds at most a snapshot, the entries since the last 2
+/// snapshots, and preallocated segments.
 const DIRECTORY_BYTES_MAX: u64 = 640 << 20;
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const SIGTERM: i32 = 15;
 
-/// Returns the command line of a member, given the IDs of all current members. Words are separated by spaces.
+/// Returns the command line of a member, given the IDs of all current members. Words are separated
+/// by spaces.
 pub(crate) type CommandLine = Box<dyn Fn(&[u64]) -> String + Send>;
 
 struct Member {
@@ -65,7 +69,8 @@ pub(crate) struct Cluster {
     failure: Mutex<Option<Error>>,
     /// Locked during each fault.
     fault: Mutex<()>,
-    /// A member has lost its disk and has no successor yet, so a further fault may leave no majority.
+    /// A member has lost its disk and has no successor yet, so a further fault may leave no
+    /// majority.
     pub(crate) is_degraded: AtomicBool,
 }
 
@@ -133,7 +138,8 @@ impl Cluster {
         })
     }
 
-    /// Writes a line to `nemesis.log`, with the time of day in UTC as the logs of the members have it.
+    /// Writes a line to `nemesis.log`, with the time of day in UTC as the logs of the members have
+    /// it.
     pub(crate) fn log(&self, text: impl Display) -> String {
         let now = SystemTime::now()
             .duration_since(UNIX_EPOCH)
@@ -251,7 +257,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Sends SIGKILL to these members at once, and verifies their logs. Returns false if no member was running.
+    /// Sends SIGKILL to these members at once, and verifies their logs. Returns false if no member
+    /// was running.
     pub(crate) fn kill(&self, ids: &[u64]) -> Result<bool> {
         self.reap()?;
         // The lock keeps the operator from deleting a directory during its verification.
@@ -279,7 +286,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Sends a signal such as `-STOP` to a member. Returns the process ID, or `None` if the member is down.
+    /// Sends a signal such as `-STOP` to a member. Returns the process ID, or `None` if the member
+    /// is down.
     pub(crate) fn signal(&self, id: u64, signal: &str) -> Option<u32> {
         let mut members = lock(&self.members);
         let Some(Member {
@@ -328,8 +336,8 @@ impl Cluster {
         Ok(fs::remove_dir_all(self.directory.join(data(id)))?)
     }
 
-    /// Makes a running member a process of an earlier cluster, which no fault and no client of this cluster reaches. `work` runs meanwhile.
-    /// Then the member is retired.
+    /// Makes a running member a process of an earlier cluster, which no fault and no client of this
+    /// cluster reaches. `work` runs meanwhile. Then the member is retired.
     pub(crate) fn beside_former_member(
         &self,
         id: u64,
@@ -359,7 +367,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Sets the offset of a member's wall clock, in seconds. The process sees the offset within a second. Its monotonic clock is unaffected.
+    /// Sets the offset of a member's wall clock, in seconds. The process sees the offset within a
+    /// second. Its monotonic clock is unaffected.
     pub(crate) fn set_clock(&self, id: u64, offset: i64) -> Result<()> {
         let mut file = tempfile::NamedTempFile::new_in(&self.directory)?;
         writeln!(file, "{offset:+}")?;
@@ -404,7 +413,8 @@ impl Cluster {
         Ok(path)
     }
 
-    /// Runs a program on the host of the clients, and kills it after `timeout`. Words are separated by spaces.
+    /// Runs a program on the host of the clients, and kills it after `timeout`. Words are separated
+    /// by spaces.
     pub(crate) fn output_of(&self, line: &str, timeout: Duration) -> Result<Output> {
         let mut words = line.split_whitespace();
         let program = self.program(words.next().unwrap_or_default())?;

@@ -7,7 +7,8 @@ use testkit::Random;
 
 use crate::cluster::{CLIENT_HOST, Cluster, host};
 
-/// The sizes of a jump of the wall clock, in seconds. The limits for a clock's error are 10 s and 1 day.
+/// The sizes of a jump of the wall clock, in seconds. The limits for a clock's error are 10 s and 1
+/// day.
 const CLOCK_JUMPS: [i64; 4] = [5, 30, 3600, 3 * 86_400];
 
 /// A kind of fault.
@@ -21,9 +22,11 @@ pub(crate) enum Fault {
     Terminate,
     /// SIGSTOP for 1 member.
     Pause,
-    /// All packets between 1 member and the other members are lost. Clients still reach every member.
+    /// All packets between 1 member and the other members are lost. Clients still reach every
+    /// member.
     Isolate,
-    /// The packets from 1 member to the other members are lost, or the packets in the opposite direction.
+    /// The packets from 1 member to the other members are lost, or the packets in the opposite
+    /// direction.
     OneWayCut,
     /// The packets between 2 members are lost. Both members reach all other members.
     PartialCut,
@@ -34,7 +37,8 @@ pub(crate) enum Fault {
 }
 
 impl Fault {
-    /// Injects the fault at the member `victim`, calls `hold`, and ends the fault. Returns false if the fault had no effect.
+    /// Injects the fault at the member `victim`, calls `hold`, and ends the fault. Returns false if
+    /// the fault had no effect.
     pub(crate) fn inject(
         self,
         cluster: &Cluster,

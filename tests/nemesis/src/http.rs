@@ -8,8 +8,8 @@ use anyhow::{Result, bail, ensure};
 
 use crate::workloads::store::REQUEST_TIMEOUT;
 
-/// Sends a request such as `GET /path` on a new connection, and returns the body of a response with the status 200. `timeout` applies to
-/// each read.
+/// Sends a request such as `GET /path` on a new connection, and returns the body of a response with
+/// the status 200. `timeout` applies to each read.
 pub(crate) fn send(
     address: SocketAddr,
     request: &str,

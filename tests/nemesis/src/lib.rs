@@ -1,4 +1,5 @@
-//! Injects faults into a cluster of real processes, and checks the histories of its clients. `docs/dev/nemesis.md` describes the program.
+//! Injects faults into a cluster of real processes, and checks the histories of its clients.
+//! `docs/dev/nemesis.md` describes the program.
 
 #![cfg(target_os = "linux")]
 
@@ -18,7 +19,8 @@ use clap::Parser;
 use crate::options::Options;
 use crate::sandbox::Unsupported;
 
-/// The exit status if this machine lacks a program or a privilege. `cargo xtask` then shows the step as skipped.
+/// The exit status if this machine lacks a program or a privilege. `cargo xtask` then shows the
+/// step as skipped.
 const SKIPPED: u8 = 77;
 
 /// Runs the program.

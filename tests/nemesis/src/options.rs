@@ -34,19 +34,23 @@ pub(crate) struct Options {
     /// The kinds of changes, separated by commas. By default, all kinds that the system supports
     #[arg(long, value_delimiter = ',')]
     pub(crate) changes: Vec<Change>,
-    /// For the bank: gives each host a zone, and lets the planner split the ranges and move the replicas
+    /// For the bank: gives each host a zone, and lets the planner split the ranges and move the
+    /// replicas
     #[arg(long)]
     pub(crate) planner: bool,
-    /// For partitions: finally destroys a majority of some replicas, and rebuilds their groups with the unsafe recovery
+    /// For partitions: finally destroys a majority of some replicas, and rebuilds their groups with
+    /// the unsafe recovery
     #[arg(long)]
     pub(crate) recover: bool,
-    /// Tests the checkers: the clients of kv read with READONLY, and the run passes only if the checkers reject its history
+    /// Tests the checkers: the clients of kv read with READONLY, and the run passes only if the
+    /// checkers reject its history
     #[arg(long)]
     pub(crate) stale_reads: bool,
     /// Keeps the logs and the histories of a run that passes
     #[arg(long)]
     pub(crate) keep: bool,
-    /// The directory of the run. Only the nemesis passes this option, to its own process in the sandbox.
+    /// The directory of the run. Only the nemesis passes this option, to its own process in the
+    /// sandbox.
     #[arg(long, hide = true)]
     pub(crate) sandboxed: Option<PathBuf>,
 }
@@ -79,7 +83,8 @@ impl fmt::Display for Engine {
     }
 }
 
-/// Returns the directory of the programs under test: `QUORATE_PROGRAMS`, or else the directory of the nemesis.
+/// Returns the directory of the programs under test: `QUORATE_PROGRAMS`, or else the directory of
+/// the nemesis.
 pub(crate) fn programs() -> Result<PathBuf> {
     match env::var_os("QUORATE_PROGRAMS") {
         Some(directory) => Ok(path::absolute(directory)?),

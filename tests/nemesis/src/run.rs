@@ -1,4 +1,5 @@
-//! A run: clients, faults and an operator's changes at the same time; then the recovery, the final reads, and the checkers.
+//! A run: clients, faults and an operator's changes at the same time; then the recovery, the final
+//! reads, and the checkers.
 
 use std::fmt::Debug;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -154,7 +155,8 @@ impl Run<'_> {
         }
     }
 
-    /// Executes each of `kinds` in a random order, and then random kinds until the time is over. `execute` returns false if it had no effect.
+    /// Executes each of `kinds` in a random order, and then random kinds until the time is over.
+    /// `execute` returns false if it had no effect.
     fn schedule<K: Copy + PartialEq + Debug>(
         &self,
         name: &str,

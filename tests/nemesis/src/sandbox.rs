@@ -1,7 +1,8 @@
 //! Runs the nemesis again as the first process of new user, PID, mount and network namespaces.
 //!
-//! In a user namespace, an ordinary user may create networks. The new network has no route to anything else. When the first process of a PID
-//! namespace ends, the kernel kills all other processes in it, so no member outlives the run.
+//! In a user namespace, an ordinary user may create networks. The new network has no route to
+//! anything else. When the first process of a PID namespace ends, the kernel kills all other
+//! processes in it, so no member outlives the run.
 
 use std::process::{self, Command, ExitCode, Stdio};
 use std::{env, fmt, fs, io, thread};
@@ -34,7 +35,8 @@ impl fmt::Display for Unsupported {
 
 impl std::error::Error for Unsupported {}
 
-/// Runs the nemesis in the sandbox, with a new directory. Deletes the directory unless the run fails.
+/// Runs the nemesis in the sandbox, with a new directory. Deletes the directory unless the run
+/// fails.
 pub(crate) fn run(options: &Options) -> Result<ExitCode> {
     let probe = Command::new("unshare")
         .args(NAMESPACES)
@@ -87,7 +89,8 @@ pub(crate) fn prepare() -> Result<()> {
         let _until_closed = io::copy(&mut io::stdin(), &mut io::sink());
         process::exit(1);
     });
-    // `ip netns` and libfaketime name their files after process IDs, which are the same in every sandbox.
+    // `ip netns` and libfaketime name their files after process IDs, which are the same in every
+    // sandbox.
     for directory in ["/var/run", "/dev/shm"] {
         let status = Command::new("mount")
             .args(["-n", "-t", "tmpfs", "tmpfs", directory])

@@ -16,7 +16,8 @@ use tappers::Tun;
 use crate::link::Queue;
 use crate::namespace::{PACKET_BYTES_MAX, host_of};
 
-/// Maximum number of packets that are read from a device before the other devices and the queues are served.
+/// Maximum number of packets that are read from a device before the other devices and the queues
+/// are served.
 const BATCH_PACKETS_MAX: usize = 64;
 
 /// The queues of all links, indexed by the sending host and then by the receiving host.

@@ -1,8 +1,9 @@
 //! An emulated network for benchmarks and tests.
 //!
-//! Each host is a Linux network namespace with one TUN device. A thread of this process forwards every packet between the hosts, and
-//! applies the [`Link`] of its direction. So programs use the kernel's TCP, and the kernel needs no `netem`. Traffic within a host is
-//! not delayed. The hosts have no route to anything else, so every port is free.
+//! Each host is a Linux network namespace with one TUN device. A thread of this process forwards
+//! every packet between the hosts, and applies the [`Link`] of its direction. So programs use the
+//! kernel's TCP, and the kernel needs no `netem`. Traffic within a host is not delayed. The hosts
+//! have no route to anything else, so every port is free.
 //!
 //! ```no_run
 //! use std::net::TcpStream;
@@ -19,9 +20,11 @@
 //! # Ok::<(), std::io::Error>(())
 //! ```
 //!
-//! Set the delays before the programs connect, because TCP remembers the shortest round trip of a connection.
+//! Set the delays before the programs connect, because TCP remembers the shortest round trip of a
+//! connection.
 //!
-//! The crate needs root, `/dev/net/tun`, `ip` of iproute2, and `nsenter` of util-linux. It is empty on systems other than Linux.
+//! The crate needs root, `/dev/net/tun`, `ip` of iproute2, and `nsenter` of util-linux. It is empty
+//! on systems other than Linux.
 
 #![cfg(target_os = "linux")]
 
@@ -45,8 +48,8 @@ pub const HOSTS_MAX: usize = 32;
 
 /// Hosts with the indexes `0..hosts`, and a [`Link`] for each ordered pair of hosts.
 ///
-/// A method panics if it gets the index of a host that does not exist. Dropping the network stops the forwarding and deletes the
-/// namespaces. It does not end the processes on the hosts.
+/// A method panics if it gets the index of a host that does not exist. Dropping the network stops
+/// the forwarding and deletes the namespaces. It does not end the processes on the hosts.
 pub struct Network {
     forwarder: Forwarder,
     namespaces: Vec<Namespace>,
@@ -55,8 +58,8 @@ pub struct Network {
 impl Network {
     /// Creates `hosts` hosts, with links that have no delay, loss or limit.
     ///
-    /// Also deletes the namespaces that ended processes have left behind. The error has the kind [`ErrorKind::Unsupported`] if this
-    /// process lacks a privilege, the TUN driver or a program.
+    /// Also deletes the namespaces that ended processes have left behind. The error has the kind
+    /// [`ErrorKind::Unsupported`] if this process lacks a privilege, the TUN driver or a program.
     pub fn new(hosts: usize) -> io::Result<Self> {
         if !(1..=HOSTS_MAX).contains(&hosts) {
             let message = format!("invalid number of hosts {hosts}: use 1 to {HOSTS_MAX}");
@@ -81,7 +84,8 @@ impl Network {
         self.namespaces[host].address()
     }
 
-    /// Returns a command that runs `program` on `host`. The ID of the spawned process is that of `program`.
+    /// Returns a command that runs `program` on `host`. The ID of the spawned process is that of
+    /// `program`.
     pub fn command_on(&self, host: usize, program: impl AsRef<OsStr>) -> Command {
         self.namespaces[host].command(program.as_ref())
     }
@@ -130,7 +134,8 @@ impl Network {
         self.forwarder.queues()[from][to].sent_bytes
     }
 
-    /// Measures the time that 1 datagram takes from `a` to `b` and back. Fails after 10 seconds if a packet is lost.
+    /// Measures the time that 1 datagram takes from `a` to `b` and back. Fails after 10 seconds if
+    /// a packet is lost.
     pub fn round_trip(&self, a: usize, b: usize) -> io::Result<Duration> {
         let bind = |host| {
             let socket = self.run_on(host, || UdpSocket::bind((self.address(host), 0)))??;
@@ -153,7 +158,8 @@ impl Network {
         Ok(begin.elapsed())
     }
 
-    /// Returns true if the forwarding thread has real-time priority, which needs `chrt`. Otherwise, busy processors add to the delays.
+    /// Returns true if the forwarding thread has real-time priority, which needs `chrt`. Otherwise,
+    /// busy processors add to the delays.
     pub fn is_real_time(&self) -> bool {
         self.forwarder.is_real_time()
     }

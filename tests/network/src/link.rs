@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 use std::num::NonZeroU32;
 use std::time::{Duration, Instant};
 
-/// Maximum time that a packet waits for bandwidth. A packet that would wait longer is dropped, as by a router with a full buffer.
+/// Maximum time that a packet waits for bandwidth. A packet that would wait longer is dropped, as
+/// by a router with a full buffer.
 const WAIT_TIME_MAX: Duration = Duration::from_millis(50);
 /// Maximum size of the packets in flight on a link. Further packets are dropped.
 const INFLIGHT_BYTES_MAX: usize = 64 << 20;
@@ -16,7 +17,8 @@ pub struct Link {
     pub delay: Duration,
     /// The probability that a packet is lost, from 0 to 1.
     pub loss: f64,
-    /// The bandwidth, if it is limited. A packet that would wait more than 50 ms for bandwidth is dropped.
+    /// The bandwidth, if it is limited. A packet that would wait more than 50 ms for bandwidth is
+    /// dropped.
     pub megabits_per_second: Option<NonZeroU32>,
 }
 

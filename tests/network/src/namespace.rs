@@ -12,7 +12,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tappers::Tun;
 
-/// The MTU of the devices. Jumbo frames, as in data centres, reduce the processor time of the forwarding.
+/// The MTU of the devices. Jumbo frames, as in data centres, reduce the processor time of the
+/// forwarding.
 pub(crate) const PACKET_BYTES_MAX: usize = 9000;
 /// The directory in which `ip netns` keeps the names of namespaces.
 const DIRECTORY: &str = "/var/run/netns";
@@ -100,7 +101,8 @@ pub(crate) fn delete_stale() {
     }
 }
 
-/// Returns the ID of the process that owns the namespace `name`, if this crate has created the namespace.
+/// Returns the ID of the process that owns the namespace `name`, if this crate has created the
+/// namespace.
 fn owner(name: &str) -> Option<u32> {
     let (process, serial) = name.strip_prefix(PREFIX)?.split_once('-')?;
     serial.parse::<u64>().ok().and(process.parse().ok())

@@ -1,4 +1,5 @@
-//! Tests of the emulated network with real sockets. Without the privileges that the network needs, the tests pass and print the reason.
+//! Tests of the emulated network with real sockets. Without the privileges that the network needs,
+//! the tests pass and print the reason.
 
 #![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used)]
@@ -35,7 +36,8 @@ fn bind(network: &Network, host: usize) -> UdpSocket {
     socket
 }
 
-/// Sends `count` datagrams of 1 byte over the current link, repairs the link, and returns how many datagrams arrived.
+/// Sends `count` datagrams of 1 byte over the current link, repairs the link, and returns how many
+/// datagrams arrived.
 fn count_delivered(network: &Network, from: usize, to: usize, count: u64) -> usize {
     let sender = bind(network, from);
     let receiver = bind(network, to);

@@ -110,7 +110,8 @@ impl Proxied {
         self.cluster.node(node).propose((0, Vec::new())).await
     }
 
-    /// Writes a new number, and returns true if it is acknowledged. A number is never reused, even after a failure.
+    /// Writes a new number, and returns true if it is acknowledged. A number is never reused, even
+    /// after a failure.
     async fn try_write(&mut self, node: u64) -> bool {
         self.next += 1;
         let write = self.cluster.node(node).propose((self.next, vec![7; 100]));
@@ -148,7 +149,8 @@ impl Proxied {
     }
 }
 
-/// Runs `test` on a new cluster, with the IDs of the leader and a follower. Then removes all faults and checks convergence.
+/// Runs `test` on a new cluster, with the IDs of the leader and a follower. Then removes all faults
+/// and checks convergence.
 pub(crate) fn on_a_cluster(test: impl AsyncFnOnce(&mut Proxied, u64, u64)) {
     tests::in_time(180, async {
         let mut proxied = Proxied::start().await;

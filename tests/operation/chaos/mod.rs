@@ -38,7 +38,8 @@ fn acknowledged_writes_survive_every_fault() {
     });
 }
 
-/// Drops all bytes in one direction between the leader and a follower, and then in the other direction. The leader keeps committing.
+/// Drops all bytes in one direction between the leader and a follower, and then in the other
+/// direction. The leader keeps committing.
 #[test]
 fn one_way_silence_stops_no_other_node() {
     on_a_cluster(async |cluster, leader, follower| {
@@ -51,8 +52,8 @@ fn one_way_silence_stops_no_other_node() {
     });
 }
 
-/// A follower receives from its leader but cannot send to it. The follower holds its proposals until the leader is reachable, so none has
-/// an unknown outcome.
+/// A follower receives from its leader but cannot send to it. The follower holds its proposals
+/// until the leader is reachable, so none has an unknown outcome.
 #[test]
 fn proposal_with_unreachable_leader_waits_for_connection() {
     on_a_cluster(async |cluster, leader, follower| {
@@ -74,8 +75,8 @@ fn proposal_with_unreachable_leader_waits_for_connection() {
     });
 }
 
-/// A connection that repeatedly breaks within frames reorders the frames of successive connections. No frame is duplicated or corrupted,
-/// and no acknowledged write is lost.
+/// A connection that repeatedly breaks within frames reorders the frames of successive connections.
+/// No frame is duplicated or corrupted, and no acknowledged write is lost.
 #[test]
 fn flapping_connection_loses_no_acknowledged_write() {
     on_a_cluster(async |cluster, leader, follower| {
@@ -99,8 +100,8 @@ fn flapping_connection_loses_no_acknowledged_write() {
     });
 }
 
-/// Frames of an old connection arrive after later frames of the next connection. The receiver accepts 1 connection per peer at a time, so
-/// no frame is duplicated.
+/// Frames of an old connection arrive after later frames of the next connection. The receiver
+/// accepts 1 connection per peer at a time, so no frame is duplicated.
 #[test]
 fn late_frames_of_old_connection_lose_no_acknowledged_write() {
     on_a_cluster(async |cluster, leader, follower| {

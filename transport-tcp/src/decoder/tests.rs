@@ -197,7 +197,8 @@ fn payload_does_not_retain_shared_buffer() {
     }
 }
 
-/// Before the handshake a peer cannot make the node allocate more than 4 KiB, whatever lengths the peer claims.
+/// Before the handshake a peer cannot make the node allocate more than 4 KiB, whatever lengths the
+/// peer claims.
 #[test]
 fn handshake_decoder_allocates_little_for_any_length() {
     const CAPACITY_MAX: usize = 4 << 10;

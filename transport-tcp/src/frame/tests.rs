@@ -1,5 +1,5 @@
-//! Golden bytes of frame headers, as in `docs/wire-format.md`. A failure here means that old and new builds are incompatible: give the new
-//! layout a new protocol version.
+//! Golden bytes of frame headers, as in `docs/wire-format.md`. A failure here means that old and
+//! new builds are incompatible: give the new layout a new protocol version.
 
 use bytes::Bytes;
 use consensus_api::{Frame, Lane};

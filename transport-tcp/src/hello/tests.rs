@@ -1,5 +1,6 @@
-//! Golden bytes of hello and refusal, as in `docs/wire-format.md`, and tests of the negotiation. If these bytes change, old and new builds
-//! are incompatible in every protocol version: fields may only be appended.
+//! Golden bytes of hello and refusal, as in `docs/wire-format.md`, and tests of the negotiation. If
+//! these bytes change, old and new builds are incompatible in every protocol version: fields may
+//! only be appended.
 
 use bytes::Bytes;
 use consensus_api::EngineName;

@@ -43,7 +43,8 @@ fn late_hello_of_dead_incarnation_is_only_temporary() {
 #[test]
 fn second_running_process_is_refused() {
     let mut processes = PeerProcesses::new(OLD, DISK);
-    // Their connections break before either has sent a frame, so they replace each other alternately.
+    // Their connections break before either has sent a frame, so they replace each other
+    // alternately.
     for process in [NEW, OLD, NEW, OLD] {
         assert!(processes.admit(process, DISK).is_some());
     }

@@ -7,7 +7,8 @@ use consensus_api::Address;
 use credentials::{Resolver, SystemResolver};
 use tracing::warn;
 
-/// Returns the addresses to listen on if peers dial `own_address`. `others` are the peers' addresses.
+/// Returns the addresses to listen on if peers dial `own_address`. `others` are the peers'
+/// addresses.
 pub(crate) async fn resolve(
     own_address: &Address,
     others: impl Iterator<Item = &str>,
@@ -19,7 +20,8 @@ pub(crate) async fn resolve(
     Ok(reachable(own_address, found, has_remote_peers))
 }
 
-/// Returns the address to advertise to peers. `None` if peers could not use `own_address`: a wildcard, or a loopback address with remote peers.
+/// Returns the address to advertise to peers. `None` if peers could not use `own_address`: a
+/// wildcard, or a loopback address with remote peers.
 pub(crate) fn advertised<'a>(
     own_address: &str,
     mut others: impl Iterator<Item = &'a str>,
@@ -37,8 +39,9 @@ pub(crate) fn advertised<'a>(
     (!(is_wildcard || is_loopback && others.any(is_remote))).then(|| own_address.to_string())
 }
 
-/// Returns `found`, or the wildcard address if the name `own_address` resolves only to loopback although peers are remote. A machine's own name may
-/// resolve that way: Debian and its derivatives use `127.0.1.1`.
+/// Returns `found`, or the wildcard address if the name `own_address` resolves only to loopback
+/// although peers are remote. A machine's own name may resolve that way: Debian and its derivatives
+/// use `127.0.1.1`.
 fn reachable(
     own_address: &Address,
     found: Vec<SocketAddr>,
@@ -83,7 +86,8 @@ fn is_local(host: &str) -> bool {
 mod tests {
     use super::*;
 
-    /// Returns the listen addresses of a node whose address `own_address` resolves to `found`, with a peer at `other`.
+    /// Returns the listen addresses of a node whose address `own_address` resolves to `found`, with
+    /// a peer at `other`.
     fn listen_addresses(own_address: &str, found: &[&str], other: &str) -> Vec<String> {
         let own_address = own_address.parse().unwrap();
         let other = other.parse().unwrap();

@@ -1,8 +1,9 @@
-//! Fuzzes all code that reads bytes from the network: mutates the corpus with seeded randomness, so every run is the same. Needs no
-//! special build or compiler.
+//! Fuzzes all code that reads bytes from the network: mutates the corpus with seeded randomness, so
+//! every run is the same. Needs no special build or compiler.
 //!
-//! A short run is part of the tests. For a long run: `QUORATE_FUZZ_SECONDS=600 cargo test --release -p quorate-transport-tcp --lib fuzz
-//! -- --nocapture`. A failure prints the bytes; add them to `corpus/`.
+//! A short run is part of the tests. For a long run:
+//! `QUORATE_FUZZ_SECONDS=600 cargo test --release -p quorate-transport-tcp --lib fuzz -- --nocapture`.
+//! A failure prints the bytes; add them to `corpus/`.
 
 use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -74,7 +75,8 @@ fn mutate(bytes: &mut Vec<u8>, other: &[u8], rng: &mut Rng) {
     }
 }
 
-/// Corrects the checksums of all recognisable frames, so that the code behind the checks is reached.
+/// Corrects the checksums of all recognisable frames, so that the code behind the checks is
+/// reached.
 fn repair_checksums(bytes: &mut [u8]) {
     let mut rest = bytes;
     while rest.len() >= HEADER_BYTES && rest[..2] == MAGIC {
@@ -90,7 +92,8 @@ fn repair_checksums(bytes: &mut [u8]) {
     }
 }
 
-/// Decodes `bytes` in reads of `read_bytes` bytes, as a connection does. Returns the number of frames.
+/// Decodes `bytes` in reads of `read_bytes` bytes, as a connection does. Returns the number of
+/// frames.
 fn read(bytes: &[u8], read_bytes: usize) -> usize {
     let mut decoder = Decoder::new(HANDSHAKE_BYTES_MAX);
     let mut frames = 0;

@@ -71,7 +71,8 @@ impl Resolver for MockResolver {
     }
 }
 
-/// The warning is delayed by the idle timeout, because a name may appear only when its machine starts.
+/// The warning is delayed by the idle timeout, because a name may appear only when its machine
+/// starts.
 #[tokio::test]
 async fn unknown_host_name_is_logged_once() {
     const NAME: &str = "node-3.orchard:7000";
@@ -108,7 +109,8 @@ async fn name_is_resolved_for_every_connection() {
     a.until(&TransportEvent::Unreachable(NodeId(2))).await; // the name does not resolve yet
     let (_reserved_port, dead_address) = crate::member::dead_address();
     for incarnation in 0..3_u8 {
-        // The peer restarts at a new address, and its name follows. An address without a listener is skipped.
+        // The peer restarts at a new address, and its name follows. An address without a listener
+        // is skipped.
         let b = listen().await;
         names.set(NAME, &[dead_address, b.local_addr()]);
         let mut b = Member::start(b, &identity(2), &[(1, a_at)], config());
@@ -160,7 +162,8 @@ async fn refusal_is_reported_although_next_address_is_dead() {
     );
 }
 
-/// The connect timeout is 1 hour, so the test fails if the unresponsive address gets an equal share of that time.
+/// The connect timeout is 1 hour, so the test fails if the unresponsive address gets an equal share
+/// of that time.
 #[tokio::test]
 async fn unresponsive_address_delays_reconnect_only_briefly() {
     let unresponsive = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -180,7 +183,8 @@ async fn unresponsive_address_delays_reconnect_only_briefly() {
     a.until(&TransportEvent::Connected(NodeId(2))).await;
     drop(b);
     a.until(&TransportEvent::Unreachable(NodeId(2))).await;
-    // While the peer is down, its own address refuses at once, and the other address does not respond.
+    // While the peer is down, its own address refuses at once, and the other address does not
+    // respond.
     sleep(Duration::from_millis(300)).await;
     b = Member::start(
         Tcp::listen(&at_b.to_string()).await.unwrap(),

@@ -90,7 +90,8 @@ async fn frames_above_own_limit_are_received_and_forwarded() {
 #[tokio::test]
 async fn frame_above_peer_limit_is_refused() {
     let (mut a, b) = Member::dialling(config()).await;
-    // Before the handshake the peer's limit is unknown: the frame is queued, and dropped at the handshake.
+    // Before the handshake the peer's limit is unknown: the frame is queued, and dropped at the
+    // handshake.
     let large = |len: usize| Frame {
         head: bytes(30, 0),
         body: vec![7; len - 30].into(),

@@ -1,4 +1,5 @@
-//! Tests of mutual TLS: a node refuses peers without the right certificate, and both sides report the cause.
+//! Tests of mutual TLS: a node refuses peers without the right certificate, and both sides report
+//! the cause.
 
 #[allow(dead_code, unreachable_pub, reason = "shared with other tests")]
 #[path = "../../../tests/support/authority.rs"]
@@ -32,7 +33,8 @@ const QUIET_PERIOD: Duration = Duration::from_millis(300);
 const NOT_ACCEPTED: &str = "the certificate of node 2 is not accepted by node 1";
 
 impl Authority {
-    /// Issues a certificate for server and client authentication. Returns the certificate and its key.
+    /// Issues a certificate for server and client authentication. Returns the certificate and its
+    /// key.
     fn issue_to(&self, name: &str) -> [Vec<u8>; 2] {
         let uses = vec![
             ExtendedKeyUsagePurpose::ServerAuth,
@@ -68,7 +70,8 @@ fn member(listener: Listener, node: u64, peers: &[(u64, SocketAddr)], tls: &Tls)
     Member::attach(tcp, &identity(node))
 }
 
-/// Asserts that `member` reports a refusal that contains `text`, and that its status shows `kind`, if given.
+/// Asserts that `member` reports a refusal that contains `text`, and that its status shows `kind`,
+/// if given.
 async fn assert_reports(member: &mut Member, text: &str, kind: Option<PeerRefusalKind>) {
     let mut reports = Vec::new();
     while !reports.iter().any(|reason: &String| reason.contains(text)) {
@@ -161,7 +164,8 @@ async fn server_certificate_of_other_node_is_refused() {
     assert_reports(&mut b, "node 3 is not among the peers of node 1", None).await;
 }
 
-/// Dials node 1 as node 2, with a certificate for `name` and the ALPN protocol `application`. Returns the bytes of the response.
+/// Dials node 1 as node 2, with a certificate for `name` and the ALPN protocol `application`.
+/// Returns the bytes of the response.
 async fn response_to_client(
     authority: &Authority,
     name: &str,
@@ -204,7 +208,8 @@ async fn response_to_client(
 #[tokio::test]
 async fn client_certificate_of_other_node_is_refused() {
     let authority = Authority::default();
-    // The real node 2 is not started, because its connection would clear the refusal from the status.
+    // The real node 2 is not started, because its connection would clear the refusal from the
+    // status.
     let (_reserved_port, dead_address) = crate::member::dead_address();
     let mut a = member(
         listen().await,
@@ -244,7 +249,8 @@ async fn client_without_alpn_is_refused() {
     .await;
 }
 
-/// The accepting side, such as a TLS-terminating proxy in front of the member, selects no ALPN protocol.
+/// The accepting side, such as a TLS-terminating proxy in front of the member, selects no ALPN
+/// protocol.
 #[tokio::test]
 async fn server_without_alpn_is_refused() {
     let authority = Authority::default();
@@ -332,7 +338,8 @@ async fn replaced_certificates_apply_to_new_connections() {
     replace(&certificates[0], 1).unwrap();
     replace(&certificates[1], 2).unwrap();
     a.exchange_frames(&mut b).await; // on the existing connections
-    // A restarted peer is now refused with the old certificate, and admitted with the new certificate.
+    // A restarted peer is now refused with the old certificate, and admitted with the new
+    // certificate.
     let b_at = b.tcp.local_addr();
     let peers = [(1, a.tcp.local_addr()), (2, b_at)];
     drop(b);

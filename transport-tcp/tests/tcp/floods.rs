@@ -126,7 +126,8 @@ async fn down_peer_causes_few_attempts_and_one_log_line() {
     println!("{attempts} attempts in {:?}", begin.elapsed());
 }
 
-/// An unknown process reconnects in a tight loop, from its own loopback address so that its log lines can be identified.
+/// An unknown process reconnects in a tight loop, from its own loopback address so that its log
+/// lines can be identified.
 #[tokio::test]
 async fn repeated_garbage_is_logged_once_and_does_no_harm() {
     let (mut a, mut b) = Member::connected_pair(config()).await;
@@ -187,7 +188,8 @@ async fn too_many_connections_are_logged_once() {
     assert_eq!(a.events_within(Duration::from_millis(10)).await, []);
 }
 
-/// The peer sends 1 byte every 5 ms. The timeout covers the whole handshake, so progress does not extend it.
+/// The peer sends 1 byte every 5 ms. The timeout covers the whole handshake, so progress does not
+/// extend it.
 #[tokio::test]
 async fn slow_handshake_times_out() {
     let wait_max = Duration::from_millis(300);

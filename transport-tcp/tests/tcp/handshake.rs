@@ -23,8 +23,8 @@ fn status_refusal_kind(member: &Member) -> Option<PeerRefusalKind> {
         .map(|refusal| refusal.kind)
 }
 
-/// Starts 2 members that must refuse each other. Asserts that both report the refusal once with the given text fragments, that both show
-/// `kind` in their status, and that no frame arrives.
+/// Starts 2 members that must refuse each other. Asserts that both report the refusal once with the
+/// given text fragments, that both show `kind` in their status, and that no frame arrives.
 async fn refuse_each_other(identities: [Identity; 2], kind: PeerRefusalKind, text: &[&str]) {
     let (mut a, mut b) = Member::pair_as(identities, config()).await;
     for (member, other) in [(&mut a, 2), (&mut b, 1)] {
@@ -180,7 +180,8 @@ async fn second_process_with_same_id_is_refused() {
     let mut older = RawPeer::connect_as(address, &first, 1).await;
     let _newer = RawPeer::connect_as(address, &second, 1).await;
     older.wait_closed().await;
-    // A replaced incarnation that connects again must still be running, so 2 processes share the ID.
+    // A replaced incarnation that connects again must still be running, so 2 processes share the
+    // ID.
     let mut older = RawPeer::dial_with_hello(address, &hello([1, 1], &first, 1)).await;
     assert_eq!(older.read_frame().await.unwrap().kind, REFUSAL);
     let (peer, reason) = a.refusal().await;
@@ -263,7 +264,8 @@ async fn late_hello_of_dead_process_does_not_lock_out_successor() {
             "the live process stays locked out"
         );
     }
-    // An incarnation that has sent frames is not replaced by an earlier incarnation, even while disconnected.
+    // An incarnation that has sent frames is not replaced by an earlier incarnation, even while
+    // disconnected.
     let newer = identity(2);
     let mut raw_peer = RawPeer::connect_as(address, &newer, 1).await;
     raw_peer
@@ -305,7 +307,8 @@ async fn inbound_incompatible_version_is_refused() {
             .any(|event| matches!(event, TransportEvent::Refused { .. })),
         "{later:?}"
     );
-    // A peer that also supports our version is accepted, whatever a later version appends to its hello.
+    // A peer that also supports our version is accepted, whatever a later version appends to its
+    // hello.
     let mut raw_peer = RawPeer::dial(address).await;
     let mut newer_hello = hello([1, 9], &newer, 1);
     newer_hello.extend(b"and a favourite colour");

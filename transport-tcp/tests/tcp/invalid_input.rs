@@ -1,4 +1,5 @@
-//! Tests that a node closes a connection on invalid input, logs the reason, and continues to serve its peers.
+//! Tests that a node closes a connection on invalid input, logs the reason, and continues to serve
+//! its peers.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -13,7 +14,8 @@ use crate::captured_log::lines_with;
 use crate::member::{Member, config, dead_address, frame, identity};
 use crate::raw_peer::{HELLO, MESSAGE, PING, PONG, RawFrame, RawPeer, hello};
 
-/// Sends `bytes` to a member on a new connection. Asserts that the member closes the connection, logs `reason` once, and still serves its peer.
+/// Sends `bytes` to a member on a new connection. Asserts that the member closes the connection,
+/// logs `reason` once, and still serves its peer.
 async fn assert_closed_on(bytes: &[u8], reason: &str) {
     let (mut a, mut b) =
         Member::connected_pair(config().handshake_timeout(Duration::from_millis(300))).await;
@@ -105,7 +107,8 @@ async fn message_before_hello_closes_connection() {
     assert_closed_on(&early.bytes(), "a frame of kind Message has no place here").await;
 }
 
-/// Starts 2 connected members. The first also accepts node 3, which the test impersonates. The socket reserves the address of node 3.
+/// Starts 2 connected members. The first also accepts node 3, which the test impersonates. The
+/// socket reserves the address of node 3.
 async fn pair_that_knows_node_3(config: TcpConfig) -> (Member, Member, TcpSocket) {
     let (a, b) = Member::connected_pair(config).await;
     let (reserved_port, address) = dead_address();
@@ -113,7 +116,8 @@ async fn pair_that_knows_node_3(config: TcpConfig) -> (Member, Member, TcpSocket
     (a, b, reserved_port)
 }
 
-/// Sends `bytes` after a valid handshake. Asserts that the connection is closed with `reason`, and that only the earlier frames arrive.
+/// Sends `bytes` after a valid handshake. Asserts that the connection is closed with `reason`, and
+/// that only the earlier frames arrive.
 async fn assert_peer_closed_on(bytes: &[u8], reason: &str) {
     let (mut a, mut b, _reserved_port) = pair_that_knows_node_3(config()).await;
     let rogue = identity(3);

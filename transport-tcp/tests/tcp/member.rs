@@ -48,7 +48,8 @@ pub(crate) async fn listen() -> Listener {
     Tcp::listen("127.0.0.1:0").await.unwrap()
 }
 
-/// Returns an address without a listener. The socket reserves the port, which another test could otherwise bind.
+/// Returns an address without a listener. The socket reserves the port, which another test could
+/// otherwise bind.
 pub(crate) fn dead_address() -> (TcpSocket, SocketAddr) {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
@@ -99,8 +100,8 @@ impl Member {
         })
     }
 
-    /// Starts node 1 with an unreachable peer 2, which the test can impersonate. Also returns the address of node 1, and the socket that
-    /// reserves the address of node 2.
+    /// Starts node 1 with an unreachable peer 2, which the test can impersonate. Also returns the
+    /// address of node 1, and the socket that reserves the address of node 2.
     pub(crate) async fn alone() -> (Self, SocketAddr, TcpSocket) {
         let (reserved_port, dead_address) = dead_address();
         let member = Self::start(listen().await, &identity(1), &[(2, dead_address)], config());
@@ -108,7 +109,8 @@ impl Member {
         (member, address, reserved_port)
     }
 
-    /// Starts node 1. Also returns the listener at which node 1 dials node 2, which the test impersonates.
+    /// Starts node 1. Also returns the listener at which node 1 dials node 2, which the test
+    /// impersonates.
     pub(crate) async fn dialling(config: TcpConfig) -> (Self, TcpListener) {
         let peer = TcpListener::bind("127.0.0.1:0").await.unwrap();
         (
@@ -186,7 +188,8 @@ impl Member {
         }
     }
 
-    /// Sends a frame in each direction between node 1 (`self`) and node 2, and asserts that both frames arrive.
+    /// Sends a frame in each direction between node 1 (`self`) and node 2, and asserts that both
+    /// frames arrive.
     pub(crate) async fn exchange_frames(&mut self, other: &mut Self) {
         self.send(2, Lane::Data, &frame(b"there"));
         assert_eq!(other.frame().await, (NodeId(1), frame(b"there")));

@@ -9,7 +9,8 @@ use crate::captured_log::lines_with;
 use crate::member::{Member, config, dead_address, frame, identity, listen};
 use crate::wait::eventually;
 
-/// The log has the address that node 2 had before all machines moved. Node 1 is configured with the current address.
+/// The log has the address that node 2 had before all machines moved. Node 1 is configured with the
+/// current address.
 #[tokio::test]
 async fn stale_log_address_falls_back_to_configured_address() {
     let a = listen().await;
@@ -49,7 +50,8 @@ async fn other_member_at_old_address_is_skipped() {
     a.exchange_frames(&mut b).await;
 }
 
-/// Both addresses lead to the peer, and the address from the log takes precedence over the configured address.
+/// Both addresses lead to the peer, and the address from the log takes precedence over the
+/// configured address.
 #[tokio::test]
 async fn working_log_address_overrides_configured_address() {
     let b = Tcp::listen("0.0.0.0:0").await.unwrap();

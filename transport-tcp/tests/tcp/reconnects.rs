@@ -349,7 +349,8 @@ async fn status_shows_state_of_every_connection() {
         (a.tcp.peers()[1].reach, &*a.tcp.peers()[1].address),
         (ConnectionState::Closed, &*dead_at.to_string())
     );
-    // A peer with another engine is refused. The status shows the refusal until a matching peer connects.
+    // A peer with another engine is refused. The status shows the refusal until a matching peer
+    // connects.
     let b_at = b.local_addr();
     let wrong = Identity {
         engine: EngineName("multi-paxos"),

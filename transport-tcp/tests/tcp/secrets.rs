@@ -25,7 +25,8 @@ async fn pair(secrets: [Option<Secret>; 2]) -> [Member; 2] {
     Member::pair_with(configure).await
 }
 
-/// Asserts that both members report a refusal that contains `text`, that both show it in their status, and that no frame arrives.
+/// Asserts that both members report a refusal that contains `text`, that both show it in their
+/// status, and that no frame arrives.
 async fn refuse_each_other(mut members: [Member; 2], text: &str) {
     for (at, other) in [(0, 2), (1, 1)] {
         members[at].send(other, consensus_api::Lane::Data, &frame(b"not for you"));
@@ -72,8 +73,8 @@ async fn missing_secret_is_refused() {
     .await;
 }
 
-/// Notepad and PowerShell may save text as UTF-16. Earlier versions use the raw bytes of such a file as the secret, and a rolling upgrade
-/// must work with the same file on all members.
+/// Notepad and PowerShell may save text as UTF-16. Earlier versions use the raw bytes of such a
+/// file as the secret, and a rolling upgrade must work with the same file on all members.
 #[tokio::test]
 async fn utf_16_secret_file_matches_old_and_new_versions() {
     let in_utf_16 = SAME
@@ -146,7 +147,8 @@ async fn guessed_proof_is_refused_and_nonce_is_fresh() {
 async fn unauthenticated_connection_does_not_displace_peer() {
     let [mut a, mut b] = pair([SAME, SAME].map(|text| Some(secret(text)))).await;
     a.exchange_frames(&mut b).await;
-    // A process that claims to be a newer incarnation of node 2 replaces neither its connection nor its incarnation.
+    // A process that claims to be a newer incarnation of node 2 replaces neither its connection nor
+    // its incarnation.
     let mut rogue = RawPeer::dial_with_hello(
         a.tcp.local_addr(),
         &hello_with_secret(&identity(2), [7; 32]),

@@ -1,7 +1,9 @@
-//! Measures hiqlite as 3 processes on 1 disk, under the load of the benchmark in `examples/sqlite`. Prints the transactions per second.
+//! Measures hiqlite as 3 processes on 1 disk, under the load of the benchmark in `examples/sqlite`.
+//! Prints the transactions per second.
 //!
-//! The logs are synced before an acknowledgement (`LogSync::Immediate`), which is not hiqlite's default. Snapshots are off, which favours
-//! hiqlite: by default it copies its whole database every 10,000 transactions. `--snapshot-every 10000` restores that.
+//! The logs are synced before an acknowledgement (`LogSync::Immediate`), which is not hiqlite's
+//! default. Snapshots are off, which favours hiqlite: by default it copies its whole database every
+//! 10,000 transactions. `--snapshot-every 10000` restores that.
 
 #[path = "../../../shared/accounts.rs"]
 mod accounts;

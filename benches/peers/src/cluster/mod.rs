@@ -1,8 +1,9 @@
 //! Measures latency against the rate of writes, for quorate and for openraft.
 //!
-//! Each system runs as 3 processes on an emulated network, with synced logs on one disk and the same [state machine](table). The load
-//! generator runs in the leader's process. The steps of the 2 ladders alternate. Every member takes a snapshot in the middle of every step.
-//! After a step, all members of the system must reach the same state.
+//! Each system runs as 3 processes on an emulated network, with synced logs on one disk and the
+//! same [state machine](table). The load generator runs in the leader's process. The steps of the 2
+//! ladders alternate. Every member takes a snapshot in the middle of every step. After a step, all
+//! members of the system must reach the same state.
 
 pub mod member;
 mod openraft;
@@ -51,7 +52,8 @@ pub struct Options {
     /// Number of runtime threads in each member.
     #[arg(long, default_value_t = 1)]
     threads: usize,
-    /// Skips the writes after which quorate's log reuses its files. The figures then include the filling of new files.
+    /// Skips the writes after which quorate's log reuses its files. The figures then include the
+    /// filling of new files.
     #[arg(long)]
     cold: bool,
     /// Sets openraft's `broadcast_submitted_on_append`, which trades batching for latency.

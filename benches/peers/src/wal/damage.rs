@@ -1,7 +1,8 @@
-//! Checks whether a log silently loses or alters acknowledged entries when its files are damaged while it is closed.
+//! Checks whether a log silently loses or alters acknowledged entries when its files are damaged
+//! while it is closed.
 //!
-//! A trial flips a bit, zeroes a sector or truncates the file, between the first and the last entry of a segment. A correct log either
-//! refuses to open or returns all entries unchanged.
+//! A trial flips a bit, zeroes a sector or truncates the file, between the first and the last entry
+//! of a segment. A correct log either refuses to open or returns all entries unchanged.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -13,7 +14,8 @@ use bytes::Bytes;
 use super::{Log, Open, okaywal, ours, payload, raft_engine};
 use crate::Failure;
 
-/// Number of acknowledged entries, each synced separately. They fill 3 segments in the logs that are opened with small segments.
+/// Number of acknowledged entries, each synced separately. They fill 3 segments in the logs that
+/// are opened with small segments.
 const ENTRIES: u64 = 96;
 const SECTOR: u64 = 512;
 
@@ -147,7 +149,8 @@ fn extents(dir: &Path) -> Result<Vec<Extent>, Failure> {
     }
 }
 
-/// Runs all trials on one log. Returns a tally for each kind of damage, and the number of files that held entries.
+/// Runs all trials on one log. Returns a tally for each kind of damage, and the number of files
+/// that held entries.
 fn tallies<L: Log>(open: Open<L>, step: u64) -> Result<([Tally; 3], usize), Failure> {
     let root = tempfile::tempdir()?;
     let original = root.path().join("sound");
@@ -196,7 +199,8 @@ const CONTESTANTS: [Contestant; 4] = [
     }),
 ];
 
-/// Prints the outcomes for each log. The trials flip a bit and truncate at every `step`-th byte, and zero every sector.
+/// Prints the outcomes for each log. The trials flip a bit and truncate at every `step`-th byte,
+/// and zero every sector.
 pub fn table(step: u64) -> Result<(), Failure> {
     std::panic::set_hook(Box::new(|_| {}));
     println!(

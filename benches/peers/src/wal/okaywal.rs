@@ -1,4 +1,5 @@
-//! The adapter for okaywal, with segments of 16 MiB instead of 1 MiB. A batch is one okaywal entry, and each payload is a chunk.
+//! The adapter for okaywal, with segments of 16 MiB instead of 1 MiB. A batch is one okaywal entry,
+//! and each payload is a chunk.
 
 use std::io;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! The adapter for storage-file. Like `node`, it submits a batch through `LogStorage`, and waits until the batch is durable.
+//! The adapter for storage-file. Like `node`, it submits a batch through `LogStorage`, and waits
+//! until the batch is durable.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -55,12 +55,14 @@ fn open_with(dir: &Path, change: impl FnOnce(&mut Config)) -> Opened<Engine> {
     ))
 }
 
-/// Opens a log with small files, for the benchmark that corrupts the files and checks for silently lost entries.
+/// Opens a log with small files, for the benchmark that corrupts the files and checks for silently
+/// lost entries.
 pub fn open_small(dir: &Path) -> Opened<Engine> {
     open_with(dir, |config| config.target_file_size = ReadableSize::kb(10))
 }
 
-/// Opens a log with small files and `RecoveryMode::AbsoluteConsistency`, which rejects any corruption.
+/// Opens a log with small files and `RecoveryMode::AbsoluteConsistency`, which rejects any
+/// corruption.
 pub fn open_strict(dir: &Path) -> Opened<Engine> {
     open_with(dir, |config| {
         config.target_file_size = ReadableSize::kb(10);

@@ -58,7 +58,8 @@ async fn accept_call(member: &TcpListener) -> Socket<ByteStream> {
     socket
 }
 
-/// With `TCP_USER_TIMEOUT` set, the OS would close a connection whose peer does not read for 1 minute.
+/// With `TCP_USER_TIMEOUT` set, the OS would close a connection whose peer does not read for 1
+/// minute.
 #[cfg(target_os = "linux")]
 #[tokio::test]
 async fn backup_connection_has_keepalive_but_no_user_timeout() {

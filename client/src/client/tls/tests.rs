@@ -1,4 +1,5 @@
-//! Tests of the handshake with TLS on both sides, with TLS on one side only, and with wrong certificates.
+//! Tests of the handshake with TLS on both sides, with TLS on one side only, and with wrong
+//! certificates.
 
 #[allow(dead_code, unreachable_pub, reason = "shared with other tests")]
 #[path = "../../../../tests/support/authority.rs"]
@@ -27,7 +28,8 @@ fn client_tls(authority: &Authority) -> ClientTls {
     ClientTls::from_pem(&authority.pem()).unwrap()
 }
 
-/// Runs a handshake in which the client dials `host`. Returns the client's result and the permission that the member grants.
+/// Runs a handshake in which the client dials `host`. Returns the client's result and the
+/// permission that the member grants.
 async fn handshake_at(
     host: &str,
     access: &ClientAccess,

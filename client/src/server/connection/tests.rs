@@ -6,7 +6,8 @@ use tokio::time::sleep;
 
 use super::*;
 
-/// Writes 2 frames, the first with the reservation `first`, to a client that starts reading after `pause`. Returns the received text.
+/// Writes 2 frames, the first with the reservation `first`, to a client that starts reading after
+/// `pause`. Returns the received text.
 async fn received_after_a_pause(first: Reservation, pause: Duration) -> String {
     let config = ClientListenerConfig::default();
     let (replies, queue) = mpsc::channel(2);

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use super::{Part, Sequence};
 
-/// A partly derived schema, with the state of the search for enum variants that are not recorded yet.
+/// A partly derived schema, with the state of the search for enum variants that are not recorded
+/// yet.
 #[derive(Default)]
 pub(super) struct Draft {
     pub(super) rules: Vec<Vec<Sequence>>,
@@ -91,13 +92,15 @@ impl Draft {
         }
     }
 
-    /// Marks the rule of the enum `target` as unknown, because its remaining variants cannot be reached.
+    /// Marks the rule of the enum `target` as unknown, because its remaining variants cannot be
+    /// reached.
     pub(super) fn give_up(&mut self, target: usize) {
         self.enums[target].is_given_up = true;
         self.rules[self.enums[target].rule].clear();
     }
 
-    /// Returns the index of the enum `name`. If the enum is new and `is_recording`, adds it with its enclosing variant `seen_in`.
+    /// Returns the index of the enum `name`. If the enum is new and `is_recording`, adds it with
+    /// its enclosing variant `seen_in`.
     pub(super) fn find_enum(
         &mut self,
         name: &'static str,

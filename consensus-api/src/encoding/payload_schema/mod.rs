@@ -1,9 +1,10 @@
 //! [`PayloadSchema`]: the grammar of a type's postcard encoding, derived from the type alone. With it, members check whether they can decode
 //! each other's commands.
 //!
-//! [`recorder`] derives the schema. A schema has neither names nor the grouping of fields into structs, because the encoding has neither.
-//! A newer program may have appended variants to an enum, so 2 schemas are compared by their common variants. To find out whether a value
-//! holds a variant that another program lacks, the value's bytes are parsed with that program's schema.
+//! [`recorder`] derives the schema. A schema has neither names nor the grouping of fields into
+//! structs, because the encoding has neither. A newer program may have appended variants to an
+//! enum, so 2 schemas are compared by their common variants. To find out whether a value holds a
+//! variant that another program lacks, the value's bytes are parsed with that program's schema.
 
 mod draft;
 mod recorder;
@@ -16,15 +17,16 @@ use serde::{Deserialize, Serialize};
 /// The grammar of a type's postcard encoding, as far as it could be derived.
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize, Debug)]
 pub struct PayloadSchema {
-    /// The grammar's rules; rule 0 describes the whole value. A rule has 1 sequence per variant for an enum, and otherwise a single
-    /// sequence. An empty rule is unknown.
+    /// The grammar's rules; rule 0 describes the whole value. A rule has 1 sequence per variant for
+    /// an enum, and otherwise a single sequence. An empty rule is unknown.
     rules: Vec<Vec<Sequence>>,
 }
 
 /// Consecutive parts of an encoding.
 type Sequence = Vec<Part>;
 
-/// An element of the postcard format. Schemas are sent between members, so new variants must go at the end.
+/// An element of the postcard format. Schemas are sent between members, so new variants must go at
+/// the end.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Debug)]
 enum Part {
     Bool,
@@ -44,7 +46,8 @@ enum Part {
     Text,
     /// An optional value, described by the rule with this index.
     Option(u16),
-    /// A list whose elements are described by the rule with this index. An element of a map is a key and a value.
+    /// A list whose elements are described by the rule with this index. An element of a map is a
+    /// key and a value.
     List(u16),
     /// A variant index, followed by that variant of the rule with this index.
     Enum(u16),
@@ -57,7 +60,8 @@ enum Part {
 pub enum Reads {
     /// No value is safe: bytes that parse may have a different meaning.
     Nothing,
-    /// All values except those with an enum variant that the reader lacks; see [`PayloadSchema::knows`].
+    /// All values except those with an enum variant that the reader lacks; see
+    /// [`PayloadSchema::knows`].
     KnownVariants,
     /// All values, as far as the schemas are known.
     All,
@@ -103,7 +107,8 @@ impl PayloadSchema {
             .is_some_and(|value| value[0].first() != Some(&Part::Unknown))
     }
 
-    /// Returns which values a program with this schema can decode, of the values written by a program with the schema `other`.
+    /// Returns which values a program with this schema can decode, of the values written by a
+    /// program with the schema `other`.
     pub fn reads(&self, other: &Self) -> Reads {
         let mut reads = Reads::All;
         let mut seen = BTreeSet::new();
@@ -197,7 +202,8 @@ impl PayloadSchema {
     }
 }
 
-/// Returns whether the known parts of 2 sequences are equal. Adds the rules that the parts refer to to `pending`, for later comparison.
+/// Returns whether the known parts of 2 sequences are equal. Adds the rules that the parts refer to
+/// to `pending`, for later comparison.
 fn sequences_match(reader: &[Part], writer: &[Part], pending: &mut Vec<(u16, u16)>) -> bool {
     for at in 0..reader.len().max(writer.len()) {
         match (reader.get(at), writer.get(at)) {

@@ -1,9 +1,11 @@
 //! [`record`]: derives a type's [`PayloadSchema`] from the calls that the type makes to its deserializer.
 //!
-//! The recorder is a deserializer that returns placeholder values and records each request. A value has only a single variant of each enum, so
-//! values are deserialized until all variants have been seen. An enum has the same rule wherever it occurs, so a type may be recursive.
+//! The recorder is a deserializer that returns placeholder values and records each request. A value
+//! has only a single variant of each enum, so values are deserialized until all variants have been
+//! seen. An enum has the same rule wherever it occurs, so a type may be recursive.
 //!
-//! If a type rejects a placeholder, or needs a self-describing format, its schema is unknown from that position on.
+//! If a type rejects a placeholder, or needs a self-describing format, its schema is unknown from
+//! that position on.
 //!
 //! Members compare the digests of their schemas across releases. So the same type must always give
 //! the same schema, including the positions at which recording gives up.
@@ -26,7 +28,8 @@ use super::{DEPTH_MAX, Part, PayloadSchema};
 
 /// The maximum number of deserializer calls for a type.
 const CALLS_MAX: u32 = 100_000;
-/// The maximum number of parts in a schema, which is sent to every member. The schema of a larger type is unknown.
+/// The maximum number of parts in a schema, which is sent to every member. The schema of a larger
+/// type is unknown.
 const PARTS_MAX: u32 = 5_000;
 
 /// Deserializes values of `T` until its schema is complete.
@@ -91,9 +94,11 @@ struct Position {
     into: Option<(usize, usize)>,
     /// The enum and variant that contain this position.
     enclosing_variant: Option<(usize, usize)>,
-    /// The index in [`Draft::enclosing_structs`] from which on a repeated struct counts as recursion.
+    /// The index in [`Draft::enclosing_structs`] from which on a repeated struct counts as
+    /// recursion.
     outermost: usize,
-    /// Whether the position is inside a struct that is nested in a struct of the same type. Lists are empty there.
+    /// Whether the position is inside a struct that is nested in a struct of the same type. Lists
+    /// are empty there.
     is_within_itself: bool,
     depth: u32,
 }
@@ -156,7 +161,8 @@ impl Recorder<'_> {
         Ok(value)
     }
 
-    /// Records the content of an option or list in a rule of its own. Passes `None` to `visit` if the type would nest forever.
+    /// Records the content of an option or list in a rule of its own. Passes `None` to `visit` if
+    /// the type would nest forever.
     fn nested<T>(
         &mut self,
         part: fn(u16) -> Part,
@@ -396,7 +402,8 @@ impl<'de> Deserializer<'de> for Recorder<'_> {
     }
 }
 
-/// Access to the `remaining` remaining elements of a compound value. Yields no element if there is no recorder.
+/// Access to the `remaining` remaining elements of a compound value. Yields no element if there is
+/// no recorder.
 struct Parts<'a> {
     remaining: usize,
     recorder: Option<Recorder<'a>>,

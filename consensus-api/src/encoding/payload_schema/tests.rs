@@ -1,4 +1,5 @@
-//! Tests of [`PayloadSchema`]: which changes to a type change its schema, and that deriving terminates for every type.
+//! Tests of [`PayloadSchema`]: which changes to a type change its schema, and that deriving
+//! terminates for every type.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;

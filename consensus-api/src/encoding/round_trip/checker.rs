@@ -10,8 +10,9 @@ use super::compound::{Elements, Fields, Tuple};
 use super::mismatch::{Cause, Mismatch, Stop};
 use super::schema::{JSON_VALUE, Member, Node, Scalar, Schema};
 
-/// Writes a value in the postcard format, and returns the most significant mismatch, if any. After a mismatch, the caller must decode the
-/// value and compare it with the original. For JSON the caller discards the bytes.
+/// Writes a value in the postcard format, and returns the most significant mismatch, if any. After
+/// a mismatch, the caller must decode the value and compare it with the original. For JSON the
+/// caller discards the bytes.
 ///
 /// # Errors
 /// Fails if the output is full, or if the value certainly does not decode.
@@ -80,14 +81,16 @@ impl<F: Flavor> Checker<F> {
             Node::Unknown => self.record_mismatch(Cause::Unverified),
             Node::Any(_) if self.format == Format::Json => self.record_mismatch(Cause::Ambiguous),
             Node::Any(JSON_VALUE) => return Err(self.refuse(Cause::SelfDescribing(JSON_VALUE))),
-            // Not certain: with `tag` and `content`, postcard decodes a newtype variant without `deserialize_any`.
+            // Not certain: with `tag` and `content`, postcard decodes a newtype variant without
+            // `deserialize_any`.
             Node::Any(name) => self.record_mismatch(Cause::SelfDescribing(name)),
             _ => self.record_mismatch(Cause::OtherType),
         }
         Ok(())
     }
 
-    /// Handles a variant that is decoded from a different index, or not at all. JSON selects variants by name.
+    /// Handles a variant that is decoded from a different index, or not at all. JSON selects
+    /// variants by name.
     #[cold]
     fn on_misplaced_variant(
         &mut self,

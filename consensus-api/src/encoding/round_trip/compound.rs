@@ -1,4 +1,5 @@
-//! The checker's serializers for compound values: sequences, maps, tuples and structs. Postcard writes no separators or terminators.
+//! The checker's serializers for compound values: sequences, maps, tuples and structs. Postcard
+//! writes no separators or terminators.
 
 use postcard::ser_flavors::Flavor;
 use serde::{Serialize, ser};
@@ -117,7 +118,8 @@ impl<F: Flavor> Fields<'_, F> {
         &Node::Unchecked
     }
 
-    /// Handles a field that `Serialize` skips. In postcard, skipping is harmless only if `Deserialize` reads no bytes for the field.
+    /// Handles a field that `Serialize` skips. In postcard, skipping is harmless only if
+    /// `Deserialize` reads no bytes for the field.
     #[cold]
     fn omit(&mut self, name: &'static str) -> Result<(), Stop> {
         let checker = &mut *self.position.checker;

@@ -1,9 +1,10 @@
 //! [`fingerprint`]: a hash of everything that a value's `Serialize` implementation emits, including types and names.
 //!
-//! The order within a sequence or map is ignored: a hash set has a different order after decoding, and no encoding reorders elements.
+//! The order within a sequence or map is ignored: a hash set has a different order after decoding,
+//! and no encoding reorders elements.
 //!
-//! A fingerprint only compares a value with its decoded copy, within one process. It is never stored
-//! or sent, so it may change, and a cheap 64-bit hash suffices.
+//! A fingerprint only compares a value with its decoded copy, within one process. It is never
+//! stored or sent, so it may change, and a cheap 64-bit hash suffices.
 //!
 //! The [`canonical`](crate::encoding::canonical) digest also hashes a value, but cannot serve here.
 //! It omits types, so it misses a value that decodes as another type with the same bytes. It also

@@ -4,7 +4,8 @@ use std::fmt;
 
 use super::Format;
 
-/// A difference between what `Serialize` writes and what `Deserialize` asks for. A later variant is the likelier cause of a failure.
+/// A difference between what `Serialize` writes and what `Deserialize` asks for. A later variant is
+/// the likelier cause of a failure.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Cause {
     Unverified,
@@ -110,7 +111,8 @@ impl fmt::Display for Mismatch {
     }
 }
 
-/// The error of the checking serializer. Boxed to keep small the `Result` that every serializer call returns.
+/// The error of the checking serializer. Boxed to keep small the `Result` that every serializer
+/// call returns.
 #[derive(Debug)]
 pub(crate) struct Stop(pub(crate) Box<Reason>);
 

@@ -1,9 +1,13 @@
-//! Checks that a serde value decodes to the value that was encoded, and rejects the value otherwise.
+//! Checks that a serde value decodes to the value that was encoded, and rejects the value
+//! otherwise.
 //!
-//! A type's `Serialize` and `Deserialize` implementations can disagree, and postcard's bytes do not reveal that. The check has 3 steps:
+//! A type's `Serialize` and `Deserialize` implementations can disagree, and postcard's bytes do not
+//! reveal that. The check has 3 steps:
 //! 1. [`probe`] records once per type what `Deserialize` asks for: the type's [`schema`].
-//! 2. [`checker`] compares each call of `Serialize` with the schema while writing the bytes. Plain types match and need no further check.
-//! 3. A value that does not match is decoded, and its [`fingerprint`] is compared with the fingerprint of the original.
+//! 2. [`checker`] compares each call of `Serialize` with the schema while writing the bytes. Plain
+//!    types match and need no further check.
+//! 3. A value that does not match is decoded, and its [`fingerprint`] is compared with the
+//!    fingerprint of the original.
 
 pub(crate) mod checker;
 mod compound;

@@ -1,8 +1,9 @@
 //! [`observe`]: finds out what a type's `Deserialize` implementation requests at a given position within the type.
 //!
-//! The probe is a deserializer that steers the implementation along a path, records the request at the end of the path, and then returns
-//! an error. No enclosing value is completed, so validations and conversions do not run. Only map keys and earlier elements of a tuple need
-//! placeholder values.
+//! The probe is a deserializer that steers the implementation along a path, records the request at
+//! the end of the path, and then returns an error. No enclosing value is completed, so validations
+//! and conversions do not run. Only map keys and earlier elements of a tuple need placeholder
+//! values.
 //!
 //! The recorder in `payload_schema/recorder.rs` also asks a type what it deserializes, but cannot
 //! serve here. It deserializes whole values, so it learns nothing after a field that rejects its
@@ -54,7 +55,8 @@ pub(super) enum Request {
 #[derive(Clone, Copy, Default)]
 pub(super) struct Observation {
     pub(super) request: Option<Request>,
-    /// The type name of the visitor. `None` for the content of a variant: the visitors of an enum's variants have the same name.
+    /// The type name of the visitor. `None` for the content of a variant: the visitors of an enum's
+    /// variants have the same name.
     pub(super) visitor: Option<&'static str>,
     /// A hash that identifies the field or variant selected by the last step.
     pub(super) identifier: Option<u64>,
@@ -69,10 +71,12 @@ const TEXTS: [&str; 6] = [
     "0.0.0.0",
     "0.0.0",
 ];
-/// The maximum number of deserializer calls per attempt, which bounds the placeholder of a recursive type.
+/// The maximum number of deserializer calls per attempt, which bounds the placeholder of a
+/// recursive type.
 const CALLS_MAX: u32 = 1_000;
 
-/// Returns what `T` requests from its deserializer at the end of `path`. Retries with other placeholder strings if necessary.
+/// Returns what `T` requests from its deserializer at the end of `path`. Retries with other
+/// placeholder strings if necessary.
 pub(super) fn observe<T: DeserializeOwned>(format: Format, path: &[Step]) -> Observation {
     let mut observation = Observation::default();
     for text in TEXTS {
@@ -123,7 +127,8 @@ fn stop() -> Error {
     Error::custom("the probe ends here")
 }
 
-/// Returns whether a type consists of types of the standard library and of `bytes`, which do not panic at a placeholder.
+/// Returns whether a type consists of types of the standard library and of `bytes`, which do not
+/// panic at a placeholder.
 fn is_standard(name: &str) -> bool {
     let paths = name.split(|letter: char| !letter.is_alphanumeric() && !"_:".contains(letter));
     let mut crates = paths.filter_map(|path| Some(path.split_once("::")?.0));
@@ -140,7 +145,8 @@ impl Probe<'_> {
         }
     }
 
-    /// Records the request at the end of the path. Before the end, returns the next step and the probe for that part.
+    /// Records the request at the end of the path. Before the end, returns the next step and the
+    /// probe for that part.
     fn enter(self, request: Request, visitor: &'static str) -> Result<(Option<Step>, Self), Error> {
         self.count_call()?;
         match self.path {
@@ -178,7 +184,8 @@ impl Probe<'_> {
         self.attempt.text
     }
 
-    /// Returns a probe that produces a placeholder of the type `name`. Fails if a panic in the user's code could abort the process.
+    /// Returns a probe that produces a placeholder of the type `name`. Fails if a panic in the
+    /// user's code could abort the process.
     fn placeholder(self, name: &str) -> Result<Self, Error> {
         let is_safe = cfg!(panic = "unwind") || is_standard(name);
         if is_safe {
@@ -188,7 +195,8 @@ impl Probe<'_> {
         }
     }
 
-    /// Records which field or variant was selected. Derived code identifies each by a variant of a generated enum.
+    /// Records which field or variant was selected. Derived code identifies each by a variant of a
+    /// generated enum.
     fn record_identifier<T>(self, identifier: T) -> T {
         if matches!(self.path, Some([])) {
             let mut mixer = Mixer::default();
@@ -214,7 +222,8 @@ macro_rules! scalars {
 impl<'de> Deserializer<'de> for Probe<'_> {
     type Error = Error;
 
-    // The placeholder number is 1, because types such as `NonZeroU32` reject 0. The placeholder bytes have the length of a UUID.
+    // The placeholder number is 1, because types such as `NonZeroU32` reject 0. The placeholder
+    // bytes have the length of a UUID.
     scalars! {
         deserialize_bool Bool visit_bool(false);
         deserialize_i8 I8 visit_i8(1);

@@ -1,7 +1,8 @@
 //! [`Schema`]: the structure that a type's `Deserialize` implementation requests, with the names of fields and variants.
 //!
-//! A `Schema` is local to the process, and checks `Serialize` against `Deserialize`. In contrast, [`PayloadSchema`](crate::PayloadSchema)
-//! has no names and is sent to other members, so its recording must not change.
+//! A `Schema` is local to the process, and checks `Serialize` against `Deserialize`. In contrast,
+//! [`PayloadSchema`](crate::PayloadSchema) has no names and is sent to other members, so its
+//! recording must not change.
 
 use std::any::TypeId;
 use std::cell::RefCell;
@@ -206,7 +207,8 @@ impl Builder {
         child
     }
 
-    /// Returns an identifier of the field or variant that `step` selects. A name and its aliases give the same identifier.
+    /// Returns an identifier of the field or variant that `step` selects. A name and its aliases
+    /// give the same identifier.
     fn identify(&mut self, step: Step) -> Option<u64> {
         self.path.push(step);
         let identifier = (self.observe)(self.format, &self.path).identifier;
@@ -214,7 +216,8 @@ impl Builder {
         identifier
     }
 
-    /// Returns the fields of a struct. Serde lists each field's aliases next to its name in `names`.
+    /// Returns the fields of a struct. Serde lists each field's aliases next to its name in
+    /// `names`.
     fn fields(&mut self, names: &'static [&'static str]) -> Vec<Member> {
         let mut fields = Vec::<Member>::new();
         let mut previous = None;

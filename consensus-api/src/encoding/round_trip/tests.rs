@@ -1,4 +1,5 @@
-//! Round-trip tests: for each serde attribute, a value either decodes to an equal value or is rejected when it is encoded.
+//! Round-trip tests: for each serde attribute, a value either decodes to an equal value or is
+//! rejected when it is encoded.
 
 mod attributes;
 #[cfg(feature = "json")]
@@ -31,7 +32,8 @@ impl<T: Serialize + DeserializeOwned + Random + Clone + PartialEq + Debug + Send
 
 const SEEDS: u64 = 200;
 
-/// Asserts that `value` is accepted exactly if it round-trips in plain postcard, and that the bytes are equal. Returns the error, if any.
+/// Asserts that `value` is accepted exactly if it round-trips in plain postcard, and that the bytes
+/// are equal. Returns the error, if any.
 fn postcard_refusal<T: Value>(value: &T) -> Option<String> {
     let round_trips =
         |bytes: &Vec<u8>| postcard::take_from_bytes::<T>(bytes) == Ok((value.clone(), &[][..]));
@@ -53,7 +55,8 @@ fn postcard_refusal<T: Value>(value: &T) -> Option<String> {
     encoded.err().map(|error| error.0)
 }
 
-/// Checks random values of `T`, alone and nested. Some error must mention `attribute`. If `attribute` is empty, no value may be rejected.
+/// Checks random values of `T`, alone and nested. Some error must mention `attribute`. If
+/// `attribute` is empty, no value may be rejected.
 fn check<T: Value>(attribute: &str) {
     let mut refusals = Vec::new();
     for seed in 0..SEEDS {

@@ -16,7 +16,8 @@ use crate::encoding::round_trip::{Format, checker};
 use crate::poison::lock;
 use crate::{Failure, SerdeForm, SerdeSnapshot};
 
-/// A snapshot format of the state `S`, as listed in [`snapshot_with_serde!`](crate::snapshot_with_serde).
+/// A snapshot format of the state `S`, as listed in
+/// [`snapshot_with_serde!`](crate::snapshot_with_serde).
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a snapshot format of `{S}`",
     note = "derive `serde::Serialize` and `serde::Deserialize` for it, and implement `From` in both directions"
@@ -55,10 +56,12 @@ struct Reader {
     read_back: fn(&[u8]) -> Option<u64>,
 }
 
-/// The reader of each state type. The registry is global because `SerdeSnapshot<S>` requires only `S: Serialize` and cannot gain a field.
+/// The reader of each state type. The registry is global because `SerdeSnapshot<S>` requires only
+/// `S: Serialize` and cannot gain a field.
 static READERS: Mutex<BTreeMap<TypeId, Reader>> = Mutex::new(BTreeMap::new());
 
-/// Adds the reader of `S` to [`READERS`], so that snapshots of `S` are checked against `Deserialize`.
+/// Adds the reader of `S` to [`READERS`], so that snapshots of `S` are checked against
+/// `Deserialize`.
 pub(super) fn register<S: Serialize + DeserializeOwned + 'static>() {
     let read_back = |mut bytes: &[u8]| {
         fingerprint(
@@ -74,15 +77,17 @@ pub(super) fn register<S: Serialize + DeserializeOwned + 'static>() {
 }
 
 impl<S: Serialize + DeserializeOwned + Send + 'static> SerdeSnapshot<S> {
-    /// Creates a snapshot that is checked against the type's `Deserialize` implementation while it is written. Prefer this function to
-    /// `SerdeSnapshot(state)`, which detects only the problems that are visible in `Serialize` alone.
+    /// Creates a snapshot that is checked against the type's `Deserialize` implementation while it
+    /// is written. Prefer this function to `SerdeSnapshot(state)`, which detects only the problems
+    /// that are visible in `Serialize` alone.
     pub fn checked(state: S) -> Self {
         register::<S>();
         Self(state)
     }
 }
 
-/// Writes `state` with postcard. If the schema check finds a mismatch, also verifies that the state round-trips.
+/// Writes `state` with postcard. If the schema check finds a mismatch, also verifies that the state
+/// round-trips.
 pub(super) fn write<S: Serialize + 'static>(state: S, out: &mut dyn Write) -> io::Result<()> {
     let reader = lock(&READERS).get(&TypeId::of::<S>()).copied();
     let schema = reader.map_or(&UNCHECKED, |reader| (reader.schema)(Format::Postcard));
@@ -107,7 +112,8 @@ pub(super) fn write<S: Serialize + 'static>(state: S, out: &mut dyn Write) -> io
     out.flush()
 }
 
-/// Runs the checking serializer into a writer. `io_error` receives the I/O error, which the serializer's error type cannot carry.
+/// Runs the checking serializer into a writer. `io_error` receives the I/O error, which the
+/// serializer's error type cannot carry.
 pub(crate) fn write_checked<S: Serialize>(
     state: &S,
     schema: &'static Schema,

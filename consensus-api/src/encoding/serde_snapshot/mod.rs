@@ -1,4 +1,5 @@
-//! Streaming snapshots of serde types: [`SerdeSnapshot`], [`SerdeForm`] and [`snapshot_with_serde!`](crate::snapshot_with_serde).
+//! Streaming snapshots of serde types: [`SerdeSnapshot`], [`SerdeForm`] and
+//! [`snapshot_with_serde!`](crate::snapshot_with_serde).
 
 mod checked;
 
@@ -37,8 +38,8 @@ fn write_canonical(state: &impl Serialize, out: &mut dyn Write) -> io::Result<()
 
 type Writer<S> = fn(S, &mut dyn Write) -> io::Result<()>;
 
-/// A snapshot that holds a clone of a state machine together with the format to write, for a state that has several formats. See
-/// [`snapshot_with_serde!`](crate::snapshot_with_serde).
+/// A snapshot that holds a clone of a state machine together with the format to write, for a state
+/// that has several formats. See [`snapshot_with_serde!`](crate::snapshot_with_serde).
 pub struct SerdeForm<S> {
     state: S,
     write: Writer<S>,
@@ -86,8 +87,8 @@ impl<S: fmt::Debug> fmt::Debug for SerdeForm<S> {
 }
 
 impl<S: DeserializeOwned> SerdeSnapshot<S> {
-    /// Decodes a state that [`write_to`](Snapshot::write_to) wrote. The input is streamed: besides the state, at most the state's longest
-    /// string is held in memory.
+    /// Decodes a state that [`write_to`](Snapshot::write_to) wrote. The input is streamed: besides
+    /// the state, at most the state's longest string is held in memory.
     ///
     /// # Errors
     /// Returns a [`Failure`] if reading fails or the bytes are not a valid encoding of `S`.
@@ -131,7 +132,8 @@ struct Source<'de> {
 }
 
 impl Source<'_> {
-    /// Reads `len` bytes into `piece`. Allocates only for the bytes that exist, whatever length the input states.
+    /// Reads `len` bytes into `piece`. Allocates only for the bytes that exist, whatever length the
+    /// input states.
     fn read(&mut self, len: usize) -> postcard::Result<()> {
         self.piece.clear();
         let read = self
@@ -185,12 +187,14 @@ impl<'de> Flavor<'de> for Source<'de> {
     }
 }
 
-/// A linked list of buffers that live as long as the decoder, for types that deserialize from borrowed bytes.
+/// A linked list of buffers that live as long as the decoder, for types that deserialize from
+/// borrowed bytes.
 #[derive(Default)]
 struct BorrowedBuffers(OnceCell<(Box<[u8]>, Box<BorrowedBuffers>)>);
 
 impl BorrowedBuffers {
-    /// Stores `bytes` in this slot, and returns a reference to them and the next slot. Called once per slot.
+    /// Stores `bytes` in this slot, and returns a reference to them and the next slot. Called once
+    /// per slot.
     fn store(&self, bytes: Box<[u8]>) -> (&[u8], &Self) {
         let (bytes, next) = self.0.get_or_init(|| (bytes, Box::default()));
         (bytes, next)
@@ -207,9 +211,11 @@ impl Drop for BorrowedBuffers {
     }
 }
 
-/// Implements the snapshot items of a [`StateMachine`](crate::StateMachine) by cloning the state and serializing the clone.
+/// Implements the snapshot items of a [`StateMachine`](crate::StateMachine) by cloning the state
+/// and serializing the clone.
 ///
-/// Use the macro inside `impl StateMachine`, for a type that is `Clone`, `Serialize` and `Deserialize`.
+/// Use the macro inside `impl StateMachine`, for a type that is `Clone`, `Serialize` and
+/// `Deserialize`.
 ///
 /// | invocation | effect |
 /// |---|---|
@@ -223,9 +229,11 @@ impl Drop for BorrowedBuffers {
 ///
 /// # Changing the format
 ///
-/// List each format of the state with the [state machine version](crate::StateMachine::machine_version) that introduced it. The first format
-/// is that of version 0, and the last format is `Self`. Each format must convert from and to the state. In a list, JSON and Protocol Buffers
-/// are `Json<T>` and `Protobuf<T>`: a cluster switches to JSON with `snapshot_with_serde!(0 => Self, 1 => Json<Self>)`.
+/// List each format of the state with the [state machine
+/// version](crate::StateMachine::machine_version) that introduced it. The first format is that of
+/// version 0, and the last format is `Self`. Each format must convert from and to the state. In a
+/// list, JSON and Protocol Buffers are `Json<T>` and `Protobuf<T>`: a cluster switches to JSON with
+/// `snapshot_with_serde!(0 => Self, 1 => Json<Self>)`.
 ///
 /// ```
 /// use quorate_consensus_api::{ApplyContext, StateMachine, snapshot_with_serde};

@@ -139,7 +139,8 @@ impl<R: Read> Read for Counted<R> {
     }
 }
 
-/// A string that records in `READ_BEFORE_THE_FIRST` how many bytes were read before the first such string was decoded.
+/// A string that records in `READ_BEFORE_THE_FIRST` how many bytes were read before the first such
+/// string was decoded.
 #[derive(Serialize)]
 struct PositionProbe(String);
 

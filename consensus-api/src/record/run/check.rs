@@ -1,6 +1,8 @@
-//! Verifies the checksums of an encoded run in place, even if this version cannot interpret the entries.
+//! Verifies the checksums of an encoded run in place, even if this version cannot interpret the
+//! entries.
 //!
-//! A *run* encodes consecutive entries: a full record for the first entry, then a short delta record for each following entry.
+//! A *run* encodes consecutive entries: a full record for the first entry, then a short delta
+//! record for each following entry.
 
 use super::{DELTA_HEADER_BYTES, TRAILING_BYTES, TRUNCATED};
 use crate::record::{CHECKSUMMED_FROM, HEADER_BYTES, RecordError};
@@ -19,11 +21,12 @@ const DELTA_COMMAND_COUNT_AT: usize = 6;
 const DELTA_SEQUENCE_AT: usize = 8;
 const DELTA_LOG_TIME_AT: usize = 10;
 
-/// Verifies the checksum of each entry in the run `bytes`, which has `delta_count` entries after the first. Returns the combined
-/// checksum of the run ([`Joint`]).
+/// Verifies the checksum of each entry in the run `bytes`, which has `delta_count` entries after
+/// the first. Returns the combined checksum of the run ([`Joint`]).
 ///
 /// # Errors
-/// Returns [`RecordError::Run`] if the run does not end where `bytes` does, or [`RecordError::Checksum`] for the first corrupt entry.
+/// Returns [`RecordError::Run`] if the run does not end where `bytes` does, or
+/// [`RecordError::Checksum`] for the first corrupt entry.
 pub fn check(bytes: &[u8], delta_count: u16) -> Result<u32, RecordError> {
     let (header, mut rest) = bytes.split_first_chunk::<HEADER_BYTES>().ok_or(TRUNCATED)?;
     let mut checksummed =
@@ -59,7 +62,8 @@ pub fn check(bytes: &[u8], delta_count: u16) -> Result<u32, RecordError> {
     }
 }
 
-/// The combined checksum of a run: the CRC32C of the checksums of its entries, in order. Unrelated to joint consensus.
+/// The combined checksum of a run: the CRC32C of the checksums of its entries, in order. Unrelated
+/// to joint consensus.
 #[derive(Default)]
 pub struct Joint {
     checksum: u32,
@@ -100,7 +104,8 @@ impl Joint {
 struct ChecksummedHeader([u8; HEADER_BYTES - CHECKSUMMED_FROM]);
 
 impl ChecksummedHeader {
-    /// Applies the delta header `head`, which turns the header of an entry into the header of the next entry.
+    /// Applies the delta header `head`, which turns the header of an entry into the header of the
+    /// next entry.
     fn advance(&mut self, head: &[u8; DELTA_HEADER_BYTES]) {
         let command_count = u32::from(u16_at(head, DELTA_COMMAND_COUNT_AT));
         self.0[COMMAND_COUNT_AT - CHECKSUMMED_FROM..][..4]

@@ -70,8 +70,9 @@ impl Cluster {
         )
     }
 
-    /// Returns the bytes written to the device of the data, or `None` if the file system has no single device. The counters of a process
-    /// are not used, because they count a whole folio of the page cache for each dirty page.
+    /// Returns the bytes written to the device of the data, or `None` if the file system has no
+    /// single device. The counters of a process are not used, because they count a whole folio of
+    /// the page cache for each dirty page.
     pub(crate) fn device_bytes_written(&self) -> Option<u64> {
         let device = fs::metadata(self.members.directory()).ok()?.dev();
         let major = rustix::fs::major(device);

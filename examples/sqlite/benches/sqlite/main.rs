@@ -1,4 +1,5 @@
-//! Measures replicated SQLite as 3 processes on 1 disk, and prints a Markdown table. It reads `/proc`, so it needs Linux.
+//! Measures replicated SQLite as 3 processes on 1 disk, and prints a Markdown table. It reads
+//! `/proc`, so it needs Linux.
 
 #![allow(clippy::cast_precision_loss, reason = "approximate values suffice")]
 
@@ -74,8 +75,9 @@ fn hiqlite(program: &Path, options: &Options) -> Result<f64, Failure> {
         .parse()?)
 }
 
-/// Returns the transactions per second of SQLite alone, with the example's cache and checkpoints. Each commit has `batch` transactions, and is
-/// synced. SQLite has 1 writer at a time, so 1 thread without a network is its best case.
+/// Returns the transactions per second of SQLite alone, with the example's cache and checkpoints.
+/// Each commit has `batch` transactions, and is synced. SQLite has 1 writer at a time, so 1 thread
+/// without a network is its best case.
 fn alone(file: &Path, options: &Options, batch: u32) -> Result<f64, Failure> {
     let connection = Connection::open(file)?;
     connection.execute_batch(
@@ -157,7 +159,8 @@ impl Benchmark {
         Ok(start.elapsed().as_secs_f64())
     }
 
-    /// Waits until all running members have applied the log of the idle cluster, and returns the status of member 1.
+    /// Waits until all running members have applied the log of the idle cluster, and returns the
+    /// status of member 1.
     async fn settle(&mut self) -> Result<quorate::Status, Failure> {
         let status = self
             .cluster
@@ -182,7 +185,8 @@ impl Benchmark {
         })
     }
 
-    /// Measures the load on 3 members. Returns the outcome, and the text for the row of bytes and space.
+    /// Measures the load on 3 members. Returns the outcome, and the text for the row of bytes and
+    /// space.
     async fn live(&mut self) -> Result<(load::Outcome, String), Failure> {
         let before = self.cluster.device_bytes_written();
         let database = self.cluster.database(1);
@@ -221,7 +225,8 @@ impl Benchmark {
         ))
     }
 
-    /// Kills a follower under load, and returns the seconds from its start until it serves the state that it had.
+    /// Kills a follower under load, and returns the seconds from its start until it serves the
+    /// state that it had.
     async fn restart(&mut self) -> Result<f64, Failure> {
         let id = self.follower().await?;
         let load = self.load();
@@ -241,7 +246,8 @@ impl Benchmark {
         Ok(seconds)
     }
 
-    /// Lets a follower miss a period of load, and returns the transactions per second at which it catches up in the idle cluster.
+    /// Lets a follower miss a period of load, and returns the transactions per second at which it
+    /// catches up in the idle cluster.
     async fn catch_up(&mut self) -> Result<f64, Failure> {
         let id = self.follower().await?;
         let last = self.cluster.wait_for(id, |_| true).await?.last;
@@ -251,7 +257,8 @@ impl Benchmark {
         self.load().await??;
         let target = self.settle().await?.last;
         self.cluster.start(id);
-        // The time counts from the last status without a new entry, so it excludes the restart and the reconnection.
+        // The time counts from the last status without a new entry, so it excludes the restart and
+        // the reconnection.
         let mut start = Instant::now();
         let has_caught_up = |status: &quorate::Status| {
             if status.last <= last {

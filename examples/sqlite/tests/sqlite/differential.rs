@@ -1,4 +1,5 @@
-//! Applies generated schemas and statements on replicas that run them at different times and in different batches.
+//! Applies generated schemas and statements on replicas that run them at different times and in
+//! different batches.
 
 use std::time::Duration;
 
@@ -13,7 +14,8 @@ use crate::{Single, transaction};
 
 const TRANSACTIONS: usize = 400;
 
-/// Generates SQL from few names, so that statements often refer to existing objects, and sometimes to objects that exist only later.
+/// Generates SQL from few names, so that statements often refer to existing objects, and sometimes
+/// to objects that exist only later.
 struct Generator(Random);
 
 impl Generator {

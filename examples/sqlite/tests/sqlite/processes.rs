@@ -1,4 +1,5 @@
-//! Runs members as processes, and follows the procedures of the README. `tests/nemesis` runs them under faults.
+//! Runs members as processes, and follows the procedures of the README. `tests/nemesis` runs them
+//! under faults.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -149,7 +150,8 @@ impl Cluster {
         String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
     }
 
-    /// Kills all members, and renames the directory of member 1 to `survivor`. The other directories are lost.
+    /// Kills all members, and renames the directory of member 1 to `survivor`. The other
+    /// directories are lost.
     fn lose_majority(&mut self, survivor: &str) {
         self.members.kill_all();
         let path = |name| self.members.path(name);
@@ -161,7 +163,8 @@ impl Cluster {
             .unwrap();
     }
 
-    /// Starts a new cluster, after `quorate` has created each member with `command`, in which `{id}` stands for the member's ID.
+    /// Starts a new cluster, after `quorate` has created each member with `command`, in which
+    /// `{id}` stands for the member's ID.
     async fn start_anew(&mut self, name: &str, command: &str) {
         self.name = format!("{name}-{}", cluster_name());
         for id in 1..=3 {
@@ -210,7 +213,8 @@ impl Cluster {
         (status, body.to_owned())
     }
 
-    /// Reads the feed from `from` up to the statement `last`, with each page from another member. Returns the account of each transfer.
+    /// Reads the feed from `from` up to the statement `last`, with each page from another member.
+    /// Returns the account of each transfer.
     async fn transfers_in_feed(&self, mut from: String, last: &str) -> Vec<Value> {
         let mut accounts = Vec::new();
         let deadline = Instant::now() + TIMEOUT;
@@ -277,7 +281,8 @@ async fn members_serve_timer_webhook_and_feed<E: Engine>() {
                 .unwrap_err();
         }
     }
-    // Leaderless Paxos has a fixed membership. Only a snapshot can give the new member the initial rows.
+    // Leaderless Paxos has a fixed membership. Only a snapshot can give the new member the initial
+    // rows.
     if E::CAPABILITIES.membership_change {
         cluster.start_member(4);
         cluster
@@ -348,7 +353,8 @@ fn assert_events_arrived_in_order(calls: &Calls) {
 }
 
 async fn assert_replicas_are_equal(cluster: &Cluster) {
-    // Each member publishes its client address after its start. That write must not fall between the reads below.
+    // Each member publishes its client address after its start. That write must not fall between
+    // the reads below.
     let unpublished = vec![Statement::new(
         "SELECT id FROM quorate_members WHERE client_address IS NULL",
     )];

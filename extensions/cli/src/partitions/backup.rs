@@ -44,7 +44,8 @@ pub(super) async fn write(
     });
     let text = description(&summary.await?, file, cluster.options);
     if is_stream(file) {
-        // Standard output holds only the backup. It is complete even if its description cannot be shown.
+        // Standard output holds only the backup. It is complete even if its description cannot be
+        // shown.
         let _ = write!(std::io::stderr(), "{text}");
         return Ok(());
     }
@@ -60,7 +61,8 @@ pub(super) async fn check(file: &Path, options: &Options) -> Result<(), Failure>
     ))?)
 }
 
-/// Verifies the backup, and restores it. With `should_abort`, drops the data of an incomplete restore instead.
+/// Verifies the backup, and restores it. With `should_abort`, drops the data of an incomplete
+/// restore instead.
 pub(super) async fn restore(
     cluster: &Cluster<'_>,
     file: &Path,

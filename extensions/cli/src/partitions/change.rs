@@ -117,7 +117,8 @@ pub(super) async fn plan(cluster: &Cluster<'_>, should_run: bool) -> Result<(), 
     })
 }
 
-/// Waits until the map is settled. Prints the reason for waiting to standard error whenever the reason changes.
+/// Waits until the map is settled. Prints the reason for waiting to standard error whenever the
+/// reason changes.
 pub(super) async fn wait(cluster: &Cluster<'_>, timeout: Duration) -> Result<(), Failure> {
     let start = Instant::now();
     let mut shown = String::new();

@@ -2,7 +2,8 @@
 
 use quorate_partitions::Key;
 
-/// Parses hexadecimal digits if `is_hex`. Otherwise parses text, with the escapes that the table of partitions prints.
+/// Parses hexadecimal digits if `is_hex`. Otherwise parses text, with the escapes that the table of
+/// partitions prints.
 pub(super) fn parse(text: &str, is_hex: bool) -> Result<Key, String> {
     if is_hex {
         let digits = text.strip_prefix("0x").unwrap_or(text).as_bytes();

@@ -1,4 +1,5 @@
-//! The subcommands `locks` and `recover` of `partitions`. Each change first prints what may be lost, and needs confirmation.
+//! The subcommands `locks` and `recover` of `partitions`. Each change first prints what may be
+//! lost, and needs confirmation.
 
 use program::Explanation;
 use quorate::NodeId;

@@ -132,7 +132,8 @@ pub(super) enum Action {
     },
     /// Write a backup of all partitions to a file, while they keep serving
     Backup {
-        /// The backup file. It appears once the backup is complete. - is standard output, or with --check standard input
+        /// The backup file. It appears once the backup is complete. - is standard output, or with
+        /// --check standard input
         file: PathBuf,
         /// Replace the file if it exists
         #[arg(long)]
@@ -141,23 +142,28 @@ pub(super) enum Action {
         #[arg(long, conflicts_with = "overwrite")]
         check: bool,
     },
-    /// Restore a backup onto a running cluster without data. Repeat the command after an interruption
+    /// Restore a backup onto a running cluster without data. Repeat the command after an
+    /// interruption
     Restore {
         /// The file with the backup, or - for standard input
         file: PathBuf,
-        /// Drop the data of an interrupted restore of this backup, so that the cluster is empty again
+        /// Drop the data of an interrupted restore of this backup, so that the cluster is empty
+        /// again
         #[arg(long)]
         abort: bool,
     },
     /// List the oldest locks of a table
     Locks {
-        /// UNSAFE if a transaction's primary partition is lost: show how the stuck locks would be resolved, and ask for confirmation
+        /// UNSAFE if a transaction's primary partition is lost: show how the stuck locks would be
+        /// resolved, and ask for confirmation
         #[arg(long)]
         resolve: bool,
     },
-    /// UNSAFE: rebuild the map and the partitions that have lost a majority of their disks. Shows what may be lost, and asks for confirmation
+    /// UNSAFE: rebuild the map and the partitions that have lost a majority of their disks. Shows
+    /// what may be lost, and asks for confirmation
     Recover {
-        /// The hosts that are permanently lost, separated by commas. Leave out hosts that run again with an empty disk
+        /// The hosts that are permanently lost, separated by commas. Leave out hosts that run again
+        /// with an empty disk
         #[arg(long, value_name = "ID", value_delimiter = ',', value_parser = node_id)]
         lost: Vec<NodeId>,
     },

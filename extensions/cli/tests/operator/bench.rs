@@ -161,7 +161,8 @@ async fn bench_interrupted_prints_finished_steps() {
     assert!(bench.wait().await.unwrap().success());
 }
 
-/// Relays connections to `node`, and closes a connection at the admin call of a no-op read, as a node that does not know the call does.
+/// Relays connections to `node`, and closes a connection at the admin call of a no-op read, as a
+/// node that does not know the call does.
 async fn relay_like_old_node(relay: TcpListener, node: String) {
     /// The end of the frame: an admin call, its number, no node, and no further bytes.
     const NOOP_READ: [u8; 11] = [4, 16, 0, 0, 0, 0, 0, 0, 0, 0, 0];

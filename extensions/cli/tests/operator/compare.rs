@@ -17,7 +17,8 @@ use tests::jobs::{Command, DiskJobs, Probe};
 
 use crate::{SECRET, quorate, run_until};
 
-/// A state in hash order, without a digest. A replica with `is_faulty` applies negative commands differently.
+/// A state in hash order, without a digest. A replica with `is_faulty` applies negative commands
+/// differently.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Counts {
     counts: HashMap<i64, u64>,
@@ -57,7 +58,8 @@ async fn listen<S: Queryable>(nodes: &[Node<S>]) -> (Vec<ClientListener>, String
     (listeners, first)
 }
 
-/// Compares while `node` gets batches of `command`, so that the marker shares its transaction with later entries.
+/// Compares while `node` gets batches of `command`, so that the marker shares its transaction with
+/// later entries.
 async fn compare_under_load<S: StateMachine>(
     node: &Node<S>,
     endpoint: &str,

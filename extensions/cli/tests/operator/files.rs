@@ -1,4 +1,5 @@
-//! Tests of backups to links and special files, of interrupted backups, and of restores to several nodes.
+//! Tests of backups to links and special files, of interrupted backups, and of restores to several
+//! nodes.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -56,7 +57,8 @@ async fn backup_overwrite_replaces_only_regular_files() {
     );
 }
 
-/// Starts a backup from `endpoints` that never respond. Returns the process and the name of its temporary file.
+/// Starts a backup from `endpoints` that never respond. Returns the process and the name of its
+/// temporary file.
 fn begin_backup(directory: &std::path::Path, endpoints: &str) -> (Child, String) {
     let before = fs::read_dir(directory).unwrap().count();
     let mut quorate = Command::new(env!("CARGO_BIN_EXE_quorate"));

@@ -9,14 +9,16 @@ use tokio::sync::Notify;
 use crate::files::{ANY_PORT, accept_backup, restore_listener};
 use crate::{cluster, endpoints, run_until, run_with_streams};
 
-/// Runs a command with `--json`, asserts that it succeeds and prints exactly 1 value, and returns the value.
+/// Runs a command with `--json`, asserts that it succeeds and prints exactly 1 value, and returns
+/// the value.
 pub(crate) async fn json_output(endpoints: &str, arguments: &str) -> Value {
     let (code, [out, error]) = run_with_streams(endpoints, &format!("{arguments} --json")).await;
     assert_eq!((code, error.as_str()), (0, ""), "{arguments}");
     from_str(&out).unwrap()
 }
 
-/// Runs a command with `--json`, and asserts that it fails with `reason`. Returns the exit code and `may_have_happened`.
+/// Runs a command with `--json`, and asserts that it fails with `reason`. Returns the exit code and
+/// `may_have_happened`.
 pub(crate) async fn json_error(endpoints: &str, arguments: &str, reason: &str) -> (i32, bool) {
     let (code, [out, error]) = run_with_streams(endpoints, &format!("{arguments} --json")).await;
     assert!(out.is_empty() && error.lines().count() == 1, "{out}{error}");
@@ -101,7 +103,8 @@ async fn json_error_of_rejected_command_reports_no_change() {
         (2, false)
     );
 
-    // Standard output still has a single value with the status of each node, in addition to the error.
+    // Standard output still has a single value with the status of each node, in addition to the
+    // error.
     let (code, [out, error]) = run_with_streams(&endpoints, "--cluster others status --json").await;
     assert_eq!(
         (

@@ -29,7 +29,8 @@ impl Log {
         let subscriber = tracing_subscriber::fmt()
             .with_writer(file.reopen().unwrap())
             .finish();
-        // With a single subscriber, another test's thread could disable a call site for all threads.
+        // With a single subscriber, another test's thread could disable a call site for all
+        // threads.
         std::mem::forget(tracing::Dispatch::new(
             tracing::subscriber::NoSubscriber::new(),
         ));
@@ -63,7 +64,8 @@ async fn public_listener_without_authentication_warns_at_every_start() {
     let closed =
         || ClientAccess::default().secret(Permission::Administer, Secret::new(SECRET).unwrap());
     let open = || ClientAccess::default().anonymous(Permission::Administer);
-    // Whether a client listener warns, and whether a restore listener warns. A restore listener serves only administrators.
+    // Whether a client listener warns, and whether a restore listener warns. A restore listener
+    // serves only administrators.
     for (address, access, warns) in [
         ("0.0.0.0:0", ClientAccess::default(), [true, false]),
         ("0.0.0.0:0", open(), [true, true]),

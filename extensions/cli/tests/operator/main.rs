@@ -76,7 +76,8 @@ fn endpoints(nodes: &[(Node<Sum>, ClientListener)]) -> String {
         .join(",")
 }
 
-/// Returns a command with an operator's environment variables, and the secret file, which must outlive the process.
+/// Returns a command with an operator's environment variables, and the secret file, which must
+/// outlive the process.
 fn operator_command(program: &str, endpoints: &str) -> (Command, NamedTempFile) {
     let secret = NamedTempFile::new().unwrap();
     std::fs::write(secret.path(), SECRET).unwrap();
@@ -108,7 +109,8 @@ async fn quorate(endpoints: &str, arguments: &str) -> (i32, String) {
     (code, streams.concat())
 }
 
-/// Runs `quorate` repeatedly until its output contains `wanted`, because an election may interfere on a loaded machine.
+/// Runs `quorate` repeatedly until its output contains `wanted`, because an election may interfere
+/// on a loaded machine.
 async fn run_until(endpoints: &str, arguments: &str, wanted: &str) -> (i32, String) {
     RERUN
         .until(

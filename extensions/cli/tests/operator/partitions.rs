@@ -479,7 +479,8 @@ fn remedies(status: &Value) -> Vec<String> {
         .collect()
 }
 
-/// The map and the only partition are on hosts 1 to 3, so the loss of host 4 is no problem of a partition.
+/// The map and the only partition are on hosts 1 to 3, so the loss of host 4 is no problem of a
+/// partition.
 #[tokio::test]
 async fn status_remedies_on_hosts_of_partitions_work() {
     let mut hosts = Hosts::<Keys>::start(4, 1, &[]).await;

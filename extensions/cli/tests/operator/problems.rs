@@ -1,4 +1,5 @@
-//! Causes each problem of the health model, sees it on the page, in the metrics and in `quorate status`, and sees it clear.
+//! Causes each problem of the health model, sees it on the page, in the metrics and in
+//! `quorate status`, and sees it clear.
 //!
 //! The tests of kv cause the problems that need real disks, certificates or discovery.
 
@@ -73,7 +74,8 @@ impl Member {
         response
     }
 
-    /// Waits until the page and the metrics agree on whether there is a problem of this kind. Returns the page's data.
+    /// Waits until the page and the metrics agree on whether there is a problem of this kind.
+    /// Returns the page's data.
     async fn wait_until_shown(&self, kind: ProblemKind, is_expected: bool) -> Value {
         RERUN
             .until(
@@ -108,7 +110,8 @@ impl Member {
             .await
     }
 
-    /// Asserts that the page, the metrics and `quorate status` show the problem. Returns the page's data and the program's output.
+    /// Asserts that the page, the metrics and `quorate status` show the problem. Returns the page's
+    /// data and the program's output.
     async fn assert_shows(&self, kind: ProblemKind, text: &str) -> (Value, String) {
         let page = self.wait_until_shown(kind, true).await;
         let (code, output) = run_until(&self.endpoint(), "status --check", text).await;
@@ -323,7 +326,8 @@ async fn status_from_one_endpoint_never_advises_removing_running_node() {
         "{output}"
     );
 
-    // The members cannot tell an isolated node from a dead node. The program can, at the node's client port.
+    // The members cannot tell an isolated node from a dead node. The program can, at the node's
+    // client port.
     links.cut(1, 3);
     let (_, output) = first
         .assert_shows(

@@ -1,4 +1,5 @@
-//! Tests of confirmation prompts and progress bars, which need a terminal. `script` of util-linux provides it.
+//! Tests of confirmation prompts and progress bars, which need a terminal. `script` of util-linux
+//! provides it.
 
 use std::process::Stdio;
 
@@ -76,7 +77,8 @@ impl Terminal {
         })
     }
 
-    /// Runs `quorate` repeatedly until it shows `wanted`, because an election may interfere on a loaded machine.
+    /// Runs `quorate` repeatedly until it shows `wanted`, because an election may interfere on a
+    /// loaded machine.
     async fn run_until_shown(endpoints: &str, arguments: &str, wanted: &str) -> Self {
         let mut output = Vec::new();
         for _ in 0..10 {

@@ -9,8 +9,9 @@ use crate::key_range::KeyRange;
 use crate::key_value::KeyValue;
 use crate::revision::Revision;
 
-/// An iterator over the events that rebuild a [`Contents`], in revision order. Yields the last put of each key from before the compaction,
-/// without a previous value, and then every later event. An [`Import`](crate::Import) accepts these events. Cloning is cheap.
+/// An iterator over the events that rebuild a [`Contents`], in revision order. Yields the last put
+/// of each key from before the compaction, without a previous value, and then every later event. An
+/// [`Import`](crate::Import) accepts these events. Cloning is cheap.
 #[derive(Clone, Debug)]
 pub struct Export {
     /// The keys as of the revision before the compaction revision, sorted by `mod_revision`.
@@ -24,7 +25,8 @@ pub struct Export {
 }
 
 impl Contents {
-    /// Exports the keys and their history. Sorts all keys from before the compaction, so call it off the latency-critical path.
+    /// Exports the keys and their history. Sorts all keys from before the compaction, so call it
+    /// off the latency-critical path.
     pub fn export(&self) -> Export {
         let mut oldest = Vec::new();
         self.visit(&KeyRange::all(), self.compacted().prev(), |pair| {
@@ -43,7 +45,8 @@ impl Contents {
 }
 
 impl Export {
-    /// Returns the number of keys that the export has sorted. Each key takes 8 bytes. All other data is shared with the contents.
+    /// Returns the number of keys that the export has sorted. Each key takes 8 bytes. All other
+    /// data is shared with the contents.
     pub fn sorted_keys(&self) -> usize {
         self.oldest.len()
     }

@@ -15,11 +15,12 @@ use crate::revision::Revision;
 use crate::store::Store;
 use crate::store::leases::{TTL_SECONDS_MAX, TTL_SECONDS_MIN};
 
-/// A builder that creates a [`Store`] from changes in revision order, such as those of an [`Export`](crate::Export). Deterministic: the same
-/// calls build the same store.
+/// A builder that creates a [`Store`] from changes in revision order, such as those of an
+/// [`Export`](crate::Export). Deterministic: the same calls build the same store.
 ///
-/// Keys keep their revisions and versions. The store's history cannot have gaps. If a revision is missing, or a change is inconsistent with
-/// the key's previous state, the store is compacted up to that point.
+/// Keys keep their revisions and versions. The store's history cannot have gaps. If a revision is
+/// missing, or a change is inconsistent with the key's previous state, the store is compacted up to
+/// that point.
 #[derive(Debug)]
 pub struct Import {
     store: Store,
@@ -34,7 +35,8 @@ impl Import {
     pub fn new(compacted: Revision) -> Self {
         let mut store = Store::default();
         store.contents.set_revisions(Revision::FIRST, compacted);
-        // Use monotonic time from the start, so that no wall clock of the new cluster expires a lease early.
+        // Use monotonic time from the start, so that no wall clock of the new cluster expires a
+        // lease early.
         store.leases.elapse(0, 0);
         Self {
             store,
@@ -55,14 +57,16 @@ impl Import {
     /// Puts a key at its `mod_revision`.
     ///
     /// # Errors
-    /// Fails if `mod_revision` is below the revision of the previous change, or is [`Revision::FIRST`].
+    /// Fails if `mod_revision` is below the revision of the previous change, or is
+    /// [`Revision::FIRST`].
     pub fn put(&mut self, pair: KeyValue) -> Result<(), Failure> {
         self.begin(pair.mod_revision)?;
         self.events.push(self.store.contents.put_verbatim(pair));
         Ok(())
     }
 
-    /// Deletes a key at `revision`. The key may be missing, because the source may have compacted its put.
+    /// Deletes a key at `revision`. The key may be missing, because the source may have compacted
+    /// its put.
     ///
     /// # Errors
     /// Fails if `revision` is below the revision of the previous change, or is [`Revision::FIRST`].
@@ -72,8 +76,8 @@ impl Import {
         Ok(())
     }
 
-    /// Returns the store, at `revision` or later. A lease that a key references but that was not added is created with the maximum TTL, so
-    /// that the key is kept.
+    /// Returns the store, at `revision` or later. A lease that a key references but that was not
+    /// added is created with the maximum TTL, so that the key is kept.
     pub fn finish(mut self, revision: Revision) -> Store {
         self.commit();
         let Store {
@@ -136,8 +140,8 @@ impl Import {
     }
 }
 
-/// Returns true if `event` is consistent with its previous value, as all events created by the store are. Only the oldest revision of an
-/// imported history can contain inconsistent events.
+/// Returns true if `event` is consistent with its previous value, as all events created by the
+/// store are. Only the oldest revision of an imported history can contain inconsistent events.
 pub(super) fn is_consistent(event: &Event) -> bool {
     let now = &event.now;
     match &event.before {
@@ -150,7 +154,8 @@ pub(super) fn is_consistent(event: &Event) -> bool {
     }
 }
 
-/// Writes that take revisions and versions as given, without checking them against the existing key.
+/// Writes that take revisions and versions as given, without checking them against the existing
+/// key.
 impl Contents {
     pub(super) fn put_verbatim(&mut self, pair: KeyValue) -> Event {
         let before = self.get(&pair.key).cloned();

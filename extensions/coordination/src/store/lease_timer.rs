@@ -1,12 +1,13 @@
 //! [`LeaseTimer`]: ends each lease as soon as its TTL has passed on a member's monotonic clock.
 //!
-//! The lease clock alone ends a lease after 1.1 × TTL, and loses time during elections and stalls. A `LeaseTimer` measures each lease
-//! separately instead, from the moment at which its member first sees the last renewal. That moment is after the holder sent the
-//! renewal, so the lease never ends early. Every member measures, so a new leader continues without a loss. [`Command::Expire`] spares a
-//! lease that was renewed in the meantime, so the command may be delayed or repeated.
+//! The lease clock alone ends a lease after 1.1 × TTL, and loses time during elections and stalls.
+//! A `LeaseTimer` measures each lease separately instead, from the moment at which its member first
+//! sees the last renewal. That moment is after the holder sent the renewal, so the lease never ends
+//! early. Every member measures, so a new leader continues without a loss. [`Command::Expire`]
+//! spares a lease that was renewed in the meantime, so the command may be delayed or repeated.
 //!
-//! Holders cannot renew while the cluster stalls. After a stall, no lease ends for [`GRACE`]. A stall that is longer than an election does
-//! not count at all.
+//! Holders cannot renew while the cluster stalls. After a stall, no lease ends for [`GRACE`]. A
+//! stall that is longer than an election does not count at all.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,11 +18,14 @@ use crate::revision::Revision;
 use crate::store::Store;
 use crate::store::leases::{Leases, STEP_MAX_MS};
 
-/// Time after the TTL at which the leader ends a lease. It covers the delivery of the renewal's response, and some clock drift.
+/// Time after the TTL at which the leader ends a lease. It covers the delivery of the renewal's
+/// response, and some clock drift.
 const LEADER_DELAY: Duration = Duration::from_millis(100);
-/// Time after the TTL at which a follower ends a lease. A leader that has restarted knows the time of a renewal less precisely.
+/// Time after the TTL at which a follower ends a lease. A leader that has restarted knows the time
+/// of a renewal less precisely.
 const FOLLOWER_DELAY: Duration = Duration::from_millis(400);
-/// Time without progress from which the cluster counts as stalled. A working cluster advances the lease clock twice as often.
+/// Time without progress from which the cluster counts as stalled. A working cluster advances the
+/// lease clock twice as often.
 const STALL: Duration = Duration::from_millis(1200);
 /// The longest stall that counts towards a TTL.
 const COUNTED_STALL_MAX: Duration = Duration::from_secs(5);
@@ -32,11 +36,12 @@ const LEASES_PER_COMMAND_MAX: usize = 500;
 /// Number of obsolete deadlines that are tolerated, in addition to 1 for each lease.
 const OBSOLETE_MIN: usize = 1024;
 
-/// Ends leases within a second of their TTL, for servers whose clients expect etcd's timing. Run it on every member, beside a
-/// [`Ticker`](crate::Ticker).
+/// Ends leases within a second of their TTL, for servers whose clients expect etcd's timing. Run it
+/// on every member, beside a [`Ticker`](crate::Ticker).
 ///
-/// The timer leaves no margin for a clock that runs fast, which the guard [`Lease`](crate::Lease) relies on. So
-/// [`Coordination`](crate::Coordination) does not use the timer. All members must be able to decode [`Command::Expire`].
+/// The timer leaves no margin for a clock that runs fast, which the guard [`Lease`](crate::Lease)
+/// relies on. So [`Coordination`](crate::Coordination) does not use the timer. All members must be
+/// able to decode [`Command::Expire`].
 #[derive(Default, Debug)]
 pub struct LeaseTimer {
     /// The end of each renewal's TTL, by serial number. Times exclude `uncounted`.
@@ -62,11 +67,11 @@ struct Progress {
 }
 
 impl LeaseTimer {
-    /// Polls the timer with this member's store. `now` is the member's monotonic clock, read after the store. With a leaderless engine,
-    /// pass `true` for `leads` on every member.
+    /// Polls the timer with this member's store. `now` is the member's monotonic clock, read after
+    /// the store. With a leaderless engine, pass `true` for `leads` on every member.
     ///
-    /// If a command is returned, propose it and poll again once it is applied. Otherwise poll again after
-    /// [`Ticker::EVERY`](crate::Ticker::EVERY).
+    /// If a command is returned, propose it and poll again once it is applied. Otherwise poll again
+    /// after [`Ticker::EVERY`](crate::Ticker::EVERY).
     pub fn poll(&mut self, store: &Store, now: Duration, leads: bool) -> Option<Command> {
         let leases = &store.leases;
         if leases.len() == 0 || !leases.is_measured() {
@@ -87,7 +92,8 @@ impl LeaseTimer {
         })
     }
 
-    /// Returns the remaining TTL of `lease` in `store`, or `None` if the timer does not know that time.
+    /// Returns the remaining TTL of `lease` in `store`, or `None` if the timer does not know that
+    /// time.
     pub fn remaining(&self, store: &Store, lease: LeaseId, now: Duration) -> Option<Duration> {
         let deadline = self.deadlines.get(&store.leases.get(lease)?.serial)?;
         (!self.is_stalled(now)).then(|| deadline.saturating_sub(now.saturating_sub(self.uncounted)))
@@ -117,7 +123,8 @@ impl LeaseTimer {
             if gap > COUNTED_STALL_MAX {
                 self.uncounted += gap;
             }
-            // The member catches up with its log, so the renewals that it has seen are older than they seemed.
+            // The member catches up with its log, so the renewals that it has seen are older than
+            // they seemed.
             if Duration::from_millis(clock_ms.saturating_sub(last.clock_ms + 2 * STEP_MAX_MS)) > gap
             {
                 self.next_serial = 0;
@@ -148,14 +155,16 @@ impl LeaseTimer {
         }
     }
 
-    /// Returns the leases whose deadline is at or before `until`. Forgets the deadlines of renewals that were superseded.
+    /// Returns the leases whose deadline is at or before `until`. Forgets the deadlines of renewals
+    /// that were superseded.
     fn due(&mut self, leases: &Leases, until: Duration) -> Vec<LeaseId> {
         let mut due = Vec::new();
         let mut obsolete = Vec::new();
         for &(deadline, serial) in self.queue.range(..=(until, u64::MAX)) {
             match leases.by_serial(serial) {
                 Some(_) if due.len() == LEASES_PER_COMMAND_MAX => break,
-                // Until the lease clock has advanced, the command could not tell this renewal from a later renewal.
+                // Until the lease clock has advanced, the command could not tell this renewal from
+                // a later renewal.
                 Some(lease) => due.extend(
                     leases
                         .is_renewed_before(lease, leases.clock_ms)

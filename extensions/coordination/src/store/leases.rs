@@ -1,20 +1,24 @@
 //! [`Leases`]: the replicated lease table, with expiry times and attached keys.
 //!
-//! **A lease never expires early.** Leases use a replicated *lease clock*, which is independent of wall clocks. A member reads the lease
-//! clock, waits on its monotonic clock, and proposes to raise the lease clock to the sum ([`keep_time`](crate::keep_time)). The lease clock
-//! therefore runs no faster than the fastest monotonic clock, regardless of the number of proposers and the delay of their commands. A
-//! single step is capped at [`STEP_MAX_MS`]. The lease clock thus stops while there is no leader, and a client that could not renew during
-//! the outage keeps its remaining TTL.
+//! **A lease never expires early.** Leases use a replicated *lease clock*, which is independent of
+//! wall clocks. A member reads the lease clock, waits on its monotonic clock, and proposes to raise
+//! the lease clock to the sum ([`keep_time`](crate::keep_time)). The lease clock therefore runs no
+//! faster than the fastest monotonic clock, regardless of the number of proposers and the delay of
+//! their commands. A single step is capped at [`STEP_MAX_MS`]. The lease clock thus stops while
+//! there is no leader, and a client that could not renew during the outage keeps its remaining TTL.
 //!
-//! A wait may have started before a renewal, so each lease gets its TTL plus 1 step. Steps are short while any lease is about to expire, and
-//! long otherwise. A short lease thus expires soon after its TTL, and long leases cost few log entries.
+//! A wait may have started before a renewal, so each lease gets its TTL plus 1 step. Steps are
+//! short while any lease is about to expire, and long otherwise. A short lease thus expires soon
+//! after its TTL, and long leases cost few log entries.
 //!
-//! Until the first `Command::Elapsed`, the lease clock follows log time, with the same cap per step. Log time may jump several times if
-//! members start while their wall clocks differ by seconds. A lease may then expire early.
+//! Until the first `Command::Elapsed`, the lease clock follows log time, with the same cap per
+//! step. Log time may jump several times if members start while their wall clocks differ by
+//! seconds. A lease may then expire early.
 //!
 //! A [`LeaseTimer`](crate::LeaseTimer) ends leases without that margin.
 //!
-//! A client counts the TTL from the time at which it sent the renewal, because the response may be delayed.
+//! A client counts the TTL from the time at which it sent the renewal, because the response may be
+//! delayed.
 
 use std::time::Duration;
 
@@ -28,7 +32,8 @@ use crate::mutation::mutated;
 
 /// Maximum advance of the lease clock per log entry, in milliseconds.
 pub(crate) const STEP_MAX_MS: u64 = 1000;
-/// Maximum advance of the lease clock per log entry while a lease expires within [`NEAR_EXPIRY_MS`], in milliseconds.
+/// Maximum advance of the lease clock per log entry while a lease expires within
+/// [`NEAR_EXPIRY_MS`], in milliseconds.
 const SHORT_STEP_MAX_MS: u64 = 200;
 /// Time before an expiry, in milliseconds, from which the lease clock advances in short steps.
 const NEAR_EXPIRY_MS: u64 = 6000;
@@ -54,7 +59,8 @@ pub(crate) struct Leases {
     pub(crate) next_serial: u64,
 }
 
-/// A reading of the replicated clock by which leases expire. The input of a [`Ticker`](crate::Ticker).
+/// A reading of the replicated clock by which leases expire. The input of a
+/// [`Ticker`](crate::Ticker).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LeaseClock {
     /// The value of the lease clock, in milliseconds.
@@ -79,12 +85,14 @@ pub(crate) struct Lease {
     /// The expiry time on the lease clock.
     pub(crate) end_ms: u64,
     pub(crate) keys: OrdSet<Bytes>,
-    /// The serial number of the last grant or renewal. Not replicated: the numbers only rise on each member, also across a restore.
+    /// The serial number of the last grant or renewal. Not replicated: the numbers only rise on
+    /// each member, also across a restore.
     pub(crate) serial: u64,
 }
 
 impl Leases {
-    /// Advances the lease clock by the log time since the previous entry, unless it uses monotonic time.
+    /// Advances the lease clock by the log time since the previous entry, unless it uses monotonic
+    /// time.
     pub(crate) fn advance(&mut self, time: LogTime) {
         if let TimeSource::Log(previous) = self.source {
             self.clock_ms += time.millis_since(previous).min(STEP_MAX_MS);
@@ -92,7 +100,8 @@ impl Leases {
         }
     }
 
-    /// Advances the lease clock for a member that read the clock at `since_ms` and then waited for `waited_ms`.
+    /// Advances the lease clock for a member that read the clock at `since_ms` and then waited for
+    /// `waited_ms`.
     pub(crate) fn elapse(&mut self, since_ms: u64, waited_ms: u64) {
         if !mutated("lease/log-time-counts") {
             self.source = TimeSource::Monotonic;
@@ -118,13 +127,14 @@ impl Leases {
         }
     }
 
-    /// Returns the safety margin that is added to a TTL. A member's clock may run 10 % faster than the client's clock, and a wait may have
-    /// started before the renewal.
+    /// Returns the safety margin that is added to a TTL. A member's clock may run 10 % faster than
+    /// the client's clock, and a wait may have started before the renewal.
     fn margin_ms(&self, ttl_seconds: u64) -> u64 {
         if mutated("lease/no-slack") {
             return 0;
         }
-        // A short lease is within `NEAR_EXPIRY_MS` of its expiry from its renewal on, so all its steps are short.
+        // A short lease is within `NEAR_EXPIRY_MS` of its expiry from its renewal on, so all its
+        // steps are short.
         let is_short =
             self.is_measured() && ttl_seconds * 1100 + SHORT_STEP_MAX_MS <= NEAR_EXPIRY_MS;
         ttl_seconds * 100
@@ -154,7 +164,8 @@ impl Leases {
         self.source == TimeSource::Monotonic
     }
 
-    /// Returns the lease `id`. A lease exists until its keys are deleted, which may be shortly after its expiry time.
+    /// Returns the lease `id`. A lease exists until its keys are deleted, which may be shortly
+    /// after its expiry time.
     pub(crate) fn get(&self, id: LeaseId) -> Option<&Lease> {
         self.by_id.get(&id)
     }
@@ -185,7 +196,8 @@ impl Leases {
             .saturating_sub(lease.ttl_seconds * 1000 + self.margin_ms(lease.ttl_seconds))
     }
 
-    /// Returns true if the lease exists, and was not granted or renewed since the lease clock reached `clock_ms`.
+    /// Returns true if the lease exists, and was not granted or renewed since the lease clock
+    /// reached `clock_ms`.
     pub(crate) fn is_renewed_before(&self, id: LeaseId, clock_ms: u64) -> bool {
         self.get(id)
             .is_some_and(|lease| self.renewed_at_ms(lease) < clock_ms)

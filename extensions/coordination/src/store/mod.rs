@@ -27,9 +27,11 @@ use crate::transaction::limits::PARTS_MAX;
 use crate::transaction::{Transaction, TransactionAnswer};
 use crate::watch::Watches;
 
-/// Number of compacted events that each command reclaims, in addition to twice the number of events that it creates.
+/// Number of compacted events that each command reclaims, in addition to twice the number of events
+/// that it creates.
 const RECLAIMED_MIN: usize = 32;
-/// Maximum number of leases that expire per command. The store's timer expires the remaining leases.
+/// Maximum number of leases that expire per command. The store's timer expires the remaining
+/// leases.
 const EXPIRATIONS_MAX: usize = 100;
 
 /// The replicated [`StateMachine`]: keys with their history, and leases.
@@ -60,10 +62,12 @@ impl StateMachine for Store {
         self.apply_with_limit(at, command, PARTS_MAX)
     }
 
-    /// Returns a timer that is due at once while more leases have expired than the last command could end.
+    /// Returns a timer that is due at once while more leases have expired than the last command
+    /// could end.
     ///
-    /// The timer never advances the lease clock, so [`keep_time`](crate::keep_time) is still needed. A timer counts log time, which follows
-    /// wall clocks and may jump, so a lease could end early. Only a member can measure the time that has really passed, and the command of a
+    /// The timer never advances the lease clock, so [`keep_time`](crate::keep_time) is still
+    /// needed. A timer counts log time, which follows wall clocks and may jump, so a lease could
+    /// end early. Only a member can measure the time that has really passed, and the command of a
     /// timer cannot carry a measurement.
     fn next_timer(&self) -> Option<(LogTime, Command)> {
         // A tick would advance a lease clock that still follows log time.
@@ -100,10 +104,12 @@ impl Store {
         &self.contents
     }
 
-    /// Returns an estimate of the memory that the keys, the uncompacted history and the leases take, in bytes.
+    /// Returns an estimate of the memory that the keys, the uncompacted history and the leases
+    /// take, in bytes.
     ///
-    /// All replicas have the same size after the same command, so a state machine may reject commands by it. A compaction lowers the size
-    /// at once. Later commands free the compacted memory at least as fast as they add data.
+    /// All replicas have the same size after the same command, so a state machine may reject
+    /// commands by it. A compaction lowers the size at once. Later commands free the compacted
+    /// memory at least as fast as they add data.
     pub fn size_bytes(&self) -> u64 {
         self.contents.size_bytes() + self.leases.len() as u64 * LEASE_BYTES
     }
@@ -113,7 +119,8 @@ impl Store {
         self.watches.clone()
     }
 
-    /// Returns the response that `transaction` would get now, without changing the store. A read-only transaction thus needs no log entry.
+    /// Returns the response that `transaction` would get now, without changing the store. A
+    /// read-only transaction thus needs no log entry.
     ///
     /// # Errors
     /// The [`Refusal`] that the transaction would get if it were proposed.
@@ -121,7 +128,8 @@ impl Store {
         self.preview_with_limit(transaction, PARTS_MAX)
     }
 
-    /// Returns the response like [`preview`](Self::preview), for a transaction of up to `operations_max` operations instead of 128.
+    /// Returns the response like [`preview`](Self::preview), for a transaction of up to
+    /// `operations_max` operations instead of 128.
     ///
     /// # Errors
     /// The [`Refusal`] that [`apply_with_limit`](Self::apply_with_limit) would return.
@@ -136,7 +144,8 @@ impl Store {
         Ok(WriteTxn::new(&mut contents, &mut leases).transact(transaction, plan))
     }
 
-    /// Applies a command whose transaction may have `operations_max` operations instead of 128. All replicas must pass the same limit.
+    /// Applies a command whose transaction may have `operations_max` operations instead of 128. All
+    /// replicas must pass the same limit.
     ///
     /// # Errors
     /// The reason why the command was rejected.
@@ -154,8 +163,9 @@ impl Store {
             .changes_from(before.next())
             .map(|(_, events)| events.len())
             .sum();
-        // Reclaim faster than the history grows, so that the compacted part is eventually freed. Free at least as many bytes as the command
-        // adds, so that large values do not pile up on top of many small compacted events.
+        // Reclaim faster than the history grows, so that the compacted part is eventually freed.
+        // Free at least as many bytes as the command adds, so that large values do not pile up on
+        // top of many small compacted events.
         self.contents
             .reclaim(RECLAIMED_MIN + 2 * created + (added_bytes / EVENT_BYTES) as usize);
         self.watches.dispatch(&self.contents);
@@ -263,8 +273,8 @@ impl Store {
         })
     }
 
-    /// Returns an unused lease ID. The ID also depends on the revision, because log indexes may restart after a restore, and the ID of an
-    /// earlier lease must not be reused.
+    /// Returns an unused lease ID. The ID also depends on the revision, because log indexes may
+    /// restart after a restore, and the ID of an earlier lease must not be reused.
     fn unused_lease_id(&self, at: ApplyContext) -> LeaseId {
         let parts = [
             at.index.0,

@@ -14,23 +14,28 @@ use crate::store::leases::Leases;
 use crate::transaction::steps::{Branches, Step, steps};
 use crate::transaction::{Put, PutLease, Transaction};
 
-/// Limits on the keys that a transaction scans and the bytes that it returns. Every replica does that work.
+/// Limits on the keys that a transaction scans and the bytes that it returns. Every replica does
+/// that work.
 const KEYS_MAX: u64 = 1_000_000;
 const BYTES_MAX: u64 = 32 << 20;
 
 /// The outcomes of a transaction's conditions, and a copy of the contents for its historical reads.
 pub(crate) struct Plan {
-    /// Whether the conditions hold, for the transaction and each nested transaction, in execution order.
+    /// Whether the conditions hold, for the transaction and each nested transaction, in execution
+    /// order.
     outcomes: std::vec::IntoIter<bool>,
-    /// The contents before the transaction. Set only for historical reads, which must not see the transaction's own writes.
+    /// The contents before the transaction. Set only for historical reads, which must not see the
+    /// transaction's own writes.
     before: Option<Contents>,
 }
 
 impl Plan {
-    /// Evaluates all conditions, including nested conditions, and checks that each operation will succeed.
+    /// Evaluates all conditions, including nested conditions, and checks that each operation will
+    /// succeed.
     ///
     /// # Errors
-    /// The [`Refusal`] of the first operation that would fail. The whole transaction is then rejected.
+    /// The [`Refusal`] of the first operation that would fail. The whole transaction is then
+    /// rejected.
     pub(crate) fn new(
         transaction: &Transaction,
         contents: &Contents,
@@ -144,7 +149,8 @@ impl<'a> Planner<'a> {
         })
     }
 
-    /// Charges a scan of `range` to the key budget, and the first `returned` pairs to the byte budget.
+    /// Charges a scan of `range` to the key budget, and the first `returned` pairs to the byte
+    /// budget.
     fn charge_scan(
         &mut self,
         range: &KeyRange,

@@ -6,12 +6,14 @@
 //! keys:       ( 1: u8  create  mod  version: u64  lease: i64  key_len  value_len: u32  key  value )*  0: u8
 //! changes:    ( 1: u8  revision: u64  ( 1 = put, 2 = delete: u8  lease: i64  key_len  value_len: u32  key  value )*  0: u8 )*  0: u8
 //! ```
-//! Integers are little-endian, and lease 0 means no lease. `time` is the [`TimeSource`] of the lease clock. `keys` holds the
-//! keys as of the revision before the compaction revision. Replaying `changes` on them rebuilds the state and its history, so nothing is
-//! stored twice. The node adds a checksum.
+//! Integers are little-endian, and lease 0 means no lease. `time` is the [`TimeSource`] of the
+//! lease clock. `keys` holds the keys as of the revision before the compaction revision. Replaying
+//! `changes` on them rebuilds the state and its history, so nothing is stored twice. The node adds
+//! a checksum.
 //!
-//! The oldest revision of an [imported](crate::Import) history may change keys whose previous values are gone. Such a snapshot starts with
-//! "QRCOORD2". A delete may then name a missing key, and a put may start with `3: u8  create  version: u64`, followed by the usual fields.
+//! The oldest revision of an [imported](crate::Import) history may change keys whose previous
+//! values are gone. Such a snapshot starts with "QRCOORD2". A delete may then name a missing key,
+//! and a put may start with `3: u8  create  version: u64`, followed by the usual fields.
 
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 use std::sync::Arc;
@@ -121,7 +123,8 @@ fn write_content(out: &mut impl Write, pair: &KeyValue) -> io::Result<()> {
     out.write_all(&pair.value)
 }
 
-/// Decodes a snapshot that [`write_to`](Snapshot::write_to) wrote. The serial numbers of the leases start at `first_serial`.
+/// Decodes a snapshot that [`write_to`](Snapshot::write_to) wrote. The serial numbers of the leases
+/// start at `first_serial`.
 pub(crate) fn read(from: &mut dyn Read, first_serial: u64) -> Result<Store, Failure> {
     let from = &mut BufReader::new(from);
     if ![*MAGIC, *MAGIC_IMPORTED].contains(&read_array(from)?) {

@@ -47,7 +47,8 @@ fn find_detecting_seed<E: Engine>(
 ) -> Option<u64> {
     mutation::ON.set(Some(bug));
     let caught = seeds.find(|seed| {
-        // The simulator's own checkers are slow and do not cover the store. The "answers" checker runs only at the end.
+        // The simulator's own checkers are slow and do not cover the store. The "answers" checker
+        // runs only at the end.
         let mut run = run_of(*seed)
             .watched_by("answers")
             .serving(Service::new(*seed, Some(property)));

@@ -1,6 +1,7 @@
 //! [`Holders`]: simulated clients that renew a lease for a while and then revoke it or die. Checks the lease properties.
 //!
-//! Holders use the simulation's clock. No node's clock is slower, so a holder on a real node would consider its lease lost earlier.
+//! Holders use the simulation's clock. No node's clock is slower, so a holder on a real node would
+//! consider its lease lost earlier.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,7 +23,8 @@ struct Holder {
     until: Time,
     renews_at: Time,
     ends_at: Time,
-    /// Renewal responses in flight: the arrival time, the time at which the renewal was sent, and whether the lease was alive.
+    /// Renewal responses in flight: the arrival time, the time at which the renewal was sent, and
+    /// whether the lease was alive.
     responses: Vec<(Time, Time, bool)>,
 }
 
@@ -30,7 +32,8 @@ struct Holder {
 #[derive(Default, Debug)]
 pub(super) struct Holders {
     holders: BTreeMap<LeaseId, Holder>,
-    /// Earliest allowed expiry of each lease: the TTL after the send time of the last applied grant or renewal.
+    /// Earliest allowed expiry of each lease: the TTL after the send time of the last applied grant
+    /// or renewal.
     promised: BTreeMap<LeaseId, Time>,
 }
 
@@ -126,7 +129,8 @@ impl Holders {
         }
     }
 
-    /// Records the first application of a command on any node, whether or not the client receives the response.
+    /// Records the first application of a command on any node, whether or not the client receives
+    /// the response.
     pub(super) fn record_applied(
         &mut self,
         sent_at: Time,
@@ -163,7 +167,8 @@ impl Holders {
         }
     }
 
-    /// Checks a lease that has just expired on the first node: the expiry is not early, and no holder still relies on the lease.
+    /// Checks a lease that has just expired on the first node: the expiry is not early, and no
+    /// holder still relies on the lease.
     pub(super) fn check_expiry(&mut self, lease: LeaseId, now: Time, findings: &mut Findings) {
         findings.count("leases expired");
         let early = self.promised.remove(&lease).unwrap_or_default().since(now);

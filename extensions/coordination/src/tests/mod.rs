@@ -1,7 +1,9 @@
-//! Simulation of the store: real replicas on each engine under all faults, with watchers, lease holders and other clients.
+//! Simulation of the store: real replicas on each engine under all faults, with watchers, lease
+//! holders and other clients.
 //!
-//! These are unit tests, because only under `cfg(test)` are watch queues short enough to overflow and seeded bugs available.
-//! `QUORATE_SEEDS=100..2000` runs a longer campaign, and `QUORATE_SEEDS=7..8` repeats a single seed.
+//! These are unit tests, because only under `cfg(test)` are watch queues short enough to overflow
+//! and seeded bugs available. `QUORATE_SEEDS=100..2000` runs a longer campaign, and
+//! `QUORATE_SEEDS=7..8` repeats a single seed.
 
 mod bugs;
 #[path = "../../../../tests/simulation/files.rs"]
@@ -27,14 +29,17 @@ use self::service::Service;
 
 /// Number of simulator events before faults stop.
 const STEPS: u64 = 5_000;
-/// Minimum number of seeds per engine. Up to `SEEDS_MAX` seeds run while a required event has not occurred.
+/// Minimum number of seeds per engine. Up to `SEEDS_MAX` seeds run while a required event has not
+/// occurred.
 const SEEDS_MIN: u64 = 8;
 const SEEDS_MAX: u64 = 100;
 
-/// A seed for leaderless Paxos in which members start with skewed wall clocks, so that log time jumps repeatedly during a lease.
+/// A seed for leaderless Paxos in which members start with skewed wall clocks, so that log time
+/// jumps repeatedly during a lease.
 const LOG_TIME_JUMPS: u64 = 103;
 
-/// Coverage events that must occur on each engine. A missing event means that a property was not exercised.
+/// Coverage events that must occur on each engine. A missing event means that a property was not
+/// exercised.
 #[rustfmt::skip] // by subject
 const EVENTS: &[&str] = &[
     "crashes", "crashes in a step", "blackouts", "partitions", "pauses", "connections broken", "wall clocks jumped", "outcomes unknown",
@@ -58,7 +63,8 @@ const EVENTS_WITH_LEADERS: &[&str] = &[
     "ticks of followers",
 ];
 
-/// Returns the fault plan of `seed`. 3 of 4 seeds raise the rate of faults that are otherwise rare in short runs.
+/// Returns the fault plan of `seed`. 3 of 4 seeds raise the rate of faults that are otherwise rare
+/// in short runs.
 fn plan(seed: u64) -> Plan {
     let plan = Plan {
         seed,

@@ -1,7 +1,7 @@
 //! [`Order`]: replays the total order of commands through the model, and compares each replica with the result.
 //!
-//! The first node that applies a command fixes its position. Commands with an unknown outcome therefore have a position too, and the
-//! checker needs no search.
+//! The first node that applies a command fixes its position. Commands with an unknown outcome
+//! therefore have a position too, and the checker needs no search.
 
 use std::ops::RangeInclusive;
 
@@ -53,7 +53,8 @@ impl Order {
         })
     }
 
-    /// Applies to the model a command that `store` was the first to apply. Returns the leases that `store` expired during the command.
+    /// Applies to the model a command that `store` was the first to apply. Returns the leases that
+    /// `store` expired during the command.
     pub(super) fn extend(
         &mut self,
         command: &Command,
@@ -105,7 +106,8 @@ impl Order {
         expired
     }
 
-    /// Returns the leases that `store` expired, in its order. The model accepts that choice, and the lease properties check the timing.
+    /// Returns the leases that `store` expired, in its order. The model accepts that choice, and
+    /// the lease properties check the timing.
     fn expired(&self, command: &Command, response: &Answer, store: &Store) -> Vec<LeaseId> {
         let has_expired = |lease: &LeaseId| match command {
             Command::Revoke(revoked) if revoked == lease => response.is_err(),
@@ -151,7 +153,8 @@ impl Order {
         });
     }
 
-    /// Compares the keys and leases of `replica` with the model, after a command or a snapshot restore.
+    /// Compares the keys and leases of `replica` with the model, after a command or a snapshot
+    /// restore.
     pub(super) fn check_state(&self, replica: &Replica, findings: &mut Findings) {
         let Some(step) = self.steps[..replica.applied].last() else {
             return;

@@ -1,4 +1,5 @@
-//! Random client requests. Few keys are used, so that requests conflict. Revisions are near the latest revision that a client knows.
+//! Random client requests. Few keys are used, so that requests conflict. Revisions are near the
+//! latest revision that a client knows.
 
 use testkit::Random;
 
@@ -7,7 +8,8 @@ use crate::{
 };
 
 const KEYS: [&str; 7] = ["a", "a/1", "a/2", "b", "b/1", "c", "d"];
-/// Highest ID of the shared leases, which have no holder. Any client grants, renews and revokes them.
+/// Highest ID of the shared leases, which have no holder. Any client grants, renews and revokes
+/// them.
 const SHARED_LEASES: u64 = 3;
 
 fn key(rng: &mut Random) -> &'static str {

@@ -57,7 +57,8 @@ pub(super) struct Service {
     known_revision: Revision,
     /// True once a client has received a response to `Command::MEASURE`.
     is_measured: bool,
-    /// Inverse probability that a command is a compaction. Rare compactions let watches survive a snapshot.
+    /// Inverse probability that a command is a compaction. Rare compactions let watches survive a
+    /// snapshot.
     compact_one_in: u64,
     /// End of an idle period, in which only lease holders send requests.
     idle_until: Time,
@@ -182,14 +183,16 @@ impl Service {
         }
     }
 
-    /// Handles the completion of `request`. If the request was a tick, its node resumes polling the `Ticker`.
+    /// Handles the completion of `request`. If the request was a tick, its node resumes polling the
+    /// `Ticker`.
     fn complete_request(&mut self, request: u64) {
         if let Some(state) = self.timekeeping.get_mut(&self.calls[&request].node) {
             state.tick.take_if(|tick| *tick == request);
         }
     }
 
-    /// Adds a watcher if there are too few, and polls all watchers. At random, a watcher moves to another node, stalls or ends.
+    /// Adds a watcher if there are too few, and polls all watchers. At random, a watcher moves to
+    /// another node, stalls or ends.
     fn poll_watchers(&mut self, turn: &Turn<'_>) {
         let Self {
             rng,

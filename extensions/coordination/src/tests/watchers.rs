@@ -47,7 +47,8 @@ struct OpenWatch {
     watch: Watch,
     first: Revision,
     task: Arc<WakeFlag>,
-    /// True if the last poll was pending and no snapshot was restored since, so that new changes go through the queue.
+    /// True if the last poll was pending and no snapshot was restored since, so that new changes go
+    /// through the queue.
     is_synced: bool,
     /// True if the node has restored a snapshot and the watch has delivered nothing since.
     is_restored: bool,
@@ -126,7 +127,8 @@ impl Watcher {
         self.sleeps_until = now + Duration::from_millis(rng.below(3_000));
     }
 
-    /// Checks the watch's progress, and polls the watch if its task was woken. Returns false if the watch was rejected.
+    /// Checks the watch's progress, and polls the watch if its task was woken. Returns false if the
+    /// watch was rejected.
     pub(super) fn poll(
         &mut self,
         now: Time,
@@ -204,7 +206,8 @@ impl Watcher {
         }
     }
 
-    /// Checks that `changes` equal the model's events. Each property covers a single aspect, so that a violation names the defect.
+    /// Checks that `changes` equal the model's events. Each property covers a single aspect, so
+    /// that a violation names the defect.
     fn check_changes(
         &self,
         first: Revision,
@@ -277,7 +280,8 @@ impl Watcher {
         );
     }
 
-    /// Returns the latest revision that the watcher knows to be committed. A revision that was only requested may not exist yet.
+    /// Returns the latest revision that the watcher knows to be committed. A revision that was only
+    /// requested may not exist yet.
     pub(super) fn known(&self) -> Revision {
         self.open
             .as_ref()

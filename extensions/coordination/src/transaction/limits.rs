@@ -9,13 +9,15 @@ use crate::transaction::Operation;
 use crate::transaction::Transaction;
 use crate::transaction::steps::{Branches, Step, steps};
 
-/// Maximum number of conditions, and of operations per branch. A nested transaction may use what its parent leaves unused.
+/// Maximum number of conditions, and of operations per branch. A nested transaction may use what
+/// its parent leaves unused.
 pub(crate) const PARTS_MAX: usize = 128;
 /// Maximum nesting depth, whatever the limit of operations is.
 const DEPTH_MAX: usize = PARTS_MAX;
 
 impl Transaction {
-    /// Validates the transaction without accessing the store, so that an invalid transaction need not reach the log.
+    /// Validates the transaction without accessing the store, so that an invalid transaction need
+    /// not reach the log.
     ///
     /// # Errors
     /// The [`Refusal`] that every replica would return.
@@ -23,10 +25,12 @@ impl Transaction {
         self.check_with_limit(PARTS_MAX)
     }
 
-    /// Validates the transaction like [`check`](Self::check), with `operations_max` instead of 128 conditions and operations per branch.
+    /// Validates the transaction like [`check`](Self::check), with `operations_max` instead of 128
+    /// conditions and operations per branch.
     ///
     /// # Errors
-    /// The [`Refusal`] that [`Store::apply_with_limit`](crate::Store::apply_with_limit) would return.
+    /// The [`Refusal`] that [`Store::apply_with_limit`](crate::Store::apply_with_limit) would
+    /// return.
     pub fn check_with_limit(&self, operations_max: usize) -> Result<(), Refusal> {
         check_length(Branches::of(self), operations_max, operations_max, 0)?;
         // A single operation cannot conflict.
@@ -45,7 +49,8 @@ impl Transaction {
     }
 }
 
-/// Checks that a transaction at nesting level `depth` fits into the `left` of `max` operations, and rejects empty keys.
+/// Checks that a transaction at nesting level `depth` fits into the `left` of `max` operations, and
+/// rejects empty keys.
 fn check_length(
     transaction: Branches<'_>,
     max: usize,
@@ -136,8 +141,8 @@ impl<'a> WriteSet<'a> {
     }
 }
 
-/// Returns the union of 2 sets, and whether they were disjoint. Moves the smaller set into the larger set, so that each key moves only a few
-/// times at any nesting depth.
+/// Returns the union of 2 sets, and whether they were disjoint. Moves the smaller set into the
+/// larger set, so that each key moves only a few times at any nesting depth.
 fn union<'a>(one: BTreeSet<&'a [u8]>, other: BTreeSet<&'a [u8]>) -> (BTreeSet<&'a [u8]>, bool) {
     let (mut larger, smaller) = if one.len() < other.len() {
         (other, one)

@@ -36,7 +36,8 @@ impl<'a> Branches<'a> {
     }
 }
 
-/// Returns the steps of `operations`. A nested transaction that declares more operations than remain takes all remaining operations.
+/// Returns the steps of `operations`. A nested transaction that declares more operations than
+/// remain takes all remaining operations.
 pub(crate) fn steps(mut operations: &[Operation]) -> impl Iterator<Item = Step<'_>> {
     std::iter::from_fn(move || {
         let (first, mut rest) = operations.split_first()?;

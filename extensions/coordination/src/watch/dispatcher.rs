@@ -18,7 +18,8 @@ use crate::watch::index::{WatchId, WatchIndex};
 /// A revision with its events.
 pub(super) type RevisionEvents = (Revision, Arc<[Event]>);
 
-/// Maximum number of revisions queued per watch. On overflow, the queue is freed and the watch catches up from the history.
+/// Maximum number of revisions queued per watch. On overflow, the queue is freed and the watch
+/// catches up from the history.
 pub(crate) const QUEUE_LEN_MAX: usize = if cfg!(test) { 3 } else { 1000 };
 
 /// The registry of a store's watches, with a copy of the history for watches that are behind.
@@ -50,7 +51,8 @@ pub(super) struct State {
     last_id: WatchId,
 }
 
-/// A fast hasher for watch IDs, which are looked up for each change. The dispatcher assigns the IDs, so clients cannot force collisions.
+/// A fast hasher for watch IDs, which are looked up for each change. The dispatcher assigns the
+/// IDs, so clients cannot force collisions.
 #[derive(Default)]
 struct IdHasher(u64);
 
@@ -70,7 +72,8 @@ impl Hasher for IdHasher {
     }
 }
 
-/// The pending changes and waker of a watch. Locked either under the dispatcher's lock, or briefly by the watch.
+/// The pending changes and waker of a watch. Locked either under the dispatcher's lock, or briefly
+/// by the watch.
 #[derive(Default, Debug)]
 pub(super) struct Inbox {
     pub(super) pending: Mutex<PendingChanges>,
@@ -82,7 +85,8 @@ pub(super) struct Inbox {
 pub(super) struct PendingChanges {
     /// Undelivered revisions that match the watch.
     pub(super) queue: VecDeque<RevisionEvents>,
-    /// If set, the watch must catch up from the history, starting at this revision. The queue stays empty meanwhile.
+    /// If set, the watch must catch up from the history, starting at this revision. The queue stays
+    /// empty meanwhile.
     pub(super) behind_from: Option<Revision>,
 }
 
@@ -106,7 +110,8 @@ impl Dispatcher {
         state.changes.catch_up_to(contents.history());
     }
 
-    /// Switches to the history of a restored snapshot. Each watch catches up from its current position.
+    /// Switches to the history of a restored snapshot. Each watch catches up from its current
+    /// position.
     pub(crate) fn reset(&self, contents: &Contents) {
         let mut state = self.state();
         let next = state.revision.next();

@@ -10,7 +10,8 @@ use crate::key_range::{End, KeyRange};
 /// The identifier of a watch.
 pub(super) type WatchId = u64;
 
-/// An index of watches by key range. Most watches cover a single key or a prefix, and are found by hash lookup. Other ranges are scanned.
+/// An index of watches by key range. Most watches cover a single key or a prefix, and are found by
+/// hash lookup. Other ranges are scanned.
 #[derive(Default, Debug)]
 pub(super) struct WatchIndex {
     keys: HashMap<Bytes, BTreeSet<WatchId>>,

@@ -25,7 +25,8 @@ const READ_MAX: usize = if cfg!(test) { 2 } else { 1000 };
 /// Maximum number of revisions that a watch scans per batch before it yields to other tasks.
 const SCANNED_MAX: usize = if cfg!(test) { 5 } else { 10_000 };
 
-/// A handle for watching the changes that a node applies to a [`Store`](crate::Store). Get the handle before moving the store into the node:
+/// A handle for watching the changes that a node applies to a [`Store`](crate::Store). Get the
+/// handle before moving the store into the node:
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), quorate_coordination::Refusal> {
@@ -47,16 +48,19 @@ const SCANNED_MAX: usize = if cfg!(test) { 5 } else { 10_000 };
 ///
 /// # Guarantees
 ///
-/// A watch delivers every change of its keys exactly once and in order, with all changes of a revision together. A watch reflects its
-/// node's applied state, which may lag. A slow watch delays neither writes nor other watches. It needs no growing buffer, because it catches
-/// up from the history.
+/// A watch delivers every change of its keys exactly once and in order, with all changes of a
+/// revision together. A watch reflects its node's applied state, which may lag. A slow watch delays
+/// neither writes nor other watches. It needs no growing buffer, because it catches up from the
+/// history.
 #[derive(Clone, Default, Debug)]
 pub struct Watches(Arc<Dispatcher>);
 
 impl Watches {
-    /// Watches `range`, starting at revision `first`, or with the next change that this node applies if `first` is `None`.
+    /// Watches `range`, starting at revision `first`, or with the next change that this node
+    /// applies if `first` is `None`.
     ///
-    /// A restarted node replays its log. To avoid seeing old changes, read first, and watch from the revision after that of the response.
+    /// A restarted node replays its log. To avoid seeing old changes, read first, and watch from
+    /// the revision after that of the response.
     pub fn watch(&self, range: impl Into<KeyRange>, first: Option<Revision>) -> Watch {
         let range = range.into();
         let first = first.unwrap_or_else(|| self.0.state().revision.next());
@@ -70,7 +74,8 @@ impl Watches {
         }
     }
 
-    /// Returns the revision that this node has applied. A watch from the next revision sees every later change.
+    /// Returns the revision that this node has applied. A watch from the next revision sees every
+    /// later change.
     pub fn revision(&self) -> Revision {
         self.0.state().revision
     }
@@ -101,7 +106,8 @@ pub struct Watch {
 pub struct Changes {
     /// The revision of the last change. To resume on another node, watch from the next revision.
     pub revision: Revision,
-    /// The events of one or more complete revisions, in order. The revision of an event is the `mod_revision` of [`Event::now`].
+    /// The events of one or more complete revisions, in order. The revision of an event is the
+    /// `mod_revision` of [`Event::now`].
     pub events: Vec<Event>,
 }
 
@@ -109,7 +115,8 @@ impl Watch {
     /// Waits for the next changes. Cancel safe.
     ///
     /// # Errors
-    /// [`Refusal::Compacted`] if undelivered changes were compacted. Read the keys again, and watch from the revision after that read.
+    /// [`Refusal::Compacted`] if undelivered changes were compacted. Read the keys again, and watch
+    /// from the revision after that read.
     pub async fn next(&mut self) -> Result<Changes, Refusal> {
         poll_fn(|cx| self.poll_next(cx)).await
     }
@@ -157,7 +164,8 @@ impl Watch {
         has_begun && is_watched
     }
 
-    /// Returns the revision up to which all changes were delivered, or `None` while changes are pending.
+    /// Returns the revision up to which all changes were delivered, or `None` while changes are
+    /// pending.
     pub fn progress(&self) -> Option<Revision> {
         let state = self.dispatcher.state();
         let pending = lock(&self.inbox.pending);
@@ -168,7 +176,8 @@ impl Watch {
         Some(state.revision).filter(|revision| is_done && *revision >= self.first.prev())
     }
 
-    /// Reads a batch of matching revisions from the history. Once the watch has caught up, the dispatcher queues further revisions for it.
+    /// Reads a batch of matching revisions from the history. Once the watch has caught up, the
+    /// dispatcher queues further revisions for it.
     fn read_history(&self, first: Revision) -> Result<Vec<RevisionEvents>, Refusal> {
         let first = first.max(self.first);
         let (changes, newest, compacted) = {
@@ -202,7 +211,8 @@ impl Watch {
                 break;
             }
         }
-        // Hold the dispatcher's lock, so that no revision is lost between the history and the queue.
+        // Hold the dispatcher's lock, so that no revision is lost between the history and the
+        // queue.
         let state = self.dispatcher.state();
         let mut pending = lock(&self.inbox.pending);
         pending.behind_from = Some(read_upto.next()).filter(|_| read_upto < state.revision);

@@ -12,7 +12,8 @@ use crate::{Command, Delete, Put, Store, Transaction};
 enum Step {
     Put(&'static str),
     DeleteAll,
-    /// Starts a watch on the range. The number is subtracted from the next revision, so a negative number starts in the future.
+    /// Starts a watch on the range. The number is subtracted from the next revision, so a negative
+    /// number starts in the future.
     Watch(KeyRange, i64),
     /// Drains the watch with this index.
     Receive(usize),
@@ -73,7 +74,8 @@ impl Watcher {
         }
     }
 
-    /// Checks that the delivered events are a prefix of the expected events, and complete up to the reported progress.
+    /// Checks that the delivered events are a prefix of the expected events, and complete up to the
+    /// reported progress.
     fn check(&self, history: &[Event]) {
         let is_match = |event: &&Event| {
             event.now.mod_revision >= self.watch.first && self.watch.range.contains(&event.now.key)

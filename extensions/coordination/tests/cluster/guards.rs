@@ -37,7 +37,8 @@ pub(crate) async fn lock_contended_is_granted_in_request_order<E: Engine>() {
     assert!(third.await.unwrap().unwrap().fencing_token() > token);
 }
 
-/// A partitioned holder cannot renew its lease, and considers the lock lost before the next holder acquires it.
+/// A partitioned holder cannot renew its lease, and considers the lock lost before the next holder
+/// acquires it.
 pub(crate) async fn lock_of_partitioned_holder_is_lost_before_next_grant<E: Engine>() {
     let setup = settings::<E>();
     let [a, b, _c] = start(&setup);
@@ -86,7 +87,8 @@ pub(crate) async fn lock_future_dropped_leaves_no_queue_key<E: Engine>() {
     let [a, b, _c] = start::<E>(&settings());
     let first_lock = a.lock("l").await.unwrap();
     let lease = b.lease(LONG).await.unwrap();
-    // The first future is dropped before its key is put. The second future is dropped while it waits.
+    // The first future is dropped before its key is put. The second future is dropped while it
+    // waits.
     drop(timeout(Duration::ZERO, lease.lock("l")).await);
     let waiter = tokio::spawn({
         let lease = lease.clone();

@@ -1,4 +1,5 @@
-//! The child process that runs a single machine. The parent sends the name of an event, and the child replies with the event's time.
+//! The child process that runs a single machine. The parent sends the name of an event, and the
+//! child replies with the event's time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +14,8 @@ use tokio::time::{sleep, timeout};
 
 use crate::{Failure, now, process};
 
-// The events: this machine has found all machines, has served a read, sees all machines alive on request, and suspects a machine.
+// The events: this machine has found all machines, has served a read, sees all machines alive on
+// request, and suspects a machine.
 pub(crate) const FOUND: &str = "found";
 pub(crate) const READ: &str = "read";
 pub(crate) const ALL_ALIVE: &str = "all-alive";

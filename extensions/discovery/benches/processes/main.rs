@@ -1,7 +1,8 @@
-//! Measures how long real processes take to discover each other over UDP, and to suspect a killed process, at 10 % packet loss.
+//! Measures how long real processes take to discover each other over UDP, and to suspect a killed
+//! process, at 10 % packet loss.
 //!
-//! `cargo bench -p quorate-discovery` starts 3, 5 and 50 machines in random order, each with a node, TCP and a file log.
-//! `-- --machines 5 --rounds 1` shortens the run.
+//! `cargo bench -p quorate-discovery` starts 3, 5 and 50 machines in random order, each with a
+//! node, TCP and a file log. `-- --machines 5 --rounds 1` shortens the run.
 
 mod machine;
 #[allow(unreachable_pub, reason = "shared with other benchmarks")]

@@ -12,7 +12,8 @@ use crate::Failure;
 
 const LOSS: f64 = 0.1;
 
-/// The ports of a machine: the machine listens on `private`, and advertises `public`, where the relay listens.
+/// The ports of a machine: the machine listens on `private`, and advertises `public`, where the
+/// relay listens.
 #[derive(Clone, Copy)]
 pub(crate) struct Ports {
     pub(crate) private: u16,
@@ -53,7 +54,8 @@ impl Relay {
     }
 }
 
-/// Forwards datagrams to the port `private`. Each datagram is sent from its sender's public port, so that replies also pass through the relay.
+/// Forwards datagrams to the port `private`. Each datagram is sent from its sender's public port,
+/// so that replies also pass through the relay.
 async fn forward_to(private: u16, sockets: Arc<BTreeMap<u16, UdpSocket>>, mut rng: StdRng) {
     let mut buffer = vec![0; 1 << 16];
     loop {

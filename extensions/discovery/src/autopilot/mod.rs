@@ -1,7 +1,8 @@
 //! [`Autopilot`]: automatic membership management on the leader. Adds machines, chooses the voters and replaces dead members.
 //!
-//! The autopilot is pure decision logic, which [`task`] runs alongside a node. Gossip is only a hint. Each step is a membership change that
-//! a majority must commit. A member counts as dead only if the leader's own connection to it has also been down for `replace_after`.
+//! The autopilot is pure decision logic, which [`task`] runs alongside a node. Gossip is only a
+//! hint. Each step is a membership change that a majority must commit. A member counts as dead only
+//! if the leader's own connection to it has also been down for `replace_after`.
 
 mod presence_tracker;
 pub(crate) mod task;
@@ -37,7 +38,8 @@ pub(crate) struct Member {
     pub(crate) address: String,
     /// The address that the local node dials. Empty if the node has none.
     pub(crate) dialled: String,
-    /// True if the membership records a `StoreId` for the member, which means that its node has run.
+    /// True if the membership records a `StoreId` for the member, which means that its node has
+    /// run.
     pub(crate) has_store: bool,
     pub(crate) is_connected: bool,
     /// True if the member's log is nearly up to date. Known only on the leader.
@@ -97,7 +99,8 @@ pub(crate) enum Admission {
     Wait(String),
 }
 
-/// Silence of a connected member after which its gossip counts as blocked. The connection to a dead machine stays open for about as long.
+/// Silence of a connected member after which its gossip counts as blocked. The connection to a dead
+/// machine stays open for about as long.
 const GOSSIP_SILENCE_MIN: Duration = Duration::from_secs(10);
 /// Longest gap between two polls that does not restart the autopilot's disconnection timers.
 const POLL_GAP_MAX: Duration = Duration::from_secs(3);
@@ -111,7 +114,8 @@ pub(crate) struct Autopilot {
     now: Duration,
     members: Vec<Member>,
     machines: Vec<Machine>,
-    /// For each disconnected member, the time since which the local node has had no connection to it.
+    /// For each disconnected member, the time since which the local node has had no connection to
+    /// it.
     disconnected: BTreeMap<NodeId, Duration>,
     /// Recently failed steps, with the time of each failure.
     failed: Vec<(Step, Duration)>,
@@ -132,9 +136,11 @@ impl Autopilot {
         }
     }
 
-    /// Records the current state of the members and of gossip. Followers also call this, so that a new leader need not restart its timers.
+    /// Records the current state of the members and of gossip. Followers also call this, so that a
+    /// new leader need not restart its timers.
     pub(crate) fn observe(&mut self, now: Duration, members: Vec<Member>, machines: Vec<Machine>) {
-        // After a gap, such as a process pause, the node cannot know which peers were connected, so the timers restart.
+        // After a gap, such as a process pause, the node cannot know which peers were connected, so
+        // the timers restart.
         let is_continuous = now <= self.now + POLL_GAP_MAX;
         let since = |node| {
             self.disconnected
@@ -200,7 +206,8 @@ impl Autopilot {
         steps.find(|(step, _)| !self.has_failed(step))
     }
 
-    /// Returns true if a member has announced that it leaves, and neither the local node nor gossip has heard from it since.
+    /// Returns true if a member has announced that it leaves, and neither the local node nor gossip
+    /// has heard from it since.
     fn has_exited_for_good(&self, member: &Member) -> bool {
         !member.is_connected
             && self.departure(member) == Some(Departure::Leaving)
@@ -208,7 +215,8 @@ impl Autopilot {
             && self.has_majority()
     }
 
-    /// Returns true if a majority of the voters is connected. Otherwise the local node is probably the partitioned node.
+    /// Returns true if a majority of the voters is connected. Otherwise the local node is probably
+    /// the partitioned node.
     fn has_majority(&self) -> bool {
         self.voters().filter(|voter| voter.is_connected).count() * 2 > self.voters().count()
     }
@@ -223,8 +231,9 @@ impl Autopilot {
             .filter(move |machine| machine.node == Some(node))
     }
 
-    /// Returns the gossiped addresses to dial for disconnected members. If moves are not followed, returns only the addresses of members
-    /// that have no address yet. Used on every node, even without a leader.
+    /// Returns the gossiped addresses to dial for disconnected members. If moves are not followed,
+    /// returns only the addresses of members that have no address yet. Used on every node, even
+    /// without a leader.
     pub(crate) fn hints(&self) -> impl Iterator<Item = (NodeId, &str)> {
         let is_new = |member: &Member| member.address.is_empty() && member.dialled.is_empty();
         let followed = self
@@ -233,7 +242,8 @@ impl Autopilot {
         followed.map(|(member, address)| (member.node, address))
     }
 
-    /// Returns each disconnected member that gossip reports at another address, if moves are not followed. An operator must confirm the address.
+    /// Returns each disconnected member that gossip reports at another address, if moves are not
+    /// followed. An operator must confirm the address.
     pub(crate) fn unconfirmed(&self) -> impl Iterator<Item = (&Member, &str)> {
         let has_moved = |(member, address): &(&Member, &str)| {
             !member.dialled.is_empty() && member.dialled != *address
@@ -307,7 +317,8 @@ impl Autopilot {
             .then(|| format!("node {node} has been dead for {} s", dead_for.as_secs()))
     }
 
-    /// Decides about a join request. Idempotent: the machine retries until it gets a response, and gets the same node ID each time.
+    /// Decides about a join request. Idempotent: the machine retries until it gets a response, and
+    /// gets the same node ID each time.
     pub(crate) fn admit(&self, request: &JoinRequest) -> Admission {
         let JoinRequest {
             machine, address, ..
@@ -317,8 +328,8 @@ impl Autopilot {
             .iter()
             .find(|member| member.address == *address);
         let requested_node = request.node.map(NodeId);
-        // In order: a known member; a retry by a machine that was added but has never run; an address that belongs to another member; a
-        // removed machine that returns; a new machine.
+        // In order: a known member; a retry by a machine that was added but has never run; an
+        // address that belongs to another member; a removed machine that returns; a new machine.
         let (step, reason) = match (requested_node, member_at_address) {
             (Some(node), _) if self.members.iter().any(|member| member.node == node) => {
                 let is_other = |it: &Machine| it.id != *machine && it.is_alive();
@@ -379,7 +390,8 @@ impl Autopilot {
         format!("{address} is the address of node {node}; {remedy}")
     }
 
-    /// Returns a node ID above all IDs that were ever used, because a removed machine may return with its old ID.
+    /// Returns a node ID above all IDs that were ever used, because a removed machine may return
+    /// with its old ID.
     fn unused_node_id(&self, last_node: u64) -> NodeId {
         let last = self
             .members

@@ -9,14 +9,16 @@ use crate::presence::Presence;
 /// Time after the end of an absence in which a removal is still attributed to that absence.
 const REMOVAL_GRACE: Duration = Duration::from_secs(10);
 
-/// A tracker that distinguishes the removal of a running node from a removal during the node's absence.
+/// A tracker that distinguishes the removal of a running node from a removal during the node's
+/// absence.
 #[derive(Debug)]
 pub(crate) struct PresenceTracker {
     /// Shortest absence for which the leader may have removed the node as dead.
     absence_min: Option<Duration>,
     /// The last time at which the node had a leader, since the process started.
     had_leader_at: Option<Duration>,
-    /// The time at which the last long absence appeared to end. A node that resumes from a pause briefly reports its old leader.
+    /// The time at which the last long absence appeared to end. A node that resumes from a pause
+    /// briefly reports its old leader.
     returned_at: Option<Duration>,
     /// The last index of the log when the node first had a leader.
     first_index: Option<Index>,
@@ -36,9 +38,11 @@ impl PresenceTracker {
         }
     }
 
-    /// Records the end of the node's log, and the entry that has removed the node. Call it before [`observe`](Self::observe).
+    /// Records the end of the node's log, and the entry that has removed the node. Call it before
+    /// [`observe`](Self::observe).
     ///
-    /// A restarted node can follow the leader briefly before it notices a removal that its previous process has requested.
+    /// A restarted node can follow the leader briefly before it notices a removal that its previous
+    /// process has requested.
     pub(crate) fn observe_log(&mut self, last: Index, removed_at: Option<Index>) {
         if self.had_leader_at.is_none() {
             self.first_index = Some(last);
@@ -85,7 +89,8 @@ impl PresenceTracker {
 mod tests {
     use super::*;
 
-    /// Returns the presence of a node that had a leader at the seconds in `led` and sees its removal at `second`.
+    /// Returns the presence of a node that had a leader at the seconds in `led` and sees its
+    /// removal at `second`.
     fn removed_at(second: u64, led: &[u64], replace_after: Option<u64>) -> Presence {
         let mut tracker = PresenceTracker::new(replace_after.map(Duration::from_secs));
         for at in led {

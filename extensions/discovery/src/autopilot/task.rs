@@ -66,8 +66,9 @@ impl<S: StateMachine> Task<S> {
         }
     }
 
-    /// Runs until the node stops or discovery ends. If discovery has failed, the node is stopped with the error. If the service has dropped
-    /// discovery, a warning is added to the node's status.
+    /// Runs until the node stops or discovery ends. If discovery has failed, the node is stopped
+    /// with the error. If the service has dropped discovery, a warning is added to the node's
+    /// status.
     pub(crate) async fn run(
         self,
         requests: mpsc::Receiver<(SocketAddr, JoinRequest)>,
@@ -81,7 +82,8 @@ impl<S: StateMachine> Task<S> {
         if node.status().stopped.is_some() {
             return;
         }
-        // Wait for the supervisor, which reports a panic only after the failed task has closed its channels.
+        // Wait for the supervisor, which reports a panic only after the failed task has closed its
+        // channels.
         match assigned.wait_for(Result::is_err).await.as_deref() {
             Ok(Err(error)) => node.fail(error.to_string()),
             _ => node.warn(
@@ -113,7 +115,8 @@ impl<S: StateMachine> Task<S> {
         }
     }
 
-    /// Passes address hints to the node, issues warnings, and executes a step on the leader. Returns `None` once the node has stopped.
+    /// Passes address hints to the node, issues warnings, and executes a step on the leader.
+    /// Returns `None` once the node has stopped.
     async fn poll(&mut self) -> Option<Command> {
         let status = Some(self.node.status()).filter(|status| status.stopped.is_none())?;
         let has_leader = status.role != Role::Candidate
@@ -177,7 +180,8 @@ impl<S: StateMachine> Task<S> {
         );
     }
 
-    /// Issues a warning when a member becomes suspected, at each threshold of `WARN_AFTER`, and when the member recovers.
+    /// Issues a warning when a member becomes suspected, at each threshold of `WARN_AFTER`, and
+    /// when the member recovers.
     fn warn_about_suspects(&mut self, members: &Membership) {
         self.warnings.retain(|node, _| members.contains(*node));
         let machines = self.machines.borrow();

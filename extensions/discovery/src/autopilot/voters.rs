@@ -1,4 +1,5 @@
-//! The steps of the [`Autopilot`] that choose the voters: their number, their zones, and the successors of voters that stop.
+//! The steps of the [`Autopilot`] that choose the voters: their number, their zones, and the
+//! successors of voters that stop.
 
 use std::cmp::Reverse;
 
@@ -10,7 +11,8 @@ use crate::zones::Zones;
 type Planned = (Step, String);
 
 impl Autopilot {
-    /// Returns the profile of a member's machine. If several machines have had the node, a live machine takes precedence.
+    /// Returns the profile of a member's machine. If several machines have had the node, a live
+    /// machine takes precedence.
     fn profile(&self, member: &Member) -> Option<&Profile> {
         self.machines_of(member.node)
             .max_by_key(|it| (it.is_alive(), it.started_at))?
@@ -38,7 +40,8 @@ impl Autopilot {
         )
     }
 
-    /// Returns the learners that can take a vote, or the vote of `outgoing`. Learners in zones with few voters come first.
+    /// Returns the learners that can take a vote, or the vote of `outgoing`. Learners in zones with
+    /// few voters come first.
     pub(super) fn standbys(&self, outgoing: Option<&Member>) -> Vec<&Member> {
         let is_ready = |it: &&Member| {
             !it.is_voter && it.is_connected && it.is_caught_up && self.departure(it).is_none()
@@ -56,7 +59,8 @@ impl Autopilot {
             .map(|member| self.profile(member))
     }
 
-    /// Returns the highest target of any connected member, so that the result does not depend on which member leads.
+    /// Returns the highest target of any connected member, so that the result does not depend on
+    /// which member leads.
     fn voters_wanted(&self) -> usize {
         self.connected_profiles()
             .flatten()
@@ -83,7 +87,8 @@ impl Autopilot {
             .collect()
     }
 
-    /// Returns the swaps that move the vote of a stopping machine to a standby. Machines that have already exited come first.
+    /// Returns the swaps that move the vote of a stopping machine to a standby. Machines that have
+    /// already exited come first.
     pub(super) fn handovers(&self) -> Vec<Planned> {
         let mut stopping: Vec<&Member> = self
             .voters()
@@ -102,8 +107,8 @@ impl Autopilot {
         swaps.collect()
     }
 
-    /// Returns the demotion of a surplus voter. Every connected member must permit it, so that a single wrong command line cannot reduce
-    /// the fault tolerance.
+    /// Returns the demotion of a surplus voter. Every connected member must permit it, so that a
+    /// single wrong command line cannot reduce the fault tolerance.
     pub(super) fn demotion(&self) -> Option<Planned> {
         let voters = self.voters().count();
         let wanted = self.voters_wanted();
@@ -132,7 +137,8 @@ impl Autopilot {
         ))
     }
 
-    /// Returns a swap that takes a vote from a zone whose failure would stop the cluster. Each swap makes the zones more even, so the swaps end.
+    /// Returns a swap that takes a vote from a zone whose failure would stop the cluster. Each swap
+    /// makes the zones more even, so the swaps end.
     pub(super) fn zone_swap(&self) -> Option<Planned> {
         if !self.voters().all(|voter| voter.is_connected) {
             return None;

@@ -1,4 +1,5 @@
-//! Simulation of the bootstrap protocol under message loss, delay, duplication, partitions, wrong gossip views and restarts.
+//! Simulation of the bootstrap protocol under message loss, delay, duplication, partitions, wrong
+//! gossip views and restarts.
 
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -54,7 +55,8 @@ impl Simulation {
         }
     }
 
-    /// Returns a gossip view of the machines for which `is_visible` is true, with the machines in `seeds` as seeds.
+    /// Returns a gossip view of the machines for which `is_visible` is true, with the machines in
+    /// `seeds` as seeds.
     fn view(&self, is_visible: impl Fn(u64) -> bool, seeds: &[u64]) -> View {
         let seen: Vec<u64> = (0..self.machines.len() as u64)
             .filter(|machine| is_visible(*machine))
@@ -104,7 +106,8 @@ impl Simulation {
         }
     }
 
-    /// Runs for `time`. Machines reach only machines on the same `side` of a partition. `faults` is the fault probability.
+    /// Runs for `time`. Machines reach only machines on the same `side` of a partition. `faults` is
+    /// the fault probability.
     fn run(&mut self, time: Duration, seeds: &[u64], side: impl Fn(u64) -> usize, faults: f64) {
         let end = self.now + time;
         while self.now < end {

@@ -1,4 +1,5 @@
-//! Simulation tests of restored clusters, and of the faults that discovery reports. All tests run at 10 % packet loss.
+//! Simulation tests of restored clusters, and of the faults that discovery reports. All tests run
+//! at 10 % packet loss.
 
 use std::time::Duration;
 

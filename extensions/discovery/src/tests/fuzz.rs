@@ -1,4 +1,5 @@
-//! Fuzz test with datagrams that are corrupted before encryption, as by a faulty machine. No datagram may cause a panic.
+//! Fuzz test with datagrams that are corrupted before encryption, as by a faulty machine. No
+//! datagram may cause a panic.
 
 use std::time::Duration;
 

@@ -48,7 +48,8 @@ pub(super) struct Log {
 }
 
 impl Log {
-    /// Initializes the membership with the machines that have a restored log. The membership has no addresses yet.
+    /// Initializes the membership with the machines that have a restored log. The membership has no
+    /// addresses yet.
     pub(super) fn restore(&mut self, id: ClusterId, machines: &[State]) {
         let cluster = Origin {
             id: Some(id),
@@ -96,7 +97,8 @@ impl Log {
         self.voters().filter(|voter| nodes.contains(voter)).count() * 2 > self.voters().count()
     }
 
-    /// Initializes the membership from the first bootstrap decision, and records the store of a node that the leader can reach.
+    /// Initializes the membership from the first bootstrap decision, and records the store of a
+    /// node that the leader can reach.
     fn register(&mut self, now: Duration, process: &Process, hint: Option<&String>) {
         let state = process.agent.state();
         let Some(initial) = &state.initial else {
@@ -127,7 +129,8 @@ impl Log {
 }
 
 impl Network {
-    /// Returns the address index and node ID of each running member on the same side of the partition as the machine `at`.
+    /// Returns the address index and node ID of each running member on the same side of the
+    /// partition as the machine `at`.
     fn members_on_same_side(&self, at: usize) -> impl Iterator<Item = (usize, u64)> {
         let side = self.processes[&at].side;
         let members = self
@@ -137,7 +140,8 @@ impl Network {
         members.map(|(at, process)| (*at, process.node().unwrap()))
     }
 
-    /// Returns the node ID and address of each member that the machine `at` reaches, at the membership's address or through a hint.
+    /// Returns the node ID and address of each member that the machine `at` reaches, at the
+    /// membership's address or through a hint.
     fn reachable_members(&self, at: usize) -> impl Iterator<Item = (u64, String)> {
         let all = self
             .members_on_same_side(at)
@@ -155,7 +159,8 @@ impl Network {
         self.reachable_members(at).map(|(node, _)| node).collect()
     }
 
-    /// Records the addresses at which `leader` reaches the members, unless 2 members would share an address.
+    /// Records the addresses at which `leader` reaches the members, unless 2 members would share an
+    /// address.
     fn record_addresses(&mut self, leader: usize) {
         let mut found: BTreeMap<u64, String> = self.reachable_members(leader).collect();
         while let Some(blocked) = found.iter().find_map(|(node, address)| {
@@ -171,7 +176,8 @@ impl Network {
             .for_each(|(node, address)| self.log.members.get_mut(&node).unwrap().address = address);
     }
 
-    /// Returns the leader, electing a new leader if necessary. A voter stays leader while it is connected to a majority.
+    /// Returns the leader, electing a new leader if necessary. A voter stays leader while it is
+    /// connected to a majority.
     fn elect(&mut self) -> Option<usize> {
         let may_lead = |at: &usize| {
             self.processes.get(at).is_some_and(|it| {
@@ -234,7 +240,8 @@ impl Network {
             leader.is_some() && is_member,
         );
         process.agent.set_presence(presence);
-        // A leader may not have noticed the loss of its majority yet, so check the steps of every member.
+        // A leader may not have noticed the loss of its majority yet, so check the steps of every
+        // member.
         if let Some((step, _)) = process.autopilot.next_step().filter(|_| is_member) {
             self.check(at, &step);
             if leader == Some(at) {
@@ -409,7 +416,8 @@ impl Network {
         self.log.steps.push(step);
     }
 
-    /// Returns true if the members are exactly the running machines, at their current addresses, with the target number of voters.
+    /// Returns true if the members are exactly the running machines, at their current addresses,
+    /// with the target number of voters.
     pub(super) fn is_converged(&self) -> bool {
         let Some(at) = self.processes.keys().next() else {
             return false;

@@ -1,4 +1,5 @@
-//! Compatibility with the datagrams and the state file of version 0.1.1, whose types are frozen here.
+//! Compatibility with the datagrams and the state file of version 0.1.1, whose types are frozen
+//! here.
 
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};

@@ -1,4 +1,5 @@
-//! Simulation tests of bootstrap, failure detection and the autopilot. All tests run at 10 % packet loss.
+//! Simulation tests of bootstrap, failure detection and the autopilot. All tests run at 10 % packet
+//! loss.
 
 use std::collections::BTreeSet;
 use std::mem::discriminant;
@@ -234,7 +235,8 @@ fn machine_removed_while_running_stays_out_and_is_not_suspected() {
     }
 }
 
-/// Injects a random fault: kills a machine, starts a machine at any address with or without its data, or partitions or heals the network.
+/// Injects a random fault: kills a machine, starts a machine at any address with or without its
+/// data, or partitions or heals the network.
 fn inject_fault(network: &mut Network, dead: &mut Vec<State>) {
     let at = network.rng.random_range(0..8);
     match (
@@ -276,7 +278,8 @@ fn autopilot_under_faults_stays_safe_and_repairs_cluster() {
                 "too few voters are left"
             );
         }
-        // Recovery phase: all killed machines return at new addresses, and at least 1 machine runs at a seed.
+        // Recovery phase: all killed machines return at new addresses, and at least 1 machine runs
+        // at a seed.
         (network.log.false_gossip_rate, network.delay_max) = (0.0, SECOND / 100);
         network
             .processes

@@ -1,4 +1,5 @@
-//! Simulation tests of the choice of voters: handovers, their number, and zones. All tests run at 10 % packet loss.
+//! Simulation tests of the choice of voters: handovers, their number, and zones. All tests run at
+//! 10 % packet loss.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +24,8 @@ fn running_voters(network: &Network) -> Vec<usize> {
         .collect()
 }
 
-/// Stops a machine as `Discovery::prepare_stop` does. If `awaits_handover` is set, the machine must lose its vote first.
+/// Stops a machine as `Discovery::prepare_stop` does. If `awaits_handover` is set, the machine must
+/// lose its vote first.
 fn stop(network: &mut Network, at: usize, departure: Departure, awaits_handover: bool) -> State {
     for announcements in 0.. {
         if announcements >= 3 && !(awaits_handover && is_voter(network, at)) {

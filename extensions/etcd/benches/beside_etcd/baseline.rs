@@ -23,7 +23,8 @@ pub struct Baseline {
 impl Baseline {
     pub const COLUMNS: [&str; 2] = ["bare round trip, ms", "bare sync: p50; p99, ms"];
 
-    /// Measures the round trip between hosts 0 and 1, and the sync of an overwritten page on the members' disk.
+    /// Measures the round trip between hosts 0 and 1, and the sync of an overwritten page on the
+    /// members' disk.
     pub fn measure(network: &Network) -> Result<Self, Failure> {
         let round_trips = probe(|| Ok(network.round_trip(0, 1)?))?;
         let file = tempfile::tempfile()?;

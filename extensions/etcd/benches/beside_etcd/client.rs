@@ -57,7 +57,8 @@ impl Client {
             .into_inner())
     }
 
-    /// Returns true if the connected member is the leader, or is available under a leaderless engine.
+    /// Returns true if the connected member is the leader, or is available under a leaderless
+    /// engine.
     pub async fn leads(&self) -> Result<bool, Failure> {
         let status: StatusResponse = self
             .call("/etcdserverpb.Maintenance/Status", StatusRequest {})

@@ -118,7 +118,8 @@ impl Cluster {
         self.directory.path().join(format!("n{host}"))
     }
 
-    /// Runs `work` with `count` clients for each of `hosts`. A client is connected to the member on its own host.
+    /// Runs `work` with `count` clients for each of `hosts`. A client is connected to the member on
+    /// its own host.
     pub fn with_clients<T: Send>(
         &self,
         hosts: &[usize],
@@ -147,7 +148,8 @@ impl Cluster {
         })
     }
 
-    /// Waits for a leader, and returns its host. Under a leaderless engine, returns the first available member.
+    /// Waits for a leader, and returns its host. Under a leaderless engine, returns the first
+    /// available member.
     pub fn leader(&self) -> Result<usize, Failure> {
         let begin = Instant::now();
         let name = &self.program.name;
@@ -170,7 +172,8 @@ impl Cluster {
         Err(format!("no member of {name} leads: {}", self.last_log_line(0)).into())
     }
 
-    /// Waits until a write through the member on `host` succeeds. Then that member has a leader, and has caught up.
+    /// Waits until a write through the member on `host` succeeds. Then that member has a leader,
+    /// and has caught up.
     pub fn wait_for_write(&self, host: usize) -> Result<(), Failure> {
         self.with_client(host, async |client| {
             let write = || timeout(Duration::from_secs(2), client.put("ready".to_owned(), &[]));
@@ -226,7 +229,8 @@ impl Cluster {
         Ok(files)
     }
 
-    /// Waits until snapshots and queued requests have finished, so that they do not slow down the next measurement.
+    /// Waits until snapshots and queued requests have finished, so that they do not slow down the
+    /// next measurement.
     pub fn settle(&self) -> Result<(), Failure> {
         let begin = Instant::now();
         while begin.elapsed() < TIMEOUT {
@@ -239,7 +243,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Compacts all history, so that every measurement starts with the same amount. Returns the number of writes so far.
+    /// Compacts all history, so that every measurement starts with the same amount. Returns the
+    /// number of writes so far.
     pub fn compact(&self) -> Result<usize, Failure> {
         self.settle()?;
         let revision = self.with_client(self.leader()?, Client::compact)?;
@@ -247,7 +252,8 @@ impl Cluster {
         Ok(revision.try_into()?)
     }
 
-    /// Returns the highest value of the memory field `field` (such as `VmRSS:`) among the members, in GB.
+    /// Returns the highest value of the memory field `field` (such as `VmRSS:`) among the members,
+    /// in GB.
     pub fn gigabytes(&self, field: &str) -> Result<f64, Failure> {
         let most = self
             .members
@@ -258,7 +264,8 @@ impl Cluster {
     }
 }
 
-/// Adds the complete snapshots below `directory` to `files`. Both programs give them the extension `snap`.
+/// Adds the complete snapshots below `directory` to `files`. Both programs give them the extension
+/// `snap`.
 fn find_snapshots(directory: &Path, files: &mut BTreeSet<PathBuf>) -> io::Result<()> {
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();

@@ -14,7 +14,8 @@ use crate::{Failure, REGION, milliseconds};
 
 /// The writes per second. The gap has a resolution of 5 ms.
 const RATE: u32 = 200;
-/// How long the writes run before the fault, and after the first write that the next leader commits.
+/// How long the writes run before the fault, and after the first write that the next leader
+/// commits.
 const MARGIN: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy)]
@@ -64,7 +65,8 @@ pub fn measure(table: &mut Table<'_>, fault: Fault) -> Result<(), Failure> {
     })
 }
 
-/// Writes in an open loop before, during and after the fault. Returns the longest gap, and the number of writes without success.
+/// Writes in an open loop before, during and after the fault. Returns the longest gap, and the
+/// number of writes without success.
 async fn write_through(
     clients: &[Client],
     inject: impl FnOnce() -> Result<(), Failure>,

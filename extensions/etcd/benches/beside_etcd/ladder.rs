@@ -1,4 +1,5 @@
-//! Measures the latency of writes at rising rates, up to the knee. Then holds the highest rate within the bound through a snapshot.
+//! Measures the latency of writes at rising rates, up to the knee. Then holds the highest rate
+//! within the bound through a snapshot.
 
 use std::fs;
 use std::time::Duration;
@@ -19,7 +20,8 @@ const NETWORKS: [(Duration, Duration); 3] = [
     (Duration::from_millis(2), Duration::from_millis(25)),
     (CONTINENT, Duration::from_millis(100)),
 ];
-/// The value is larger than in the other cases, so that the log reaches the size for a snapshot within seconds.
+/// The value is larger than in the other cases, so that the log reaches the size for a snapshot
+/// within seconds.
 const VALUE: &[u8] = &[7; 1024];
 const FIRST_RATE: u32 = 1000;
 const RATE_MAX: u32 = 1_024_000;
@@ -32,7 +34,8 @@ struct Contestant {
     series: Series,
     /// The number of writes that the cluster has committed.
     writes: usize,
-    /// The number of snapshots that the leader has completed. Snapshots that are deleted within their step are not counted.
+    /// The number of snapshots that the leader has completed. Snapshots that are deleted within
+    /// their step are not counted.
     snapshots: usize,
 }
 
@@ -57,7 +60,8 @@ impl Contestant {
         Ok(step)
     }
 
-    /// Holds the highest rate within `bound` until the next snapshot is due, and for 2 more steps. Returns the cells of the summary.
+    /// Holds the highest rate within `bound` until the next snapshot is due, and for 2 more steps.
+    /// Returns the cells of the summary.
     fn run_through_snapshot(
         &mut self,
         bound: Duration,

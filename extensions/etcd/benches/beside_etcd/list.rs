@@ -24,7 +24,8 @@ fn key(index: usize) -> String {
     )
 }
 
-/// Prints the result table. Each program gets a new cluster, and only a single cluster runs at a time.
+/// Prints the result table. Each program gets a new cluster, and only a single cluster runs at a
+/// time.
 pub fn measure(programs: &[Program], options: &Options) -> Result<(), Failure> {
     println!(
         "\n{} keys of 1 kB; memory is that of the member with the most:",
@@ -104,8 +105,8 @@ async fn list(url: &str, keys: usize) -> Result<(), Failure> {
     }
 }
 
-/// Runs `work` while another client sends puts from its own thread and connection. Returns the duration of `work`, the highest put
-/// latency, and the highest latency of a plain file sync.
+/// Runs `work` while another client sends puts from its own thread and connection. Returns the
+/// duration of `work`, the highest put latency, and the highest latency of a plain file sync.
 fn with_concurrent_puts(
     url: &str,
     work: impl FnOnce() -> Result<(), Failure>,
@@ -143,7 +144,8 @@ fn with_concurrent_puts(
     })
 }
 
-/// Measures stalls of the machine: syncs a page on the members' disk every `SYNC_INTERVAL` until `is_done`, and returns the highest latency.
+/// Measures stalls of the machine: syncs a page on the members' disk every `SYNC_INTERVAL` until
+/// `is_done`, and returns the highest latency.
 fn slowest_sync(is_done: &AtomicBool) -> Result<Duration, Failure> {
     let file = tempfile::tempfile()?;
     let mut slowest = Duration::ZERO;

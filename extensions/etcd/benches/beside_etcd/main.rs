@@ -1,7 +1,9 @@
-//! Compares `quorate-etcd` with etcd on an emulated network, with the same client and flags. Needs Linux and root.
+//! Compares `quorate-etcd` with etcd on an emulated network, with the same client and flags. Needs
+//! Linux and root.
 //!
-//! Each member is a process on a host of its own, and a client runs on the host of its member. All members sync to the disk of `TMPDIR`.
-//! The servers take turns, so that other load on the machine affects them equally.
+//! Each member is a process on a host of its own, and a client runs on the host of its member. All
+//! members sync to the disk of `TMPDIR`. The servers take turns, so that other load on the machine
+//! affects them equally.
 //!
 //! ```text
 //! cargo bench -p quorate-etcd --profile release -- --help

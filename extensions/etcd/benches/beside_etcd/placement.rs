@@ -75,7 +75,8 @@ fn set_links(network: &Network) {
     );
 }
 
-/// Starts a cluster in which the far member has won an election. A transfer by the operator would suspend leader placement.
+/// Starts a cluster in which the far member has won an election. A transfer by the operator would
+/// suspend leader placement.
 fn start_with_far_leader(program: &Program) -> Result<Cluster, Failure> {
     let network = Network::new(3)?;
     set_links(&network);
@@ -103,8 +104,8 @@ fn start_with_far_leader(program: &Program) -> Result<Cluster, Failure> {
     .into())
 }
 
-/// Starts a cluster with leader placement, and writes until a close member leads. Returns the cluster and the time that the move took,
-/// or `None` if the program has no leader placement.
+/// Starts a cluster with leader placement, and writes until a close member leads. Returns the
+/// cluster and the time that the move took, or `None` if the program has no leader placement.
 fn start_placed(program: &Program) -> Result<Option<(Cluster, Duration)>, Failure> {
     if program.kind == Kind::Etcd {
         return Ok(None);

@@ -59,7 +59,8 @@ impl Program {
         Ok(programs)
     }
 
-    /// Returns this program with the flag `--name=value`, or `None` if its help does not list the flag.
+    /// Returns this program with the flag `--name=value`, or `None` if its help does not list the
+    /// flag.
     pub fn with_flag(&self, name: &str, value: &str) -> Result<Option<Self>, Failure> {
         let flags = [&self.flags[..], &[format!("--{name}={value}")]].concat();
         Ok(output(&self.path, "--help")?.contains(name).then(|| Self {
@@ -68,7 +69,8 @@ impl Program {
         }))
     }
 
-    /// Returns the approximate number of writes between 2 snapshots, with the program's default settings.
+    /// Returns the approximate number of writes between 2 snapshots, with the program's default
+    /// settings.
     pub const fn writes_per_snapshot(&self, value_bytes: usize) -> usize {
         match self.kind {
             Kind::Quorate => (256 << 20) / value_bytes,

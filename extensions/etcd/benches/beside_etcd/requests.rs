@@ -1,4 +1,5 @@
-//! Measures writes and reads in a healthy cluster: throughput in a closed loop, latency in an open loop, and the cost of a write.
+//! Measures writes and reads in a healthy cluster: throughput in a closed loop, latency in an open
+//! loop, and the cost of a write.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -13,7 +14,8 @@ use crate::{Failure, REGION, milliseconds};
 
 /// Number of keys that the requests are spread over.
 const KEYS: usize = 1000;
-/// Number of clients of a closed loop at full load. An open loop spreads its requests over as many clients.
+/// Number of clients of a closed loop at full load. An open loop spreads its requests over as many
+/// clients.
 pub const CLIENTS: usize = 256;
 /// The requests per second at which latency is measured.
 pub const PACED_RATE: u32 = 500;
@@ -191,7 +193,8 @@ struct Writes {
     cpu_percent: f64,
     /// The CPU time of all members for a write.
     cpu_us: f64,
-    /// The bytes that the clients' member sends to the other members for a write, including TCP and IP headers.
+    /// The bytes that the clients' member sends to the other members for a write, including TCP and
+    /// IP headers.
     sent_bytes: f64,
 }
 

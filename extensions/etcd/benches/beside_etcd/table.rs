@@ -7,7 +7,8 @@ use crate::baseline::Baseline;
 use crate::options::Options;
 use crate::program::Program;
 
-/// The figures of one measurement, in the order of the row's title. Empty if the case does not apply to the program.
+/// The figures of one measurement, in the order of the row's title. Empty if the case does not
+/// apply to the program.
 pub type Figures = Vec<f64>;
 
 /// A table with a column for each program.
@@ -29,7 +30,8 @@ impl<'a> Table<'a> {
         }
     }
 
-    /// Calls `measure` with the index of each program in each round, and prints the row. The baseline is that of `network`.
+    /// Calls `measure` with the index of each program in each round, and prints the row. The
+    /// baseline is that of `network`.
     pub fn row(
         &mut self,
         title: &str,
@@ -84,7 +86,8 @@ impl<'a> Table<'a> {
     }
 }
 
-/// Returns the indexes of `count` programs in the order for `round`. Each round starts with another program.
+/// Returns the indexes of `count` programs in the order for `round`. Each round starts with another
+/// program.
 pub fn order(count: usize, round: usize) -> impl Iterator<Item = usize> {
     (0..count).map(move |position| (position + round) % count)
 }

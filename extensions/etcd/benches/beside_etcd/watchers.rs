@@ -1,4 +1,5 @@
-//! Measures event delivery to many watchers of the same prefix, from the first put until every watcher has received the last event.
+//! Measures event delivery to many watchers of the same prefix, from the first put until every
+//! watcher has received the last event.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +14,8 @@ use crate::cluster::Cluster;
 use crate::table::Table;
 use crate::{Failure, RACK, milliseconds, runtime};
 
-/// Number of watchers that share a connection: either on a single stream, as in etcd's Go client, or with a stream each.
+/// Number of watchers that share a connection: either on a single stream, as in etcd's Go client,
+/// or with a stream each.
 const WATCHERS_PER_CONNECTION: usize = 100;
 const WRITERS: usize = 16;
 /// A stream that delivers nothing within this timeout has lost an event.

@@ -24,13 +24,15 @@ impl Accounts {
         }
     }
 
-    /// Builds accounts with a revision of at least `revision`. A signing `key` enables authentication, which requires the user `root`.
+    /// Builds accounts with a revision of at least `revision`. A signing `key` enables
+    /// authentication, which requires the user `root`.
     pub(crate) fn from_list(
         account_list: AccountList,
         revision: u64,
         key: Option<Hidden<[u8; 32]>>,
     ) -> Result<Self, AccountRefusal> {
-        // Revision 1 means that no account was ever added, and the state machine's snapshots then omit the accounts.
+        // Revision 1 means that no account was ever added, and the state machine's snapshots then
+        // omit the accounts.
         let revision = revision.max(if account_list == AccountList::default() {
             1
         } else {

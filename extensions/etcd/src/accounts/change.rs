@@ -8,9 +8,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::accounts::{Access, AccountRefusal, Accounts, Hidden, ROOT, Role, User};
 
-/// Size of all users, roles and permissions above which additions are rejected, so that the accounts fit into a snapshot.
+/// Size of all users, roles and permissions above which additions are rejected, so that the
+/// accounts fit into a snapshot.
 const BYTES_MAX: usize = 16 << 20;
-/// Upper bounds for the encoding overhead of a name or key, and of a user without its name and roles.
+/// Upper bounds for the encoding overhead of a name or key, and of a user without its name and
+/// roles.
 const ITEM_BYTES: usize = 16;
 const USER_BYTES: usize = 128;
 
@@ -43,8 +45,8 @@ pub enum AccountChange {
     AddRole { name: String },
     /// Deletes a role and revokes it from all users.
     DeleteRole { name: String },
-    /// Grants a permission to a role, or changes the access for exactly this range. An empty `range_end` means the single `key`, and the
-    /// single byte 0 means all keys from `key` on.
+    /// Grants a permission to a role, or changes the access for exactly this range. An empty
+    /// `range_end` means the single `key`, and the single byte 0 means all keys from `key` on.
     Permit {
         role: String,
         key: Bytes,
@@ -57,7 +59,8 @@ pub enum AccountChange {
         key: Bytes,
         range_end: Bytes,
     },
-    /// Replaces the token signing key, which revokes all tokens. Has no effect unless the current key is `old`.
+    /// Replaces the token signing key, which revokes all tokens. Has no effect unless the current
+    /// key is `old`.
     ReplaceKey {
         old: Hidden<[u8; 32]>,
         new: Hidden<[u8; 32]>,
@@ -84,7 +87,8 @@ impl Accounts {
         Ok(())
     }
 
-    /// Applies a change without updating the revision or the derived fields. Returns true if anything changed.
+    /// Applies a change without updating the revision or the derived fields. Returns true if
+    /// anything changed.
     fn apply(&mut self, change: AccountChange) -> Result<bool, AccountRefusal> {
         let next_revision = self.revision + 1;
         match change {
@@ -203,7 +207,8 @@ impl Accounts {
         self.users.get_mut(name).ok_or(AccountRefusal::NoUser)
     }
 
-    /// Recomputes each user's permitted ranges and the size estimate. Must be called after every change to users or roles.
+    /// Recomputes each user's permitted ranges and the size estimate. Must be called after every
+    /// change to users or roles.
     pub(crate) fn recompute_derived(&mut self) {
         let permission = |(key, end): &(Bytes, Bytes)| key.len() + end.len() + ITEM_BYTES;
         let role = |(name, role): (&String, &Role)| {

@@ -13,18 +13,21 @@ pub enum Caller {
     /// An anonymous client, without a token or a user certificate.
     #[default]
     Nobody,
-    /// A user who logged in with a password. `since` is the revision of the accounts at which that password was set.
+    /// A user who logged in with a password. `since` is the revision of the accounts at which that
+    /// password was set.
     Password { user: String, since: u64 },
     /// A user identified by a client certificate.
     Certificate { user: String },
     /// A client whose token is invalid or has expired (etcd's "invalid auth token").
     Stranger,
-    /// The server itself, which advances lease time, compacts the history and deletes the keys of abandoned lock requests.
+    /// The server itself, which advances lease time, compacts the history and deletes the keys of
+    /// abandoned lock requests.
     Server,
 }
 
 impl Accounts {
-    /// Returns the user whose permissions restrict `caller`, or `None` if the caller is unrestricted.
+    /// Returns the user whose permissions restrict `caller`, or `None` if the caller is
+    /// unrestricted.
     fn restricted_user(&self, caller: &Caller) -> Result<Option<&User>, AccountRefusal> {
         if !self.is_enabled() {
             return Ok(None);
@@ -35,7 +38,8 @@ impl Accounts {
             Caller::Stranger => return Err(AccountRefusal::InvalidToken),
             Caller::Certificate { user } => self.users.get(user).ok_or(AccountRefusal::Denied)?,
             Caller::Password { user, since } => {
-                // Members never issue a token for a user without a password, so such a token is forged.
+                // Members never issue a token for a user without a password, so such a token is
+                // forged.
                 let user = self
                     .users
                     .get(user)
@@ -83,7 +87,8 @@ impl Accounts {
         permit(keys.all(|key| user.reads.cover(&key.into())))
     }
 
-    /// Checks that the caller may list the roles of the user `name`. Every user may list its own roles.
+    /// Checks that the caller may list the roles of the user `name`. Every user may list its own
+    /// roles.
     pub(crate) fn check_user_get(&self, caller: &Caller, name: &str) -> Result<(), AccountRefusal> {
         match caller {
             Caller::Password { user, .. } | Caller::Certificate { user } if user == name => {
@@ -93,7 +98,8 @@ impl Accounts {
         }
     }
 
-    /// Checks that the caller may list the permissions of `role`. Every user may do so for its own roles.
+    /// Checks that the caller may list the permissions of `role`. Every user may do so for its own
+    /// roles.
     pub(crate) fn check_role_get(&self, caller: &Caller, role: &str) -> Result<(), AccountRefusal> {
         permit(
             self.restricted_user(caller)?

@@ -38,7 +38,8 @@ pub(crate) struct Accounts {
 
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 struct User {
-    /// The bcrypt hash of the password. `None` if the user can authenticate only with a certificate.
+    /// The bcrypt hash of the password. `None` if the user can authenticate only with a
+    /// certificate.
     password: Option<Hidden<String>>,
     /// The revision at which the password was set.
     since: u64,

@@ -6,8 +6,9 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 use bytes::Bytes;
 use coordination::KeyRange;
 
-/// A set of keys, as a map from the inclusive start of each range to its exclusive end (`None` if unbounded).
-/// Overlapping and adjacent ranges are merged, so a range that is covered at all is covered by a single entry.
+/// A set of keys, as a map from the inclusive start of each range to its exclusive end (`None` if
+/// unbounded). Overlapping and adjacent ranges are merged, so a range that is covered at all is
+/// covered by a single entry.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(super) struct Ranges(BTreeMap<Bytes, Option<Bytes>>);
 
@@ -25,7 +26,8 @@ impl Ranges {
             start = first.clone();
             end = max_end(end, limit.clone());
         }
-        // Merge the ranges that start within the new range. Each merge may extend it over further ranges.
+        // Merge the ranges that start within the new range. Each merge may extend it over further
+        // ranges.
         while let Some((next, _)) = self
             .0
             .range::<[u8], _>((Included(&start[..]), Unbounded))
@@ -61,7 +63,8 @@ impl Ranges {
     }
 }
 
-/// Returns true if a range with the exclusive `end` overlaps or adjoins a range that starts at `key`.
+/// Returns true if a range with the exclusive `end` overlaps or adjoins a range that starts at
+/// `key`.
 fn reaches(end: Option<&Bytes>, key: &Bytes) -> bool {
     end.is_none_or(|end| end >= key)
 }
@@ -78,7 +81,8 @@ mod tests {
 
     use super::*;
 
-    /// Returns all keys of up to 3 bytes from 0 to 3. Range bounds have up to 2 bytes from 0 to 2, so every gap contains such a key.
+    /// Returns all keys of up to 3 bytes from 0 to 3. Range bounds have up to 2 bytes from 0 to 2,
+    /// so every gap contains such a key.
     fn keys() -> Vec<Vec<u8>> {
         let longer = |keys: &[Vec<u8>]| -> Vec<Vec<u8>> {
             keys.iter()

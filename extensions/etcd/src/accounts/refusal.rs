@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The reason why a request is not authorized or an account change is rejected. Every replica returns the same reason.
+/// The reason why a request is not authorized or an account change is rejected. Every replica
+/// returns the same reason.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum AccountRefusal {

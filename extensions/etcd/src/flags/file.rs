@@ -1,4 +1,5 @@
-//! Reads etcd's configuration file. Its keys are the names in [`TABLE`](super::table::TABLE), so a new flag needs no code here.
+//! Reads etcd's configuration file. Its keys are the names in [`TABLE`](super::table::TABLE), so a
+//! new flag needs no code here.
 
 use std::collections::BTreeSet;
 use std::slice;
@@ -139,8 +140,8 @@ fn section_of(flag: &str) -> Option<(&'static str, &'static str)> {
 
 /// Returns the pairs of a mapping. As in etcd, the case of keys does not matter.
 ///
-/// The merge key `<<` adds the pairs of another mapping, or of a list of mappings. The mapping's own keys take precedence, and then the
-/// earlier mappings of the list.
+/// The merge key `<<` adds the pairs of another mapping, or of a list of mappings. The mapping's
+/// own keys take precedence, and then the earlier mappings of the list.
 fn pairs<'a>(mapping: &'a Yaml, place: &str) -> Result<Vec<(String, &'a Yaml)>, Explanation> {
     let pairs = match mapping {
         Yaml::Null => Some(Vec::new()),

@@ -7,7 +7,8 @@ use super::Flags;
 
 /// The highest `--max-request-bytes` that takes effect.
 const REQUEST_BYTES_MAX: usize = 32 << 20;
-/// The node's limit of a command. It does not depend on the flags, so that a member replicates every request that another member accepts.
+/// The node's limit of a command. It does not depend on the flags, so that a member replicates
+/// every request that another member accepts.
 pub(super) const COMMAND_BYTES_MAX: usize = REQUEST_BYTES_MAX + (8 << 20);
 
 /// Adds `--max-request-bytes` and `--max-txn-ops` to `config`.

@@ -1,4 +1,5 @@
-//! Parses etcd's flags: with 1 or 2 dashes, with `=` or a space, or as environment variables such as `ETCD_NAME`, or from a file.
+//! Parses etcd's flags: with 1 or 2 dashes, with `=` or a space, or as environment variables such
+//! as `ETCD_NAME`, or from a file.
 
 mod file;
 mod gateway;
@@ -137,8 +138,9 @@ fn version() -> String {
 }
 
 impl Flags {
-    /// Combines the sources of flags as etcd does. A flag takes precedence over its variable, and a configuration file replaces all
-    /// flags and variables. With `extends_file`, as for `restore`, the flags take precedence over the file instead.
+    /// Combines the sources of flags as etcd does. A flag takes precedence over its variable, and a
+    /// configuration file replaces all flags and variables. With `extends_file`, as for `restore`,
+    /// the flags take precedence over the file instead.
     fn merge(
         mut given: Vec<Given>,
         environment: impl IntoIterator<Item = (String, String)>,
@@ -158,7 +160,8 @@ impl Flags {
                     value,
                     spelling: variable,
                 }),
-                // Kubernetes sets such variables for a service called etcd, so an unknown name is not an error.
+                // Kubernetes sets such variables for a service called etcd, so an unknown name is
+                // not an error.
                 None => unknown.push(format!("{variable} names no flag, and is ignored")),
             }
         }
@@ -193,7 +196,8 @@ impl Flags {
         Ok(flags)
     }
 
-    /// Records a flag's value, warns about it or rejects it. `given_as` is the operator's spelling, for messages.
+    /// Records a flag's value, warns about it or rejects it. `given_as` is the operator's spelling,
+    /// for messages.
     fn set(
         &mut self,
         entry: &'static table::Entry,
@@ -233,7 +237,8 @@ impl Flags {
         Ok(())
     }
 
-    /// Returns a flag's value or its default. An empty value counts as absent, because Helm charts write such values.
+    /// Returns a flag's value or its default. An empty value counts as absent, because Helm charts
+    /// write such values.
     fn value(&self, name: &str) -> &str {
         let default = || match table::find(name).map(|entry| entry.effect) {
             Some(Effect::Supported { default, .. }) => default,

@@ -6,7 +6,8 @@ use quorate_etcd::Protocols;
 use super::Flags;
 use super::url::{address, is_encrypted, list};
 
-/// An address that a member listens on. If the address is listed with both schemes, it accepts both kinds of connections.
+/// An address that a member listens on. If the address is listed with both schemes, it accepts both
+/// kinds of connections.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Port {
     /// `HOST:PORT`, or `unix://PATH`.
@@ -17,7 +18,8 @@ pub struct Port {
     pub protocols: Protocols,
 }
 
-/// Returns the ports for clients. As in etcd, `--listen-client-http-urls` leaves only gRPC on `--listen-client-urls`.
+/// Returns the ports for clients. As in etcd, `--listen-client-http-urls` leaves only gRPC on
+/// `--listen-client-urls`.
 pub(super) fn for_clients(flags: &Flags) -> Result<Vec<Port>, Explanation> {
     let is_split = flags.given("listen-client-http-urls").is_some();
     let mut ports = Vec::new();

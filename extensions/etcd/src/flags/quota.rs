@@ -2,7 +2,8 @@
 
 use program::size;
 
-/// Returns the quota in bytes, or `None` for the default. As in etcd, 0 selects the default, and a negative number disables the quota.
+/// Returns the quota in bytes, or `None` for the default. As in etcd, 0 selects the default, and a
+/// negative number disables the quota.
 pub(super) fn parse(value: &str) -> Result<Option<u64>, String> {
     let (is_negative, amount) = value
         .trim()

@@ -1,4 +1,5 @@
-//! The flags of recovery: [`RecoveryFlags`] for a start, and [`RestoreFlags`] for the command `restore`.
+//! The flags of recovery: [`RecoveryFlags`] for a start, and [`RestoreFlags`] for the command
+//! `restore`.
 
 use program::Explanation;
 
@@ -39,13 +40,15 @@ impl RecoveryFlags {
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct RestoreFlags {
     pub skips_hash_check: bool,
-    /// The number that is added to the revision. If it is not 0, all earlier revisions are compacted.
+    /// The number that is added to the revision. If it is not 0, all earlier revisions are
+    /// compacted.
     pub revision_bump: u64,
 }
 
 impl RestoreFlags {
-    /// Takes these flags out of the arguments of `restore` or `snapshot restore`, where the file may stand anywhere. Returns them, and the
-    /// other arguments as `restore FILE FLAG...`. The arguments of other commands are returned unchanged.
+    /// Takes these flags out of the arguments of `restore` or `snapshot restore`, where the file
+    /// may stand anywhere. Returns them, and the other arguments as `restore FILE FLAG...`. The
+    /// arguments of other commands are returned unchanged.
     ///
     /// # Errors
     /// A message that names the flag and the remedy.

@@ -15,9 +15,11 @@ use super::recovery::RecoveryFlags;
 use super::tls::{ClientTlsSettings, PeerTlsSettings, Side};
 use super::url::{address, list};
 
-/// Interval at which the members compare state digests. The store updates its digest incrementally, so a comparison costs 1 entry per member.
+/// Interval at which the members compare state digests. The store updates its digest incrementally,
+/// so a comparison costs 1 entry per member.
 const COMPARED_EVERY_ENTRIES: u64 = 10_000;
-/// Amount of log between snapshots: 4 times the default, because each snapshot writes all keys and their history.
+/// Amount of log between snapshots: 4 times the default, because each snapshot writes all keys and
+/// their history.
 const SNAPSHOT_EVERY_BYTES: u64 = 256 << 20;
 const SNAPSHOT_EVERY_ENTRIES: u64 = 400_000;
 
@@ -48,7 +50,8 @@ pub struct Settings {
     pub warnings: Vec<String>,
 }
 
-/// A member's identity and initial cluster according to the flags, which count only at the first start.
+/// A member's identity and initial cluster according to the flags, which count only at the first
+/// start.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Origin {
     pub cluster: String,
@@ -314,7 +317,8 @@ fn server(flags: &Flags, node_config: &NodeConfig) -> Result<ServerConfig, Strin
     Ok(super::gateway::configure(flags, config))
 }
 
-/// Returns the setting that determines the TTL of tokens, and its value. As in etcd, the option `ttl` of a JWT has priority.
+/// Returns the setting that determines the TTL of tokens, and its value. As in etcd, the option
+/// `ttl` of a JWT has priority.
 fn token_lifetime(flags: &Flags) -> (&'static str, &str) {
     let options = flags
         .value("auth-token")

@@ -21,7 +21,8 @@ pub(super) enum Effect {
     },
     /// The flag is ignored for this reason. Helm charts and unit files may keep setting it.
     Ignored(&'static str),
-    /// The flag belongs to this server and is ignored for this reason. Its value is still validated.
+    /// The flag belongs to this server and is ignored for this reason. Its value is still
+    /// validated.
     Deprecated(&'static str),
     /// The flag is rejected, with this remedy.
     Refused(&'static str),

@@ -31,7 +31,8 @@ pub struct ClientTlsSettings {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PeerTlsSettings {
     pub config: PeerTlsConfig,
-    /// Whether this member falls back to plaintext if a dialled member has no TLS, while the cluster moves to TLS.
+    /// Whether this member falls back to plaintext if a dialled member has no TLS, while the
+    /// cluster moves to TLS.
     pub dials_plaintext: bool,
     pub self_signed: Option<SelfSigned>,
 }
@@ -91,7 +92,8 @@ impl Side<'_> {
             }
         };
         if config.dialled_authority.is_none() && self_signed.is_none() {
-            // As in etcd, the system's authorities apply. Without any, only the member's own certificate is trusted.
+            // As in etcd, the system's authorities apply. Without any, only the member's own
+            // certificate is trusted.
             let files = std::env::var_os("SSL_CERT_FILE")
                 .map(PathBuf::from)
                 .into_iter();
@@ -234,7 +236,8 @@ impl Side<'_> {
         Ok(())
     }
 
-    /// Returns true if `flag` names TLS 1.2. An invalid value is not an error, because released versions accept any value.
+    /// Returns true if `flag` names TLS 1.2. An invalid value is not an error, because released
+    /// versions accept any value.
     fn is_tls12(&mut self, flag: &str) -> bool {
         let value = self.flags.value(flag);
         let version = value.to_ascii_uppercase();

@@ -24,7 +24,8 @@ pub(super) fn list(flag: &str, text: &str) -> Result<Vec<String>, Explanation> {
     Ok(urls)
 }
 
-/// Normalizes a URL. All members must agree on the result, because they derive member IDs from it. Only a listener may be a port alone.
+/// Normalizes a URL. All members must agree on the result, because they derive member IDs from it.
+/// Only a listener may be a port alone.
 fn normalize(url: &str, is_listener: bool) -> Result<String, String> {
     // `unix:2379` is a host and a port.
     if let Some((scheme, path)) = url
@@ -70,7 +71,8 @@ pub fn socket_path(address: &str) -> Option<&str> {
     address.strip_prefix(UNIX)
 }
 
-/// Returns the host that a certificate must name for an address or a normalized URL. A Unix socket is on `localhost`.
+/// Returns the host that a certificate must name for an address or a normalized URL. A Unix socket
+/// is on `localhost`.
 pub fn host(url: &str) -> &str {
     let (scheme, address) = url.split_once("://").unwrap_or(("", url));
     match address.rsplit_once(':') {

@@ -1,4 +1,5 @@
-//! The checks that precede a call: the host whitelist, the client certificate, and cross-origin resource sharing (CORS).
+//! The checks that precede a call: the host whitelist, the client certificate, and cross-origin
+//! resource sharing (CORS).
 
 use hyper::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN, HOST,
@@ -21,7 +22,8 @@ const COMMON_NAME: &str = "CommonName of client sending a request against gatewa
 pub(crate) struct Client {
     /// Whether the connection uses TLS.
     pub(crate) is_encrypted: bool,
-    /// Whether the client certificate has a common name, which would identify a user in a gRPC call.
+    /// Whether the client certificate has a common name, which would identify a user in a gRPC
+    /// call.
     pub(crate) has_user: bool,
 }
 
@@ -39,7 +41,8 @@ pub(super) fn refusal(
         ))
     };
     if client.has_user && member.accounts().is_enabled() {
-        // A browser presents its certificate on behalf of any web page, so a certificate must not identify a user here.
+        // A browser presents its certificate on behalf of any web page, so a certificate must not
+        // identify a user here.
         return text(StatusCode::BAD_REQUEST, COMMON_NAME.to_owned());
     }
     // The whitelist prevents DNS rebinding. With TLS, the server's certificate prevents it.
@@ -59,7 +62,8 @@ pub(super) fn refusal(
     text(StatusCode::MISDIRECTED_REQUEST, reason)
 }
 
-/// Returns the host that the request is addressed to, without the port and the brackets of an IPv6 address.
+/// Returns the host that the request is addressed to, without the port and the brackets of an IPv6
+/// address.
 fn host(request: &Request<Body>) -> Option<String> {
     let from_header = || Authority::try_from(request.headers().get(HOST)?.as_bytes()).ok();
     let authority = request.uri().authority().cloned().or_else(from_header)?;
@@ -70,7 +74,8 @@ fn allows_all(list: &[String]) -> bool {
     list.is_empty() || list.iter().any(|entry| entry == "*")
 }
 
-/// Returns the CORS headers of the response to a request with `headers`. They are empty if the request's origin is not allowed.
+/// Returns the CORS headers of the response to a request with `headers`. They are empty if the
+/// request's origin is not allowed.
 pub(super) fn cors_headers(config: &ServerConfig, headers: &HeaderMap) -> HeaderMap {
     let origin = if allows_all(&config.cors_origins) {
         Some(HeaderValue::from_static("*"))

@@ -1,6 +1,7 @@
 //! Converts gRPC errors to HTTP responses.
 //!
-//! etcd 3.6 renamed the fields of errors. Deployed clients read either the old or the new names, so each error has both.
+//! etcd 3.6 renamed the fields of errors. Deployed clients read either the old or the new names, so
+//! each error has both.
 
 use hyper::header::{HeaderValue, WWW_AUTHENTICATE};
 use hyper::{Response, StatusCode};

@@ -1,7 +1,7 @@
 //! Converts a JSON object to a protobuf message, without building a tree of values.
 //!
-//! The input is as lenient as etcd's: unknown fields, unknown enum names and `null` are ignored, an integer may be a number or a string,
-//! and base64 may be URL-safe or unpadded.
+//! The input is as lenient as etcd's: unknown fields, unknown enum names and `null` are ignored, an
+//! integer may be a number or a string, and base64 may be URL-safe or unpadded.
 
 use std::fmt;
 
@@ -25,7 +25,8 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 /// 2^53. A float of this magnitude may be a rounded integer.
 const INEXACT_FLOAT_MIN: f64 = 9_007_199_254_740_992.0;
 
-/// Encodes the JSON object at the start of `json` as a `message`. Ignores any text after the object.
+/// Encodes the JSON object at the start of `json` as a `message`. Ignores any text after the
+/// object.
 pub(super) fn encode(message: &MessageDescriptor, json: &[u8]) -> Result<Vec<u8>, Status> {
     let encoded =
         serde_json::Deserializer::from_slice(json).deserialize_map(MessageVisitor(message));
@@ -217,7 +218,8 @@ impl<'de> Visitor<'de> for FieldVisitor<'_> {
     }
 }
 
-/// Converts a number such as `1e3` or `5.0` to an integer, unless it has a fraction or may have been rounded.
+/// Converts a number such as `1e3` or `5.0` to an integer, unless it has a fraction or may have
+/// been rounded.
 fn exact_integer(value: f64) -> Option<i128> {
     (value.fract() == 0.0 && value.abs() < INEXACT_FLOAT_MIN).then_some(value as i128)
 }

@@ -1,7 +1,8 @@
 //! etcd's JSON gateway: the gRPC API as `POST /v3/...` with JSON bodies.
 //!
-//! The gateway translates each request into a gRPC call, and passes the call to the services in this process. Both interfaces therefore
-//! have the same authentication, limits, errors and metrics. The translation is driven by the descriptors of the files in `proto`.
+//! The gateway translates each request into a gRPC call, and passes the call to the services in
+//! this process. Both interfaces therefore have the same authentication, limits, errors and
+//! metrics. The translation is driven by the descriptors of the files in `proto`.
 //!
 //! ```text
 //! HTTP request ─► access ─► requests (from_json) ─► gRPC services ─► responses (to_json) ─► HTTP response

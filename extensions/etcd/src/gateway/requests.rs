@@ -11,7 +11,8 @@ use tonic::body::Body;
 use crate::gateway::from_json;
 use crate::grpc::framing;
 
-/// Reads a body with 1 JSON object of at most `bytes_max`. An empty body stands for an empty object.
+/// Reads a body with 1 JSON object of at most `bytes_max`. An empty body stands for an empty
+/// object.
 pub(super) async fn unary(
     body: Body,
     message: MessageDescriptor,
@@ -33,7 +34,8 @@ pub(super) async fn unary(
     Ok(Body::new(Full::new(framed(&message, json)?)))
 }
 
-/// Converts a body with a sequence of JSON objects, each of at most `bytes_max`. The body is read as the service asks for messages.
+/// Converts a body with a sequence of JSON objects, each of at most `bytes_max`. The body is read
+/// as the service asks for messages.
 pub(super) fn stream(body: Body, message: MessageDescriptor, bytes_max: usize) -> Body {
     let state = (
         body.into_data_stream(),
@@ -77,7 +79,8 @@ fn too_large(bytes_max: usize) -> Status {
     ))
 }
 
-/// Finds the ends of consecutive JSON objects in a byte stream. It scans each byte once, whatever the sizes of the chunks.
+/// Finds the ends of consecutive JSON objects in a byte stream. It scans each byte once, whatever
+/// the sizes of the chunks.
 #[derive(Default)]
 pub(super) struct ObjectSplitter {
     bytes_max: usize,

@@ -1,4 +1,5 @@
-//! Converts the response of a gRPC call to an HTTP response. The conversion advances only as fast as the client reads.
+//! Converts the response of a gRPC call to an HTTP response. The conversion advances only as fast
+//! as the client reads.
 
 use bytes::{Buf, Bytes, BytesMut};
 use futures::{StreamExt, stream};
@@ -14,8 +15,8 @@ use crate::gateway::to_json::{Field, ObjectWriter, malformed};
 use crate::gateway::{errors, json_response};
 use crate::grpc::framing::{CHUNK_BYTES, PREFIX_BYTES};
 
-/// Size after which a message of a stream continues in another HTTP chunk. Some clients, such as OpenStack's `etcd3gw`, parse each chunk
-/// as 1 message, so this size exceeds the largest event.
+/// Size after which a message of a stream continues in another HTTP chunk. Some clients, such as
+/// OpenStack's `etcd3gw`, parse each chunk as 1 message, so this size exceeds the largest event.
 const STREAM_CHUNK_BYTES: usize = 8 << 20;
 
 /// Awaits `future`, and fails at the `deadline`.
@@ -31,7 +32,8 @@ pub(super) async fn before<T>(
         .map_err(|_| Status::deadline_exceeded("context deadline exceeded"))
 }
 
-/// Returns the HTTP response for a call of `method`. Waits for the first message, because an earlier error decides the HTTP status.
+/// Returns the HTTP response for a call of `method`. Waits for the first message, because an
+/// earlier error decides the HTTP status.
 pub(super) async fn translate(
     response: Response<Body>,
     method: &MethodDescriptor,
@@ -70,12 +72,14 @@ fn check_status(headers: &HeaderMap) -> Result<(), Status> {
 struct JsonReader {
     body: Body,
     message: MessageDescriptor,
-    /// Whether the method streams its responses. Each message is then a line of the form `{"result":...}`.
+    /// Whether the method streams its responses. Each message is then a line of the form
+    /// `{"result":...}`.
     is_stream: bool,
     deadline: Option<Instant>,
     /// The bytes of `body` that are not converted yet.
     buffer: BytesMut,
-    /// The writer of the message that is partly converted, and the number of bytes that the message still has.
+    /// The writer of the message that is partly converted, and the number of bytes that the message
+    /// still has.
     current: Option<(ObjectWriter, usize)>,
 }
 
@@ -89,7 +93,8 @@ impl JsonReader {
                 Err(status) if reader.is_stream && reader.current.is_none() => {
                     Some((Ok(errors::last_line(&status)), None))
                 }
-                // The client has received a part of a message. Aborting the response is the only way to report the error.
+                // The client has received a part of a message. Aborting the response is the only
+                // way to report the error.
                 Err(status) => Some((Err(status), None)),
             }
         });
@@ -99,7 +104,8 @@ impl JsonReader {
         ))
     }
 
-    /// Returns the next message, or the next part of a large message. Returns `None` at the end of a successful call.
+    /// Returns the next message, or the next part of a large message. Returns `None` at the end of
+    /// a successful call.
     async fn next_chunk(&mut self) -> Result<Option<String>, Status> {
         let mut chunk = String::new();
         while !self.convert(&mut chunk)? {
@@ -128,7 +134,8 @@ impl JsonReader {
         Ok(Some(chunk))
     }
 
-    /// Appends the complete fields in `buffer` to `chunk`. Returns true if the message has ended, or if the chunk is full.
+    /// Appends the complete fields in `buffer` to `chunk`. Returns true if the message has ended,
+    /// or if the chunk is full.
     fn convert(&mut self, chunk: &mut String) -> Result<bool, Status> {
         if self.current.is_none() && self.buffer.len() >= PREFIX_BYTES {
             self.buffer.advance(1); // the compression flag

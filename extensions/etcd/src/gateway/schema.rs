@@ -123,7 +123,8 @@ pub(super) fn method(path: &str) -> Result<MethodDescriptor, Status> {
     })
 }
 
-/// Returns the name that etcd gives a field. The files in `proto` use snake case throughout, and etcd does not.
+/// Returns the name that etcd gives a field. The files in `proto` use snake case throughout, and
+/// etcd does not.
 pub(super) fn name(field: &FieldDescriptor) -> &str {
     match field.name() {
         name if field.parent_message().name() == "ResponseHeader" => name,

@@ -1,4 +1,5 @@
-//! Tests of the gateway's schema and conversions. `tests/calls/gateway.rs` compares whole calls with etcd.
+//! Tests of the gateway's schema and conversions. `tests/calls/gateway.rs` compares whole calls
+//! with etcd.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -67,7 +68,8 @@ fn every_field_has_a_convertible_type() {
     {
         let is_convertible = match field.kind() {
             Kind::Message(_) | Kind::Bytes | Kind::String => !field.is_map(),
-            // Lists of numbers are packed, which `to_json` does not decode. The filters of a watch occur only in requests.
+            // Lists of numbers are packed, which `to_json` does not decode. The filters of a watch
+            // occur only in requests.
             Kind::Bool | Kind::Int64 | Kind::Uint64 | Kind::Uint32 | Kind::Enum(_) => {
                 !field.is_list() || field.name() == "filters"
             }

@@ -1,4 +1,5 @@
-//! Converts an encoded protobuf message to JSON field by field, so that a large message is never in memory as a whole.
+//! Converts an encoded protobuf message to JSON field by field, so that a large message is never in
+//! memory as a whole.
 
 use std::fmt::Write;
 
@@ -19,7 +20,8 @@ pub(super) struct Field<'a> {
 }
 
 impl<'a> Field<'a> {
-    /// Removes the first field from `encoded`. Returns `None` and leaves `encoded` unchanged if that field is incomplete.
+    /// Removes the first field from `encoded`. Returns `None` and leaves `encoded` unchanged if
+    /// that field is incomplete.
     pub(super) fn take(encoded: &mut &'a [u8]) -> Option<Self> {
         let mut rest = *encoded;
         let (number, wire_type) = decode_key(&mut rest).ok()?;
@@ -39,7 +41,8 @@ impl<'a> Field<'a> {
     }
 }
 
-/// Writes a message as a JSON object. The elements of a repeated field must be consecutive, as they are in all responses.
+/// Writes a message as a JSON object. The elements of a repeated field must be consecutive, as they
+/// are in all responses.
 pub(super) struct ObjectWriter {
     message: MessageDescriptor,
     /// The field that was written last. If it is repeated, its array is still open.
@@ -135,7 +138,8 @@ fn write_value(kind: Kind, value: &Field<'_>, out: &mut String) -> Result<(), St
     written.map_err(|_| malformed())
 }
 
-/// Returns the status for a response that does not match its descriptor, which is a bug in this server.
+/// Returns the status for a response that does not match its descriptor, which is a bug in this
+/// server.
 pub(super) fn malformed() -> Status {
     Status::internal("the response cannot be converted to JSON; use gRPC, and report this as a bug")
 }

@@ -1,4 +1,5 @@
-//! gRPC message framing, for the methods that encode their responses in chunks. Generated methods encode each response as a whole.
+//! gRPC message framing, for the methods that encode their responses in chunks. Generated methods
+//! encode each response as a whole.
 
 use bytes::{BufMut, Bytes};
 use hyper::body::Frame;
@@ -43,7 +44,8 @@ pub(crate) fn response(body: Body) -> Response<Body> {
     response
 }
 
-/// Appends the prefix of a message and `fields`. Exactly `further_bytes` of other fields must follow; protobuf allows any field order.
+/// Appends the prefix of a message and `fields`. Exactly `further_bytes` of other fields must
+/// follow; protobuf allows any field order.
 pub(crate) fn begin_message(
     fields: &impl Message,
     further_bytes: u64,

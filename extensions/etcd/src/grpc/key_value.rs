@@ -3,8 +3,9 @@
 use coordination::KeyValue;
 use prost::encoding::{WireType, encoded_len_varint, key_len};
 
-/// The borrowed fields of a `KeyValue` message, with their field numbers. The generated message would own the key and the value. Cloning
-/// those `Bytes` takes as long as encoding them, and allocates the first time.
+/// The borrowed fields of a `KeyValue` message, with their field numbers. The generated message
+/// would own the key and the value. Cloning those `Bytes` takes as long as encoding them, and
+/// allocates the first time.
 pub(crate) struct KeyValueEncoder<'a> {
     byte_fields: [(u32, &'a [u8]); 2],
     integer_fields: [(u32, u64); 4],
@@ -86,7 +87,8 @@ fn push_tag(field: u32, kind: WireType, out: &mut Vec<u8>) {
     push_varint(u64::from(field << 3 | kind as u32), out);
 }
 
-/// Appends a varint. With prost's encoder, which is generic over the buffer, the integers take as long as the values.
+/// Appends a varint. With prost's encoder, which is generic over the buffer, the integers take as
+/// long as the values.
 fn push_varint(mut number: u64, out: &mut Vec<u8>) {
     while number >= 0x80 {
         out.push(number as u8 | 0x80);

@@ -30,7 +30,8 @@ const CODES: [&str; 17] = [
     "Unauthenticated",
 ];
 
-/// The metrics of all gRPC calls. Unknown methods are not counted, because clients could create unlimited label values with them.
+/// The metrics of all gRPC calls. Unknown methods are not counted, because clients could create
+/// unlimited label values with them.
 pub(crate) struct GrpcMetrics {
     /// The labels and the counts of each method, by request path.
     methods: BTreeMap<String, (MethodLabels, Arc<Mutex<Counts>>)>,
@@ -48,7 +49,8 @@ struct Counts {
     durations: Histogram<11>,
 }
 
-/// Returns the status code in a response's headers. A successful response has its code only in the trailers, so no code means `Ok`.
+/// Returns the status code in a response's headers. A successful response has its code only in the
+/// trailers, so no code means `Ok`.
 pub(crate) fn code_of(headers: &HeaderMap) -> Code {
     headers
         .get(Status::GRPC_STATUS)
@@ -97,7 +99,8 @@ impl GrpcMetrics {
         CountedStream::new(stream, self.traffic.clone())
     }
 
-    /// Appends the metrics. As in etcd, the counters exist from the start, so that Prometheus sees the first failure as an increase.
+    /// Appends the metrics. As in etcd, the counters exist from the start, so that Prometheus sees
+    /// the first failure as an increase.
     pub(crate) fn render(&self, page: &mut Exposition) {
         let methods: Vec<_> = self
             .methods
@@ -139,7 +142,8 @@ impl GrpcMetrics {
     }
 }
 
-/// A call in progress. It counts as finished when it is dropped, and as cancelled unless it has seen a status.
+/// A call in progress. It counts as finished when it is dropped, and as cancelled unless it has
+/// seen a status.
 pub(crate) struct Call {
     counts: Arc<Mutex<Counts>>,
     started_at: Instant,

@@ -1,4 +1,5 @@
-//! Building blocks of the gRPC services: message framing and encoding, etcd's errors, and call metrics.
+//! Building blocks of the gRPC services: message framing and encoding, etcd's errors, and call
+//! metrics.
 
 pub(crate) mod framing;
 pub(crate) mod key_value;

@@ -1,4 +1,5 @@
-//! Errors with etcd's gRPC codes and texts. Clients compare the texts exactly, and decide by the code whether to retry.
+//! Errors with etcd's gRPC codes and texts. Clients compare the texts exactly, and decide by the
+//! code whether to retry.
 
 use coordination::{Done, Refusal};
 use quorate::Error;
@@ -97,7 +98,8 @@ pub(crate) fn from_store_refusal(refusal: &Refusal) -> Status {
     Status::new(code, text)
 }
 
-/// Converts an error of the node. `Unavailable` lets clients retry reads elsewhere; it does not imply that a write was not applied.
+/// Converts an error of the node. `Unavailable` lets clients retry reads elsewhere; it does not
+/// imply that a write was not applied.
 pub(crate) fn from_node_error(error: &Error) -> Status {
     match error {
         Error::NoLeader { .. } => no_leader(),
@@ -138,7 +140,8 @@ pub(crate) fn unexpected_result(done: &Done) -> Status {
     ))
 }
 
-/// Converts the error of a membership change or leadership transfer. A rejection by the leader gets a code that clients do not retry.
+/// Converts the error of a membership change or leadership transfer. A rejection by the leader gets
+/// a code that clients do not retry.
 pub(crate) fn from_admin_error(error: &Error) -> Status {
     match error {
         Error::Refused { reason } => Status::failed_precondition(format!("etcdserver: {reason}")),

@@ -18,7 +18,8 @@ pub(super) struct Traffic {
     pub(super) sent: AtomicU64,
 }
 
-/// A connection whose bytes are counted if the client speaks HTTP/2. Probes and scrapes thus do not count.
+/// A connection whose bytes are counted if the client speaks HTTP/2. Probes and scrapes thus do not
+/// count.
 pub(crate) struct CountedStream<I> {
     stream: I,
     traffic: Arc<Traffic>,

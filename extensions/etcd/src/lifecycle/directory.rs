@@ -40,7 +40,8 @@ pub struct DataDirectory {
 }
 
 impl DataDirectory {
-    /// Locks the directory of the member whose log is at `log`. Creates it and its parents with mode 0700 if they are missing.
+    /// Locks the directory of the member whose log is at `log`. Creates it and its parents with
+    /// mode 0700 if they are missing.
     ///
     /// # Errors
     /// If the directory cannot be created, or another process uses it.
@@ -130,7 +131,8 @@ impl DataDirectory {
         self.write_origin(ORIGIN, origin).map_err(at(&self.path))
     }
 
-    /// Replaces the log by [`new_log`](Self::new_log), and the origin by `origin`. A crash replaces both or neither.
+    /// Replaces the log by [`new_log`](Self::new_log), and the origin by `origin`. A crash replaces
+    /// both or neither.
     pub(super) fn commit_recovery(&self, origin: &Origin) -> Result<(), String> {
         self.write_origin(NEW_ORIGIN, origin)
             .and_then(|()| self.settle_recovery())
@@ -150,7 +152,8 @@ impl DataDirectory {
         durable::sync_directory(&self.path).map_err(|error| error.to_string())
     }
 
-    /// Removes the files of a failed restore. If a file remains, so does the mark of an incomplete restore.
+    /// Removes the files of a failed restore. If a file remains, so does the mark of an incomplete
+    /// restore.
     pub fn discard_restore(&self) {
         let files = [
             self.path.join(ORIGIN),
@@ -162,7 +165,8 @@ impl DataDirectory {
         let _ = files.iter().try_for_each(|path| remove(path));
     }
 
-    /// Completes a committed recovery, or removes the log of an uncommitted recovery. Each step can be repeated after a crash.
+    /// Completes a committed recovery, or removes the log of an uncommitted recovery. Each step can
+    /// be repeated after a crash.
     fn settle_recovery(&self) -> io::Result<()> {
         if !self.path.join(NEW_ORIGIN).try_exists()? {
             return remove(&self.new_log());
@@ -221,7 +225,8 @@ mod tests {
 
     #[test]
     fn recovery_interrupted_at_any_step_keeps_log_and_origin_together() {
-        // The files after each step, with the cluster that each belongs to; and the cluster of the next start.
+        // The files after each step, with the cluster that each belongs to; and the cluster of the
+        // next start.
         for (files, expected) in [
             (
                 &[

@@ -1,4 +1,5 @@
-//! `--force-new-cluster`: turns the data directory of a survivor into that of the only member of a new cluster.
+//! `--force-new-cluster`: turns the data directory of a survivor into that of the only member of a
+//! new cluster.
 
 use quorate::offline::{NewMember, Survivor};
 use quorate_etcd::State;
@@ -6,9 +7,11 @@ use quorate_etcd::State;
 use super::directory::DataDirectory;
 use super::origin::{Evidence, Origin, successor_name};
 
-/// Recovers the log if the flag is new and there are other members, or if the directory is a copy. Returns the origin to start with.
+/// Recovers the log if the flag is new and there are other members, or if the directory is a copy.
+/// Returns the origin to start with.
 ///
-/// The new cluster has another name, so it refuses the old members. The member keeps its ID, as in etcd.
+/// The new cluster has another name, so it refuses the old members. The member keeps its ID, as in
+/// etcd.
 pub(super) async fn run(origin: Origin, directory: &DataDirectory) -> Result<Origin, String> {
     let unchanged = Origin {
         was_forced: true,
@@ -56,7 +59,8 @@ pub(super) async fn run(origin: Origin, directory: &DataDirectory) -> Result<Ori
     Ok(recovered)
 }
 
-/// Draws the suffix of the new name. Clusters that are recovered from 2 copies of a directory must differ too.
+/// Draws the suffix of the new name. Clusters that are recovered from 2 copies of a directory must
+/// differ too.
 fn random_suffix() -> Result<u64, String> {
     getrandom::u64()
         .map_err(|error| format!("--force-new-cluster: the system has no random numbers: {error}"))

@@ -1,4 +1,5 @@
-//! The first start of a member that was added to an existing cluster: it learns its identity from its peers.
+//! The first start of a member that was added to an existing cluster: it learns its identity from
+//! its peers.
 
 use std::time::Duration;
 
@@ -17,7 +18,8 @@ const BACKOFF: Duration = Duration::from_millis(500);
 /// Maximum number of different problems that are logged in an hour.
 const PROBLEMS_MAX: usize = 16;
 
-/// Returns whether an earlier start has tried to join, and has received no entry. Its origin may be wrong or outdated.
+/// Returns whether an earlier start has tried to join, and has received no entry. Its origin may be
+/// wrong or outdated.
 pub(super) async fn is_unfinished(saved: &Origin, directory: &DataDirectory) -> bool {
     let is_empty = |log: Survivor| log.log().last() == Index::ZERO;
     saved.joins
@@ -25,8 +27,8 @@ pub(super) async fn is_unfinished(saved: &Origin, directory: &DataDirectory) -> 
         && (!directory.has_log() || Survivor::open(directory.log()).await.is_ok_and(is_empty))
 }
 
-/// Asks the members in `--initial-cluster` until they list this member. Sets the empty log of an `unfinished` join aside if the identity
-/// has changed.
+/// Asks the members in `--initial-cluster` until they list this member. Sets the empty log of an
+/// `unfinished` join aside if the identity has changed.
 pub(super) async fn learn_origin(
     settings: &Settings,
     unfinished: Option<Origin>,

@@ -1,7 +1,7 @@
 //! [`LogReplay`]: computes the state after the last entry of a running member's log, for a snapshot without a majority.
 //!
-//! After a restart, a member does not know that its last entries are committed. So it has not applied them, although they may hold
-//! acknowledged writes.
+//! After a restart, a member does not know that its last entries are committed. So it has not
+//! applied them, although they may hold acknowledged writes.
 
 use std::error::Error;
 use std::fs::{self, DirBuilder};
@@ -19,7 +19,8 @@ use super::origin::successor_name;
 /// The temporary directory beside the log.
 const SCRATCH: &str = "log.replay";
 
-/// Replays a copy of a log, because the node has locked the original. Without a leader, the log does not change during the copy.
+/// Replays a copy of a log, because the node has locked the original. Without a leader, the log
+/// does not change during the copy.
 pub(super) struct LogReplay {
     log: PathBuf,
     /// Locked during a replay.

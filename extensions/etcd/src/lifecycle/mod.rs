@@ -1,4 +1,5 @@
-//! The life of a member: it bootstraps or joins a cluster, restarts, recovers after a lost majority, and exits once it is removed.
+//! The life of a member: it bootstraps or joins a cluster, restarts, recovers after a lost
+//! majority, and exits once it is removed.
 //!
 //! ```text
 //! DataDirectory ─► force_new_cluster ─► join ─► Origin ─► node ─► monitor
@@ -40,7 +41,8 @@ pub struct Lifecycle {
 }
 
 impl Lifecycle {
-    /// Prepares the data directory, and determines the member's identity. A new member of an existing cluster waits until its peers list it.
+    /// Prepares the data directory, and determines the member's identity. A new member of an
+    /// existing cluster waits until its peers list it.
     ///
     /// # Errors
     /// A message with the cause and the remedy.
@@ -90,7 +92,8 @@ impl Lifecycle {
         &self.origin
     }
 
-    /// Starts to accept the connections of the peer ports. Returns, for each port, the connections that are no roster queries.
+    /// Starts to accept the connections of the peer ports. Returns, for each port, the connections
+    /// that are no roster queries.
     pub fn divert_roster_queries(&mut self, ports: Vec<Incoming>) -> Vec<Incoming> {
         let consensus;
         (consensus, self.roster_queries) = ports.into_iter().map(peer_port::split).unzip();
@@ -167,8 +170,9 @@ impl Lifecycle {
         }
     }
 
-    /// Gives `server` the member's identity, and starts to respond to roster queries. The returned future ends with `Ok` once the member
-    /// was removed from its cluster, and with an error if the member cannot continue.
+    /// Gives `server` the member's identity, and starts to respond to roster queries. The returned
+    /// future ends with `Ok` once the member was removed from its cluster, and with an error if the
+    /// member cannot continue.
     pub fn monitor(
         self,
         node: &Node<State>,

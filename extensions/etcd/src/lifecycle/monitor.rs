@@ -1,7 +1,7 @@
 //! [`Monitor`]: keeps the saved origin of a running member up to date, and detects that the member was removed.
 //!
-//! The log lines about a connected peer and about the removal contain etcd's phrases. The start script of Bitnami's image waits for
-//! either phrase whenever a pod restarts.
+//! The log lines about a connected peer and about the removal contain etcd's phrases. The start
+//! script of Bitnami's image waits for either phrase whenever a pod restarts.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,7 +20,8 @@ use crate::flags::Settings;
 
 /// Interval between 2 checks.
 const INTERVAL: Duration = Duration::from_millis(500);
-/// Number of checks in a row without a leader after which a member asks its peers. A usual election ends sooner.
+/// Number of checks in a row without a leader after which a member asks its peers. A usual election
+/// ends sooner.
 const LEADERLESS_CHECKS: u32 = 4;
 
 /// The task that follows the membership of a running member.
@@ -35,14 +36,16 @@ pub(super) struct Monitor {
 }
 
 impl Monitor {
-    /// Returns `Ok` once the member was removed, or an error if it has started with a wrong identity.
+    /// Returns `Ok` once the member was removed, or an error if it has started with a wrong
+    /// identity.
     pub(super) async fn run(mut self) -> Result<(), Explanation> {
         let mut leaderless_checks = 0;
         let mut has_warned = false;
         let mut connected_peers = BTreeSet::new();
         loop {
             let status = self.node.status();
-            // The member works without the update, for example on a full disk. The next check retries.
+            // The member works without the update, for example on a full disk. The next check
+            // retries.
             if let Err(error) = self.update_origin(&status)
                 && !std::mem::replace(&mut has_warned, true)
             {
@@ -91,7 +94,8 @@ impl Monitor {
             joins: self.origin.joins || !has_same_ids,
             members,
             evidence: Evidence::Log,
-            // A member of version 0.1.1 has taken part in the bootstrap, and reports the ID that the name determines.
+            // A member of version 0.1.1 has taken part in the bootstrap, and reports the ID that
+            // the name determines.
             has_random_id: self.origin.has_random_id && self.node.cluster_id().is_some(),
             ..self.origin.clone()
         };
@@ -103,7 +107,8 @@ impl Monitor {
         Ok(())
     }
 
-    /// Asks the peers whether this member was removed. If none responds, the node's own evidence counts. `earlier` is the previous status.
+    /// Asks the peers whether this member was removed. If none responds, the node's own evidence
+    /// counts. `earlier` is the previous status.
     async fn is_removed(&self, earlier: &Status) -> Result<bool, Explanation> {
         // An initial member may be removed before its first check has saved the evidence.
         let has_bootstrapped = !self.origin.joins && self.node.cluster_id().is_some();
@@ -119,7 +124,8 @@ impl Monitor {
                 Ok(roster.members.iter().all(|(id, _)| *id != self.origin.id))
             }
             _ => {
-                // A member that was added again with the same ID passes its earlier removal while its log grows.
+                // A member that was added again with the same ID passes its earlier removal while
+                // its log grows.
                 let now = self.node.status();
                 Ok(earlier.removed.is_some() && now.removed.is_some() && now.last == earlier.last)
             }
@@ -131,7 +137,8 @@ impl Monitor {
         roster.cluster == self.origin.cluster && ids.is_none_or(|(theirs, ours)| theirs == ours)
     }
 
-    /// Fails if this member has not joined yet, and the cluster lists its URLs under another identity. The next start adopts that identity.
+    /// Fails if this member has not joined yet, and the cluster lists its URLs under another
+    /// identity. The next start adopts that identity.
     fn check_identity(&self, roster: &Roster) -> Result<(), Explanation> {
         match origin_in(roster, &self.settings) {
             Some(listed) if !listed.has_identity_of(&self.origin) => {

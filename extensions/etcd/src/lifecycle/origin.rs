@@ -11,20 +11,23 @@ use crate::flags::Settings;
 const SEPARATOR: char = '~';
 const SUFFIX_DIGITS: usize = 16;
 
-/// The content of `origin.json`. As in etcd, the `--initial-*` flags apply only until this file exists. Version 0.1.1 writes and reads
-/// only the first 4 fields.
+/// The content of `origin.json`. As in etcd, the `--initial-*` flags apply only until this file
+/// exists. Version 0.1.1 writes and reads only the first 4 fields.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Origin {
-    /// The cluster's name: its token, with a suffix if the cluster replaces another cluster of that token.
+    /// The cluster's name: its token, with a suffix if the cluster replaces another cluster of that
+    /// token.
     pub cluster: String,
     pub id: NodeId,
-    /// Whether an empty log means that the member waits to be added. Otherwise it bootstraps a cluster of `members`.
+    /// Whether an empty log means that the member waits to be added. Otherwise it bootstraps a
+    /// cluster of `members`.
     pub joins: bool,
     /// The last known members, including this member, with their addresses.
     pub members: Vec<(NodeId, String)>,
     #[serde(default)]
     pub evidence: Evidence,
-    /// Whether clients see the random cluster ID. A cluster that version 0.1.1 has bootstrapped keeps the ID that its name determines.
+    /// Whether clients see the random cluster ID. A cluster that version 0.1.1 has bootstrapped
+    /// keeps the ID that its name determines.
     #[serde(default)]
     pub has_random_id: bool,
     /// Whether the last start had `--force-new-cluster`.
@@ -60,8 +63,9 @@ impl Origin {
         }
     }
 
-    /// Returns the origin of a member that is restored from a snapshot of `old_cluster`. If the token is that of the old cluster, the name
-    /// gets a suffix and the members get other IDs. These depend only on the arguments, so all members derive the same.
+    /// Returns the origin of a member that is restored from a snapshot of `old_cluster`. If the
+    /// token is that of the old cluster, the name gets a suffix and the members get other IDs.
+    /// These depend only on the arguments, so all members derive the same.
     pub fn restored(settings: &Settings, old_cluster: &str, snapshot_checksum: u32) -> Self {
         let mut origin = Self {
             joins: false,

@@ -1,4 +1,5 @@
-//! The peer port: separates roster queries from the connections of the transport, and responds to the queries.
+//! The peer port: separates roster queries from the connections of the transport, and responds to
+//! the queries.
 
 use std::time::Duration;
 
@@ -11,12 +12,14 @@ use tokio::time::timeout;
 use super::roster::{PREAMBLE, Response, Roster, RosterProtocol};
 use crate::flags::Port;
 
-/// Maximum number of connections that have not sent their first byte, and of queries in progress. Each uses a file descriptor.
+/// Maximum number of connections that have not sent their first byte, and of queries in progress.
+/// Each uses a file descriptor.
 const PENDING_MAX: usize = 32;
 /// Timeout for the first byte of a connection.
 const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Spawns a task that sorts the connections of `port` by their first byte. Returns those of the transport, and the roster queries.
+/// Spawns a task that sorts the connections of `port` by their first byte. Returns those of the
+/// transport, and the roster queries.
 pub(super) fn split(port: Incoming) -> (Incoming, Incoming) {
     let (to_transport, consensus) = Incoming::channel();
     let (to_responder, queries) = Incoming::channel();

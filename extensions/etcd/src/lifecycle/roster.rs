@@ -1,6 +1,7 @@
 //! [`Roster`]: the identity and the members of a cluster; and [`RosterProtocol`], by which a member asks its peers for them.
 //!
-//! A query has its own connection to the peer port, with the same TLS and the same secret as the other connections between members:
+//! A query has its own connection to the peer port, with the same TLS and the same secret as the
+//! other connections between members:
 //!
 //! ```text
 //! caller  PREAMBLE; u8: 1 if it has TLS, else 0
@@ -8,7 +9,8 @@
 //! caller  32 random bytes; proof of 32 bytes
 //! member  u32 length, little-endian; a Response in JSON; proof of 32 bytes
 //! ```
-//! Without a secret, a proof consists of zeros. A member of version 0.1.1 closes the connection after the preamble.
+//! Without a secret, a proof consists of zeros. A member of version 0.1.1 closes the connection
+//! after the preamble.
 
 use std::fmt::Display;
 use std::io;
@@ -27,7 +29,8 @@ use tokio::time::timeout;
 use crate::flags::{Port, dialled_address, host};
 use crate::peers::PeerDialer;
 
-/// The first bytes of a query. Neither a frame of the transport nor a TLS record begins with its first byte.
+/// The first bytes of a query. Neither a frame of the transport nor a TLS record begins with its
+/// first byte.
 pub(super) const PREAMBLE: &[u8; 8] = b"ROSTER01";
 const NONCE_BYTES: usize = 32;
 const RESPONSE_BYTES_MAX: u32 = 4 << 20;
@@ -183,7 +186,8 @@ impl RosterProtocol {
         Ok(serde_json::from_slice(&json)?)
     }
 
-    /// Runs the member's side of a query at `port`. Awaits `roster` only if the caller is authenticated.
+    /// Runs the member's side of a query at `port`. Awaits `roster` only if the caller is
+    /// authenticated.
     pub(super) async fn respond(
         &self,
         mut stream: ByteStream,

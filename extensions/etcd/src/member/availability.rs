@@ -6,7 +6,8 @@ use quorate::Status;
 use tokio::sync::watch::{Receiver, Sender, channel};
 use tokio::time::timeout;
 
-/// Whether a member can serve requests. Unlike the node's status it rarely changes, so thousands of streams can watch it.
+/// Whether a member can serve requests. Unlike the node's status it rarely changes, so thousands of
+/// streams can watch it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Availability {
     /// The member has a leader, or has lacked a leader only briefly.
@@ -16,7 +17,8 @@ pub(crate) enum Availability {
     Stopped,
 }
 
-/// Spawns a task that derives the availability from the node's status. The member is `Leaderless` after `leaderless_max` without a leader.
+/// Spawns a task that derives the availability from the node's status. The member is `Leaderless`
+/// after `leaderless_max` without a leader.
 pub(crate) fn track(status: Receiver<Status>, leaderless_max: Duration) -> Receiver<Availability> {
     let (sender, receiver) = channel(Availability::Available);
     tokio::spawn(publish_changes(status, sender, leaderless_max));

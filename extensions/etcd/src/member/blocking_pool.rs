@@ -7,7 +7,8 @@ use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tonic::Status;
 
-/// Limits a kind of blocking job to half of the processors, so that such requests cannot starve all others.
+/// Limits a kind of blocking job to half of the processors, so that such requests cannot starve all
+/// others.
 pub(crate) struct BlockingPool(Arc<Semaphore>);
 
 impl Default for BlockingPool {
@@ -18,7 +19,8 @@ impl Default for BlockingPool {
 }
 
 impl BlockingPool {
-    /// Waits for a permit and runs `work` on a blocking thread. The permit is held until `work` returns, even if this future is dropped.
+    /// Waits for a permit and runs `work` on a blocking thread. The permit is held until `work`
+    /// returns, even if this future is dropped.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,

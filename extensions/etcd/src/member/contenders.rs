@@ -6,10 +6,12 @@ use std::sync::Mutex;
 use bytes::Bytes;
 use coordination::Revision;
 
-/// The contenders (clients that wait for a lock or an election) on this member, by their key `NAME/LEASE` in the wait queue.
+/// The contenders (clients that wait for a lock or an election) on this member, by their key
+/// `NAME/LEASE` in the wait queue.
 pub(crate) type Contenders = Mutex<HashMap<Bytes, Contender>>;
 
-/// The pending requests for a queue key. There can be several, because a client may retry before its cancelled request has ended.
+/// The pending requests for a queue key. There can be several, because a client may retry before
+/// its cancelled request has ended.
 #[derive(Default)]
 pub(crate) struct Contender {
     pub(crate) requests: usize,

@@ -15,7 +15,8 @@ use crate::state::tokens::TokenId;
 
 /// Upper bound of [`Member::token_step`].
 const TOKEN_STEP_MAX: Duration = Duration::from_secs(30);
-/// Maximum number of tokens that wait for their extension. The next use of a further token tries again.
+/// Maximum number of tokens that wait for their extension. The next use of a further token tries
+/// again.
 const USED_TOKENS_MAX: usize = 10_000;
 
 /// The local state by which leases end and tokens are extended.
@@ -41,7 +42,8 @@ fn millis(duration: Duration) -> u64 {
 }
 
 impl Member {
-    /// Returns the command that ends the expired leases of `store`, which must be this member's latest state.
+    /// Returns the command that ends the expired leases of `store`, which must be this member's
+    /// latest state.
     pub(crate) fn poll_lease_timer(&self, store: &Store, leads: bool) -> Option<Command> {
         let expiry = &self.shared.expiry;
         lock(&expiry.leases).poll(store, expiry.start.elapsed(), leads)
@@ -55,13 +57,15 @@ impl Member {
             .map(|left| millis(left).div_ceil(1000))
     }
 
-    /// Returns the interval at which an idle cluster advances log time, and at which a token in use is extended.
+    /// Returns the interval at which an idle cluster advances log time, and at which a token in use
+    /// is extended.
     pub(crate) fn token_step(&self) -> Duration {
         TOKEN_STEP_MAX.min(self.token_lifetime() / 10)
     }
 
-    /// Returns the time from a login or an extension to the token's expiry, in milliseconds. Beyond the lifetime, it has 1 step by which
-    /// log time may lag, and 1 step in which uses need no extension.
+    /// Returns the time from a login or an extension to the token's expiry, in milliseconds. Beyond
+    /// the lifetime, it has 1 step by which log time may lag, and 1 step in which uses need no
+    /// extension.
     pub(crate) fn token_validity_ms(&self) -> u64 {
         millis(self.token_lifetime() + 2 * self.token_step())
     }
@@ -81,7 +85,8 @@ impl Member {
         }
     }
 
-    /// Returns the extension of the tokens that were used since the last call, if any token needs an extension.
+    /// Returns the extension of the tokens that were used since the last call, if any token needs
+    /// an extension.
     pub(crate) fn take_token_extension(&self) -> Option<TokenExtension> {
         let tokens: Vec<_> = mem::take(&mut *lock(&self.shared.expiry.used_tokens))
             .into_iter()

@@ -33,8 +33,8 @@ use crate::member::watch_scheduler::WatchScheduler;
 use crate::state::{Command, Feeds, State};
 use crate::wire::ResponseHeader;
 
-/// The etcd version that this server reports, without a suffix, because clients parse it as 3 integers. Kubernetes requests watch
-/// progress from servers of version 3.5.13 and later.
+/// The etcd version that this server reports, without a suffix, because clients parse it as 3
+/// integers. Kubernetes requests watch progress from servers of version 3.5.13 and later.
 pub const VERSION: &str = "3.6.5";
 
 /// Maximum number of unsent keys in all large range responses. Each key takes 8 bytes.
@@ -42,7 +42,8 @@ const UNSENT_KEYS_MAX: usize = 32_000_000;
 /// Maximum memory of all watchers, in bytes.
 const WATCHER_BYTES_MAX: usize = 1 << 30;
 
-/// A handle to a running node that executes requests on behalf of a single caller. All gRPC services are implemented on this type.
+/// A handle to a running node that executes requests on behalf of a single caller. All gRPC
+/// services are implemented on this type.
 #[derive(Clone)]
 pub(crate) struct Member {
     shared: Arc<Shared>,
@@ -168,7 +169,8 @@ impl Member {
         &self.shared.scan_pool
     }
 
-    /// Reserves budget for a response with `keys` unsent keys. Returns `None` if the budget is exhausted.
+    /// Reserves budget for a response with `keys` unsent keys. Returns `None` if the budget is
+    /// exhausted.
     pub(crate) fn reserve_unsent_keys(&self, keys: usize) -> Option<OwnedSemaphorePermit> {
         self.shared
             .unsent_keys
@@ -216,7 +218,8 @@ impl Member {
         &self.shared.random_ids
     }
 
-    /// Returns the cluster ID that clients see. A random ID is 0 until the member has bootstrapped or joined its cluster.
+    /// Returns the cluster ID that clients see. A random ID is 0 until the member has bootstrapped
+    /// or joined its cluster.
     fn cluster_id(&self) -> u64 {
         if !self.random_ids().of_cluster.load(Ordering::Relaxed) {
             return self.shared.named_cluster_id;
@@ -230,7 +233,8 @@ impl Member {
             .is_some();
         match self.node().cluster_id() {
             Some(id) => id.0.first_chunk().copied().map_or(0, u64::from_be_bytes),
-            // A member of version 0.1.1 has taken part in the bootstrap, and reports the ID that the name determines.
+            // A member of version 0.1.1 has taken part in the bootstrap, and reports the ID that
+            // the name determines.
             None if is_member => self.shared.named_cluster_id,
             None => 0,
         }
@@ -238,7 +242,8 @@ impl Member {
 
     /// Returns the ID for a new member at `peer_urls`.
     pub(crate) fn new_member_id(&self, peer_urls: &[String]) -> Result<NodeId, Status> {
-        // The node has a cluster ID once no member runs version 0.1.1, which derives its own ID from its flags.
+        // The node has a cluster ID once no member runs version 0.1.1, which derives its own ID
+        // from its flags.
         if !self.random_ids().of_members.load(Ordering::Relaxed)
             || self.node().cluster_id().is_none()
         {
@@ -249,7 +254,8 @@ impl Member {
             .map_err(|error| Status::internal(error.to_string()))
     }
 
-    /// Returns a response header. `revision` must be that of the request, not the newest: clients read the revision of their writes from it.
+    /// Returns a response header. `revision` must be that of the request, not the newest: clients
+    /// read the revision of their writes from it.
     #[expect(
         clippy::unnecessary_wraps,
         reason = "messages may lack other messages, so they are made of options"
@@ -275,13 +281,15 @@ impl Member {
     pub(crate) fn command(&self, command: coordination::Command) -> Command {
         match &self.caller {
             Caller::Nobody => Command::Store(command),
-            // Members of an earlier version cannot decode callers. With such members, authentication is disabled.
+            // Members of an earlier version cannot decode callers. With such members,
+            // authentication is disabled.
             _ if !self.accounts().is_enabled() => Command::Store(command),
             caller => Command::As(caller.clone(), command),
         }
     }
 
-    /// Proposes a store command on behalf of the caller, and returns its result. Permissions are checked when the command is applied.
+    /// Proposes a store command on behalf of the caller, and returns its result. Permissions are
+    /// checked when the command is applied.
     pub(crate) async fn propose(&self, command: coordination::Command) -> Result<Done, Status> {
         if self.caller == Caller::Stranger {
             self.accounts()
@@ -293,8 +301,9 @@ impl Member {
         if matches!(command, coordination::Command::Grant { .. })
             && !measures_time.load(Ordering::Relaxed)
         {
-            // Switch leases to monotonic time first, or the first lease would start on log time, which follows wall clocks. Members of an
-            // earlier version support only log time, and the switch is then refused.
+            // Switch leases to monotonic time first, or the first lease would start on log time,
+            // which follows wall clocks. Members of an earlier version support only log time, and
+            // the switch is then refused.
             match self
                 .node()
                 .propose(coordination::Command::MEASURE.into())
@@ -330,7 +339,8 @@ impl Member {
         result.map_err(|refusal| status::from_command_refusal(&refusal))
     }
 
-    /// Reads the replicated state. `read` should be short, because it blocks the applying of commands.
+    /// Reads the replicated state. `read` should be short, because it blocks the applying of
+    /// commands.
     pub(crate) async fn read<A: Send + 'static>(
         &self,
         level: ReadLevel,
@@ -349,7 +359,8 @@ impl Member {
             .await
     }
 
-    /// Returns a copy-on-write view of all keys if the caller may read `range`. Only `range` may be queried in the view.
+    /// Returns a copy-on-write view of all keys if the caller may read `range`. Only `range` may be
+    /// queried in the view.
     pub(crate) async fn authorized_contents(
         &self,
         range: &KeyRange,
@@ -379,11 +390,13 @@ impl Member {
     }
 }
 
-/// Reads this member's applied state without contacting other members. etcd calls this a serializable read.
+/// Reads this member's applied state without contacting other members. etcd calls this a
+/// serializable read.
 pub(crate) const LOCAL: ReadLevel = ReadLevel::AtLeast(Index::ZERO);
 
-/// Returns the ID of the initial member with `peer_urls`. All members compute the same ID. An added member has this ID too, unless the
-/// server [assigns random IDs](crate::Server::assign_random_member_ids).
+/// Returns the ID of the initial member with `peer_urls`. All members compute the same ID. An added
+/// member has this ID too, unless the server [assigns random
+/// IDs](crate::Server::assign_random_member_ids).
 pub fn member_id(cluster: &str, peer_urls: &[String]) -> NodeId {
     let mut urls: Vec<&str> = peer_urls
         .iter()
@@ -394,7 +407,8 @@ pub fn member_id(cluster: &str, peer_urls: &[String]) -> NodeId {
     NodeId(stable_hash(&urls))
 }
 
-/// Returns a non-zero hash that is the same on every platform: FNV-1a, with a final mix so that every bit depends on all words.
+/// Returns a non-zero hash that is the same on every platform: FNV-1a, with a final mix so that
+/// every bit depends on all words.
 fn stable_hash(words: &[&str]) -> u64 {
     let bytes = words.iter().flat_map(|word| word.bytes().chain([0]));
     let hash = bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {

@@ -34,7 +34,8 @@ impl Passwords {
         })
     }
 
-    /// Returns true if the password matches `hash`. Takes equally long without a hash, so that timing does not reveal which users exist.
+    /// Returns true if the password matches `hash`. Takes equally long without a hash, so that
+    /// timing does not reveal which users exist.
     pub(crate) async fn verify(
         &self,
         password: String,

@@ -1,4 +1,5 @@
-//! This member's part in the quota: its own limit, the check before a write is proposed, and the condition in the health model.
+//! This member's part in the quota: its own limit, the check before a write is proposed, and the
+//! condition in the health model.
 
 use std::time::Duration;
 
@@ -17,7 +18,8 @@ use crate::state::{Alarm, Feeds, State};
 
 /// The default quota if the memory limit is unknown. It is etcd's default.
 const FALLBACK_QUOTA_BYTES: u64 = 2 << 30;
-/// Memory that the default quota leaves for the program, the cache of the log, and requests in flight.
+/// Memory that the default quota leaves for the program, the cache of the log, and requests in
+/// flight.
 const RESERVED_BYTES: u64 = 128 << 20;
 /// Bounds of a member's writes in flight, which are otherwise an eighth of its quota.
 const IN_FLIGHT_BYTES_MIN: u64 = 4 << 20;
@@ -29,19 +31,22 @@ const REMEDY: &str = "run `etcdctl compact REVISION`, after deleting keys if nec
                       restart the members with a larger --quota-backend-bytes and enough memory";
 
 impl ServerConfig {
-    /// Returns the quota of a server without [`quota_bytes`](Self#structfield.quota_bytes), which follows from the process's memory limit.
+    /// Returns the quota of a server without [`quota_bytes`](Self#structfield.quota_bytes), which
+    /// follows from the process's memory limit.
     pub fn default_quota_bytes() -> u64 {
         memory_limit_bytes().map_or(FALLBACK_QUOTA_BYTES, quota_within)
     }
 }
 
-/// Returns the largest quota that is safe with `memory_bytes`. A member holds 2 states while it installs a snapshot, or while it writes a
-/// snapshot of history that is being compacted. The last third is for deletes, responses and the allocator's fragmentation.
+/// Returns the largest quota that is safe with `memory_bytes`. A member holds 2 states while it
+/// installs a snapshot, or while it writes a snapshot of history that is being compacted. The last
+/// third is for deletes, responses and the allocator's fragmentation.
 pub(crate) fn quota_within(memory_bytes: u64) -> u64 {
     (memory_bytes.saturating_sub(RESERVED_BYTES) / 3).max(memory_bytes / 8)
 }
 
-/// This member's own quota, and its budget for writes in flight. Every member holds several copies of a write until the write is applied.
+/// This member's own quota, and its budget for writes in flight. Every member holds several copies
+/// of a write until the write is applied.
 pub(super) struct Quota {
     bytes: u64,
     in_flight: Semaphore,
@@ -88,9 +93,11 @@ impl Member {
             .min(self.own_quota_bytes())
     }
 
-    /// Returns a command's share of the writes in flight, which the caller holds until the command is applied.
+    /// Returns a command's share of the writes in flight, which the caller holds until the command
+    /// is applied.
     ///
-    /// Rejects a command that the state has no room for, so that retries do not fill the log. The state checks again when it applies.
+    /// Rejects a command that the state has no room for, so that retries do not fill the log. The
+    /// state checks again when it applies.
     pub(super) async fn admit(
         &self,
         command: &coordination::Command,
@@ -108,7 +115,8 @@ impl Member {
                 .any(|alarm| alarm.kind == Alarm::NO_SPACE);
             (limits.quotas.of(self.node().id()).is_some(), is_alarmed)
         };
-        // While a member runs an earlier version, the state has no quotas, and each member limits its own clients.
+        // While a member runs an earlier version, the state has no quotas, and each member limits
+        // its own clients.
         let is_full =
             !is_published && self.feeds().size_bytes() + added_bytes > self.own_quota_bytes();
         // Another member may have just cleared the alarm.
@@ -124,8 +132,9 @@ impl Member {
     }
 }
 
-/// Returns the condition of a state that refuses writes or is nearly full. It is a warning, because the member can still take over from
-/// another member, and a rolling restart with a larger quota must be possible.
+/// Returns the condition of a state that refuses writes or is nearly full. It is a warning, because
+/// the member can still take over from another member, and a rolling restart with a larger quota
+/// must be possible.
 pub(crate) fn condition(feeds: &Feeds, own_quota_bytes: u64) -> Option<Condition> {
     let size_bytes = feeds.size_bytes();
     let limits = feeds.limits();

@@ -1,7 +1,8 @@
 //! [`WatchScheduler`]: wakes watch streams in small batches, so that they do not starve other requests.
 //!
-//! A single write may concern thousands of streams. If all were woken at once, every request would wait until each stream had sent a small
-//! message. The scheduler therefore yields after each batch. Requests run in between, and later streams send more events per message.
+//! A single write may concern thousands of streams. If all were woken at once, every request would
+//! wait until each stream had sent a small message. The scheduler therefore yields after each
+//! batch. Requests run in between, and later streams send more events per message.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -32,7 +33,8 @@ struct QueuedStream {
 }
 
 impl WatchScheduler {
-    /// Returns the scheduler and the task that wakes the queued streams. The task ends once the scheduler and all streams are dropped.
+    /// Returns the scheduler and the task that wakes the queued streams. The task ends once the
+    /// scheduler and all streams are dropped.
     pub(crate) fn new() -> (Self, impl Future<Output = ()>) {
         let (queue, mut queued) = unbounded_channel::<Arc<QueuedStream>>();
         let wake_in_batches = async move {
@@ -66,7 +68,8 @@ impl WatchScheduler {
 }
 
 impl ScheduledWaker {
-    /// Returns a context whose waker queues the stream. The scheduler later wakes `task`, and counts `watchers` against the batch.
+    /// Returns a context whose waker queues the stream. The scheduler later wakes `task`, and
+    /// counts `watchers` against the batch.
     pub(crate) fn context(&self, task: &Context<'_>, watchers: usize) -> Context<'_> {
         self.stream.watchers.store(watchers, Ordering::Relaxed);
         self.stream.task.register(task.waker());

@@ -28,7 +28,8 @@ pub(super) struct MeteredLog<L> {
     syncs: Arc<Mutex<SyncHistogram>>,
     /// The writes in flight with their submission times, oldest first.
     in_flight: VecDeque<(WriteSeq, Instant)>,
-    /// The end of the last sync. A write that was submitted earlier has waited for that sync, and the wait does not count.
+    /// The end of the last sync. A write that was submitted earlier has waited for that sync, and
+    /// the wait does not count.
     last_sync_at: Instant,
 }
 

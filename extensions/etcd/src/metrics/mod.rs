@@ -16,8 +16,8 @@ use quorate::transport::Transport;
 use crate::metrics::disk::{MeteredLog, SYNC_BUCKETS, SyncHistogram};
 use crate::metrics::peers::{MeteredTransport, Peers};
 
-/// The measurements behind a server's `etcd_disk_*` and `etcd_network_peer_*` metrics. Get them from
-/// [`Feeds::meters`](crate::Feeds::meters), and wrap the node's storage and transport.
+/// The measurements behind a server's `etcd_disk_*` and `etcd_network_peer_*` metrics. Get them
+/// from [`Feeds::meters`](crate::Feeds::meters), and wrap the node's storage and transport.
 #[derive(Clone, Debug)]
 pub struct Meters {
     syncs: Arc<Mutex<SyncHistogram>>,
@@ -42,7 +42,8 @@ impl Meters {
         MeteredLog::new(log, self.syncs.clone())
     }
 
-    /// Returns `transport`, with a measurement of the traffic, the failures and the round trips of each peer.
+    /// Returns `transport`, with a measurement of the traffic, the failures and the round trips of
+    /// each peer.
     pub fn transport<T: Transport>(&self, transport: T) -> impl Transport + use<T> {
         MeteredTransport::new(transport, self.peers.clone())
     }

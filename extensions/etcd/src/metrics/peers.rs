@@ -1,6 +1,7 @@
 //! [`MeteredTransport`]: a transport that measures the traffic, the failures and the round trips of each peer.
 //!
-//! A round trip is the time from the query of a health check to the peer's report. The node runs a check every 2 s.
+//! A round trip is the time from the query of a health check to the peer's report. The node runs a
+//! check every 2 s.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -40,7 +41,8 @@ struct Peer {
     check: Option<([u8; 8], Option<Instant>)>,
 }
 
-/// Returns the ID of the health check that `frame` belongs to, if the frame is a message of this `kind`.
+/// Returns the ID of the health check that `frame` belongs to, if the frame is a message of this
+/// `kind`.
 fn health_check_id(frame: &Frame, kind: u8) -> Option<[u8; 8]> {
     frame
         .head
@@ -151,7 +153,8 @@ impl<T: Transport> Transport for MeteredTransport<T> {
         Poll::Ready(event)
     }
 
-    /// Counts a failure for each unreachable peer. The node sends no health query to such a peer, while etcd would send and fail.
+    /// Counts a failure for each unreachable peer. The node sends no health query to such a peer,
+    /// while etcd would send and fail.
     fn check_health(&self, findings: &mut Findings) {
         for connection in self
             .transport

@@ -21,7 +21,8 @@ use crate::self_signed;
 use accepting::Accepting;
 pub use dialer::PeerDialer;
 
-/// Interval at which the peer certificates and the peer secret are reloaded, so that rotations take effect.
+/// Interval at which the peer certificates and the peer secret are reloaded, so that rotations take
+/// effect.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 /// Room in a frame beyond the largest command.
 const FRAME_OVERHEAD_BYTES: usize = 1 << 20;
@@ -148,7 +149,8 @@ fn load_tls(settings: &PeerTlsSettings) -> Result<PeerTls, TransportError> {
     PeerTls::new(settings.config.clone())
 }
 
-/// Merges the connections of all ports. Each port has its TLS, and a flag that says whether it accepts plaintext.
+/// Merges the connections of all ports. Each port has its TLS, and a flag that says whether it
+/// accepts plaintext.
 fn merge(mut ports: Vec<(Incoming, Option<PeerTls>, bool)>) -> Incoming {
     if let [(_, None, _)] = ports[..] {
         return ports.remove(0).0;
@@ -167,8 +169,9 @@ fn merge(mut ports: Vec<(Incoming, Option<PeerTls>, bool)>) -> Incoming {
     )))
 }
 
-/// Loads the members' shared secret. Without a secret or verified certificates, any host that reaches an `exposed` port can pose as a
-/// member and bypass authentication. That causes a warning, or an error if clients need certificates and the port has no TLS at all.
+/// Loads the members' shared secret. Without a secret or verified certificates, any host that
+/// reaches an `exposed` port can pose as a member and bypass authentication. That causes a warning,
+/// or an error if clients need certificates and the port has no TLS at all.
 fn load_secret(settings: &Settings, exposed: &[&Port]) -> Result<Option<Secret>, String> {
     if let Some(file) = &settings.peer_secret {
         return Secret::from_file(file)
@@ -201,7 +204,8 @@ fn load_secret(settings: &Settings, exposed: &[&Port]) -> Result<Option<Secret>,
 }
 
 impl PeerCredentials {
-    /// Spawns a task that reloads the credentials periodically, and reports the certificates and failed reloads to the health checks of `node`.
+    /// Spawns a task that reloads the credentials periodically, and reports the certificates and
+    /// failed reloads to the health checks of `node`.
     pub fn keep_current(self, node: &Node<State>) {
         let failures = Arc::new(ReloadFailures::default());
         let tls = self.outer_tls.clone();

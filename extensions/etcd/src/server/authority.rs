@@ -1,13 +1,14 @@
 //! [`AuthorityFilter`]: replaces an invalid `:authority` in HTTP/2 requests, before the HTTP/2 library rejects them.
 //!
-//! etcd's Go client 3.5.0 sends `#initially=[HOST:PORT]`, `etcdctl` 3.4 sends a URL, and some clients send the path of a Unix socket.
-//! etcd accepts all of these.
+//! etcd's Go client 3.5.0 sends `#initially=[HOST:PORT]`, `etcdctl` 3.4 sends a URL, and some
+//! clients send the path of a Unix socket. etcd accepts all of these.
 //!
-//! A client sends the same authority throughout a connection. So the filter turns itself off unless the first request has an invalid
-//! authority, and other clients pay only for that request.
+//! A client sends the same authority throughout a connection. So the filter turns itself off unless
+//! the first request has an invalid authority, and other clients pay only for that request.
 //!
-//! The filter keeps no HPACK table (RFC 7541). The replacement is never longer than the original, so the server evicts an entry of its
-//! table no earlier than the client does. Indexes count from the newest entry, so each index still refers to the same field.
+//! The filter keeps no HPACK table (RFC 7541). The replacement is never longer than the original,
+//! so the server evicts an entry of its table no earlier than the client does. Indexes count from
+//! the newest entry, so each index still refers to the same field.
 
 mod huffman;
 #[cfg(test)]
@@ -118,7 +119,8 @@ impl AuthorityFilter {
         Some(())
     }
 
-    /// Processes a `HEADERS` frame with `length` bytes of payload. Returns `None` if the frame is incomplete.
+    /// Processes a `HEADERS` frame with `length` bytes of payload. Returns `None` if the frame is
+    /// incomplete.
     fn filter_headers(&mut self, length: usize, flags: u8) -> Option<()> {
         let frame = self.input.get(..FRAME_HEADER_BYTES + length)?;
         let Some(value) = invalid_authority(frame, flags) else {
@@ -151,8 +153,8 @@ impl AuthorityFilter {
     }
 }
 
-/// Returns the position of the HPACK string in a `HEADERS` frame that holds an invalid authority. Pseudo-header fields come first, so
-/// `CONTINUATION` frames need no search.
+/// Returns the position of the HPACK string in a `HEADERS` frame that holds an invalid authority.
+/// Pseudo-header fields come first, so `CONTINUATION` frames need no search.
 fn invalid_authority(frame: &[u8], flags: u8) -> Option<Range<usize>> {
     let mut fields = frame.get(FRAME_HEADER_BYTES..)?;
     let padding = if flags & PADDED == 0 {

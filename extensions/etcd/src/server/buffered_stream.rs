@@ -1,6 +1,7 @@
 //! [`BufferedStream`]: sends everything that a connection writes during a poll with a single system call.
 //!
-//! The HTTP/2 library flushes after each message of 256 bytes or more, even if further messages are queued.
+//! The HTTP/2 library flushes after each message of 256 bytes or more, even if further messages are
+//! queued.
 
 use std::future::poll_fn;
 use std::io;

@@ -21,7 +21,8 @@ pub enum Retention {
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const INTERVAL_MAX: Duration = Duration::from_secs(300);
 
-/// Compacts the history periodically until the node stops. Only the leader proposes; followers record revisions in case they become leader.
+/// Compacts the history periodically until the node stops. Only the leader proposes; followers
+/// record revisions in case they become leader.
 pub(crate) async fn compact(member: Member, retention: Retention) {
     let interval = match retention {
         Retention::Time(time) => (time / 10).clamp(INTERVAL_MIN, INTERVAL_MAX),
@@ -48,7 +49,8 @@ pub(crate) async fn compact(member: Member, retention: Retention) {
 struct RevisionSamples(VecDeque<(Instant, Revision)>);
 
 impl RevisionSamples {
-    /// Records `newest`, then removes the samples that are at least `time` old and returns the newest removed revision.
+    /// Records `newest`, then removes the samples that are at least `time` old and returns the
+    /// newest removed revision.
     fn record_and_expire(
         &mut self,
         time: Duration,

@@ -1,8 +1,9 @@
 //! [`Gate`]: holds back requests while a member starts.
 //!
-//! A member that starts replays its log, and a new member copies the state of the others. Earlier states may lack users or permissions,
-//! so they must not be served. The gate opens when the member has reached the cluster. Without a majority, the gate opens if the member
-//! has replayed its log, and has the accounts with which it last served.
+//! A member that starts replays its log, and a new member copies the state of the others. Earlier
+//! states may lack users or permissions, so they must not be served. The gate opens when the member
+//! has reached the cluster. Without a majority, the gate opens if the member has replayed its log,
+//! and has the accounts with which it last served.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -20,7 +21,8 @@ use crate::accounts::Accounts;
 use crate::member::Member;
 use crate::member::availability::Availability;
 
-/// Minimum time that a request waits for the gate, which is etcd's request timeout. Clients do not retry writes.
+/// Minimum time that a request waits for the gate, which is etcd's request timeout. Clients do not
+/// retry writes.
 const WAIT_MIN: Duration = Duration::from_secs(5);
 
 /// The gate of a server. Clones share the state.
@@ -45,7 +47,8 @@ impl Gate {
         *self.0.borrow() == Phase::Closed
     }
 
-    /// Waits until the gate opens, or until the member has been without a leader for long. Returns true if the gate is open.
+    /// Waits until the gate opens, or until the member has been without a leader for long. Returns
+    /// true if the gate is open.
     pub(super) async fn pass(&self, member: &Member) -> bool {
         let mut phase = self.0.subscribe();
         let mut availability = member.availability();
@@ -62,7 +65,8 @@ impl Gate {
         !self.is_closed()
     }
 
-    /// Closes the gate. The returned task opens it after `wait` if that is safe, and keeps the digest of the accounts in `file`.
+    /// Closes the gate. The returned task opens it after `wait` if that is safe, and keeps the
+    /// digest of the accounts in `file`.
     pub(super) fn close(
         &self,
         member: Member,

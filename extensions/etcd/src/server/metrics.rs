@@ -1,4 +1,5 @@
-//! The page `/metrics`: the series of etcd's alert rules and dashboard, and the gauges of the health model.
+//! The page `/metrics`: the series of etcd's alert rules and dashboard, and the gauges of the
+//! health model.
 
 use node::internal::Exposition;
 use program::resources::Usage;
@@ -38,7 +39,8 @@ async fn append_store(page: &mut Exposition, member: &Member) -> Option<()> {
         )
     };
     let (size_bytes, revision, compacted) = member.read(LOCAL, read).await.ok()?;
-    // The sizes are equal, because etcd's difference between them is the space that a defragmentation frees.
+    // The sizes are equal, because etcd's difference between them is the space that a
+    // defragmentation frees.
     for name in [
         "etcd_mvcc_db_total_size_in_bytes",
         "etcd_mvcc_db_total_size_in_use_in_bytes",

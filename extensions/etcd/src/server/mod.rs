@@ -66,17 +66,19 @@ use crate::wire::maintenance_server::MaintenanceServer;
 use crate::wire::v3electionpb::election_server::ElectionServer;
 use crate::wire::v3lockpb::lock_server::LockServer;
 
-/// Maximum number of calls on a connection that were cancelled before the member saw them. Calls time out in bursts while a member
-/// stalls, and a connection that exceeds this limit is closed.
+/// Maximum number of calls on a connection that were cancelled before the member saw them. Calls
+/// time out in bursts while a member stalls, and a connection that exceeds this limit is closed.
 const CANCELLED_CALLS_MAX: usize = 65_536;
-/// The flow control window of a connection. The HTTP/2 library closes a connection with more than 1 unread small message for each 512
-/// bytes of this window, as when a client creates thousands of watchers at once.
+/// The flow control window of a connection. The HTTP/2 library closes a connection with more than 1
+/// unread small message for each 512 bytes of this window, as when a client creates thousands of
+/// watchers at once.
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 /// Idle time before an HTTP/2 keep-alive ping, and also the timeout for its acknowledgement.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
 /// Timeout of the TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Interval at which a port reloads its certificates even without new connections, so that a renewal clears the health problem.
+/// Interval at which a port reloads its certificates even without new connections, so that a
+/// renewal clears the health problem.
 const TLS_RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 /// Time that clients have to receive pending responses after the node has stopped.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -93,7 +95,8 @@ pub struct Server {
 }
 
 impl Server {
-    /// Creates a server for `node`. `watches` must come from [`State::watches`] of the node's state.
+    /// Creates a server for `node`. `watches` must come from [`State::watches`] of the node's
+    /// state.
     ///
     /// # Panics
     /// Outside of a tokio runtime.
@@ -101,7 +104,8 @@ impl Server {
         Self::start(node, watches, &ServerConfig::default())
     }
 
-    /// Creates a server for `node` with the options in `config`. `watches` must come from [`State::watches`] of the node's state.
+    /// Creates a server for `node` with the options in `config`. `watches` must come from
+    /// [`State::watches`] of the node's state.
     ///
     /// # Errors
     /// [`OptionError`] names an option that is outside of its range.
@@ -136,11 +140,13 @@ impl Server {
         }
     }
 
-    /// Holds back requests until [`announce`](Self::announce) succeeds, so that ports can open while the member replays its log.
-    /// Liveness probes, metrics and status requests are not held back.
+    /// Holds back requests until [`announce`](Self::announce) succeeds, so that ports can open
+    /// while the member replays its log. Liveness probes, metrics and status requests are not held
+    /// back.
     ///
-    /// If the cluster is not available after 2 election timeouts, the member serves its own state, provided that it has the users and
-    /// permissions with which it last served. The server keeps their digest in `file`. Otherwise requests fail with "no leader".
+    /// If the cluster is not available after 2 election timeouts, the member serves its own state,
+    /// provided that it has the users and permissions with which it last served. The server keeps
+    /// their digest in `file`. Otherwise requests fail with "no leader".
     pub fn hold_requests(&self, file: PathBuf) {
         let wait = self.member.config().election_timeout.saturating_mul(2);
         let task = self.gate.close(self.member.clone(), wait, file);
@@ -151,7 +157,8 @@ impl Server {
         );
     }
 
-    /// Publishes this member's name and URLs for `MemberList`. Succeeds only if the cluster is available.
+    /// Publishes this member's name and URLs for `MemberList`. Succeeds only if the cluster is
+    /// available.
     ///
     /// # Errors
     /// If no majority responded in time. The call can be retried.
@@ -178,7 +185,8 @@ impl Server {
             .await;
     }
 
-    /// Accepts clients like [`accept`](Self::accept), on a port that uses TLS or exposes only some services.
+    /// Accepts clients like [`accept`](Self::accept), on a port that uses TLS or exposes only some
+    /// services.
     pub async fn accept_for(
         &self,
         listener: TcpListener,
@@ -189,7 +197,8 @@ impl Server {
             .await;
     }
 
-    /// Accepts clients like [`accept_for`](Self::accept_for), from any source of connections, such as a Unix socket.
+    /// Accepts clients like [`accept_for`](Self::accept_for), from any source of connections, such
+    /// as a Unix socket.
     pub async fn accept_from(
         &self,
         incoming: quorate::transport::Incoming,
@@ -254,7 +263,8 @@ async fn handle_connection(
     }
 }
 
-/// Serves a connection until the client disconnects or the node stops. `user` is the user named in the client certificate.
+/// Serves a connection until the client disconnects or the node stops. `user` is the user named in
+/// the client certificate.
 async fn serve(
     stream: ByteStream,
     server: Server,
@@ -274,7 +284,8 @@ async fn serve(
     http2
         .max_pending_accept_reset_streams(CANCELLED_CALLS_MAX)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
-    // This limit counts over the life of a connection, and late messages of cancelled calls count too.
+    // This limit counts over the life of a connection, and late messages of cancelled calls count
+    // too.
     http2.max_local_error_reset_streams(None);
     let stopped = stopped(server.member.availability());
     let stream = server.member.grpc_metrics().count_traffic(stream);

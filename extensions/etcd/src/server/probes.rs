@@ -43,7 +43,8 @@ pub(super) async fn health(member: &Member, query: Query<'_>) -> Result<(), Stri
         return Err(format!("ALARM {name}"));
     }
     let is_serializable = query.values("serializable").next() == Some("true");
-    // A serializable check serves as a liveness probe, and a restart neither frees space nor finds a leader.
+    // A serializable check serves as a liveness probe, and a restart neither frees space nor finds
+    // a leader.
     if !is_serializable {
         if !query.excludes("NOSPACE") {
             check_no_error(member, ProblemKind::DiskFull).await?;
@@ -72,7 +73,8 @@ pub(super) enum Check {
 }
 
 impl Check {
-    /// Returns the checks that `path` selects, or `None` if `path` is neither `/livez` nor `/readyz` nor 1 of their checks.
+    /// Returns the checks that `path` selects, or `None` if `path` is neither `/livez` nor
+    /// `/readyz` nor 1 of their checks.
     pub(super) fn select(path: &str, query: Query<'_>) -> Option<Vec<Self>> {
         let path = path.strip_prefix('/')?;
         let (probe, name) = path

@@ -45,7 +45,8 @@ impl Protocols {
         }
     }
 
-    /// Returns the response to a request that belongs on another port, or `None` if this port serves the request.
+    /// Returns the response to a request that belongs on another port, or `None` if this port
+    /// serves the request.
     pub(super) fn refusal<B>(self, request: &Request<B>) -> Option<Response<Body>> {
         match self {
             Self::Grpc if !is_grpc(request) => Some(text(
@@ -68,7 +69,8 @@ pub(super) fn is_grpc<B>(request: &Request<B>) -> bool {
         .is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
 }
 
-/// Returns true if the request asks only about the process, so that a member can respond while it starts.
+/// Returns true if the request asks only about the process, so that a member can respond while it
+/// starts.
 pub(super) fn is_about_process<B>(request: &Request<B>) -> bool {
     match request.uri().path() {
         "/metrics"
@@ -83,7 +85,8 @@ pub(super) fn is_about_process<B>(request: &Request<B>) -> bool {
     }
 }
 
-/// Returns the response of a member that has no state to serve, or `None` for a health probe, which reports that by itself.
+/// Returns the response of a member that has no state to serve, or `None` for a health probe, which
+/// reports that by itself.
 pub(super) fn unavailable<B>(request: &Request<B>) -> Option<Response<Body>> {
     let path = request.uri().path();
     let status = crate::grpc::status::no_leader();

@@ -10,10 +10,12 @@ use crate::member::Member;
 use crate::member::quota::{condition, quota_within};
 use crate::state::Command;
 
-/// Interval at which the published quotas are compared with this member's quota and with the membership.
+/// Interval at which the published quotas are compared with this member's quota and with the
+/// membership.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Publishes this member's quota, and reports a full state to the health model, until the node stops.
+/// Publishes this member's quota, and reports a full state to the health model, until the node
+/// stops.
 pub(crate) async fn publish_quota(member: Member) {
     let feeds = member.feeds().clone();
     let quota_bytes = member.own_quota_bytes();
@@ -30,7 +32,8 @@ pub(crate) async fn publish_quota(member: Member) {
     }
 }
 
-/// Returns the command that publishes this member's quota, or that removes the quota of a former member.
+/// Returns the command that publishes this member's quota, or that removes the quota of a former
+/// member.
 fn correction(member: &Member) -> Option<Command> {
     let status = member.status().borrow().clone();
     let limits = member.feeds().limits();
@@ -41,7 +44,8 @@ fn correction(member: &Member) -> Option<Command> {
     if limits.quotas.of(status.node) != own {
         return Some(Command::SetQuota(status.node, own));
     }
-    // A follower may not know a new member yet. If a quota is removed by mistake, its member publishes it again.
+    // A follower may not know a new member yet. If a quota is removed by mistake, its member
+    // publishes it again.
     let former = limits
         .quotas
         .members()

@@ -7,7 +7,8 @@ use tokio::time::{Instant, sleep};
 use crate::member::{LOCAL, Member};
 use crate::state::{self, State};
 
-/// Proposes the elapsed time for leases until the node stops. The leader does this, and another member takes over if the leader does not.
+/// Proposes the elapsed time for leases until the node stops. The leader does this, and another
+/// member takes over if the leader does not.
 pub(crate) async fn advance_lease_time(member: Member) {
     let node = member.node();
     let mut ticker = Ticker::default();
@@ -21,15 +22,16 @@ pub(crate) async fn advance_lease_time(member: Member) {
             sleep(Ticker::EVERY).await;
             continue;
         };
-        // Members of an earlier version use log time and need a tick. After other errors there is no leader, and lease time must not advance.
+        // Members of an earlier version use log time and need a tick. After other errors there is
+        // no leader, and lease time must not advance.
         if let Err(Error::Refused { .. }) = node.propose(elapsed.into()).await {
             let _ = node.propose(Command::Tick.into()).await;
         }
     }
 }
 
-/// Ends each lease as soon as its TTL has passed, until the node stops. While a member runs an earlier version, the lease clock alone ends
-/// leases.
+/// Ends each lease as soon as its TTL has passed, until the node stops. While a member runs an
+/// earlier version, the lease clock alone ends leases.
 pub(crate) async fn expire_leases(member: Member) {
     let read = |state: &State| state.has_limits().then(|| state.store.clone());
     while member.status().borrow().stopped.is_none() {
@@ -45,7 +47,8 @@ pub(crate) async fn expire_leases(member: Member) {
     }
 }
 
-/// Extends the tokens in use, and advances the log time by which tokens expire, until the node stops.
+/// Extends the tokens in use, and advances the log time by which tokens expire, until the node
+/// stops.
 pub(crate) async fn advance_token_time(member: Member) {
     let mut last_tick = Instant::now();
     while member.status().borrow().stopped.is_none() {
@@ -71,7 +74,8 @@ pub(crate) async fn advance_token_time(member: Member) {
     }
 }
 
-/// Returns true if this member is the leader, or if no leader is known, as with a leaderless engine.
+/// Returns true if this member is the leader, or if no leader is known, as with a leaderless
+/// engine.
 fn leads(member: &Member) -> bool {
     member
         .node()

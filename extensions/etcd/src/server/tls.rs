@@ -27,8 +27,9 @@ const HANDSHAKE: u8 = 0x16;
 /// The ALPN protocols. gRPC needs `h2`.
 const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 
-/// TLS for a client port. The files are read again for each connection, so that renewed certificates take effect immediately.
-/// A certificate that has expired or is not valid yet does not replace the certificate in use.
+/// TLS for a client port. The files are read again for each connection, so that renewed
+/// certificates take effect immediately. A certificate that has expired or is not valid yet does
+/// not replace the certificate in use.
 #[derive(Clone, Debug)]
 pub struct Tls {
     shared: Arc<Shared>,
@@ -54,7 +55,8 @@ struct Loaded {
 }
 
 impl Tls {
-    /// Reads the member's certificate and private key. If `authority` is given, clients need a certificate that it has signed.
+    /// Reads the member's certificate and private key. If `authority` is given, clients need a
+    /// certificate that it has signed.
     ///
     /// # Errors
     /// If a file cannot be read or has invalid content.
@@ -107,8 +109,9 @@ impl Tls {
         }
     }
 
-    /// Reloads the files, and runs the TLS handshake. Returns the connection and, if [`name_users`](Self::name_users) is on, the user in
-    /// the client certificate. Logs a failed handshake and returns `None`.
+    /// Reloads the files, and runs the TLS handshake. Returns the connection and, if
+    /// [`name_users`](Self::name_users) is on, the user in the client certificate. Logs a failed
+    /// handshake and returns `None`.
     pub(crate) async fn accept(
         &self,
         mut stream: ByteStream,
@@ -134,7 +137,8 @@ impl Tls {
         Some((ByteStream::new(stream), user))
     }
 
-    /// Reads the files again. Files that are being replaced may not match briefly. The previous configuration then stays in use.
+    /// Reads the files again. Files that are being replaced may not match briefly. The previous
+    /// configuration then stays in use.
     pub(crate) fn reload(&self) {
         let Shared {
             config,
@@ -142,7 +146,8 @@ impl Tls {
             reload_failures,
             ..
         } = &*self.shared;
-        // If the authority has signed the certificate in use, then clients probably trust only that authority.
+        // If the authority has signed the certificate in use, then clients probably trust only that
+        // authority.
         let requires_issuer = lock(loaded).is_signed_by_authority;
         let next = Loaded::read(config, requires_issuer)
             .and_then(|next| next.audit.check().map(|()| next));
@@ -160,7 +165,8 @@ impl Tls {
 }
 
 impl Loaded {
-    /// Reads the files. With `requires_issuer`, the audit fails unless the clients' authority has signed the member's certificate.
+    /// Reads the files. With `requires_issuer`, the audit fails unless the clients' authority has
+    /// signed the member's certificate.
     fn read(config: &TlsConfig, requires_issuer: bool) -> Result<Self, TransportError> {
         let mut audit = CertificateAudit::default();
         let certificate = read_certificate(&config.certificate, &config.key, &mut audit)?;

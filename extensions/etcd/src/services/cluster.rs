@@ -20,7 +20,8 @@ const INVALID_URLS: &str = "etcdserver: given member URLs are invalid";
 
 #[async_trait]
 impl Cluster for Member {
-    /// Adds the member as a learner. Unless it was requested as a learner, it is promoted once it has caught up.
+    /// Adds the member as a learner. Unless it was requested as a learner, it is promoted once it
+    /// has caught up.
     async fn member_add(
         &self,
         request: Request<MemberAddRequest>,
@@ -47,7 +48,8 @@ impl Cluster for Member {
                 "etcdserver: member ID already exist",
             ));
         }
-        // Announce first: a learner that is not recorded as awaiting its vote would never be promoted.
+        // Announce first: a learner that is not recorded as awaiting its vote would never be
+        // promoted.
         let announcement = Announcement {
             peer_urls,
             awaits_vote: !is_learner,
@@ -195,7 +197,8 @@ impl Member {
         self.execute(Command::Announce(member, announcement)).await
     }
 
-    /// Removes this member, and returns the remaining members. A removed member can neither read nor propose, so it does both first.
+    /// Removes this member, and returns the remaining members. A removed member can neither read
+    /// nor propose, so it does both first.
     async fn remove_self(&self) -> Result<Vec<wire::Member>, Status> {
         let id = self.node().id();
         let mut members = self.members().await?;
@@ -260,7 +263,8 @@ impl Member {
         Ok(membership.members().map(describe).collect())
     }
 
-    /// Publishes this member's name and URLs, unless the replicated state has them already. Succeeds only if the cluster is available.
+    /// Publishes this member's name and URLs, unless the replicated state has them already.
+    /// Succeeds only if the cluster is available.
     pub(crate) async fn announce_self(&self, mut announcement: Announcement) -> Result<(), Status> {
         let id = self.node().id();
         let known = self.read(ReadLevel::Linearizable, move |state| {
@@ -276,8 +280,8 @@ impl Member {
         Ok(())
     }
 
-    /// Replaces the recorded address of the only member, which may have been recovered on another machine. New members would dial the old
-    /// address.
+    /// Replaces the recorded address of the only member, which may have been recovered on another
+    /// machine. New members would dial the old address.
     async fn update_address_if_alone(&self, peer_urls: &[String]) -> Result<(), Status> {
         let id = self.node().id();
         let membership = self.status().borrow().membership.clone();

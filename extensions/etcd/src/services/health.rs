@@ -10,7 +10,8 @@ use crate::wire::health::health_check_response::ServingStatus;
 use crate::wire::health::health_server::Health;
 use crate::wire::health::{HealthCheckRequest, HealthCheckResponse};
 
-/// Returns the serving status. Only the server as a whole has a status, under the empty service name.
+/// Returns the serving status. Only the server as a whole has a status, under the empty service
+/// name.
 fn serving_status(request: Request<HealthCheckRequest>) -> Result<HealthCheckResponse, Status> {
     if !request.into_inner().service.is_empty() {
         return Err(Status::not_found("unknown service"));

@@ -19,7 +19,8 @@ use crate::wire::{
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
 
-/// Maximum number of renewals in flight per stream. Clients send the renewals of all their leases together.
+/// Maximum number of renewals in flight per stream. Clients send the renewals of all their leases
+/// together.
 const RENEWALS_IN_FLIGHT_MAX: usize = 64;
 
 #[async_trait]
@@ -94,7 +95,8 @@ impl Lease for Member {
             .await?
             .map_err(from_account_refusal)?;
         let header = self.header(store.contents().revision());
-        // The lease clock misses the time of elections, and the timer may not have seen the last renewal yet.
+        // The lease clock misses the time of elections, and the timer may not have seen the last
+        // renewal yet.
         let measured_seconds = self
             .lease_seconds_left(&store, LeaseId(id))
             .unwrap_or(u64::MAX);
@@ -142,7 +144,8 @@ impl Lease for Member {
 }
 
 impl Member {
-    /// Renews a lease. An expired lease is not an error: the response has a TTL of 0, and the stream stays open.
+    /// Renews a lease. An expired lease is not an error: the response has a TTL of 0, and the
+    /// stream stays open.
     async fn renew(&self, id: i64) -> Result<LeaseKeepAliveResponse, Status> {
         match self.propose(Command::Renew(vec![LeaseId(id)])).await? {
             Done::Renewed {

@@ -27,7 +27,8 @@ const ALARMS_MAX: usize = 2048;
 
 #[async_trait]
 impl Maintenance for Member {
-    /// Lists, raises or disarms alarms. The state raises NOSPACE by itself. Only clients raise CORRUPT, because a divergent member stops.
+    /// Lists, raises or disarms alarms. The state raises NOSPACE by itself. Only clients raise
+    /// CORRUPT, because a divergent member stops.
     async fn alarm(
         &self,
         request: Request<AlarmRequest>,
@@ -188,7 +189,8 @@ impl Maintenance for Member {
 }
 
 impl Member {
-    /// Returns a hash of the keys at `revision`, for comparing members, and the hashed contents. The hash differs from etcd's.
+    /// Returns a hash of the keys at `revision`, for comparing members, and the hashed contents.
+    /// The hash differs from etcd's.
     async fn hash_at(
         &self,
         revision: Option<Revision>,

@@ -5,13 +5,15 @@ use quorate::machine::Failure;
 
 use crate::state::State;
 
-/// The highest revision after a bump. Clients have signed 64-bit revisions, and half of these remain for later writes.
+/// The highest revision after a bump. Clients have signed 64-bit revisions, and half of these
+/// remain for later writes.
 const REVISION_MAX: u64 = 1 << 62;
 
 impl State {
-    /// Adds `amount` to the revision and compacts all earlier revisions, as `etcdutl snapshot restore --bump-revision --mark-compacted`
-    /// does. Keys keep their own revisions, and leases restart their TTLs. Call it before [`watches`](Self::watches), on a state that no
-    /// node holds.
+    /// Adds `amount` to the revision and compacts all earlier revisions, as
+    /// `etcdutl snapshot restore --bump-revision --mark-compacted` does. Keys keep their own
+    /// revisions, and leases restart their TTLs. Call it before [`watches`](Self::watches), on a
+    /// state that no node holds.
     ///
     /// # Errors
     /// If the revision would exceed 2^62. The state is then unchanged.

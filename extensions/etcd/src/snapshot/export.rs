@@ -87,8 +87,9 @@ fn entry(key: &[u8], value: impl Into<Bytes>) -> Entry {
     (Bytes::copy_from_slice(key), value.into())
 }
 
-/// Returns the entries of the bucket `key`. etcd's tools take the store's revision from the last entry. If an imported store has no change
-/// at its newest revision, a tombstone with an empty key is added there.
+/// Returns the entries of the bucket `key`. etcd's tools take the store's revision from the last
+/// entry. If an imported store has no change at its newest revision, a tombstone with an empty key
+/// is added there.
 fn keys(mut changes: Export, newest: Revision) -> impl Iterator<Item = Entry> + Send {
     let mut last = RevisionKey {
         revision: Revision::FIRST,

@@ -5,7 +5,8 @@
 //! copied:   a database
 //! legacy:   a backup of quorate   zeros   length of the zeros and this field: u16, little-endian   SHA-256 of the preceding
 //! ```
-//! The content before a hash is a multiple of 512 bytes long, so the file's length shows whether it has a hash.
+//! The content before a hash is a multiple of 512 bytes long, so the file's length shows whether it
+//! has a hash.
 
 use std::io::{self, Read, Seek, SeekFrom, Write};
 
@@ -27,18 +28,23 @@ const HASH_BYTES: u64 = 32;
 /// Buffer size for hashing the file.
 const READ_BYTES: u64 = 256 << 10;
 
-/// Converts a snapshot file into a backup from which [`restore_backup`](quorate::backup::restore_backup) can start a cluster. The same file always
-/// gives the same backup. Returns warnings for the operator. The function blocks, and holds the state in memory.
+/// Converts a snapshot file into a backup from which
+/// [`restore_backup`](quorate::backup::restore_backup) can start a cluster. The same file always
+/// gives the same backup. Returns warnings for the operator. The function blocks, and holds the
+/// state in memory.
 ///
-/// The file is the output of `etcdctl snapshot save`, from etcd or any version of this server, or etcd's `member/snap/db`.
+/// The file is the output of `etcdctl snapshot save`, from etcd or any version of this server, or
+/// etcd's `member/snap/db`.
 ///
 /// # Errors
-/// I/O errors of `file` and `out`, or [`InvalidData`](io::ErrorKind::InvalidData) with cause and remedy if the file is damaged or no snapshot.
+/// I/O errors of `file` and `out`, or [`InvalidData`](io::ErrorKind::InvalidData) with cause and
+/// remedy if the file is damaged or no snapshot.
 pub fn snapshot_to_backup(file: impl Read + Seek, out: &mut dyn Write) -> io::Result<Vec<String>> {
     convert(file, out, true)
 }
 
-/// Converts a snapshot file like [`snapshot_to_backup`], but only warns if the hash at its end does not match.
+/// Converts a snapshot file like [`snapshot_to_backup`], but only warns if the hash at its end does
+/// not match.
 ///
 /// # Errors
 /// As for [`snapshot_to_backup`].
@@ -72,7 +78,8 @@ fn convert(
         }
         return copy_legacy(&mut file, content_bytes, out).map(|()| Vec::new());
     }
-    // Check the format first, so that an unrelated file is not reported as damaged just because its length suggests a hash.
+    // Check the format first, so that an unrelated file is not reported as damaged just because its
+    // length suggests a hash.
     Reader::open(&mut file, content_bytes)?;
     if content_bytes % BLOCK_BYTES != 0 {
         return Err(truncated());
@@ -102,7 +109,8 @@ fn convert(
     Ok(warnings)
 }
 
-/// Returns the SHA-256 of the first `bytes` of the file, and whether it equals the hash that follows, if there is a hash.
+/// Returns the SHA-256 of the first `bytes` of the file, and whether it equals the hash that
+/// follows, if there is a hash.
 fn hash(file: &mut (impl Read + Seek), bytes: u64, has_hash: bool) -> io::Result<([u8; 32], bool)> {
     let mut hash = Sha256::new();
     let mut buffer = vec![0; bytes.min(READ_BYTES) as usize];

@@ -57,7 +57,8 @@ fn revision_key(bytes: &[u8]) -> io::Result<RevisionKey> {
     RevisionKey::decode(bytes).ok_or_else(|| damaged("a revision cannot be read"))
 }
 
-/// Returns the oldest readable revision. A scheduled compaction counts too: etcd has acknowledged it, and may have started it.
+/// Returns the oldest readable revision. A scheduled compaction counts too: etcd has acknowledged
+/// it, and may have started it.
 fn compacted(reader: &mut Reader<impl Read + Seek>) -> io::Result<Revision> {
     let mut compacted = Revision::ZERO;
     reader.read(schema::META, |key, value| {
@@ -94,7 +95,8 @@ fn store(reader: &mut Reader<impl Read + Seek>, warnings: &mut Vec<String>) -> i
         let pair: wire::KeyValue = decode("a key", record)?;
         newest = revision;
         let imported = match (pair.key.is_empty(), is_delete) {
-            // An empty key only advances the revision, as after `etcdutl snapshot restore --bump-revision`.
+            // An empty key only advances the revision, as after
+            // `etcdutl snapshot restore --bump-revision`.
             (true, _) => Ok(()),
             (false, true) => import.delete(pair.key, revision),
             (false, false) => import.put(put_at(revision, pair)?),
@@ -156,8 +158,9 @@ fn accounts(reader: &mut Reader<impl Read + Seek>, hash: &[u8]) -> io::Result<Ac
         }
         Ok(())
     })?;
-    // Derive the token signing key from the file, because all members must start with the same key. That key verifies no token, and the
-    // first login replaces it: see `services/auth/signing_key.rs`.
+    // Derive the token signing key from the file, because all members must start with the same key.
+    // That key verifies no token, and the first login replaces it: see
+    // `services/auth/signing_key.rs`.
     let mut key = Sha256::new_with_prefix(b"quorate-etcd: the key of tokens").chain_update(hash);
     reader.read(schema::USERS, |_, record| {
         key.update(record);

@@ -20,7 +20,8 @@ pub(super) const MEMBER_BUCKETS: [&str; 3] = ["alarm", "members", "members_remov
 pub(super) const META: &str = "meta";
 /// Keys in [`META`] for the [`RevisionKey`] of the last finished and the last scheduled compaction.
 pub(super) const COMPACTIONS: [&[u8]; 2] = [b"finishedCompactRev", b"scheduledCompactRev"];
-/// Key in [`META`] for the schema version, which etcd 3.6 writes. A file without it also opens in etcd 3.4.
+/// Key in [`META`] for the schema version, which etcd 3.6 writes. A file without it also opens in
+/// etcd 3.4.
 pub(super) const STORAGE_VERSION: &[u8] = b"storageVersion";
 
 pub(super) const AUTH: &str = "auth";
@@ -30,10 +31,12 @@ pub(super) const AUTH_ENABLED: &[u8] = b"authEnabled";
 pub(super) const AUTH_REVISION: &[u8] = b"authRevision";
 
 pub(super) const CLUSTER: &str = "cluster";
-/// Key in [`CLUSTER`] for the cluster's name, from which a restore derives another name. etcd ignores this key.
+/// Key in [`CLUSTER`] for the cluster's name, from which a restore derives another name. etcd
+/// ignores this key.
 pub(super) const CLUSTER_NAME: &[u8] = b"quorateCluster";
 
-/// The position of a change in the history. Encoded as `revision: i64  '_'  sub_revision: i64`, big-endian, plus `t` for a tombstone.
+/// The position of a change in the history. Encoded as `revision: i64  '_'  sub_revision: i64`,
+/// big-endian, plus `t` for a tombstone.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct RevisionKey {
     pub(super) revision: Revision,
@@ -64,7 +67,8 @@ impl RevisionKey {
     }
 }
 
-/// A lease record. etcd may add the remaining TTL, which is ignored: a restored lease restarts its TTL, so that it cannot expire early.
+/// A lease record. etcd may add the remaining TTL, which is ignored: a restored lease restarts its
+/// TTL, so that it cannot expire early.
 #[derive(Message)]
 pub(super) struct Lease {
     #[prost(int64, tag = "1")]

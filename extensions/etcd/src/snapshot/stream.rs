@@ -24,8 +24,8 @@ use crate::wire::SnapshotResponse;
 const MESSAGE_BYTES: usize = 32 << 10;
 /// Number of bytes that a job on the blocking pool encodes.
 const JOB_BYTES: usize = 512 << 10;
-/// Maximum number of keys that a snapshot charges to the member's budget for unsent keys, which it shares with large range responses.
-/// The cap lets a snapshot of any store fit into the budget.
+/// Maximum number of keys that a snapshot charges to the member's budget for unsent keys, which it
+/// shares with large range responses. The cap lets a snapshot of any store fit into the budget.
 const COUNTED_KEYS_MAX: usize = 8_000_000;
 
 /// The state of a snapshot download.
@@ -71,7 +71,8 @@ pub(crate) async fn stream_snapshot(
     Ok(stream::try_unfold(state, SnapshotStream::next))
 }
 
-/// Reads the state linearizably. Without a majority, returns the state after the last entry of this member's log.
+/// Reads the state linearizably. Without a majority, returns the state after the last entry of this
+/// member's log.
 async fn read_state(member: &Member) -> Result<(Store, Arc<Accounts>), Status> {
     let read = |state: &State| (state.store.clone(), state.accounts.clone());
     let is_leaderless = *member.availability().borrow() == Availability::Leaderless;

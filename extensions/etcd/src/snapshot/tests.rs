@@ -1,4 +1,5 @@
-//! Tests that states round-trip through snapshots, and that databases with etcd's peculiarities are imported.
+//! Tests that states round-trip through snapshots, and that databases with etcd's peculiarities are
+//! imported.
 
 use std::io::Cursor;
 
@@ -105,7 +106,8 @@ fn changes(state: &State) -> Vec<Event> {
     state.store.contents().export().collect()
 }
 
-/// Imports a database, and asserts that the state round-trips through the state machine's own snapshot.
+/// Imports a database, and asserts that the state round-trips through the state machine's own
+/// snapshot.
 fn imported(database: &[u8]) -> io::Result<Imported> {
     let imported = Imported::read(
         Reader::open(Cursor::new(database), database.len() as u64)?,
@@ -189,7 +191,8 @@ fn imported_key_depends_on_passwords_and_admits_no_passwordless_user() {
 /// Revision, key, creation revision and version. Version 0 marks a tombstone.
 type Record = (u64, &'static str, i64, i64);
 
-/// Imports a database like etcd's, with a finished and a scheduled compaction. The key "leased" refers to a missing lease.
+/// Imports a database like etcd's, with a finished and a scheduled compaction. The key "leased"
+/// refers to a missing lease.
 fn import_etcd_database(compactions: [u64; 2], records: &[Record]) -> Imported {
     let revision_key = |revision, sub_revision, is_delete| {
         RevisionKey {

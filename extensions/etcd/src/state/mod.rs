@@ -22,14 +22,18 @@ pub use crate::state::tokens::TokenExtension;
 use crate::state::tokens::{ExtendedTokens, TokenId};
 use crate::wire::AlarmType;
 
-/// Magic of a snapshot without accounts. It is followed by the members, with a length prefix (u32, little-endian), and the store's snapshot.
+/// Magic of a snapshot without accounts. It is followed by the members, with a length prefix (u32,
+/// little-endian), and the store's snapshot.
 const MAGIC: &[u8; 8] = b"QRETCD01";
-/// Magic of a snapshot with accounts. It is followed by the length-prefixed accounts, and then by the same parts as [`MAGIC`].
-/// It is used only if there are accounts, so that members of the previous version can read all other snapshots.
+/// Magic of a snapshot with accounts. It is followed by the length-prefixed accounts, and then by
+/// the same parts as [`MAGIC`]. It is used only if there are accounts, so that members of the
+/// previous version can read all other snapshots.
 const MAGIC_WITH_ACCOUNTS: &[u8; 8] = b"QRETCD02";
-/// Magic of a snapshot with alarms. It is followed by the length-prefixed alarms, and then by either of the other 2 formats.
+/// Magic of a snapshot with alarms. It is followed by the length-prefixed alarms, and then by
+/// either of the other 2 formats.
 const MAGIC_WITH_ALARMS: &[u8; 8] = b"QRETCD03";
-/// Magic of a snapshot with quotas or extended tokens. It is followed by a length-prefixed [`LimitsPart`], and then by any other format.
+/// Magic of a snapshot with quotas or extended tokens. It is followed by a length-prefixed
+/// [`LimitsPart`], and then by any other format.
 const MAGIC_WITH_LIMITS: &[u8; 8] = b"QRETCD05";
 /// Maximum encoded size of the members' announcements.
 const MEMBERS_BYTES_MAX: u32 = 16 << 20;
@@ -39,14 +43,18 @@ const ACCOUNTS: u32 = 1;
 const ALARMS: u32 = 2;
 /// The state machine version that added the replacement of the token signing key.
 const KEY_REPLACEMENT: u32 = 3;
-/// The state machine version that added transactions of more than 128 operations, and commands of more than 8 MiB.
+/// The state machine version that added transactions of more than 128 operations, and commands of
+/// more than 8 MiB.
 const RAISED_LIMITS: u32 = 3;
-/// The state machine version that added quotas, the effect of the NOSPACE alarm, the extension of tokens and the exact expiry of leases.
+/// The state machine version that added quotas, the effect of the NOSPACE alarm, the extension of
+/// tokens and the exact expiry of leases.
 const LIMITS: u32 = 3;
-/// The size of an empty state, in bytes. It is the size of etcd's empty database, because `etcdctl` divides by the size.
+/// The size of an empty state, in bytes. It is the size of etcd's empty database, because `etcdctl`
+/// divides by the size.
 const EMPTY_BYTES: u64 = 20 << 10;
 
-/// The replicated [`StateMachine`]: a store with etcd's semantics, the users and roles, the alarms, and each member's name and URLs.
+/// The replicated [`StateMachine`]: a store with etcd's semantics, the users and roles, the alarms,
+/// and each member's name and URLs.
 #[derive(Clone, Default, Debug)]
 pub struct State {
     pub(crate) store: Store,
@@ -85,7 +93,8 @@ pub(crate) struct Limits {
     pub(crate) alarms: Alarms,
 }
 
-/// The change feeds of a [`State`] that a [`Server`](crate::Server) subscribes to: key events, accounts and log time.
+/// The change feeds of a [`State`] that a [`Server`](crate::Server) subscribes to: key events,
+/// accounts and log time.
 #[derive(Clone, Debug)]
 pub struct Feeds {
     pub(crate) watches: Watches,
@@ -93,7 +102,8 @@ pub struct Feeds {
 }
 
 impl Feeds {
-    /// Subscribes to the accounts. A change is visible before any key event that follows it in the log.
+    /// Subscribes to the accounts. A change is visible before any key event that follows it in the
+    /// log.
     pub(crate) fn accounts(&self) -> watch::Receiver<Arc<Accounts>> {
         self.published.accounts.subscribe()
     }
@@ -130,7 +140,8 @@ impl Feeds {
 type Members = BTreeMap<NodeId, Announcement>;
 type Alarms = BTreeSet<Alarm>;
 
-/// An alarm. While a NOSPACE alarm is raised, puts and lease grants are rejected. Any alarm fails the endpoint `/health`.
+/// An alarm. While a NOSPACE alarm is raised, puts and lease grants are rejected. Any alarm fails
+/// the endpoint `/health`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Alarm {
     /// The ID of the affected member, or 0 for all members.
@@ -203,7 +214,8 @@ impl From<coordination::Command> for Command {
 }
 
 impl State {
-    /// Returns the feeds for a [`Server`](crate::Server). Call this before the state is moved into a node.
+    /// Returns the feeds for a [`Server`](crate::Server). Call this before the state is moved into
+    /// a node.
     pub fn watches(&self) -> Feeds {
         Feeds {
             watches: self.store.watches(),
@@ -221,7 +233,8 @@ impl State {
         self.version >= RAISED_LIMITS
     }
 
-    /// Returns true if all members can apply quotas, extensions of tokens and [`coordination::Command::Expire`].
+    /// Returns true if all members can apply quotas, extensions of tokens and
+    /// [`coordination::Command::Expire`].
     pub(crate) const fn has_limits(&self) -> bool {
         self.version >= LIMITS
     }
@@ -439,7 +452,8 @@ impl StateMachine for State {
     fn digest(&self) -> Option<u64> {
         let digest =
             |part: io::Result<BytesMut>| part.map_or(0, |part| u64::from(crc32c::crc32c(&part)));
-        // Without accounts, the digest equals that of members whose version does not support accounts.
+        // Without accounts, the digest equals that of members whose version does not support
+        // accounts.
         let accounts = if self.accounts.is_untouched() {
             0
         } else {
@@ -478,7 +492,8 @@ pub struct StateSnapshot {
     limits: (Quotas, ExtendedTokens, LogTime),
 }
 
-/// The quotas, the extended tokens, and the log time by which a restarted member checks tokens until it applies a command.
+/// The quotas, the extended tokens, and the log time by which a restarted member checks tokens
+/// until it applies a command.
 type LimitsPart = (Quotas, Vec<(TokenId, u64)>, LogTime);
 
 impl Snapshot for StateSnapshot {

@@ -1,7 +1,8 @@
 //! [`Quotas`]: the limit on the size of the state, and the alarm that a write beyond the limit raises.
 //!
-//! Each member publishes its own quota in the log, and the lowest quota applies. Writes are checked when they are applied, so all members
-//! reject the same writes whatever their flags, and writes in flight cannot overshoot.
+//! Each member publishes its own quota in the log, and the lowest quota applies. Writes are checked
+//! when they are applied, so all members reject the same writes whatever their flags, and writes in
+//! flight cannot overshoot.
 
 use std::collections::BTreeMap;
 
@@ -14,11 +15,13 @@ use crate::state::Alarm;
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct Quotas {
     by_member: BTreeMap<NodeId, u64>,
-    /// Whether a write has found the state full, and the state has not shrunk to [`low_water_bytes`] since.
+    /// Whether a write has found the state full, and the state has not shrunk to
+    /// [`low_water_bytes`] since.
     is_exceeded: bool,
 }
 
-/// Returns the size at which the alarm clears. The distance from the quota keeps the alarm from flapping.
+/// Returns the size at which the alarm clears. The distance from the quota keeps the alarm from
+/// flapping.
 pub(crate) const fn low_water_bytes(quota_bytes: u64) -> u64 {
     quota_bytes - quota_bytes / 10
 }
@@ -65,7 +68,8 @@ impl Quotas {
         self.is_exceeded &= self.lowest_bytes() <= before;
     }
 
-    /// Returns true if a state of `size_bytes` accepts a write of `added_bytes`. Otherwise raises the alarm, if the state is nearly full.
+    /// Returns true if a state of `size_bytes` accepts a write of `added_bytes`. Otherwise raises
+    /// the alarm, if the state is nearly full.
     pub(super) fn admit(&mut self, size_bytes: u64, added_bytes: u64) -> bool {
         let quota_bytes = self.lowest_bytes();
         let fits = size_bytes.saturating_add(added_bytes) <= quota_bytes;

@@ -134,7 +134,8 @@ fn snapshot_contains_alarm_until_disarmed() {
     assert_eq!(written(&restored), before);
 }
 
-/// The bytes are from the version before accounts. They hold a member's announcement and the key "a".
+/// The bytes are from the version before accounts. They hold a member's announcement and the key
+/// "a".
 #[test]
 fn snapshot_from_version_before_accounts_round_trips() {
     let hex = "51524554434430314300000001b8aa88dfb1b1ebbc7d0764656661756c740116687474703a2f2f3132372e302e302e313a32 \

@@ -1,7 +1,8 @@
 //! [`ExtendedTokens`]: the later expiry times of tokens that are in use.
 //!
-//! A token contains its first expiry time. A member that sees the token in use proposes a later time, which then holds at all members. An
-//! extension only replaces the expiry time: the signature, the user and the password are checked as before.
+//! A token contains its first expiry time. A member that sees the token in use proposes a later
+//! time, which then holds at all members. An extension only replaces the expiry time: the
+//! signature, the user and the password are checked as before.
 
 use imbl::{OrdMap, OrdSet};
 use quorate::machine::LogTime;
@@ -9,7 +10,8 @@ use serde::{Deserialize, Serialize};
 
 /// Maximum number of extended tokens. Beyond this number, the extension that ends first is dropped.
 const TOKENS_MAX: usize = 100_000;
-/// Time after a token's expiry for which an extension is still accepted, because the token may have been used just before its expiry.
+/// Time after a token's expiry for which an extension is still accepted, because the token may have
+/// been used just before its expiry.
 const EXTENSION_DELAY_MAX_MS: u64 = 1000;
 
 /// The first half of a token's signature.

@@ -22,7 +22,8 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
 }
 
-/// Returns an HPACK literal. `start` selects the name from the static table, and whether the field enters the dynamic table.
+/// Returns an HPACK literal. `start` selects the name from the static table, and whether the field
+/// enters the dynamic table.
 fn literal(start: &[u8], value: &str) -> Vec<u8> {
     [
         start,

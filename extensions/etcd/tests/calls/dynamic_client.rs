@@ -131,7 +131,8 @@ impl DynamicClient {
         format_response(&method, response)
     }
 
-    /// Opens a keep-alive or watch stream, depending on the first `request`, and sends that request.
+    /// Opens a keep-alive or watch stream, depending on the first `request`, and sends that
+    /// request.
     pub(crate) async fn open(&self, user: Option<&str>, request: &str) -> Stream {
         let method = self.method(if request.starts_with("id:") {
             "Lease/LeaseKeepAlive"

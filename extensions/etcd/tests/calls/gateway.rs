@@ -1,8 +1,9 @@
-//! Tests of the JSON gateway. `gateway.txt` has requests with the responses of etcd 3.5.16. The variables `ETCD` and `RECORD` work as
-//! for the other tables, with the filter `gateway_matches`.
+//! Tests of the JSON gateway. `gateway.txt` has requests with the responses of etcd 3.5.16. The
+//! variables `ETCD` and `RECORD` work as for the other tables, with the filter `gateway_matches`.
 //!
-//! A line is `[USER | ][METHOD ]PATH BODY`. `w < PATH BODY` opens the stream `w`, and `w >` waits for its next line. A line that begins
-//! with `~` has a response that differs between servers, so only its structure is compared.
+//! A line is `[USER | ][METHOD ]PATH BODY`. `w < PATH BODY` opens the stream `w`, and `w >` waits
+//! for its next line. A line that begins with `~` has a response that differs between servers, so
+//! only its structure is compared.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -145,7 +146,8 @@ impl Reply {
     }
 }
 
-/// Removes what differs between clusters and versions. If `is_structure`, also replaces each value by its type.
+/// Removes what differs between clusters and versions. If `is_structure`, also replaces each value
+/// by its type.
 fn normalize(value: &mut Value, is_structure: bool) {
     match value {
         Value::Object(fields) => {

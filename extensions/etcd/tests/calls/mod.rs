@@ -1,15 +1,18 @@
-//! Golden tests: replays a table of etcd requests against this server, and compares the responses with etcd's.
+//! Golden tests: replays a table of etcd requests against this server, and compares the responses
+//! with etcd's.
 //!
-//! The responses were recorded from etcd. If the variable `ETCD` has the URL of a fresh etcd, the test runs against that server instead:
+//! The responses were recorded from etcd. If the variable `ETCD` has the URL of a fresh etcd, the
+//! test runs against that server instead:
 //!
 //! ```text
 //! ETCD=http://127.0.0.1:2379 cargo test -p quorate-etcd --test etcd every_call             verifies the table
 //! ETCD=http://127.0.0.1:2379 RECORD=1 cargo test -p quorate-etcd --test etcd every_call    records the responses
 //! ```
 //!
-//! Each file of the table has 1 request per line, followed by the indented response. Messages are in protobuf's text format.
-//! `KV/Put key: "a"` is a unary call, `w < create_request {...}` sends on the stream `w`, and `w >` waits for its next response.
-//! `ann | KV/Put ...` is a call with the token that `Auth/Authenticate` last returned for `ann`.
+//! Each file of the table has 1 request per line, followed by the indented response. Messages are
+//! in protobuf's text format. `KV/Put key: "a"` is a unary call, `w < create_request {...}` sends
+//! on the stream `w`, and `w >` waits for its next response. `ann | KV/Put ...` is a call with the
+//! token that `Auth/Authenticate` last returned for `ann`.
 
 mod connections;
 mod dynamic_client;
@@ -42,7 +45,8 @@ const FILES: [&str; 7] = [
     "accounts.txt",
 ];
 
-/// Starts member 1 of a cluster of `members` in this process, and returns its client address. The other members do not run.
+/// Starts member 1 of a cluster of `members` in this process, and returns its client address. The
+/// other members do not run.
 async fn first_member(
     members: u64,
     node: NodeConfig,
@@ -70,7 +74,8 @@ async fn first_member(
     (node, address)
 }
 
-/// Starts member 1 of a cluster of `members`, without TLS and with the lowest bcrypt cost. Returns the node and its client URL.
+/// Starts member 1 of a cluster of `members`, without TLS and with the lowest bcrypt cost. Returns
+/// the node and its client URL.
 async fn start_plain(members: u64, node: NodeConfig) -> (Node<State>, String) {
     let server = ServerConfig::default().bcrypt_cost(4);
     let (node, address) =

@@ -1,4 +1,5 @@
-//! Tests of the client port other than gRPC: health and metrics over plain HTTP, connection limits and TLS.
+//! Tests of the client port other than gRPC: health and metrics over plain HTTP, connection limits
+//! and TLS.
 
 use std::io;
 use std::net::SocketAddr;
@@ -141,7 +142,8 @@ fn signed(authority: &Authority, name: &str) -> [Vec<u8>; 2] {
     })
 }
 
-/// Returns a server's TLS configuration that requires client certificates from `authority`, and the directory with its files.
+/// Returns a server's TLS configuration that requires client certificates from `authority`, and the
+/// directory with its files.
 pub(crate) fn mutual_tls(authority: &Authority) -> (Tls, TempDir) {
     let directory = tempfile::tempdir().unwrap();
     let file = |name: &str, text: Vec<u8>| {
@@ -181,7 +183,8 @@ pub(crate) async fn connect(
         .await
 }
 
-/// Puts the key "a" with a client certificate for `name`. Returns the raw HTTP/1 response, whose headers contain any gRPC error.
+/// Puts the key "a" with a client certificate for `name`. Returns the raw HTTP/1 response, whose
+/// headers contain any gRPC error.
 async fn put(address: SocketAddr, authority: &Authority, name: &str) -> String {
     let mut stream = connect(address, authority, Some(name)).await.unwrap();
     let request = "POST /etcdserverpb.KV/Put HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\
@@ -297,7 +300,8 @@ async fn unusable_certificate_does_not_replace_certificate_in_use() {
     }
 }
 
-/// Returns true if a port admits a client with `version` and `identity`. `adjust` changes the files and the policy of the port.
+/// Returns true if a port admits a client with `version` and `identity`. `adjust` changes the files
+/// and the policy of the port.
 async fn admits(
     authority: &Authority,
     adjust: impl FnOnce(&mut TlsConfig),

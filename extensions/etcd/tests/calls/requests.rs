@@ -1,4 +1,5 @@
-//! Tests that the table of recorded calls cannot express: cancelled requests, revoked permissions, and a member without a leader.
+//! Tests that the table of recorded calls cannot express: cancelled requests, revoked permissions,
+//! and a member without a leader.
 
 use std::time::Duration;
 
@@ -372,7 +373,8 @@ async fn fencing_token_increases_with_each_lock_holder() {
     );
 }
 
-/// Adds the users `root` and `ann`, and enables authentication. `ann` may read and write the keys under "a/".
+/// Adds the users `root` and `ann`, and enables authentication. `ann` may read and write the keys
+/// under "a/".
 async fn enable_auth(node: &Node<State>, channel: &Channel) {
     let root = || "root".to_owned();
     let ann = || "ann".to_owned();
@@ -606,7 +608,8 @@ async fn lock_request_without_permission_fails_and_leaves_queue() {
     eventually("no keys", async || keys().await == 0).await;
 }
 
-/// `UserAdd` has `hashedPassword` in field 4, and `UserChangePassword` in field 3. Empty fields are not sent.
+/// `UserAdd` has `hashedPassword` in field 4, and `UserChangePassword` in field 3. Empty fields are
+/// not sent.
 #[derive(Clone, prost::Message)]
 struct WithHash {
     #[prost(string, tag = "1")]

@@ -1,4 +1,5 @@
-//! Starts members with the configurations of etcd's distributions, and with the flags for sockets, TLS and limits.
+//! Starts members with the configurations of etcd's distributions, and with the flags for sockets,
+//! TLS and limits.
 
 use std::fs;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
@@ -34,7 +35,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const PLAIN: &str = "http://127.0.0.1:{client}";
 const SECURE: &str = "https://127.0.0.1:{client}";
 
-/// The files and the ports of a member. Texts refer to them as `{dir}`, `{client}`, `{peer}`, `{http}` and `{metrics}`.
+/// The files and the ports of a member. Texts refer to them as `{dir}`, `{client}`, `{peer}`,
+/// `{http}` and `{metrics}`.
 struct Machine {
     /// A directory of its own, and the process with the ID 1.
     host: ProcessCluster,
@@ -44,7 +46,8 @@ struct Machine {
 }
 
 impl Machine {
-    /// Creates a directory with `ca.crt`, and with `server.crt` and `server.key` for the common name `name`.
+    /// Creates a directory with `ca.crt`, and with `server.crt` and `server.key` for the common
+    /// name `name`.
     fn new(authority: &Authority, name: &str) -> Self {
         let host = ProcessCluster::default();
         let [certificate, key] =
@@ -79,7 +82,8 @@ impl Machine {
         self.host.expand(1, text)
     }
 
-    /// Starts the member. `settings` has flags and variables, separated by whitespace, and comment lines.
+    /// Starts the member. `settings` has flags and variables, separated by whitespace, and comment
+    /// lines.
     fn start(&mut self, settings: &str) {
         let mut command = Command::new(PROGRAM);
         command
@@ -113,7 +117,8 @@ impl Machine {
         is_ready
     }
 
-    /// Connects to `url`, and waits for the port to open. TLS trusts the generated certificate if there is any.
+    /// Connects to `url`, and waits for the port to open. TLS trusts the generated certificate if
+    /// there is any.
     async fn connect(&self, url: &str) -> ByteStream {
         let url = self.expand(url);
         let (scheme, address) = url.split_once("://").unwrap();

@@ -9,7 +9,8 @@ use tests::wait::eventually;
 
 use super::processes::Cluster;
 
-/// The series that rise when a member serves large puts, with their types. A series is a name and the start of its labels.
+/// The series that rise when a member serves large puts, with their types. A series is a name and
+/// the start of its labels.
 const RISE_WITH_PUTS: [(&str, &str); 14] = [
     (
         r#"grpc_server_started_total{grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary""#,

@@ -196,7 +196,8 @@ impl Cluster {
         self.value(id, "none".to_owned()).await;
     }
 
-    /// Returns the modes of a member's data directory, its `origin.json`, its log directory and a log file.
+    /// Returns the modes of a member's data directory, its `origin.json`, its log directory and a
+    /// log file.
     pub(crate) fn modes(&self, id: u64) -> [u32; 4] {
         let data = self.data(id);
         ["", "origin.json", "log", "log/IDENTITY"]
@@ -286,7 +287,8 @@ impl Cluster {
         .await
     }
 
-    /// Adds the user `root`, grants it its role and enables authentication. The array names the member for each of the 3 steps.
+    /// Adds the user `root`, grants it its role and enables authentication. The array names the
+    /// member for each of the 3 steps.
     pub(crate) async fn enable_auth(&self, [adds, grants, enables]: [u64; 3]) {
         let root = || "root".to_owned();
         let add = AuthUserAddRequest {

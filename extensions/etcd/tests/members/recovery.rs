@@ -1,4 +1,5 @@
-//! Tests of members that start after a lost majority, on a copied data directory, or on a damaged log.
+//! Tests of members that start after a lost majority, on a copied data directory, or on a damaged
+//! log.
 
 use std::fs;
 use std::process::Command;

@@ -14,7 +14,8 @@ use super::processes::Cluster;
 const LEASE: i64 = 7;
 const OWNER_ONLY_MODES: [u32; 4] = [0o700, 0o600, 0o700, 0o600];
 
-/// Writes history after a compaction, a large value with a lease, and a user. Returns the oldest and the newest revision.
+/// Writes history after a compaction, a large value with a lease, and a user. Returns the oldest
+/// and the newest revision.
 async fn fill(cluster: &Cluster) -> (i64, i64) {
     let mut compacted = 0;
     for key in ["a", "b", "a"] {

@@ -1,4 +1,5 @@
-//! `kv admin`: sends an ADMIN command to a running member, as `redis-cli` would, and prints the reply.
+//! `kv admin`: sends an ADMIN command to a running member, as `redis-cli` would, and prints the
+//! reply.
 
 use std::env;
 use std::fmt::Display;
@@ -82,7 +83,8 @@ fn words(request: &AdminRequest) -> Vec<String> {
         .collect()
 }
 
-/// Authenticates if there is a password, and sends the command `words`. The inner result is the reply or the error reply.
+/// Authenticates if there is a password, and sends the command `words`. The inner result is the
+/// reply or the error reply.
 async fn send_request(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     password: Option<String>,
@@ -90,7 +92,8 @@ async fn send_request(
 ) -> io::Result<Result<String, String>> {
     let mut member = BufReader::new(stream);
     if let Some(password) = password {
-        // A rejected password is ignored. If the member requires a password, the request fails next.
+        // A rejected password is ignored. If the member requires a password, the request fails
+        // next.
         let _ = exchange(
             &mut member,
             &["AUTH".to_owned(), "admin".to_owned(), password],

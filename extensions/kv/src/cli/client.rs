@@ -1,7 +1,8 @@
 //! `kv client`: executes commands exactly once, even if members fail.
 //!
-//! All commands of a run share a session. The members deduplicate retries by the command's sequence number in that session. An error states
-//! whether the command may have been applied. Each run has a new session, so a command that is repeated in another run may be applied twice.
+//! All commands of a run share a session. The members deduplicate retries by the command's sequence
+//! number in that session. An error states whether the command may have been applied. Each run has
+//! a new session, so a command that is repeated in another run may be applied twice.
 
 use std::convert::identity;
 use std::io::{self, BufRead, Read, Write};
@@ -30,7 +31,8 @@ use crate::state::store::Store;
 /// Timeout for closing the session. An unclosed session expires later.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Executes the commands and prints the replies. An error states whether the command may have been applied.
+/// Executes the commands and prints the replies. An error states whether the command may have been
+/// applied.
 pub(crate) async fn run(options: ClientOptions) -> Result<(), String> {
     let config = ClientConfig::default().deadline(options.deadline);
     let servers = unique_peers(&options.servers, "--servers")?;
@@ -218,7 +220,8 @@ async fn next_line(bytes_max: usize) -> Result<Option<Vec<u8>>, String> {
     }
 }
 
-/// Prints a reply. Values are printed verbatim. Nil, an empty collection and the marker of an error are printed in parentheses.
+/// Prints a reply. Values are printed verbatim. Nil, an empty collection and the marker of an error
+/// are printed in parentheses.
 fn show(reply: &Reply) -> Result<(), String> {
     let mut text = Vec::new();
     append(reply, &mut text);

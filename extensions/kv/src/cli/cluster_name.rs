@@ -1,7 +1,7 @@
 //! Resolves `--cluster` against existing data.
 //!
-//! Whitespace around a name is ignored. But data may have been written under a name with such whitespace, and must still open with the
-//! same command line.
+//! Whitespace around a name is ignored. But data may have been written under a name with such
+//! whitespace, and must still open with the same command line.
 
 use std::path::Path;
 
@@ -45,7 +45,8 @@ async fn resolve_in_directory(text: &mut String, directory: &Path) {
     resolve_text(text, recorded).await;
 }
 
-/// Parses `text` in place, unless the data has exactly that name. Awaits `recorded` only if parsing changes the text.
+/// Parses `text` in place, unless the data has exactly that name. Awaits `recorded` only if parsing
+/// changes the text.
 async fn resolve_text(text: &mut String, recorded: impl Future<Output = Option<String>>) {
     let parsed = name::parse(text);
     if parsed != *text && recorded.await.as_ref() == Some(text) {

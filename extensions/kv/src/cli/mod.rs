@@ -16,9 +16,11 @@ use program::Explanation;
 use crate::console;
 use options::{Options, Subcommand};
 
-/// Runs kv with the arguments of this process, and returns its exit code. `--version` prints `program` as the name.
+/// Runs kv with the arguments of this process, and returns its exit code. `--version` prints
+/// `program` as the name.
 ///
-/// Creates its own tokio runtime, so the caller must not be inside a runtime. Exits the process on `--help`, `--version` and invalid arguments.
+/// Creates its own tokio runtime, so the caller must not be inside a runtime. Exits the process on
+/// `--help`, `--version` and invalid arguments.
 #[tokio::main(flavor = "current_thread")]
 pub async fn run(program: &str) -> ExitCode {
     let mut options = Options::read(program, env::args_os()).unwrap_or_else(|error| error.exit());

@@ -17,8 +17,8 @@ use crate::member::options::MemberOptions;
 use crate::protocol::admin_request::AdminRequest;
 use crate::units::{connect_address, listen_address, member_id, name};
 
-/// A replicated key-value store for clients of the Redis protocol. Without a subcommand, runs 3 nodes on this machine, with clients at the
-/// ports 6401 to 6403.
+/// A replicated key-value store for clients of the Redis protocol. Without a subcommand, runs 3
+/// nodes on this machine, with clients at the ports 6401 to 6403.
 #[derive(Clone, Debug, Parser)]
 #[command(
     name = "kv",
@@ -35,10 +35,12 @@ pub(crate) struct Options {
     /// The Redis port of the first node. The other nodes use the next 2 ports.
     #[arg(long, default_value_t = 6401, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=65533))]
     pub port: u16,
-    /// The port of the first node for `kv client`. The other nodes use the next 2 ports. Off by default.
+    /// The port of the first node for `kv client`. The other nodes use the next 2 ports. Off by
+    /// default.
     #[arg(long, alias = "sessions-port", value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=65533))]
     pub client_port: Option<u16>,
-    /// The port of the first node's status page. The other nodes use the next 2 ports. Off by default.
+    /// The port of the first node's status page. The other nodes use the next 2 ports. Off by
+    /// default.
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=65533))]
     pub http_port: Option<u16>,
     #[command(flatten)]
@@ -68,15 +70,17 @@ impl Options {
 pub(crate) enum Subcommand {
     /// Runs an initial member of a cluster. The initial members bootstrap the cluster together.
     Node(NodeOptions),
-    /// Runs a new member of a running cluster. The member waits until it is added with `kv admin add`.
+    /// Runs a new member of a running cluster. The member waits until it is added with
+    /// `kv admin add`.
     Join(NodeOptions),
     /// Shows or changes the members and the leader, through a running member.
     Admin(AdminOptions),
-    /// Executes commands exactly once, even if members fail: the given command, or else each line of standard input in order. The members
-    /// need --client-listen.
+    /// Executes commands exactly once, even if members fail: the given command, or else each line
+    /// of standard input in order. The members need --client-listen.
     Client(ClientOptions),
-    /// Recovers from the permanent loss of a majority of the disks. Shows what a stopped member holds and what may be lost. Once the loss is
-    /// accepted, bootstraps a new cluster from that member.
+    /// Recovers from the permanent loss of a majority of the disks. Shows what a stopped member
+    /// holds and what may be lost. Once the loss is accepted, bootstraps a new cluster from that
+    /// member.
     UnsafelyRecover(Recovery),
     /// Bootstraps a new cluster from a backup.
     Restore(Restore),
@@ -100,14 +104,16 @@ pub(crate) struct Recovery {
     /// The data directory of the new member. It is created, and must be empty.
     #[arg(long, value_name = "DIR", requires = "new_cluster")]
     pub into: Option<PathBuf>,
-    /// Accepts the possible loss of data, for the disk with this store ID only. Without this option, the possible loss is only shown.
+    /// Accepts the possible loss of data, for the disk with this store ID only. Without this
+    /// option, the possible loss is only shown.
     #[arg(long, value_name = "STORE", value_parser = name, requires = "new_cluster")]
     pub accept_loss_of: Option<String>,
     /// The ID of the new member. By default the ID of the surviving member.
     #[arg(long, alias = "founder", value_name = "ID", value_parser = member_id)]
     pub initial_member: Option<u64>,
-    /// All initial members of the new cluster, such as 1,2,3. Run this command for each of them, from the same surviving member. By default
-    /// the cluster starts with a single member, and the others are added later.
+    /// All initial members of the new cluster, such as 1,2,3. Run this command for each of them,
+    /// from the same surviving member. By default the cluster starts with a single member, and the
+    /// others are added later.
     #[arg(long, alias = "founders", value_name = "IDS", value_delimiter = ',', value_parser = member_id)]
     pub initial_members: Vec<u64>,
 }
@@ -115,7 +121,8 @@ pub(crate) struct Recovery {
 /// The options of `kv client`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ClientOptions {
-    /// The members and their --client-listen addresses, such as 1=10.0.0.1:7401,2=10.0.0.2:7401. The list may include stopped members.
+    /// The members and their --client-listen addresses, such as 1=10.0.0.1:7401,2=10.0.0.2:7401.
+    /// The list may include stopped members.
     #[arg(
         long,
         alias = "endpoints",
@@ -151,10 +158,12 @@ pub(crate) struct AdminOptions {
     /// The address at which any member serves Redis clients. A port alone means this machine.
     #[arg(long, aliases = ["client", "endpoints"], default_value = "127.0.0.1:6401", value_name = "ADDR", value_parser = connect_address)]
     pub endpoint: String,
-    /// A file with the password of the user `admin`, if the member requires a password. By default the password is taken from REDISCLI_AUTH.
+    /// A file with the password of the user `admin`, if the member requires a password. By default
+    /// the password is taken from REDISCLI_AUTH.
     #[arg(long, value_name = "FILE")]
     pub password_file: Option<PathBuf>,
-    /// Connects with TLS to the member's --tls-listen address, and trusts the CA certificate in this file.
+    /// Connects with TLS to the member's --tls-listen address, and trusts the CA certificate in
+    /// this file.
     #[arg(long, value_name = "FILE")]
     pub tls_ca: Option<PathBuf>,
     #[command(subcommand)]
@@ -174,7 +183,8 @@ pub(crate) struct NodeOptions {
     /// The address for Redis clients, such as 0.0.0.0:6379.
     #[arg(long, alias = "client", value_name = "ADDR", value_parser = listen_address)]
     pub listen: String,
-    /// The address for Redis clients with TLS, such as 0.0.0.0:6380. --listen stays unencrypted, and may then be a loopback address.
+    /// The address for Redis clients with TLS, such as 0.0.0.0:6380. --listen stays unencrypted,
+    /// and may then be a loopback address.
     #[arg(long, value_name = "ADDR", value_parser = listen_address, requires = "client_tls_cert")]
     pub tls_listen: Option<String>,
     /// The address for `kv client`, such as 0.0.0.0:7401. Off by default.
@@ -183,8 +193,8 @@ pub(crate) struct NodeOptions {
     /// The address for the other members, such as 0.0.0.0:7000.
     #[arg(long, value_name = "ADDR", value_parser = listen_address)]
     pub peer_listen: String,
-    /// The members and the addresses at which this member reaches them, such as 1=10.0.0.1:7000,2=10.0.0.2:7000. May be repeated. An initial
-    /// member also lists itself.
+    /// The members and the addresses at which this member reaches them, such as
+    /// 1=10.0.0.1:7000,2=10.0.0.2:7000. May be repeated. An initial member also lists itself.
     #[arg(
         long = "peer",
         alias = "peers",
@@ -204,7 +214,8 @@ pub(crate) struct NodeOptions {
 }
 
 impl NodeOptions {
-    /// Returns the addresses from `--peer`. Validates them strictly, because they bootstrap the cluster. An error states the remedy.
+    /// Returns the addresses from `--peer`. Validates them strictly, because they bootstrap the
+    /// cluster. An error states the remedy.
     pub(crate) fn members(&self, joins: bool) -> Result<Peers, Explanation> {
         let members = unique_peers(&self.peers, "--peer")?;
         if let Some(id) = self
@@ -220,7 +231,8 @@ impl NodeOptions {
     }
 }
 
-/// Converts the list of the command-line `option` to [`Peers`]. Fails if the list names a member twice.
+/// Converts the list of the command-line `option` to [`Peers`]. Fails if the list names a member
+/// twice.
 pub(crate) fn unique_peers(listed: &[Peer], option: &str) -> Result<Peers, Explanation> {
     let mut members = Peers::default();
     for Peer { id, address } in listed {
@@ -251,7 +263,8 @@ impl FromStr for Peer {
         let (id, address) = text.split_once('=').ok_or(FORM)?;
         let id = member_id(id)?;
         let address = address.trim();
-        // A list with another separator would otherwise parse as a single member with an odd address.
+        // A list with another separator would otherwise parse as a single member with an odd
+        // address.
         if address.is_empty()
             || address.contains(|sign: char| sign.is_whitespace() || "=;,".contains(sign))
         {

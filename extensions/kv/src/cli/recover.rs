@@ -1,4 +1,5 @@
-//! `kv unsafely-recover`: bootstraps a new cluster from a surviving member, after the majority is lost.
+//! `kv unsafely-recover`: bootstraps a new cluster from a surviving member, after the majority is
+//! lost.
 
 use program::Explanation;
 use quorate::NodeId;
@@ -12,7 +13,8 @@ use crate::cli::restore::next_steps;
 use crate::console;
 use crate::state::store::Store;
 
-/// Prints what the surviving member holds and what may be lost. Creates the new log if the operator has accepted the loss.
+/// Prints what the surviving member holds and what may be lost. Creates the new log if the operator
+/// has accepted the loss.
 pub(crate) async fn run(options: &Recovery) -> Result<(), Explanation> {
     let survivor = Survivor::open(&options.data).await?;
     check_survivor_cluster(&survivor, &options.cluster)?;

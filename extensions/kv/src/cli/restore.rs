@@ -34,8 +34,9 @@ pub(crate) struct Restore {
     /// The ID of the new member.
     #[arg(long, default_value_t = 1, value_parser = member_id)]
     pub id: u64,
-    /// All initial members of the new cluster, such as 1,2,3. Run this command for each of them, with the same backup. By default the cluster
-    /// starts with a single member, and the others are added later.
+    /// All initial members of the new cluster, such as 1,2,3. Run this command for each of them,
+    /// with the same backup. By default the cluster starts with a single member, and the others are
+    /// added later.
     #[arg(long, alias = "founders", value_name = "IDS", value_delimiter = ',', value_parser = member_id)]
     pub initial_members: Vec<u64>,
     /// The engine of the new cluster. By default the default engine of the enabled features.
@@ -43,7 +44,8 @@ pub(crate) struct Restore {
     pub engine: Option<EngineChoice>,
 }
 
-/// Creates the new member's log from the backup. An error names the fault of the backup or the directory, and the remedy.
+/// Creates the new member's log from the backup. An error names the fault of the backup or the
+/// directory, and the remedy.
 pub(crate) async fn run(options: &Restore) -> Result<(), Explanation> {
     // The library's default would follow the features that other crates of the same build enable.
     let engine = match options.engine.or(EngineChoice::default_of_features()) {

@@ -1,4 +1,5 @@
-//! `kv`, `kv node` and `kv join`: start members, and run them until a signal arrives or a member fails.
+//! `kv`, `kv node` and `kv join`: start members, and run them until a signal arrives or a member
+//! fails.
 
 use std::collections::BTreeSet;
 
@@ -89,7 +90,8 @@ pub(crate) async fn run_three(options: Options) -> Result<(), Explanation> {
     run_until_stopped(running, stop, termination.requested()).await
 }
 
-/// Returns the status page options of member `id` in the 3-member process. The page links to the pages of the other members.
+/// Returns the status page options of member `id` in the 3-member process. The page links to the
+/// pages of the other members.
 fn http_of(id: u64, first_port: Option<u16>) -> Http {
     let Some(first) = first_port else {
         return Http::default();
@@ -201,7 +203,8 @@ fn of_node(id: Option<u64>, error: impl Into<Explanation>) -> Explanation {
     }
 }
 
-/// Opens the listeners that explain a wait for discovery. A member with a member list does not wait.
+/// Opens the listeners that explain a wait for discovery. A member with a member list does not
+/// wait.
 async fn open_waiting(
     options: &NodeOptions,
     credentials: &LoadedCredentials,
@@ -267,7 +270,8 @@ impl Termination {
     }
 }
 
-/// Warns if `--peer` differs from the membership in the log. `--peer` defines the membership only when the cluster bootstraps.
+/// Warns if `--peer` differs from the membership in the log. `--peer` defines the membership only
+/// when the cluster bootstraps.
 fn warn_if_peers_differ(status: &Status, peers: &Peers) {
     let listed: BTreeSet<u64> = peers.iter().map(|(id, _)| id.0).collect();
     let logged: BTreeSet<u64> = status.membership.members().map(|id| id.0).collect();

@@ -19,13 +19,16 @@ use crate::state::store::Store;
     reason = "the fields are the names of the options"
 )]
 pub(crate) struct ClientSecrets {
-    /// A file with the secret for monitoring, of at least 16 bytes. The secret permits `quorate status` and reads, but no change.
+    /// A file with the secret for monitoring, of at least 16 bytes. The secret permits
+    /// `quorate status` and reads, but no change.
     #[arg(long, value_name = "FILE")]
     pub client_read_secret_file: Option<PathBuf>,
-    /// A file with the secret for `kv client`, of at least 16 bytes. The secret permits reads and writes.
+    /// A file with the secret for `kv client`, of at least 16 bytes. The secret permits reads and
+    /// writes.
     #[arg(long, value_name = "FILE")]
     pub client_secret_file: Option<PathBuf>,
-    /// A file with the secret for operators, of at least 16 bytes. The secret also permits changing the cluster with `quorate`.
+    /// A file with the secret for operators, of at least 16 bytes. The secret also permits changing
+    /// the cluster with `quorate`.
     #[arg(long, value_name = "FILE")]
     pub client_admin_secret_file: Option<PathBuf>,
 }
@@ -76,7 +79,8 @@ impl ClientSecrets {
     }
 }
 
-/// Opens the port, which closes when the result is dropped. An error states the cause and the remedy.
+/// Opens the port, which closes when the result is dropped. An error states the cause and the
+/// remedy.
 pub(crate) async fn open(
     address: &str,
     node: Node<Store>,

@@ -20,14 +20,16 @@ use crate::state::store::Store;
 #[derive(Clone, Default, Debug, Args)]
 #[command(group = ArgGroup::new("status_page").args(["address", "https"]).multiple(true))]
 pub(crate) struct Http {
-    /// The address of the status page and of /health, /ready, /metrics and /status.json, such as 127.0.0.1:8080. Off by default. If clients
-    /// need a password, so do readers of the page; /health and /ready then respond without a password, but omit causes.
+    /// The address of the status page and of /health, /ready, /metrics and /status.json, such as
+    /// 127.0.0.1:8080. Off by default. If clients need a password, so do readers of the page;
+    /// /health and /ready then respond without a password, but omit causes.
     #[arg(long = "http", value_name = "ADDR", value_parser = crate::units::listen_address)]
     pub address: Option<String>,
     /// The address of the status page with TLS, such as 0.0.0.0:8443. --http stays unencrypted.
     #[arg(long, value_name = "ADDR", value_parser = crate::units::listen_address, requires = "client_tls_cert")]
     pub https: Option<String>,
-    /// The host names under which the status page may be requested, besides IP addresses and localhost.
+    /// The host names under which the status page may be requested, besides IP addresses and
+    /// localhost.
     #[arg(
         long = "http-host",
         value_name = "NAMES",
@@ -44,9 +46,11 @@ pub(crate) struct Http {
 }
 
 impl Http {
-    /// Opens the configured listeners, which close when the result is dropped. An error states the cause and the remedy.
+    /// Opens the configured listeners, which close when the result is dropped. An error states the
+    /// cause and the remedy.
     ///
-    /// Remedies start with `admin_command`. The page uses the same `passwords` and certificate as the port for Redis clients.
+    /// Remedies start with `admin_command`. The page uses the same `passwords` and certificate as
+    /// the port for Redis clients.
     pub(crate) async fn open(
         self,
         admin_command: &str,

@@ -55,13 +55,15 @@ pub(crate) struct Member {
     /// The secret and the certificates of this member.
     pub credentials: LoadedCredentials,
     pub clients: ClientAuthentication,
-    /// Whether the member waits to be added to a running cluster, instead of bootstrapping a cluster.
+    /// Whether the member waits to be added to a running cluster, instead of bootstrapping a
+    /// cluster.
     pub joins: bool,
     /// The listeners that hold the member's ports until its node has started.
     pub waiting: Waiting,
 }
 
-/// The passwords and secrets that clients authenticate with. Clones share them, so a reload reaches all listeners.
+/// The passwords and secrets that clients authenticate with. Clones share them, so a reload reaches
+/// all listeners.
 #[derive(Clone)]
 pub(crate) struct ClientAuthentication {
     passwords: Passwords,
@@ -90,12 +92,14 @@ pub(crate) struct Running {
     thread: JoinHandle<Result<(), Explanation>>,
 }
 
-/// The backlog of `listen`: the number of connections that the system queues until they are accepted.
+/// The backlog of `listen`: the number of connections that the system queues until they are
+/// accepted.
 const LISTEN_BACKLOG: u32 = 1024;
 /// Time that clients get to receive their last replies after the node has stopped.
 const DRAIN_TIME: Duration = Duration::from_millis(100);
 
-/// Stops all members of the process when dropped, also on a panic. A process that serves no client must exit, so that its supervisor notices.
+/// Stops all members of the process when dropped, also on a panic. A process that serves no client
+/// must exit, so that its supervisor notices.
 struct StopOnDrop(watch::Sender<bool>);
 
 impl Drop for StopOnDrop {
@@ -105,9 +109,11 @@ impl Drop for StopOnDrop {
 }
 
 impl Member {
-    /// Starts the member, and returns once it serves clients. An error states the cause and the remedy.
+    /// Starts the member, and returns once it serves clients. An error states the cause and the
+    /// remedy.
     ///
-    /// The member stops when `stop` is set. A member that fails sets `stop`, so that a cluster in a single process stops as a whole.
+    /// The member stops when `stop` is set. A member that fails sets `stop`, so that a cluster in a
+    /// single process stops as a whole.
     pub(crate) async fn start(self, stop: watch::Sender<bool>) -> Result<Running, Explanation> {
         let id = self.id;
         let message = move |error: &(dyn Error + 'static)| {
@@ -202,7 +208,8 @@ impl Member {
         cause.map_or(Ok(()), |cause| Err(cause.as_ref().into()))
     }
 
-    /// Returns the start of the commands that the status page suggests. The reader of the page may be on another machine.
+    /// Returns the start of the commands that the status page suggests. The reader of the page may
+    /// be on another machine.
     fn admin_command(&self) -> String {
         let (program, address) = match &self.client_listen {
             Some(address)
@@ -234,8 +241,9 @@ impl Member {
     /// Warns about ports that other machines can reach without authentication.
     ///
     /// # Errors
-    /// If clients need a password or secret on some port while another port is open. That includes the peer port, where a client could
-    /// impersonate a member. If clients need neither, as in version 0.1.0, an open port causes only a warning.
+    /// If clients need a password or secret on some port while another port is open. That includes
+    /// the peer port, where a client could impersonate a member. If clients need neither, as in
+    /// version 0.1.0, an open port causes only a warning.
     fn check_open_ports(&self, requires_password: bool) -> Result<(), Explanation> {
         let requires_secret = self.common.client_secrets.are_required();
         let peers = self.peer_listener.local_addr().to_string();
@@ -347,7 +355,8 @@ fn join(thread: JoinHandle<Result<(), Explanation>>) -> Result<(), Explanation> 
         .unwrap_or_else(|_| Err(Explanation::new("a node's thread has panicked")))
 }
 
-/// Returns `address` and the `option` that secures it, if other machines can reach the address without authentication.
+/// Returns `address` and the `option` that secures it, if other machines can reach the address
+/// without authentication.
 fn open_port<'a>(
     address: Option<&'a String>,
     is_secured: bool,
@@ -357,7 +366,8 @@ fn open_port<'a>(
     Some((address, option))
 }
 
-/// Binds the address for clients without listening on it, because no client can be served before the node runs.
+/// Binds the address for clients without listening on it, because no client can be served before
+/// the node runs.
 async fn reserve(address: &str) -> Result<TcpSocket, Explanation> {
     bind(address)
         .await

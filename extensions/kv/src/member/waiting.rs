@@ -12,7 +12,8 @@ use crate::credentials::LoadedCredentials;
 use crate::member::ClientAuthentication;
 use crate::member::http::Http;
 
-/// The status pages and the client port of a machine that has no node yet. They say what the machine waits for.
+/// The status pages and the client port of a machine that has no node yet. They say what the
+/// machine waits for.
 #[derive(Default)]
 pub(crate) struct Waiting {
     /// Set once gossip runs.

@@ -1,6 +1,8 @@
-//! The ADMIN command, which `kv admin` also sends: membership changes, leadership transfer, status and snapshots.
+//! The ADMIN command, which `kv admin` also sends: membership changes, leadership transfer, status
+//! and snapshots.
 //!
-//! ADMIN MEMBERS | STATUS | ADD id address | PROMOTE id | REMOVE id [FORCE] | ADDRESS id address | TRANSFER [id] | SNAPSHOT
+//! ADMIN MEMBERS | STATUS | ADD id address | PROMOTE id | REMOVE id [FORCE] | ADDRESS id address |
+//! TRANSFER [id] | SNAPSHOT
 
 use std::fmt::Write;
 

@@ -29,7 +29,8 @@ pub(crate) enum AdminRequest {
         /// The ID of the member.
         #[arg(value_parser = member_id)]
         id: u64,
-        /// Removes the member even if no majority of the remaining voters responds. Nothing commits then until enough voters are back.
+        /// Removes the member even if no majority of the remaining voters responds. Nothing commits
+        /// then until enough voters are back.
         #[arg(long)]
         force: bool,
     },

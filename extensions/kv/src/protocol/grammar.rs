@@ -1,4 +1,5 @@
-//! Argument parsers for the commands that need more than a line in the [command table](super::table::TABLE).
+//! Argument parsers for the commands that need more than a line in the [command
+//! table](super::table::TABLE).
 
 use bytes::Bytes;
 
@@ -76,7 +77,8 @@ impl Words<'_> {
             .collect()
     }
 
-    /// Returns a SET without options. The key is the first argument, and the value is at index `value_at`.
+    /// Returns a SET without options. The key is the first argument, and the value is at index
+    /// `value_at`.
     pub(crate) fn plain_set(&self, value_at: usize) -> Result<Set, Reply> {
         Ok(Set {
             key: self.key(1)?,
@@ -134,7 +136,8 @@ pub(crate) fn scan(words: &Words<'_>) -> Parsed {
     ))
 }
 
-/// Parses `SET key value [NX | XX] [GET] [EX seconds | PX milliseconds | EXAT second | PXAT millisecond | KEEPTTL]`.
+/// Parses
+/// `SET key value [NX | XX] [GET] [EX seconds | PX milliseconds | EXAT second | PXAT millisecond | KEEPTTL]`.
 pub(crate) fn set(words: &Words<'_>) -> Parsed {
     let mut set = words.plain_set(2)?;
     let mut expiry: Option<(Expiry, &Bytes)> = None;

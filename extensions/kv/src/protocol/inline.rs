@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 
-/// Splits a line into words. Returns `None` if a quote is unclosed, or if a closing quote is followed by anything but whitespace.
+/// Splits a line into words. Returns `None` if a quote is unclosed, or if a closing quote is
+/// followed by anything but whitespace.
 pub(crate) fn words(mut line: &[u8]) -> Option<Vec<Bytes>> {
     let mut words = Vec::new();
     loop {
@@ -38,7 +39,8 @@ fn take_word<'a>(mut line: &'a [u8], word: &mut Vec<u8>) -> Option<&'a [u8]> {
 }
 
 /// Appends the text up to the closing `quote` to `word`, and returns the rest of the line.
-/// In double quotes, a backslash starts an escape sequence. In single quotes, a backslash escapes only a single quote.
+/// In double quotes, a backslash starts an escape sequence. In single quotes, a backslash escapes
+/// only a single quote.
 fn take_quoted<'a>(mut line: &'a [u8], quote: u8, word: &mut Vec<u8>) -> Option<&'a [u8]> {
     loop {
         line = match line {

@@ -17,8 +17,9 @@ pub(crate) struct Limits {
     /// Maximum size of a value, in bytes.
     #[arg(long, default_value_t = Self::default().value_bytes_max, value_name = "BYTES", value_parser = positive_bytes)]
     pub value_bytes_max: usize,
-    /// Maximum size of a command with all its arguments, in bytes. A larger command gets an error. The client is also
-    /// disconnected if the command is larger than a SET with the largest key and value.
+    /// Maximum size of a command with all its arguments, in bytes. A larger command gets an error.
+    /// The client is also disconnected if the command is larger than a SET with the largest key and
+    /// value.
     #[arg(long, default_value_t = Self::default().request_bytes_max, value_name = "BYTES", value_parser = command_bytes)]
     pub request_bytes_max: usize,
     /// Maximum number of connected clients. A further client gets an error and is disconnected.
@@ -27,8 +28,9 @@ pub(crate) struct Limits {
     /// Maximum number of commands in flight per connection. Further commands wait in the socket.
     #[arg(long, default_value_t = Self::default().pipeline_depth_max, value_name = "COUNT", value_parser = count)]
     pub pipeline_depth_max: usize,
-    /// Maximum size of the unread replies of all clients together, in bytes; 16 KiB per client are not counted. At the limit, the server
-    /// stops reading from clients with unread replies, and disconnects a client that reads nothing for a minute.
+    /// Maximum size of the unread replies of all clients together, in bytes; 16 KiB per client are
+    /// not counted. At the limit, the server stops reading from clients with unread replies, and
+    /// disconnects a client that reads nothing for a minute.
     #[arg(long, default_value_t = Self::default().answers_bytes_max, value_name = "BYTES", value_parser = positive_bytes)]
     pub answers_bytes_max: usize,
 }
@@ -62,28 +64,33 @@ fn at_least(least: usize, number: usize) -> Result<usize, String> {
     }
 }
 
-/// Maximum size of a replicated value in bytes: the node's limit for a command, minus the other fields of the command.
+/// Maximum size of a replicated value in bytes: the node's limit for a command, minus the other
+/// fields of the command.
 const REPLICATED_BYTES_MAX: usize = (8 << 20) - 1024;
 
-/// Maximum size in bytes of a SET without its key and value: the name, the options and the RESP framing.
+/// Maximum size in bytes of a SET without its key and value: the name, the options and the RESP
+/// framing.
 const SET_OVERHEAD_BYTES: usize = 1024;
 
-/// A connection limit that is lowered below this number is logged even if the operator did not set `--connections-max`.
+/// A connection limit that is lowered below this number is logged even if the operator did not set
+/// `--connections-max`.
 const FEW_CONNECTIONS: usize = 1000;
 
 impl Limits {
-    /// Returns the limits that this process can honour, and a warning with the remedy for each lowered limit. The exception is the default
-    /// of `connections_max`, which is lowered silently as long as at least `FEW_CONNECTIONS` remain.
+    /// Returns the limits that this process can honour, and a warning with the remedy for each
+    /// lowered limit. The exception is the default of `connections_max`, which is lowered silently
+    /// as long as at least `FEW_CONNECTIONS` remain.
     ///
-    /// Raises the limit of open files as far as the system allows. Each of the 2 client ports may use a quarter of the file descriptors. The
-    /// rest is for the log, snapshots and peers.
+    /// Raises the limit of open files as far as the system allows. Each of the 2 client ports may
+    /// use a quarter of the file descriptors. The rest is for the log, snapshots and peers.
     pub(crate) fn effective(self) -> (Self, Vec<String>) {
         // A system that reports no limit is treated as unlimited.
         self.within(rlimit::increase_nofile_limit(u64::MAX).unwrap_or(u64::MAX))
     }
 
-    /// Returns the size in bytes up to which a command is read to its end, so that the connection survives its rejection. A client that
-    /// respects the limits of keys and values is thus never disconnected for a SET.
+    /// Returns the size in bytes up to which a command is read to its end, so that the connection
+    /// survives its rejection. A client that respects the limits of keys and values is thus never
+    /// disconnected for a SET.
     pub(crate) fn input_bytes_max(&self) -> usize {
         let key_bytes = self.key_bytes_max.min(self.request_bytes_max);
         let set_bytes = key_bytes

@@ -1,4 +1,5 @@
-//! The Redis protocol: parses commands, translates them to commands of the store, and encodes replies.
+//! The Redis protocol: parses commands, translates them to commands of the store, and encodes
+//! replies.
 
 pub(crate) mod admin;
 pub(crate) mod admin_request;

@@ -1,8 +1,9 @@
 //! [`Parser`]: splits a client's byte stream into commands, and each command into words (its name and arguments).
 //!
-//! A command is a RESP array of bulk strings. The crate `redis-protocol` decodes each string. This module decodes the array, for 3 reasons:
-//! parsing resumes where partial input ended, nested arrays cannot cause recursion, and limits are checked before anything is stored. The
-//! words are zero-copy slices of the input buffer.
+//! A command is a RESP array of bulk strings. The crate `redis-protocol` decodes each string. This
+//! module decodes the array, for 3 reasons: parsing resumes where partial input ended, nested
+//! arrays cannot cause recursion, and limits are checked before anything is stored. The words are
+//! zero-copy slices of the input buffer.
 
 use std::ops::Range;
 
@@ -24,14 +25,15 @@ const STRING_BYTES_MAX: usize = 512 << 20;
 const LINE_BYTES_MAX: usize = 64 << 10;
 /// Maximum size in bytes of a header line with a length: a sign, 20 digits and a margin.
 const HEADER_BYTES_MAX: usize = 32;
-/// Maximum number of words in a command of an unauthenticated client. This limit and the limit for the size of a word are those of Redis.
-/// The whole command is limited to [`LINE_BYTES_MAX`].
+/// Maximum number of words in a command of an unauthenticated client. This limit and the limit for
+/// the size of a word are those of Redis. The whole command is limited to [`LINE_BYTES_MAX`].
 const UNAUTHENTICATED_WORDS_MAX: i64 = 10;
 const UNAUTHENTICATED_STRING_BYTES_MAX: usize = 16 << 10;
 /// Capacity, in words, to which the buffers shrink after a large command.
 const WORDS_KEPT: usize = 64;
 
-/// Input that violates the Redis protocol. The start of the next command is unknown, so the server closes the connection.
+/// Input that violates the Redis protocol. The start of the next command is unknown, so the server
+/// closes the connection.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 #[error("ERR Protocol error: {0}")]
 pub(crate) struct ProtocolError(String);
@@ -67,7 +69,8 @@ impl Parser {
         }
     }
 
-    /// Removes the next complete command from `input`, and puts its words into `words`. Returns `false` if more input is needed.
+    /// Removes the next complete command from `input`, and puts its words into `words`. Returns
+    /// `false` if more input is needed.
     pub(crate) fn next(
         &mut self,
         input: &mut BytesMut,
@@ -92,7 +95,8 @@ impl Parser {
         Ok(true)
     }
 
-    /// Returns the error for the command that [`next`](Self::next) has just returned, if that command is too large.
+    /// Returns the error for the command that [`next`](Self::next) has just returned, if that
+    /// command is too large.
     pub(crate) fn rejection(&self) -> Option<Reply> {
         self.is_oversized
             .then(|| Reply::error(format!("ERR {}", self.size_limit())))
@@ -113,7 +117,8 @@ impl Parser {
         Ok(true)
     }
 
-    /// Parses the strings of the array. Once all strings have arrived, moves them from `input` to `words` and returns `true`.
+    /// Parses the strings of the array. Once all strings have arrived, moves them from `input` to
+    /// `words` and returns `true`.
     fn parse_strings(
         &mut self,
         input: &mut BytesMut,
@@ -198,7 +203,8 @@ fn header_line<'a>(input: &'a [u8], too_long: &str) -> Result<Option<&'a [u8]>, 
     }
 }
 
-/// Parses an inline command. An empty line yields no words. Returns `false` if more input is needed.
+/// Parses an inline command. An empty line yields no words. Returns `false` if more input is
+/// needed.
 fn inline_command(input: &mut BytesMut, words: &mut Vec<Bytes>) -> Result<bool, ProtocolError> {
     let window = &input[..input.len().min(LINE_BYTES_MAX)];
     let Some(end) = window.iter().position(|byte| *byte == b'\n') else {

@@ -1,6 +1,7 @@
 //! [`ReadModifyWrite`]: commands that depend on the current value in a way that no [`Step`] supports.
 //!
-//! They use optimistic concurrency control: read the key, propose the write on condition that the version is unchanged, and retry on conflict.
+//! They use optimistic concurrency control: read the key, propose the write on condition that the
+//! version is unchanged, and retry on conflict.
 
 use bytes::Bytes;
 use quorate::machine::{Index, LogTime};
@@ -66,7 +67,8 @@ impl ExpireIf {
 }
 
 impl ReadModifyWrite {
-    /// Executes the command. Returns the log index of the write, which is 0 if nothing was written, and the reply.
+    /// Executes the command. Returns the log index of the write, which is 0 if nothing was written,
+    /// and the reply.
     ///
     /// The caller must hold back later commands of the connection until this function returns.
     pub(crate) async fn execute(self, node: Node<Store>) -> Result<(Index, Reply), Error> {
@@ -171,7 +173,8 @@ fn added(current: Option<&Value>, delta: Decimal) -> Result<Decimal, Reply> {
         .ok_or(Reply::NOT_A_FLOAT)
 }
 
-/// Reads `keys` linearizably. If a key has expired by the wall clock but not by log time, first advances log time by proposing a query.
+/// Reads `keys` linearizably. If a key has expired by the wall clock but not by log time, first
+/// advances log time by proposing a query.
 pub(crate) async fn read_values(
     node: &Node<Store>,
     keys: Vec<Bytes>,

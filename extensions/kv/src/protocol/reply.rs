@@ -158,8 +158,8 @@ impl From<Response> for Reply {
     }
 }
 
-/// Maps a node's error to an error code. After CLUSTERDOWN the command was not applied, and the client may retry. After TIMEOUT the
-/// command may have been applied.
+/// Maps a node's error to an error code. After CLUSTERDOWN the command was not applied, and the
+/// client may retry. After TIMEOUT the command may have been applied.
 impl From<Error> for Reply {
     fn from(error: Error) -> Self {
         match error {
@@ -179,7 +179,8 @@ impl Reply {
         Self::explained(error, || status.why_no_leader())
     }
 
-    /// Converts an error. If there is no leader, appends the cause and the remedy from `why_no_leader`.
+    /// Converts an error. If there is no leader, appends the cause and the remedy from
+    /// `why_no_leader`.
     pub(crate) fn explained(error: Error, why_no_leader: impl FnOnce() -> Option<String>) -> Self {
         let reason = no_leader_suffix(&error, why_no_leader);
         match Self::from(error) {
@@ -189,7 +190,8 @@ impl Reply {
     }
 }
 
-/// Returns the explanation to append to a `NoLeader` error. Returns an empty string for other errors.
+/// Returns the explanation to append to a `NoLeader` error. Returns an empty string for other
+/// errors.
 pub(crate) fn no_leader_suffix(
     error: &Error,
     why_no_leader: impl FnOnce() -> Option<String>,

@@ -22,7 +22,8 @@ pub(crate) enum Request {
     Composed(Composed),
     /// A write that depends on a prior read.
     ReadModifyWrite(ReadModifyWrite),
-    /// A command about the connection or the node, which [`Session`](crate::server::session::Session) executes.
+    /// A command about the connection or the node, which
+    /// [`Session`](crate::server::session::Session) executes.
     Session(Vec<Bytes>),
     /// An ADMIN command.
     Admin(AdminRequest),
@@ -32,7 +33,8 @@ pub(crate) enum Request {
     Execute(Queue),
     /// EXEC of a transaction in which a command was rejected, with the error reply.
     Abort(Reply),
-    /// An unknown, malformed or forbidden command, with the error reply. Inside MULTI, a rejection fails the transaction.
+    /// An unknown, malformed or forbidden command, with the error reply. Inside MULTI, a rejection
+    /// fails the transaction.
     Rejected(Reply),
 }
 

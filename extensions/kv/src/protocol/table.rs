@@ -17,7 +17,8 @@ pub(crate) struct Entry {
     /// Number of words, including the name. A negative arity is a minimum.
     pub arity: i64,
     pub flag: Flag,
-    /// The positions of the first and the last key, and the step between keys, as COMMAND reports them.
+    /// The positions of the first and the last key, and the step between keys, as COMMAND reports
+    /// them.
     pub keys: [i64; 3],
     parse: ArgumentParser,
 }

@@ -1,7 +1,7 @@
 //! [`Transaction`]: queues the commands of a client from MULTI to EXEC.
 //!
-//! The queued commands become a single store command. So the transaction is isolated, and atomic across crashes. The store compares the
-//! versions of watched keys when it applies that command.
+//! The queued commands become a single store command. So the transaction is isolated, and atomic
+//! across crashes. The store compares the versions of watched keys when it applies that command.
 
 use bytes::Bytes;
 use quorate::machine::LogTime;
@@ -57,8 +57,8 @@ fn error(text: &'static str) -> Request {
 }
 
 impl Transaction {
-    /// Passes a request of `bytes` bytes through the transaction state. Returns the request to execute now, which inside MULTI is usually the
-    /// reply QUEUED.
+    /// Passes a request of `bytes` bytes through the transaction state. Returns the request to
+    /// execute now, which inside MULTI is usually the reply QUEUED.
     pub(crate) fn handle(&mut self, request: Request, bytes: usize, limits: &Limits) -> Request {
         match (&mut self.open, request) {
             (open @ None, Request::TransactionControl(TransactionControl::Multi)) => {
@@ -119,7 +119,8 @@ impl Queue {
                 self.steps.extend(composed.steps);
                 QueuedReply::Steps(count, composed.reply_format)
             }
-            // Only UNWATCH gets here. It has no effect, because EXEC clears the watched keys anyway.
+            // Only UNWATCH gets here. It has no effect, because EXEC clears the watched keys
+            // anyway.
             Request::TransactionControl(_) => QueuedReply::Known(Reply::OK),
             Request::Ready(reply) => QueuedReply::Known(reply),
             Request::Session(words) if words[0].eq_ignore_ascii_case(b"quit") => {

@@ -1,7 +1,8 @@
 //! Parsers for the TTL commands, and for the options EX, PX, EXAT and PXAT.
 //!
-//! The log contains only TTLs relative to log time. An absolute time is converted to a TTL here, with the wall clock of this member. The log
-//! time of the command is read from the same clock milliseconds later, when the command is proposed.
+//! The log contains only TTLs relative to log time. An absolute time is converted to a TTL here,
+//! with the wall clock of this member. The log time of the command is read from the same clock
+//! milliseconds later, when the command is proposed.
 
 use bytes::Bytes;
 
@@ -13,7 +14,8 @@ use crate::protocol::reply_format::ReplyFormat;
 use crate::protocol::request::{Composed, Request};
 use crate::state::command::{Lifetime, Query, Set, Step, Unit};
 
-/// Maximum TTL in milliseconds. The margin below `i64::MAX` exceeds the Unix time, so an expiry time cannot overflow.
+/// Maximum TTL in milliseconds. The margin below `i64::MAX` exceeds the Unix time, so an expiry
+/// time cannot overflow.
 const LIFETIME_MILLIS_MAX: i64 = i64::MAX - (1 << 42);
 
 /// The form in which a client gives an expiry time.
@@ -37,7 +39,8 @@ impl Expiry {
         }
     }
 
-    /// Converts the argument `word` to milliseconds from now. The result is negative for a time in the past.
+    /// Converts the argument `word` to milliseconds from now. The result is negative for a time in
+    /// the past.
     fn millis(self, word: &[u8], command: &str) -> Result<i64, Reply> {
         let (Self::In(unit) | Self::At(unit)) = self;
         let factor = match unit {
@@ -52,7 +55,8 @@ impl Expiry {
         millis.ok_or_else(|| invalid(command))
     }
 
-    /// Converts the argument `word`, which must be positive, to a TTL in milliseconds. An absolute time in the past gives a TTL of 0.
+    /// Converts the argument `word`, which must be positive, to a TTL in milliseconds. An absolute
+    /// time in the past gives a TTL of 0.
     pub(crate) fn lifetime(self, word: &[u8], command: &str) -> Result<u64, Reply> {
         if number(word)? <= 0 {
             return Err(invalid(command));
@@ -78,7 +82,8 @@ pub(crate) fn set_for(words: &Words<'_>) -> Parsed {
     })))
 }
 
-/// Parses EXPIRE, PEXPIRE, EXPIREAT and PEXPIREAT, with the arguments `key time [NX | XX | GT | LT]`.
+/// Parses EXPIRE, PEXPIRE, EXPIREAT and PEXPIREAT, with the arguments
+/// `key time [NX | XX | GT | LT]`.
 pub(crate) fn expire(words: &Words<'_>) -> Parsed {
     let (command, expiry) = match &words.list[0].to_ascii_lowercase()[..] {
         b"expire" => ("expire", Expiry::In(Unit::Seconds)),

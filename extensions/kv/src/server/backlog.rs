@@ -1,7 +1,8 @@
 //! Buffers for replies that clients have not read yet.
 //!
-//! A client may send a whole pipeline before it reads the first reply. To avoid a deadlock, the server keeps reading commands and buffers the
-//! replies. [`Backlog`] is the memory budget that the buffers of all clients share.
+//! A client may send a whole pipeline before it reads the first reply. To avoid a deadlock, the
+//! server keeps reading commands and buffers the replies. [`Backlog`] is the memory budget that the
+//! buffers of all clients share.
 
 use std::io;
 use std::sync::Arc;
@@ -16,9 +17,11 @@ use crate::server::close_reason::CloseReason;
 
 /// Number of bytes that each client may buffer without counting towards the [`Backlog`].
 pub(crate) const UNCOUNTED_BYTES: usize = 16 << 10;
-/// Number of buffered bytes at which replies are written before more are collected, unless the connection is blocked on its pipeline.
+/// Number of buffered bytes at which replies are written before more are collected, unless the
+/// connection is blocked on its pipeline.
 const BATCH_BYTES: usize = 256 << 10;
-/// Time for which a client may leave [`UNCOUNTED_BYTES`] or more unread, without progress, before an exhausted [`Backlog`] disconnects it.
+/// Time for which a client may leave [`UNCOUNTED_BYTES`] or more unread, without progress, before
+/// an exhausted [`Backlog`] disconnects it.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval at which the free space is checked once a client has exceeded [`STALL_TIMEOUT`].
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -130,7 +133,8 @@ impl ReplyBuffer {
     }
 }
 
-/// Writes as many bytes as the client accepts, and flushes them. Cancel safe: after a cancellation, the next call resumes with the flush.
+/// Writes as many bytes as the client accepts, and flushes them. Cancel safe: after a cancellation,
+/// the next call resumes with the flush.
 async fn write(
     bytes: &mut BytesMut,
     is_unflushed: &mut bool,

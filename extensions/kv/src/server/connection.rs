@@ -1,8 +1,9 @@
 //! [`Connection`]: the I/O loop between a client's socket and its pipeline.
 //!
-//! Each iteration reads the available input, starts every command in it, and writes all completed replies at once. A client that sends
-//! faster than it is served gets backpressure. A client that does not read is still served, because it may be sending a long pipeline. Its
-//! replies are buffered in the [`backlog`](super::backlog).
+//! Each iteration reads the available input, starts every command in it, and writes all completed
+//! replies at once. A client that sends faster than it is served gets backpressure. A client that
+//! does not read is still served, because it may be sending a long pipeline. Its replies are
+//! buffered in the [`backlog`](super::backlog).
 
 use std::future::poll_fn;
 use std::io;
@@ -54,7 +55,8 @@ enum State {
     Open,
     /// The client has closed its side. The received commands still get replies.
     InputClosed,
-    /// After QUIT or a protocol error: further input is ignored, and the connection closes after the pending replies.
+    /// After QUIT or a protocol error: further input is ignored, and the connection closes after
+    /// the pending replies.
     Closing,
     /// The client sent an HTTP request. The connection closes without a reply.
     Http,
@@ -101,7 +103,8 @@ impl<'a, R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<'a, R, W> {
         }
     }
 
-    /// Reports a timeout of the socket as a stall if replies are unread. Linux closes such a connection after `TCP_USER_TIMEOUT`.
+    /// Reports a timeout of the socket as a stall if replies are unread. Linux closes such a
+    /// connection after `TCP_USER_TIMEOUT`.
     fn close_reason(&self, reason: CloseReason) -> CloseReason {
         match reason {
             CloseReason::Io(error)
@@ -139,7 +142,8 @@ impl<'a, R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<'a, R, W> {
         self.held_back.is_some() || !self.has_capacity() && !self.input.is_empty()
     }
 
-    /// Returns whether another command may start. An unauthenticated client has at most 1 command in flight.
+    /// Returns whether another command may start. An unauthenticated client has at most 1 command
+    /// in flight.
     fn has_capacity(&self) -> bool {
         let is_unauthenticated = self.session.permission.is_none();
         self.pipeline.len()
@@ -150,7 +154,8 @@ impl<'a, R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<'a, R, W> {
             }
     }
 
-    /// Returns the size at which replies are written before more are collected. An unauthenticated client cannot use the shared budget.
+    /// Returns the size at which replies are written before more are collected. An unauthenticated
+    /// client cannot use the shared budget.
     fn reply_bytes_max(&self) -> usize {
         if self.session.permission.is_none() {
             UNCOUNTED_BYTES
@@ -220,7 +225,8 @@ impl<'a, R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<'a, R, W> {
         }
     }
 
-    /// Waits until the client accepts replies, a command completes, or input arrives for which there is capacity.
+    /// Waits until the client accepts replies, a command completes, or input arrives for which
+    /// there is capacity.
     async fn wait(&mut self) -> Result<(), CloseReason> {
         let writes = !self.replies.is_empty();
         let collects = self.replies.bytes.len() < self.reply_bytes_max();
@@ -251,8 +257,8 @@ fn is_http(name: &[u8]) -> bool {
     name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:")
 }
 
-/// Closes a connection gracefully. Drains the input for up to [`LINGER`], because a client that is still sending would otherwise lose the
-/// last reply.
+/// Closes a connection gracefully. Drains the input for up to [`LINGER`], because a client that is
+/// still sending would otherwise lose the last reply.
 pub(crate) async fn close(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,

@@ -1,6 +1,7 @@
 //! Throttles TLS handshakes, which run on the same thread as the node.
 //!
-//! A signature with a long RSA key takes milliseconds. Without throttling, 1,000 clients that connect at once would delay heartbeats.
+//! A signature with a long RSA key takes milliseconds. Without throttling, 1,000 clients that
+//! connect at once would delay heartbeats.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -9,7 +10,8 @@ use std::task::Poll;
 use tokio::sync::Mutex;
 use tokio::task::yield_now;
 
-/// Runs `handshake`. Before each poll, acquires `lock` and yields, so that other ready tasks run between any 2 handshake steps.
+/// Runs `handshake`. Before each poll, acquires `lock` and yields, so that other ready tasks run
+/// between any 2 handshake steps.
 pub(crate) async fn throttled<F: Future>(lock: &Mutex<()>, handshake: F) -> F::Output {
     let mut handshake = pin!(handshake);
     loop {

@@ -1,4 +1,5 @@
-//! The INFO command: the status of this member, in the fields that Redis tools expect and some additional fields.
+//! The INFO command: the status of this member, in the fields that Redis tools expect and some
+//! additional fields.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -9,7 +10,8 @@ use crate::protocol::admin;
 use crate::protocol::reply::Reply;
 use crate::server::Server;
 
-/// The Redis version that the server reports. Some clients check the version before they use a command.
+/// The Redis version that the server reports. Some clients check the version before they use a
+/// command.
 pub(crate) const REDIS_VERSION: &str = "7.0.0";
 
 /// Arguments that select all sections.
@@ -77,7 +79,8 @@ pub(crate) fn info(requested: &[Bytes], server: &Arc<Server>) -> Reply {
     Reply::text(chosen.collect::<Vec<_>>().join("\r\n"))
 }
 
-/// Returns whether `words` is an INFO that includes the keyspace section, which needs a read of the store.
+/// Returns whether `words` is an INFO that includes the keyspace section, which needs a read of the
+/// store.
 pub(crate) fn includes_keyspace(words: &[Bytes]) -> bool {
     matches!(words, [name, requested @ ..] if name.eq_ignore_ascii_case(b"info") && is_wanted("keyspace", requested))
 }

@@ -1,6 +1,8 @@
-//! The Redis server of a member: accepts clients, authenticates them, and executes their commands on the node.
+//! The Redis server of a member: accepts clients, authenticates them, and executes their commands
+//! on the node.
 //!
-//! Each client is a task on the node's single-threaded runtime, so no thread is woken between a client and the node.
+//! Each client is a task on the node's single-threaded runtime, so no thread is woken between a
+//! client and the node.
 
 mod backlog;
 mod close_reason;
@@ -49,13 +51,15 @@ const TLS_PORT: &str = "the TLS port for Redis clients";
 /// Timeout for the TLS handshake and the password together.
 const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Maximum number of rejected clients that are being sent an error at a time. Further connections are closed without an error.
+/// Maximum number of rejected clients that are being sent an error at a time. Further connections
+/// are closed without an error.
 const REJECTING_MAX: usize = 64;
 
 /// Minimum interval between log lines of the same kind, because a rejected client may retry often.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The state that all connections share. Each connection holds a reference, and INFO counts the references.
+/// The state that all connections share. Each connection holds a reference, and INFO counts the
+/// references.
 pub(crate) struct Server {
     pub node: Node<Store>,
     pub limits: Limits,
@@ -140,8 +144,8 @@ impl Server {
     }
 }
 
-/// Serves clients until `stopping` completes. Open connections stay open until the returned tasks are
-/// dropped.
+/// Serves clients until `stopping` completes. Open connections stay open until the returned tasks
+/// are dropped.
 ///
 /// `encrypted` is the listener for TLS clients. Both listeners share one limit, and a client beyond
 /// it gets an error, so this function combines the parts of the library's `AcceptLoop` itself.

@@ -1,7 +1,8 @@
 //! [`Passwords`]: authentication on the Redis port, with AUTH or HELLO.
 //!
-//! There are 2 users. `default`, which Redis clients use if they name no user, may read and write. `admin` may also send ADMIN. If only 1
-//! password is set, both users have that password and all permissions. The password of the status page belongs to no user.
+//! There are 2 users. `default`, which Redis clients use if they name no user, may read and write.
+//! `admin` may also send ADMIN. If only 1 password is set, both users have that password and all
+//! permissions. The password of the status page belongs to no user.
 
 use std::path::{Path, PathBuf};
 
@@ -14,26 +15,30 @@ use crate::reload::Reloader;
 /// The command-line options for passwords.
 #[derive(Clone, Default, Debug, Args)]
 pub(crate) struct PasswordOptions {
-    /// The password for Redis clients. Other users of this machine can see a command line; prefer --requirepass-file.
+    /// The password for Redis clients. Other users of this machine can see a command line; prefer
+    /// --requirepass-file.
     #[arg(long, value_name = "PASSWORD", value_parser = parse_password, conflicts_with = "requirepass_file")]
     pub requirepass: Option<PasswordList>,
-    /// A file whose first line is the password for Redis clients. A further line `accept: PASSWORD` adds a password, for rotation. SIGHUP reloads
-    /// all password files.
+    /// A file whose first line is the password for Redis clients. A further line `accept: PASSWORD`
+    /// adds a password, for rotation. SIGHUP reloads all password files.
     #[arg(long, value_name = "FILE")]
     pub requirepass_file: Option<PathBuf>,
-    /// The password of the user `admin`. If it is set, only that user may send ADMIN. Otherwise every authenticated client may.
+    /// The password of the user `admin`. If it is set, only that user may send ADMIN. Otherwise
+    /// every authenticated client may.
     #[arg(long, value_name = "PASSWORD", value_parser = parse_password, conflicts_with = "adminpass_file")]
     pub adminpass: Option<PasswordList>,
     /// A file whose first line is the password of the user `admin`.
     #[arg(long, value_name = "FILE")]
     pub adminpass_file: Option<PathBuf>,
-    /// A file whose first line is a password for the status page and /metrics. The password permits no Redis command.
+    /// A file whose first line is a password for the status page and /metrics. The password permits
+    /// no Redis command.
     #[arg(long, value_name = "FILE")]
     pub http_password_file: Option<PathBuf>,
 }
 
 impl PasswordOptions {
-    /// Returns the passwords from the command line or from their files. An error names the file and the fault.
+    /// Returns the passwords from the command line or from their files. An error names the file and
+    /// the fault.
     pub(crate) fn load(&self) -> Result<Passwords, String> {
         Ok(Passwords {
             default: load(self.requirepass.as_ref(), self.requirepass_file.as_deref())?,
@@ -58,7 +63,8 @@ fn password_file(path: &Path) -> PasswordFile {
     }
 }
 
-/// Returns the passwords in `file`, or else the `inline` password. Returns `None` if neither is given.
+/// Returns the passwords in `file`, or else the `inline` password. Returns `None` if neither is
+/// given.
 fn load(
     inline: Option<&PasswordList>,
     file: Option<&Path>,
@@ -71,8 +77,8 @@ fn load(
     Ok(Some(passwords))
 }
 
-/// Parses a command-line argument. Rejects an empty password, so that an unset shell variable cannot
-/// leave the port open.
+/// Parses a command-line argument. Rejects an empty password, so that an unset shell variable
+/// cannot leave the port open.
 fn parse_password(word: &str) -> Result<PasswordList, &'static str> {
     if word.trim_matches(['\u{feff}', '\r', '\n']).is_empty() {
         return Err("it is empty; leave the option out to require no password");

@@ -1,15 +1,18 @@
 //! [`Pipeline`]: executes the in-flight commands of a connection concurrently, and in order.
 //!
-//! A client may send many commands before it reads a reply. The commands must take effect in the order in which they were sent, but should
-//! not wait for each other:
+//! A client may send many commands before it reads a reply. The commands must take effect in the
+//! order in which they were sent, but should not wait for each other:
 //!
 //! * **A write is proposed at once.** A node keeps the proposals of a handle in order.
-//! * **A query behind a pending write is also proposed.** The log orders the query, so the query need not wait.
-//! * **Other queries are batched** into a single read. Later commands are held back until the read completes. Otherwise a query could see a
-//!   write that was sent after it.
-//! * **WATCH and a [`ReadModifyWrite`](crate::protocol::read_modify_write::ReadModifyWrite) run exclusively.** Their read must see all
-//!   earlier commands, so they wait for those commands. Later commands wait for them.
-//! * **KEYS, SCAN and DBSIZE also run exclusively.** They may be slow, so they [stay out of the log](super::query).
+//! * **A query behind a pending write is also proposed.** The log orders the query, so the query
+//!   need not wait.
+//! * **Other queries are batched** into a single read. Later commands are held back until the read
+//!   completes. Otherwise a query could see a write that was sent after it.
+//! * **WATCH and a [`ReadModifyWrite`](crate::protocol::read_modify_write::ReadModifyWrite) run
+//!   exclusively.** Their read must see all earlier commands, so they wait for those commands.
+//!   Later commands wait for them.
+//! * **KEYS, SCAN and DBSIZE also run exclusively.** They may be slow, so they [stay out of the
+//!   log](super::query).
 //!
 //! Replies are sent in the order of the commands.
 
@@ -81,15 +84,16 @@ enum ReadBatch {
         count: usize,
         read: PendingResult<Outcome>,
     },
-    /// A WATCH, a read-modify-write or a range query, which like a read holds back later commands. Yields the log index of its write, its
-    /// reply, and the keys to watch.
+    /// A WATCH, a read-modify-write or a range query, which like a read holds back later commands.
+    /// Yields the log index of its write, its reply, and the keys to watch.
     Exclusive(PendingResult<(Index, Reply, Vec<Watched>)>),
 }
 
 type BatchedQuery = (Query, ReplyFormat);
 
-/// The replies to all queries of a batch. `Err` returns the queries, which must go through the log because the expiry of a key is
-/// undecided: the key has expired by the wall clock, but not yet by log time.
+/// The replies to all queries of a batch. `Err` returns the queries, which must go through the log
+/// because the expiry of a key is undecided: the key has expired by the wall clock, but not yet by
+/// log time.
 type Outcome = Result<Vec<Reply>, Vec<BatchedQuery>>;
 
 type PendingResult<T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send>>;
@@ -218,7 +222,8 @@ impl Pipeline {
         }
     }
 
-    /// Queues the reply to INFO: `text`, followed by the keyspace section. The pipeline must be empty.
+    /// Queues the reply to INFO: `text`, followed by the keyspace section. The pipeline must be
+    /// empty.
     pub(crate) fn push_info(&mut self, text: Bytes) {
         self.slots.push_back(Slot::Deferred(Box::pin(with_keyspace(
             self.node.clone(),
@@ -226,7 +231,8 @@ impl Pipeline {
         ))));
     }
 
-    /// Appends the completed replies to `out`, in order, until `out` holds at least `bytes_max` bytes.
+    /// Appends the completed replies to `out`, in order, until `out` holds at least `bytes_max`
+    /// bytes.
     pub(crate) fn collect_replies(
         &mut self,
         cx: &mut Context<'_>,
@@ -265,7 +271,8 @@ impl Pipeline {
         Poll::Ready(())
     }
 
-    /// Polls the batch. Returns `Ready` when the batch has moved to `slots`: as replies, or as proposals if the log must decide.
+    /// Polls the batch. Returns `Ready` when the batch has moved to `slots`: as replies, or as
+    /// proposals if the log must decide.
     fn poll_batch(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let (count, read) = match &mut self.batch {
             ReadBatch::Collecting(_) => return Poll::Pending,
@@ -315,8 +322,9 @@ impl Pipeline {
         Poll::Ready(())
     }
 
-    /// Proposes `command` and polls the proposal once. A node without free capacity queues a proposal only at its first poll, so polling here
-    /// keeps the proposals in the order of the commands.
+    /// Proposes `command` and polls the proposal once. A node without free capacity queues a
+    /// proposal only at its first poll, so polling here keeps the proposals in the order of the
+    /// commands.
     fn propose(&mut self, cx: &mut Context<'_>, command: Command, conversion: Conversion) {
         let mut future: PendingResult<_> = Box::pin(self.node.propose_indexed(command));
         self.slots.push_back(match future.as_mut().poll(cx) {

@@ -1,7 +1,8 @@
 //! [`TimedQuery`]: a query outside the log, for `kv client` and for the queries that [visit a range](Query::visits_range) of keys.
 //!
-//! A range query runs on a copy of the store, beside the writes. It stays out of the log even if an expiry is undecided, because every
-//! replica would evaluate it between 2 writes. Instead, [`advance_log_time`] decides the expiry, and the query is repeated at log time.
+//! A range query runs on a copy of the store, beside the writes. It stays out of the log even if an
+//! expiry is undecided, because every replica would evaluate it between 2 writes. Instead,
+//! [`advance_log_time`] decides the expiry, and the query is repeated at log time.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quorate::machine::{Payload, PayloadError};
@@ -13,17 +14,21 @@ use crate::protocol::reply::{Protocol, Reply};
 use crate::state::command::{Command, Query, Response, Step};
 use crate::state::store::Store;
 
-/// Maximum number of keys that a query visits between 2 commands. For so few keys, another thread would cost more than it saves.
+/// Maximum number of keys that a query visits between 2 commands. For so few keys, another thread
+/// would cost more than it saves.
 const INLINE_VISITS_MAX: usize = 1000;
-/// The first byte of an encoded [`TimedQuery::AtLogTime`]. No encoded [`Query`] begins with it, so releases before 0.1.2 reject the query.
+/// The first byte of an encoded [`TimedQuery::AtLogTime`]. No encoded [`Query`] begins with it, so
+/// releases before 0.1.2 reject the query.
 const AT_LOG_TIME: u8 = 0x7f;
 
 /// A query, and the clock by which keys expire for it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum TimedQuery {
-    /// A query that has no answer if a key has expired by the wall clock, but not yet by log time. Encoded as the plain query.
+    /// A query that has no answer if a key has expired by the wall clock, but not yet by log time.
+    /// Encoded as the plain query.
     AtWallTime(Query),
-    /// A query that always has an answer. It must read a state that includes an [`advance_log_time`] of the same request.
+    /// A query that always has an answer. It must read a state that includes an
+    /// [`advance_log_time`] of the same request.
     AtLogTime(Query),
 }
 
@@ -96,7 +101,8 @@ pub(crate) async fn read_range(
     Ok(response.expect("no expiry is undecided at log time"))
 }
 
-/// Converts the response to a range query. A long reply is encoded on another thread, because the connections share the node's thread.
+/// Converts the response to a range query. A long reply is encoded on another thread, because the
+/// connections share the node's thread.
 pub(crate) async fn range_reply(response: Response) -> Reply {
     let key_count = match &response {
         Response::Values(keys) => keys.len(),

@@ -27,7 +27,8 @@ pub(crate) struct Session {
     address: Option<SocketAddr>,
     /// The client's permission. `None` until the client has sent the required password.
     pub permission: Option<Permission>,
-    /// Exempts the connection from eviction and from the timeout, once the client has authenticated.
+    /// Exempts the connection from eviction and from the timeout, once the client has
+    /// authenticated.
     pub admission: Admission,
     name: Bytes,
     pub protocol: Protocol,
@@ -115,7 +116,8 @@ impl Session {
         }
     }
 
-    /// Gives the session the permission of `user`. On failure, returns the error reply and keeps the previous permission.
+    /// Gives the session the permission of `user`. On failure, returns the error reply and keeps
+    /// the previous permission.
     fn authenticate(&mut self, user: &[u8], password: &[u8], server: &Server) -> Option<Reply> {
         let permission = server.passwords.permission(user, password);
         if permission.is_none() {
@@ -184,7 +186,8 @@ impl Session {
         ])
     }
 
-    /// Executes `CLIENT ID | GETNAME | SETNAME name | SETINFO attribute value | INFO | READLEVEL level`.
+    /// Executes
+    /// `CLIENT ID | GETNAME | SETNAME name | SETINFO attribute value | INFO | READLEVEL level`.
     fn client(&mut self, arguments: &[Bytes]) -> Reply {
         let (subcommand, rest) = first_lower(arguments);
         match (subcommand.as_str(), rest) {
@@ -293,8 +296,8 @@ fn command(arguments: &[Bytes]) -> Reply {
     }
 }
 
-/// Describes a command with the 10 elements of Redis 7: name, arity, flags, first key, last key, step, categories, tips, key
-/// specifications and subcommands. The last 3 are empty.
+/// Describes a command with the 10 elements of Redis 7: name, arity, flags, first key, last key,
+/// step, categories, tips, key specifications and subcommands. The last 3 are empty.
 fn description(entry: &Entry) -> Reply {
     let set = |word| Reply::Set(vec![Reply::Simple(word)]);
     let mut parts = vec![

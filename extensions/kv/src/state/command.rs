@@ -1,6 +1,8 @@
-//! The commands, queries and responses of the store, as they are serialized in the log and sent to `kv client`.
+//! The commands, queries and responses of the store, as they are serialized in the log and sent to
+//! `kv client`.
 //!
-//! These types are independent of the Redis protocol. The module `protocol` translates Redis commands into them.
+//! These types are independent of the Redis protocol. The module `protocol` translates Redis
+//! commands into them.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -9,7 +11,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Command {
     Step(Step),
-    /// MULTI ... EXEC. Applies all `steps`, unless a key in `watched` no longer has the given version (`None`: the key did not exist).
+    /// MULTI ... EXEC. Applies all `steps`, unless a key in `watched` no longer has the given
+    /// version (`None`: the key did not exist).
     Transaction {
         watched: Vec<(Bytes, Option<u64>)>,
         steps: Vec<Step>,
@@ -24,7 +27,8 @@ impl From<Step> for Command {
 
 /// A single write, or a query that is ordered among the writes.
 ///
-/// A step cannot contain steps. Otherwise a client could nest steps deeply, and overflow the stack of the member that decodes them.
+/// A step cannot contain steps. Otherwise a client could nest steps deeply, and overflow the stack
+/// of the member that decodes them.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Step {
     /// SET, SETNX, GETSET.
@@ -35,13 +39,15 @@ pub enum Step {
     Delete(Vec<Bytes>),
     /// INCR, INCRBY, DECR, DECRBY.
     Add { key: Bytes, delta: i64 },
-    /// APPEND. The size limit is part of the command, because replicas with different options would otherwise diverge.
+    /// APPEND. The size limit is part of the command, because replicas with different options would
+    /// otherwise diverge.
     Append {
         key: Bytes,
         tail: Bytes,
         value_bytes_max: u64,
     },
-    /// EXPIRE, PEXPIRE. The key expires `millis` after the log time, or at once if `millis` is not positive.
+    /// EXPIRE, PEXPIRE. The key expires `millis` after the log time, or at once if `millis` is not
+    /// positive.
     Expire { key: Bytes, millis: i64 },
     /// PERSIST.
     Persist { key: Bytes },
@@ -122,7 +128,8 @@ pub enum Query {
 }
 
 impl Query {
-    /// Returns whether the cost of the query can grow with the store. SCAN and DBSIZE visit the expired keys that are still stored.
+    /// Returns whether the cost of the query can grow with the store. SCAN and DBSIZE visit the
+    /// expired keys that are still stored.
     pub(crate) const fn visits_range(&self) -> bool {
         matches!(self, Self::Keys(_) | Self::Scan { .. } | Self::Count)
     }
@@ -162,7 +169,8 @@ pub enum Response {
     Refused(Refusal),
 }
 
-/// The reason why the store rejects a command. Each reason is a client error, and is the same on every replica.
+/// The reason why the store rejects a command. Each reason is a client error, and is the same on
+/// every replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Refusal {
     /// The value is not a 64-bit integer.

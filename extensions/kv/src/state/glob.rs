@@ -1,8 +1,10 @@
-//! Redis' glob patterns, as KEYS and SCAN take them: `*`, `?`, `[a-z]`, `[^a]`, and `\` to escape a character.
+//! Redis' glob patterns, as KEYS and SCAN take them: `*`, `?`, `[a-z]`, `[^a]`, and `\` to escape a
+//! character.
 
 /// Returns whether all of `text` matches `pattern`.
 ///
-/// Takes O(pattern length * text length) for any pattern, because a mismatch backtracks only to the last `*`.
+/// Takes O(pattern length * text length) for any pattern, because a mismatch backtracks only to the
+/// last `*`.
 pub(crate) fn matches(pattern: &[u8], text: &[u8]) -> bool {
     let mut rest = pattern;
     let mut from = 0;
@@ -30,7 +32,8 @@ pub(crate) fn matches(pattern: &[u8], text: &[u8]) -> bool {
     }
 }
 
-/// Matches `byte` against the first element of `pattern`, which is not `*`. Returns the rest of the pattern on a match.
+/// Matches `byte` against the first element of `pattern`, which is not `*`. Returns the rest of the
+/// pattern on a match.
 fn match_one(pattern: &[u8], byte: u8) -> Option<&[u8]> {
     match pattern {
         [b'?', rest @ ..] => Some(rest),
@@ -40,8 +43,8 @@ fn match_one(pattern: &[u8], byte: u8) -> Option<&[u8]> {
     }
 }
 
-/// Matches `byte` against a character class that begins after its `[`. Returns the rest of the pattern on a match.
-/// An unclosed class extends to the end of the pattern.
+/// Matches `byte` against a character class that begins after its `[`. Returns the rest of the
+/// pattern on a match. An unclosed class extends to the end of the pattern.
 fn match_class(class: &[u8], byte: u8) -> Option<&[u8]> {
     let (negated, mut class) = match class {
         [b'^', rest @ ..] => (true, rest),

@@ -9,18 +9,21 @@ use bytes::Bytes;
 use imbl::OrdSet;
 use quorate::machine::LogTime;
 
-/// Number of low hash bits that a client's cursor omits. Keys whose hashes differ only in these bits are always on the same page.
+/// Number of low hash bits that a client's cursor omits. Keys whose hashes differ only in these
+/// bits are always on the same page.
 const ROUNDED_BITS: u32 = 11;
 
 /// Converts a position in the keyspace to the SCAN cursor that a client gets.
 ///
-/// Some clients store numbers with 53 bits. They would round a larger cursor, and the scan would skip keys. The store itself uses 64-bit
-/// positions, because other members may run a released version that does.
+/// Some clients store numbers with 53 bits. They would round a larger cursor, and the scan would
+/// skip keys. The store itself uses 64-bit positions, because other members may run a released
+/// version that does.
 pub(crate) const fn cursor_of(position: u64) -> u64 {
     position >> ROUNDED_BITS
 }
 
-/// Converts a client's SCAN cursor to a position. A cursor of more than 53 bits comes from a released version, and is a position already.
+/// Converts a client's SCAN cursor to a position. A cursor of more than 53 bits comes from a
+/// released version, and is a position already.
 pub(crate) const fn position_of(cursor: u64) -> u64 {
     if cursor >> (64 - ROUNDED_BITS) == 0 {
         cursor << ROUNDED_BITS
@@ -31,8 +34,8 @@ pub(crate) const fn position_of(cursor: u64) -> u64 {
 
 /// Keys and values, ordered by a hash of the key.
 ///
-/// The tree is copy-on-write, so cloning is cheap. A write copies the tree nodes on the path to its key. The nodes are small, because they
-/// hold only pointers.
+/// The tree is copy-on-write, so cloning is cheap. A write copies the tree nodes on the path to its
+/// key. The nodes are small, because they hold only pointers.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Keyspace(OrdSet<HashedPair>);
 
@@ -66,8 +69,9 @@ struct HashedPair {
     pair: Arc<Pair>,
 }
 
-/// The sort key of the tree: the hash, then the key. Colliding hashes, accidental or malicious, make lookups slower but not wrong.
-/// The key is compared only on a collision, because reading it costs a cache miss.
+/// The sort key of the tree: the hash, then the key. Colliding hashes, accidental or malicious,
+/// make lookups slower but not wrong. The key is compared only on a collision, because reading it
+/// costs a cache miss.
 trait SortKey {
     fn hash(&self) -> u64;
     fn key(&self) -> &[u8];
@@ -144,7 +148,8 @@ impl<'a> Borrow<dyn SortKey + 'a> for HashedPair {
     }
 }
 
-/// Returns the 64-bit FNV-1a hash. The hash must be the same on every machine and in every version, because cursors contain it.
+/// Returns the 64-bit FNV-1a hash. The hash must be the same on every machine and in every version,
+/// because cursors contain it.
 fn hash(key: &[u8]) -> u64 {
     key.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
@@ -181,10 +186,11 @@ impl Keyspace {
         self.0.iter().map(|hashed| &*hashed.pair)
     }
 
-    /// Returns a page of pairs from position `cursor` on, and the position of the next page. Position 0 starts a scan, and marks its end.
+    /// Returns a page of pairs from position `cursor` on, and the position of the next page.
+    /// Position 0 starts a scan, and marks its end.
     ///
-    /// Every page but the last has at least `count` pairs. Keys that have expired by `time` are skipped and not counted, because only some
-    /// members still hold them.
+    /// Every page but the last has at least `count` pairs. Keys that have expired by `time` are
+    /// skipped and not counted, because only some members still hold them.
     pub(crate) fn page(&self, cursor: u64, count: usize, time: LogTime) -> (Vec<&Pair>, u64) {
         let mut page = Vec::new();
         let mut last = None;

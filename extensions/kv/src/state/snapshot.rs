@@ -4,7 +4,8 @@
 //! "KV02"  time: u64  changes: u64  count: u64
 //! count x ( expires_at: u64 (0 = none)  version: u64  key_len: u32  value_len: u32  key  value )
 //! ```
-//! Integers are little-endian. Keys are in the order of [`Keyspace`](super::keyspace::Keyspace). The node adds a checksum.
+//! Integers are little-endian. Keys are in the order of [`Keyspace`](super::keyspace::Keyspace).
+//! The node adds a checksum.
 
 use std::io::{self, BufRead, Read, Write};
 
@@ -15,8 +16,9 @@ use super::keyspace::{Pair, Value};
 use super::store::Store;
 
 const MAGIC: &[u8; 4] = b"KV02";
-/// Number of keys that a restore inserts in each pass. Inserting keys in order leaves the leaves of a B-tree half empty after each split.
-/// So a restore inserts every second key first, and then fills the leaves with the skipped keys.
+/// Number of keys that a restore inserts in each pass. Inserting keys in order leaves the leaves of
+/// a B-tree half empty after each split. So a restore inserts every second key first, and then
+/// fills the leaves with the skipped keys.
 const INTERLEAVED: usize = 512;
 /// Maximum number of bytes allocated for a key or value before its bytes have been read.
 const RESERVED_BYTES_MAX: usize = 64 << 10;
@@ -118,7 +120,8 @@ fn read_array<const N: usize>(from: &mut impl Read) -> io::Result<[u8; N]> {
     Ok(array)
 }
 
-/// Reads `length` bytes into a buffer without spare capacity. A corrupt `length` cannot cause a large allocation.
+/// Reads `length` bytes into a buffer without spare capacity. A corrupt `length` cannot cause a
+/// large allocation.
 fn read_bytes(from: &mut impl Read, length: u32) -> io::Result<Bytes> {
     let mut bytes = Vec::with_capacity((length as usize).min(RESERVED_BYTES_MAX));
     from.take(length.into()).read_to_end(&mut bytes)?;

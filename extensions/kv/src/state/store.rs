@@ -1,14 +1,16 @@
 //! [`Store`]: the state machine, a map of keys to values with optional TTLs.
 //!
-//! **Keys expire by log time.** Log time advances only when a command is applied. So every replica expires a key at the same position in
-//! the log, also on replay. An expired key is invisible at once, and is removed lazily: each command reclaims up to
-//! `RECLAIMED_PER_COMMAND_MAX` keys, which bounds its cost. Replicas may differ in the expired keys that they still hold, so no response
+//! **Keys expire by log time.** Log time advances only when a command is applied. So every replica
+//! expires a key at the same position in the log, also on replay. An expired key is invisible at
+//! once, and is removed lazily: each command reclaims up to `RECLAIMED_PER_COMMAND_MAX` keys, which
+//! bounds its cost. Replicas may differ in the expired keys that they still hold, so no response
 //! may depend on those keys. In an idle cluster, a timer removes them.
 //!
-//! **A query outside the log** also gets the wall clock of the serving node. That clock must not expire a key: if it runs ahead, the key
-//! would reappear on the next node, and reads would not be linearizable. So a query on a key that expires between log time and wall time
-//! fails with `Undecided`. The server then advances log time with a proposal, and evaluates the query at log time. That response is valid
-//! on every node.
+//! **A query outside the log** also gets the wall clock of the serving node. That clock must not
+//! expire a key: if it runs ahead, the key would reappear on the next node, and reads would not be
+//! linearizable. So a query on a key that expires between log time and wall time fails with
+//! `Undecided`. The server then advances log time with a proposal, and evaluates the query at log
+//! time. That response is valid on every node.
 
 use bytes::Bytes;
 use quorate::machine::{Failure, LogTime};
@@ -23,18 +25,22 @@ use super::integer;
 use super::keyspace::{Keyspace, Value};
 use super::snapshot::StoreSnapshot;
 
-/// Maximum number of expired keys that a command removes. Most commands add at most 1 key, so removal catches up.
+/// Maximum number of expired keys that a command removes. Most commands add at most 1 key, so
+/// removal catches up.
 pub(crate) const RECLAIMED_PER_COMMAND_MAX: usize = 16;
-/// Maximum number of expired keys that a DBSIZE in the log removes. DBSIZE is the command of the store's timer.
+/// Maximum number of expired keys that a DBSIZE in the log removes. DBSIZE is the command of the
+/// store's timer.
 pub(crate) const RECLAIMED_BY_COUNT_MAX: usize = 1000;
-/// Time in milliseconds for which a key stays expired before the timer fires. The timer also removes the keys that have expired meanwhile,
-/// so an idle cluster writes 1 entry in this time, or 1 entry for `RECLAIMED_BY_COUNT_MAX` keys.
+/// Time in milliseconds for which a key stays expired before the timer fires. The timer also
+/// removes the keys that have expired meanwhile, so an idle cluster writes 1 entry in this time, or
+/// 1 entry for `RECLAIMED_BY_COUNT_MAX` keys.
 pub(crate) const RECLAIM_DELAY_MS: u64 = 70_000;
-/// Maximum size in bytes of a response with several parts. A short command can request 1,000 large values, and every replica builds the
-/// response. A larger response is replaced by `Response::LeftOut`.
+/// Maximum size in bytes of a response with several parts. A short command can request 1,000 large
+/// values, and every replica builds the response. A larger response is replaced by
+/// `Response::LeftOut`.
 pub(crate) const RESPONSE_BYTES_MAX: usize = 32 << 20;
-/// Maximum number of keys for applying commands on the node's task. With more keys, FLUSHALL and a KEYS in a transaction would delay
-/// heartbeats, so the store moves to its own thread.
+/// Maximum number of keys for applying commands on the node's task. With more keys, FLUSHALL and a
+/// KEYS in a transaction would delay heartbeats, so the store moves to its own thread.
 pub(crate) const INLINE_KEYS_MAX: usize = 100_000;
 
 /// The replicated key-value state. The trees are copy-on-write, so cloning is cheap.
@@ -50,7 +56,8 @@ pub struct Store {
     pub(crate) expiries: Expiries,
 }
 
-/// The error of a query that depends on a key that has expired by the wall clock, but not by log time.
+/// The error of a query that depends on a key that has expired by the wall clock, but not by log
+/// time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Undecided;
 
@@ -94,7 +101,8 @@ impl StateMachine for Store {
 
 /// Reads.
 impl Store {
-    /// Evaluates a query. `now` is the wall clock of the serving node. Never fails if `now` is at or before the log time.
+    /// Evaluates a query. `now` is the wall clock of the serving node. Never fails if `now` is at
+    /// or before the log time.
     pub(crate) fn evaluate(&self, query: &Query, now: LogTime) -> Result<Response, Undecided> {
         let response = self.respond(query, now)?;
         let is_single_value = matches!(response, Response::Value(_));
@@ -160,7 +168,8 @@ impl Store {
         }
     }
 
-    /// Returns the TTL as Redis does: -2 for a missing key, -1 for a key without TTL, and seconds rounded to the nearest.
+    /// Returns the TTL as Redis does: -2 for a missing key, -1 for a key without TTL, and seconds
+    /// rounded to the nearest.
     fn time_to_live(&self, key: &Bytes, unit: Unit, now: LogTime) -> Result<Response, Undecided> {
         let Some(value) = self.get_decided(key, now)? else {
             return Ok(Response::Integer(-2));
@@ -211,7 +220,8 @@ impl Store {
         Ok(Response::Page { cursor, keys })
     }
 
-    /// Returns each of `keys` with its value. Fails if any of the keys expires between the log time and `now`.
+    /// Returns each of `keys` with its value. Fails if any of the keys expires between the log time
+    /// and `now`.
     pub(crate) fn get_many(
         &self,
         keys: Vec<Bytes>,

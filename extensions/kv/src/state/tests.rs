@@ -213,7 +213,8 @@ async fn timer_in_idle_cluster_removes_expired_keys_everywhere() {
     }
 }
 
-/// A member that was restored from a snapshot holds no expired keys. Other members may hold some, but must respond in the same way.
+/// A member that was restored from a snapshot holds no expired keys. Other members may hold some,
+/// but must respond in the same way.
 #[test]
 fn expired_keys_are_absent_from_snapshots_and_responses() {
     let mut original = TestStore::default();
@@ -375,7 +376,8 @@ fn parse_set_options_yields_step() {
     assert_eq!(step("set k v Ex 2 gET xx"), Step::Set(full));
 }
 
-/// Every replica builds the response. A replica that ran out of memory for it would do so again on replay.
+/// Every replica builds the response. A replica that ran out of memory for it would do so again on
+/// replay.
 #[test]
 fn response_over_size_limit_is_omitted() {
     let mut test_store = TestStore::default();

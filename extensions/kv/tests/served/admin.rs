@@ -9,7 +9,8 @@ use tests::wait::eventually_blocking;
 use crate::processes::{Cluster, MEMBERS};
 use crate::selected;
 
-/// The maximum election timeout. Long, so that a busy machine causes no election, and so that an unexpected election is noticeable.
+/// The maximum election timeout. Long, so that a busy machine causes no election, and so that an
+/// unexpected election is noticeable.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns whether the engine supports membership changes. If not, reports `test` as skipped.

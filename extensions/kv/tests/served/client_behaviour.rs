@@ -1,4 +1,5 @@
-//! Compatibility with Redis libraries and tools beyond single commands, HTTP requests on the Redis port, and the release of memory.
+//! Compatibility with Redis libraries and tools beyond single commands, HTTP requests on the Redis
+//! port, and the release of memory.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -14,7 +15,8 @@ use crate::differential::{RawConnection, encode};
 use crate::processes::command;
 use crate::processes::{Cluster, TIMEOUT};
 
-/// Most libraries send a whole pipeline before they read. This pipeline exceeds the socket buffers of both sides.
+/// Most libraries send a whole pipeline before they read. This pipeline exceeds the socket buffers
+/// of both sides.
 #[test]
 fn long_pipeline_sent_before_reading_completes() {
     const COMMANDS: usize = 20_000;
@@ -107,7 +109,8 @@ fn unsupported_command_error_names_missing_feature() {
     );
 }
 
-/// `redis-cli --stat` and graphical clients display these fields, and show garbage for a missing field.
+/// `redis-cli --stat` and graphical clients display these fields, and show garbage for a missing
+/// field.
 #[test]
 fn info_has_fields_that_tools_expect() {
     let cluster = Cluster::start();
@@ -177,7 +180,8 @@ fn memory_after_flushall_is_released() {
     });
 }
 
-/// No client reads or writes after the EXPIRE commands. The store's timer removes the keys 70 s after they have expired.
+/// No client reads or writes after the EXPIRE commands. The store's timer removes the keys 70 s
+/// after they have expired.
 #[cfg(target_os = "linux")]
 #[test]
 #[ignore = "waits for a minute"]

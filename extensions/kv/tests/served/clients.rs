@@ -128,7 +128,8 @@ fn client_over_limit_gets_error() {
     eventually_blocking("a free connection slot", || cluster.connect(1));
 }
 
-/// `--value-bytes-max` is lowered to `--request-bytes-max`, which leaves no space for the rest of a SET.
+/// `--value-bytes-max` is lowered to `--request-bytes-max`, which leaves no space for the rest of a
+/// SET.
 #[test]
 fn set_with_value_at_request_limit_gets_error_without_disconnect() {
     let cluster = Cluster::start_with(&["--request-bytes-max", "100000"]);

@@ -39,8 +39,8 @@ fn member_with_full_or_closed_output_keeps_serving() {
     }
 }
 
-/// Starts member 1 alone with `command`, and calls `meanwhile` once it serves clients. Returns the first line of its standard error that
-/// contains `words`.
+/// Starts member 1 alone with `command`, and calls `meanwhile` once it serves clients. Returns the
+/// first line of its standard error that contains `words`.
 pub(crate) fn wait_for_log_line(
     cluster: &Cluster,
     command: &mut Command,

@@ -1,4 +1,5 @@
-//! Authentication between members. A member with wrong credentials is rejected with a reason, and invalid files prevent its start.
+//! Authentication between members. A member with wrong credentials is rejected with a reason, and
+//! invalid files prevent its start.
 
 use std::process::Command;
 
@@ -7,7 +8,8 @@ use tests::process::{output_of, run_to_end};
 use crate::files::Files;
 use crate::processes::Cluster;
 
-/// Starts `command` as member 3, and asserts that it cannot write while the other members can. Returns its standard error.
+/// Starts `command` as member 3, and asserts that it cannot write while the other members can.
+/// Returns its standard error.
 pub(crate) fn assert_peer_rejected(cluster: &Cluster, command: &mut Command) -> String {
     let process = cluster.start_substitute(3, command);
     let acknowledged: Result<String, _> = cluster.query(3, &["SET", "k", "v"]);

@@ -1,4 +1,5 @@
-//! Differential tests: kv and Debian's redis-server get the same bytes, and must reply with the same bytes.
+//! Differential tests: kv and Debian's redis-server get the same bytes, and must reply with the
+//! same bytes.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -54,7 +55,8 @@ impl RawConnection {
         Self(stream)
     }
 
-    /// Sends any number of commands, and returns their replies. A trailing ECHO marks the end of the replies.
+    /// Sends any number of commands, and returns their replies. A trailing ECHO marks the end of
+    /// the replies.
     pub(crate) fn exchange(&mut self, bytes: &[u8]) -> String {
         const LAST: &[u8] = b"$13\r\nthat was all.\r\n";
         let bytes = [bytes, &encode(&["ECHO", "that was all."])].concat();
@@ -140,7 +142,8 @@ fn listed_commands_reply_as_in_redis() {
         let expected = redis.exchange(&bytes);
         if let Some((ours, expected)) = seconds_left(line, &ours).zip(seconds_left(line, &expected))
         {
-            // A TTL is set in the section that reads it. The servers count from different moments of that section.
+            // A TTL is set in the section that reads it. The servers count from different moments
+            // of that section.
             let tolerance = (section_start.elapsed() + Duration::from_millis(500)).as_secs();
             assert!(
                 ours.abs_diff(expected) <= tolerance,
@@ -198,7 +201,8 @@ fn random_pipelines_reply_as_in_redis() {
     }
 }
 
-/// Replaces each TTL that can remain of 1,000 s after at most `elapsed` with 1,000 s. The servers count from different moments.
+/// Replaces each TTL that can remain of 1,000 s after at most `elapsed` with 1,000 s. The servers
+/// count from different moments.
 fn round_ttls(replies: String, elapsed: Duration) -> String {
     let remaining = 999_u64.saturating_sub(elapsed.as_secs())..1000;
     remaining.fold(replies, |replies, ttl| {

@@ -73,7 +73,8 @@ impl Cluster {
             .expect("the snapshot has a file")
     }
 
-    /// Makes the snapshots of member `id` fail until the returned function is called. Permissions would not stop root.
+    /// Makes the snapshots of member `id` fail until the returned function is called. Permissions
+    /// would not stop root.
     fn block_snapshots(&self, id: u64) -> impl FnOnce() + use<> {
         let directory = self.data(id).join("snapshots");
         let moved = self.data(id).join("moved");

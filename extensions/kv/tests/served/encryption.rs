@@ -9,7 +9,8 @@ use tests::ports::free_ports;
 use tests::process::{is_installed, output_of, run_with_input};
 use tests::wait::eventually_blocking;
 
-/// Returns an unstarted cluster with the additional `options`, whose members present the certificate for 127.0.0.1 to clients.
+/// Returns an unstarted cluster with the additional `options`, whose members present the
+/// certificate for 127.0.0.1 to clients.
 fn encrypting(directory: &Files, options: &[&str]) -> Cluster {
     let certificate = directory.path("host.pem");
     let key = directory.path("host-key.pem");

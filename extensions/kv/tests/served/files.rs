@@ -22,7 +22,8 @@ impl Files {
         self.path(name)
     }
 
-    /// Writes a new CA, and certificates with keys for members 1 to 3 and for 127.0.0.1. Each certificate also has an expired variant.
+    /// Writes a new CA, and certificates with keys for members 1 to 3 and for 127.0.0.1. Each
+    /// certificate also has an expired variant.
     #[cfg(feature = "tls")]
     pub(crate) fn with_new_certificates(self) -> Self {
         let authority = tests::authority::Authority::default();

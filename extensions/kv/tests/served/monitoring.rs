@@ -1,4 +1,5 @@
-//! The documented metrics, the alert rules and the dashboard, against real members and a real Prometheus.
+//! The documented metrics, the alert rules and the dashboard, against real members and a real
+//! Prometheus.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -26,7 +27,8 @@ fn shipped(name: &str) -> PathBuf {
         .join(name)
 }
 
-/// Starts members with a status page, a password and, if the build has TLS, certificates. Writes and reads through member 1.
+/// Starts members with a status page, a password and, if the build has TLS, certificates. Writes
+/// and reads through member 1.
 fn start_cluster() -> (Cluster, Files) {
     let files = Files::new();
     let mut cluster = Cluster::unstarted(&["--http", "{host}:{page}", "--requirepass", "clients"]);
@@ -59,7 +61,8 @@ fn scrape(cluster: &Cluster, id: u64) -> String {
     http::status_and_body(&response).1.to_owned()
 }
 
-/// Returns the cells of each table row under the heading `section` of `docs/monitoring.md` that starts with code.
+/// Returns the cells of each table row under the heading `section` of `docs/monitoring.md` that
+/// starts with code.
 fn documented(section: &str) -> Vec<Vec<String>> {
     let page = fs::read_to_string(tests::root().join("docs/monitoring.md")).unwrap();
     let section = page
@@ -190,7 +193,8 @@ struct Prometheus {
 impl Prometheus {
     fn start(cluster: &Cluster, files: &Files) -> Self {
         let targets = MEMBERS.map(|id| cluster.address(id, "page"));
-        // A scrape cannot outlast its interval, and takes up to 2 seconds while a member does not respond.
+        // A scrape cannot outlast its interval, and takes up to 2 seconds while a member does not
+        // respond.
         let config = json!({
             "global": { "scrape_interval": "3s", "evaluation_interval": "1s" },
             "rule_files": [shipped("alerts.yml")],
@@ -220,7 +224,8 @@ impl Prometheus {
         }
     }
 
-    /// Returns the field `data` of a response of the HTTP API, or `None` while Prometheus starts. Panics if the request is invalid.
+    /// Returns the field `data` of a response of the HTTP API, or `None` while Prometheus starts.
+    /// Panics if the request is invalid.
     fn get(&self, path: &str) -> Option<Value> {
         let mut stream = TcpStream::connect(("127.0.0.1", self.port)).ok()?;
         stream.set_read_timeout(Some(TIMEOUT)).ok()?;

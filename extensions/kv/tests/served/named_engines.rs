@@ -1,4 +1,5 @@
-//! `--engine` overrides the default engine of the features, and an engine rejects options that it does not support.
+//! `--engine` overrides the default engine of the features, and an engine rejects options that it
+//! does not support.
 
 use std::process::Command;
 

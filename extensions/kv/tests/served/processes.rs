@@ -21,7 +21,8 @@ pub(crate) fn kv() -> Command {
     Command::new(KV)
 }
 
-/// Returns the option that selects the engine of this test. kv needs no option for its default engine.
+/// Returns the option that selects the engine of this test. kv needs no option for its default
+/// engine.
 pub(crate) fn engine_option() -> Vec<&'static str> {
     let name = selected::name();
     if name == DefaultEngine::NAME {
@@ -84,7 +85,8 @@ impl Cluster {
     pub(crate) fn started(mut self) -> Self {
         MEMBERS.into_iter().for_each(|id| self.start_member(id));
         self.leader();
-        // A member that has not finished bootstrapping when another member is killed would wait for that member.
+        // A member that has not finished bootstrapping when another member is killed would wait for
+        // that member.
         for id in MEMBERS {
             eventually_blocking("each member to serve reads", || {
                 self.query::<Option<String>>(id, &["GET", "nothing"])
@@ -247,7 +249,8 @@ impl Cluster {
             .to_owned()
     }
 
-    /// Waits for a leader among the running members, and returns its ID. With a leaderless engine, returns any member.
+    /// Waits for a leader among the running members, and returns its ID. With a leaderless engine,
+    /// returns any member.
     pub(crate) fn leader(&self) -> u64 {
         let wanted_role = if selected::capabilities().leader {
             "leader"
@@ -264,10 +267,11 @@ impl Cluster {
         leader
     }
 
-    /// Waits until all members have the same applied index, and asserts that they have the same contents.
+    /// Waits until all members have the same applied index, and asserts that they have the same
+    /// contents.
     ///
-    /// With a leaderless engine, a read may complete a write whose proposer has died. So the contents are compared only if the applied index
-    /// was the same before and after the reads.
+    /// With a leaderless engine, a read may complete a write whose proposer has died. So the
+    /// contents are compared only if the applied index was the same before and after the reads.
     pub(crate) fn assert_converged(&self) {
         let contents = eventually_blocking("all members to have the same applied index", || {
             let position = self.common_applied_index()?;
@@ -314,7 +318,8 @@ pub(crate) fn command(words: &[&str]) -> redis::Cmd {
     command
 }
 
-/// Runs a client with a short deadline until its error contains `cause`. The client must fail each time.
+/// Runs a client with a short deadline until its error contains `cause`. The client must fail each
+/// time.
 ///
 /// On a busy machine, the deadline may pass before the client has received the cause from a member.
 pub(crate) fn assert_refused(client: &mut Command, cause: &str) {

@@ -94,7 +94,8 @@ fn recovery_needs_confirmation_for_its_disk_and_keeps_data() {
     }
 }
 
-/// Initial members compare their states and their sessions. So the cluster starts only if both programs yield the same result.
+/// Initial members compare their states and their sessions. So the cluster starts only if both
+/// programs yield the same result.
 #[test]
 fn recovery_by_quorate_equals_recovery_by_kv() {
     let mut cluster = Cluster::start_with(&["--client-listen", "{host}:{client}"]);
@@ -162,7 +163,8 @@ fn recovery_by_quorate_equals_recovery_by_kv() {
     );
 }
 
-/// `quorate recover` of commit 8f89056 wrote the directory, from a Raft survivor with a snapshot and 2 later writes. No node has started on it.
+/// `quorate recover` of commit 8f89056 wrote the directory, from a Raft survivor with a snapshot
+/// and 2 later writes. No node has started on it.
 #[cfg(feature = "__raft")]
 #[test]
 fn deferred_replay_of_8f89056_applies_snapshot_and_entries() {

@@ -25,7 +25,8 @@ fn log(words: &[&str], data: &Path) -> Result<String, String> {
     )
 }
 
-/// Returns a cluster whose member 1 is stopped, and has a log that is damaged after the key `before`.
+/// Returns a cluster whose member 1 is stopped, and has a log that is damaged after the key
+/// `before`.
 fn cluster_with_damaged_member() -> Cluster {
     let mut cluster = Cluster::start();
     cluster.set(1, "before", "intact");

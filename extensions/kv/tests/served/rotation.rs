@@ -1,4 +1,5 @@
-//! Rotation of secrets and passwords in running members, read-only credentials, and the messages about wrong credentials.
+//! Rotation of secrets and passwords in running members, read-only credentials, and the messages
+//! about wrong credentials.
 
 #[cfg(feature = "tls")]
 mod certificates;
@@ -40,7 +41,8 @@ struct Machines {
 }
 
 impl Machines {
-    /// Returns unstarted machines with the old secrets. The cluster bootstraps with `expected` machines.
+    /// Returns unstarted machines with the old secrets. The cluster bootstraps with `expected`
+    /// machines.
     fn new(expected: u64) -> Self {
         let files = [(); 4].map(|()| Files::new());
         let machines = Self {
@@ -66,7 +68,8 @@ impl Machines {
         }
     }
 
-    /// Starts or restarts a machine with additional `options`, in which `{dir}` stands for the machine's directory.
+    /// Starts or restarts a machine with additional `options`, in which `{dir}` stands for the
+    /// machine's directory.
     fn start(&mut self, at: u64, options: &[&str]) {
         let files = self.files(at);
         let seeds = self.cluster.addresses(0..self.expected, "peer");
@@ -159,7 +162,8 @@ impl Machines {
     }
 }
 
-/// Follows the 3 steps of docs/rotation.md. In each step, a machine restarts while its peers are a step behind.
+/// Follows the 3 steps of docs/rotation.md. In each step, a machine restarts while its peers are a
+/// step behind.
 #[test]
 fn rotation_of_all_secrets_refuses_no_member() {
     let mut machines = Machines::new(3);

@@ -1,7 +1,7 @@
 //! The engine that `QUORATE_ENGINE` names, or else the default engine.
 //!
-//! `tests::selected` has only the engines in the features of `tests`. A feature of kv cannot enable those features, because `cargo install`
-//! rejects a feature that names a dev-dependency.
+//! `tests::selected` has only the engines in the features of `tests`. A feature of kv cannot enable
+//! those features, because `cargo install` rejects a feature that names a dev-dependency.
 
 use std::env;
 

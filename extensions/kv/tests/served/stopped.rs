@@ -1,15 +1,17 @@
-//! A member is paused with SIGSTOP. Its kernel accepts data until the socket buffers are full, and the member never responds. The queues of
-//! the other members must stay bounded.
+//! A member is paused with SIGSTOP. Its kernel accepts data until the socket buffers are full, and
+//! the member never responds. The queues of the other members must stay bounded.
 
 use crate::processes::{Cluster, MEMBERS, command};
 
-/// Size of each value. All writes go to the same key, so a member's memory consists of queues and caches.
+/// Size of each value. All writes go to the same key, so a member's memory consists of queues and
+/// caches.
 const VALUE_BYTES: usize = 512 << 10;
 /// Number of writes that fill the cache of recent entries (64 MiB).
 const WARM_UP: usize = 160;
 /// Number of writes while a member is paused. Far more than its queue may hold.
 const WRITES: usize = 600;
-/// The limit of a peer's queue of entries (64 MiB), plus 64 MiB for memory that the allocator retains.
+/// The limit of a peer's queue of entries (64 MiB), plus 64 MiB for memory that the allocator
+/// retains.
 const GROWTH_KIB_MAX: u64 = 128 << 10;
 
 fn write(cluster: &Cluster, at: u64, count: usize) {

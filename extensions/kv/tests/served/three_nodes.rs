@@ -1,4 +1,5 @@
-//! `kv` without a subcommand: 3 nodes in a single process, as the first command of README.md starts them.
+//! `kv` without a subcommand: 3 nodes in a single process, as the first command of README.md starts
+//! them.
 
 use std::path::Path;
 use std::process::Command;
@@ -37,7 +38,8 @@ impl ThreeNodes {
             .expect("the process prints another line")
     }
 
-    /// Reads and checks the lines that the process prints at startup. The nodes serve clients afterwards.
+    /// Reads and checks the lines that the process prints at startup. The nodes serve clients
+    /// afterwards.
     fn assert_startup_output(&mut self, data: &Path) {
         assert_eq!(self.next_line(), format!("data in {}", data.display()));
         for (id, port) in (1..=3).zip(self.first_port..) {

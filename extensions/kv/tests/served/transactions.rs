@@ -10,8 +10,9 @@ use crate::differential::{RawConnection, RedisServer, encode, words};
 use crate::processes::{Cluster, MEMBERS, command};
 use crate::selected;
 
-/// Each line has the number of a connection (1 or 2) and its command. A line with 0 is a sleep in milliseconds, during which the key `lock`
-/// expires. The second `lock` has a long TTL, because WATCH must come before its expiry even on a busy machine.
+/// Each line has the number of a connection (1 or 2) and its command. A line with 0 is a sleep in
+/// milliseconds, during which the key `lock` expires. The second `lock` has a long TTL, because
+/// WATCH must come before its expiry even on a busy machine.
 const SCRIPT: &str = "
 1 EXEC
 1 DISCARD
@@ -181,10 +182,12 @@ fn transactions_and_scan_reply_as_in_redis() {
     assert_eq!(ours[1].exchange(&bytes), redis[1].exchange(&bytes));
 }
 
-/// Clients of all members transfer money between 2 accounts concurrently. The sum must stay constant.
+/// Clients of all members transfer money between 2 accounts concurrently. The sum must stay
+/// constant.
 const ROUNDS: u64 = 40;
 
-/// Moves `id` from `x` to `y` in [`ROUNDS`] transactions. Each transaction also increments a counter, which resolves an unknown outcome.
+/// Moves `id` from `x` to `y` in [`ROUNDS`] transactions. Each transaction also increments a
+/// counter, which resolves an unknown outcome.
 fn transfer_rounds(connection: &mut Connection, id: u64) {
     let counter = format!("rounds-{id}");
     let is_leaderless = !selected::capabilities().leader;
@@ -215,7 +218,8 @@ fn transfer_rounds(connection: &mut Connection, id: u64) {
         queue.exec(connection).expect("the commands are queued");
         match command(&["EXEC"]).query::<Option<(String, String, u64)>>(connection) {
             Ok(done) => acknowledged += u64::from(done.is_some()),
-            // Without a leader, the members compete for each slot. On a busy machine, a member can lose until its request times out.
+            // Without a leader, the members compete for each slot. On a busy machine, a member can
+            // lose until its request times out.
             Err(error) if is_leaderless && error.code() == Some("TIMEOUT") => unknown += 1,
             Err(error) if is_leaderless && error.code() == Some("CLUSTERDOWN") => {}
             Err(error) => panic!("EXEC fails: {error}"),

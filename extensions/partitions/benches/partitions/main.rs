@@ -1,4 +1,5 @@
-//! Benchmarks of partitions: the pause of a split, and time and memory as the data grows. `docs/partitions-on-disk.md` has the method.
+//! Benchmarks of partitions: the pause of a split, and time and memory as the data grows.
+//! `docs/partitions-on-disk.md` has the method.
 //!
 //! ```sh
 //! cargo bench -p quorate-partitions --bench partitions -- split --help

@@ -1,4 +1,5 @@
-//! A TCP proxy on the loopback interface that delays all bytes, like a network with latency and without a bandwidth limit.
+//! A TCP proxy on the loopback interface that delays all bytes, like a network with latency and
+//! without a bandwidth limit.
 
 use std::io;
 use std::net::SocketAddr;

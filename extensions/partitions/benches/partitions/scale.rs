@@ -1,4 +1,5 @@
-//! Time and memory as the data grows: 2 hosts in this process, with log files, and 1 replica of each partition in redb.
+//! Time and memory as the data grows: 2 hosts in this process, with log files, and 1 replica of
+//! each partition in redb.
 
 use std::path::Path;
 use std::time::Duration;
@@ -17,9 +18,11 @@ use crate::Result;
 use crate::meter::measure;
 use crate::store::{BATCH_ROWS, InRedb, batches_per_partition, key, load};
 
-/// The timeout of a request with its retries. The benchmark measures slow phases instead of failing in them.
+/// The timeout of a request with its retries. The benchmark measures slow phases instead of failing
+/// in them.
 const DEADLINE: Duration = Duration::from_secs(600);
-/// The timeout of an attempt. The last host of a group to stop has no quorum, and may wait for half of this time.
+/// The timeout of an attempt. The last host of a group to stop has no quorum, and may wait for half
+/// of this time.
 const ATTEMPT_DEADLINE: Duration = Duration::from_secs(30);
 
 #[derive(Parser)]

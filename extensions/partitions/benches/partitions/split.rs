@@ -1,4 +1,5 @@
-//! The pause of a split: 3 hosts in this process, with log files and TCP, split a range in the middle while a client writes to each half.
+//! The pause of a split: 3 hosts in this process, with log files and TCP, split a range in the
+//! middle while a client writes to each half.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};

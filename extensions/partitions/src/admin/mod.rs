@@ -65,11 +65,14 @@ impl<S: Partition> Partitions<S> {
     }
 }
 
-/// An admin client for the partitions of any service. Cheap to clone. The program `quorate` uses it.
+/// An admin client for the partitions of any service. Cheap to clone. The program `quorate` uses
+/// it.
 ///
-/// The methods behave like those of [`Partitions`], and return the same errors. [`report`](Self::report),
-/// [`current_map`](Self::current_map) and [`plan`](Self::plan) need [`Permission::Read`](client::Permission::Read). All other methods need
-/// [`Permission::Administer`](client::Permission::Administer), and return [`Error::Refused`] without that permission.
+/// The methods behave like those of [`Partitions`], and return the same errors.
+/// [`report`](Self::report), [`current_map`](Self::current_map) and [`plan`](Self::plan) need
+/// [`Permission::Read`](client::Permission::Read). All other methods need
+/// [`Permission::Administer`](client::Permission::Administer), and return [`Error::Refused`]
+/// without that permission.
 #[derive(Clone)]
 pub struct PartitionsAdmin {
     channel: Arc<dyn Channel>,
@@ -80,8 +83,8 @@ pub struct PartitionsAdmin {
     reason = "the errors are those of `Partitions`"
 )]
 impl PartitionsAdmin {
-    /// Creates a client for the client listeners at `addresses` (`host:port`). A single reachable host is enough. An empty `cluster` matches
-    /// any cluster name.
+    /// Creates a client for the client listeners at `addresses` (`host:port`). A single reachable
+    /// host is enough. An empty `cluster` matches any cluster name.
     pub fn remote(
         cluster: impl AsRef<str>,
         addresses: impl IntoIterator<Item = impl Into<String>>,
@@ -105,12 +108,14 @@ impl PartitionsAdmin {
         }
     }
 
-    /// Returns true if a service at the addresses has partitions. Every permission allows this call, and the call needs no leader.
+    /// Returns true if a service at the addresses has partitions. Every permission allows this
+    /// call, and the call needs no leader.
     pub async fn is_partitioned(&self) -> Result<bool, Error> {
         self.channel.is_partitioned().await
     }
 
-    /// Returns a map that includes every change made before this call. See [`Partitions::current_map`].
+    /// Returns a map that includes every change made before this call. See
+    /// [`Partitions::current_map`].
     pub async fn current_map(&self) -> Result<Map, Error> {
         self.call(AdminRequest::CurrentMap).await
     }
@@ -196,7 +201,8 @@ impl PartitionsAdmin {
         .await
     }
 
-    /// Returns what a recovery from the loss of these hosts would do, and changes nothing. See [`Partitions::plan_recovery`].
+    /// Returns what a recovery from the loss of these hosts would do, and changes nothing. See
+    /// [`Partitions::plan_recovery`].
     pub async fn plan_recovery(
         &self,
         lost: impl IntoIterator<Item = impl Into<NodeId>>,
@@ -207,12 +213,14 @@ impl PartitionsAdmin {
         .await
     }
 
-    /// Executes a recovery plan. **Acknowledged writes may be lost.** See [`Partitions::unsafe_recover`].
+    /// Executes a recovery plan. **Acknowledged writes may be lost.** See
+    /// [`Partitions::unsafe_recover`].
     pub async fn unsafe_recover(&self, plan: &RecoveryPlan) -> Result<(), Error> {
         self.call(AdminRequest::Recover(plan.clone())).await
     }
 
-    /// Returns true if the partitions hold a table of `quorate-transactions`, which has its own backup and restore.
+    /// Returns true if the partitions hold a table of `quorate-transactions`, which has its own
+    /// backup and restore.
     pub async fn is_table(&self) -> Result<bool, Error> {
         Ok(self.describe().await?.is_table)
     }

@@ -14,13 +14,15 @@ use crate::map::plan::Move;
 use crate::span::Span;
 use crate::{Plan, RecoveryPlan};
 
-/// A request of an operator. Programs of different versions exchange the variant indexes: add variants at the end.
+/// A request of an operator. Programs of different versions exchange the variant indexes: add
+/// variants at the end.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum AdminRequest {
     Report,
     CurrentMap,
     Plan,
-    /// Returns a [`Description`]. Every backup and restore begins with this request, so it needs their permission.
+    /// Returns a [`Description`]. Every backup and restore begins with this request, so it needs
+    /// their permission.
     Describe,
     Split(Key),
     Move(Move),
@@ -54,11 +56,13 @@ pub(crate) enum AdminRequest {
     },
     PlanRecovery(Vec<NodeId>),
     Recover(RecoveryPlan),
-    /// Returns a report, and the impediments of each partition. Hosts of release 0.1.2 refuse this request.
+    /// Returns a report, and the impediments of each partition. Hosts of release 0.1.2 refuse this
+    /// request.
     ReportWithImpediments,
 }
 
-/// A step of restoring a plain partition. The steps with a span return true if the restore has opened the partition.
+/// A step of restoring a plain partition. The steps with a span return true if the restore has
+/// opened the partition.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum ImportStep {
     Begin(Span),
@@ -109,7 +113,8 @@ impl AdminRequest {
         }
     }
 
-    /// Returns true if the request completes within a few `request_deadline`s, and can be sent again after an unknown outcome.
+    /// Returns true if the request completes within a few `request_deadline`s, and can be sent
+    /// again after an unknown outcome.
     pub(super) const fn is_repeatable(&self) -> bool {
         matches!(
             self,

@@ -16,7 +16,8 @@ use crate::error::Error;
 use crate::retry::remote_failure_kind;
 use crate::timer::{sleep, unless};
 
-/// Timeout of a repeatable request, after which the next host is asked. Other requests end at the host's `change_deadline`.
+/// Timeout of a repeatable request, after which the next host is asked. Other requests end at the
+/// host's `change_deadline`.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The reason of the error for a listener without partitions.
 const NO_PARTITIONS: &str = "the endpoint serves no partitions; check the address, and that the service calls `serve` or `listen` of its partitions";
@@ -107,7 +108,8 @@ impl RemoteHosts {
         }
     }
 
-    /// Returns true if any host serves partitions, and false if the hosts that respond serve none. Fails if no host responds.
+    /// Returns true if any host serves partitions, and false if the hosts that respond serve none.
+    /// Fails if no host responds.
     pub(super) async fn serve_partitions(&self) -> Result<bool, Error> {
         let mut responses: FuturesUnordered<_> = self
             .hosts

@@ -6,8 +6,9 @@
 //! length u32  crc u32  record  crc u32      repeated; the last record is `End`
 //! ```
 //!
-//! Each crc is the CRC32C of all preceding bytes except the other crcs. So it also detects a record from another backup or another position.
-//! A length has its own crc, so that a flipped bit cannot cause a large allocation.
+//! Each crc is the CRC32C of all preceding bytes except the other crcs. So it also detects a record
+//! from another backup or another position. A length has its own crc, so that a flipped bit cannot
+//! cause a large allocation.
 
 use std::collections::BTreeSet;
 
@@ -47,17 +48,20 @@ pub struct Header {
 pub enum Record {
     /// The end of the backup.
     End,
-    /// The start of a plain partition, whose chunks follow. It supersedes a preceding image that lacks chunks.
+    /// The start of a plain partition, whose chunks follow. It supersedes a preceding image that
+    /// lacks chunks.
     Image(Image),
     /// The next chunk of the current image.
     Chunk(Bytes),
-    /// The next partition of a table. It only records the boundaries: rows are not grouped by partition.
+    /// The next partition of a table. It only records the boundaries: rows are not grouped by
+    /// partition.
     Span(Span),
     /// Keys of a table, with their encoded values.
     Rows(Vec<(Key, Bytes)>),
 }
 
-/// The state of a backup after some of its records. Writer and reader both use it, so a writer cannot produce an invalid backup.
+/// The state of a backup after some of its records. Writer and reader both use it, so a writer
+/// cannot produce an invalid backup.
 #[derive(Debug)]
 struct Progress {
     summary: Summary,
@@ -147,7 +151,8 @@ impl Progress {
     }
 }
 
-/// Appends `span`. Returns `None` unless it starts exactly where the last span ends, so that no key is missed or doubled.
+/// Appends `span`. Returns `None` unless it starts exactly where the last span ends, so that no key
+/// is missed or doubled.
 fn push_span(spans: &mut Vec<Span>, span: Span) -> Option<()> {
     let follows = match (spans.last(), &span) {
         (_, Span::Range(range)) if range.is_empty() || range.start.0.len() > Map::CUT_BYTES_MAX => {
@@ -205,7 +210,8 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
     /// Writes the next record.
     ///
     /// # Errors
-    /// [`Error::Write`] if the output fails; [`Error::Failed`] if the record is invalid at this position.
+    /// [`Error::Write`] if the output fails; [`Error::Failed`] if the record is invalid at this
+    /// position.
     pub async fn append(&mut self, record: &Record) -> Result<(), Error> {
         let gap = || {
             Error::failed(

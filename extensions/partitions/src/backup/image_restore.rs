@@ -1,7 +1,8 @@
 //! [`ImageRestore`]: the steps of a restore for the images of plain partitions. A partition is stopped by a *fence*.
 //!
-//! Opening the first partition is the commit point. Until then no partition serves restored data, and the restore can be aborted. From then
-//! on all data is loaded, and a repetition only opens the remaining partitions.
+//! Opening the first partition is the commit point. Until then no partition serves restored data,
+//! and the restore can be aborted. From then on all data is loaded, and a repetition only opens the
+//! remaining partitions.
 
 use consensus_api::Payload;
 use consensus_api::internal::{Explain, Explanation};
@@ -16,7 +17,8 @@ use crate::key::Key;
 use crate::mutation::mutated;
 use crate::span::Span;
 
-/// A step that changes the fence of a partition. Its result is true if this restore has opened the partition.
+/// A step that changes the fence of a partition. Its result is true if this restore has opened the
+/// partition.
 type FenceStep = fn(Span) -> ImportStep;
 
 /// The outcome of a restore that was refused before it had loaded anything.
@@ -144,7 +146,8 @@ impl RestoreTarget for ImageRestore<'_> {
         }
     }
 
-    /// A fenced partition does not split, so the empty partitions serve meanwhile. After a write, the new fences are refused.
+    /// A fenced partition does not split, so the empty partitions serve meanwhile. After a write,
+    /// the new fences are refused.
     ///
     /// The last partition is split off first and fenced again, so that an interrupted restore is a
     /// health problem.
@@ -212,7 +215,8 @@ impl RestoreTarget for ImageRestore<'_> {
     }
 }
 
-/// Converts the error of fencing a partition. Only a refusal proves that this call has not fenced the partition.
+/// Converts the error of fencing a partition. Only a refusal proves that this call has not fenced
+/// the partition.
 fn refusal(error: crate::Error) -> StepError {
     match error {
         crate::Error::Refused { reason } => {

@@ -1,4 +1,5 @@
-//! Backup and restore of plain partitions. The backup holds an *image* of each partition: its state at one point of its log.
+//! Backup and restore of plain partitions. The backup holds an *image* of each partition: its state
+//! at one point of its log.
 
 use tokio::io::{AsyncRead, AsyncSeek, AsyncWrite};
 
@@ -15,7 +16,8 @@ use crate::partition::Partition;
 const EXPORTS_MAX: usize = 5;
 
 impl<S: Partition> Partitions<S> {
-    /// Writes a backup of all partitions to `to`, while they keep serving. See [`PartitionsAdmin::backup`].
+    /// Writes a backup of all partitions to `to`, while they keep serving. See
+    /// [`PartitionsAdmin::backup`].
     ///
     /// # Errors
     /// As for [`PartitionsAdmin::backup`].
@@ -23,7 +25,8 @@ impl<S: Partition> Partitions<S> {
         self.admin().backup(to).await
     }
 
-    /// Verifies a backup, and restores it onto this cluster, which must be empty. See [`PartitionsAdmin::restore`].
+    /// Verifies a backup, and restores it onto this cluster, which must be empty. See
+    /// [`PartitionsAdmin::restore`].
     ///
     /// # Errors
     /// As for [`Summary::verify`] and [`PartitionsAdmin::restore`].
@@ -40,12 +43,13 @@ impl<S: Partition> Partitions<S> {
 impl PartitionsAdmin {
     /// Writes a backup of all partitions to `to`, while writes, splits and moves continue.
     ///
-    /// Each partition is consistent by itself, and includes every write that was acknowledged before this call. The partitions are from
-    /// different moments. No key is missed or doubled. If `to` is a file, the caller must sync it.
+    /// Each partition is consistent by itself, and includes every write that was acknowledged
+    /// before this call. The partitions are from different moments. No key is missed or doubled. If
+    /// `to` is a file, the caller must sync it.
     ///
     /// # Errors
-    /// [`Error::Failed`] if a partition is unavailable, or for a table, which has its own backup. `to` then holds an incomplete backup,
-    /// which a restore refuses.
+    /// [`Error::Failed`] if a partition is unavailable, or for a table, which has its own backup.
+    /// `to` then holds an incomplete backup, which a restore refuses.
     pub async fn backup(&self, to: impl AsyncWrite + Unpin) -> Result<Summary, Error> {
         let (header, is_table) = self.begin_backup().await?;
         if is_table {
@@ -77,15 +81,17 @@ impl PartitionsAdmin {
         writer.finish().await
     }
 
-    /// Restores a backup of plain partitions onto this cluster, which must be empty. `summary` is the result of [`Summary::verify`].
+    /// Restores a backup of plain partitions onto this cluster, which must be empty. `summary` is
+    /// the result of [`Summary::verify`].
     ///
-    /// The cluster may have any number of hosts. Its ranges are split at the backup's boundaries, so it must have no other boundaries.
-    /// With hash partitions, it must have the same number of partitions. No partition serves until all partitions have their data.
-    /// The call can be repeated, also after it has succeeded.
+    /// The cluster may have any number of hosts. Its ranges are split at the backup's boundaries,
+    /// so it must have no other boundaries. With hash partitions, it must have the same number of
+    /// partitions. No partition serves until all partitions have their data. The call can be
+    /// repeated, also after it has succeeded.
     ///
     /// # Errors
-    /// [`Error::Failed`] if the cluster has data or other boundaries. After [`Error::Incomplete`], repeat the call, or call
-    /// [`abort_restore`](Self::abort_restore).
+    /// [`Error::Failed`] if the cluster has data or other boundaries. After [`Error::Incomplete`],
+    /// repeat the call, or call [`abort_restore`](Self::abort_restore).
     pub async fn restore(
         &self,
         summary: &Summary,
@@ -94,7 +100,8 @@ impl PartitionsAdmin {
         self.restore_with_outcome(summary, backup).await.map(drop)
     }
 
-    /// Restores a backup like [`restore`](Self::restore), and returns whether an earlier call had restored it already.
+    /// Restores a backup like [`restore`](Self::restore), and returns whether an earlier call had
+    /// restored it already.
     ///
     /// # Errors
     /// As for [`restore`](Self::restore).
@@ -107,10 +114,12 @@ impl PartitionsAdmin {
             .await
     }
 
-    /// Drops the data of an incomplete restore of this backup, so that the partitions are empty and serve.
+    /// Drops the data of an incomplete restore of this backup, so that the partitions are empty and
+    /// serve.
     ///
     /// # Errors
-    /// [`Error::Failed`] if a partition has already served restored data. After [`Error::Incomplete`], repeat the call.
+    /// [`Error::Failed`] if a partition has already served restored data. After
+    /// [`Error::Incomplete`], repeat the call.
     pub async fn abort_restore(&self, summary: &Summary) -> Result<(), Error> {
         ImageRestore::new(self, summary).await?.abort().await
     }
@@ -131,7 +140,8 @@ impl PartitionsAdmin {
         Ok((header, it.is_table))
     }
 
-    /// Copies an export into the backup. The inner error is that of the export, after which the backup can continue.
+    /// Copies an export into the backup. The inner error is that of the export, after which the
+    /// backup can continue.
     async fn copy<W: AsyncWrite + Unpin>(
         &self,
         export: &Export,

@@ -1,8 +1,10 @@
-//! Backups of all partitions in one stream, which can be restored onto an empty cluster of any size.
+//! Backups of all partitions in one stream, which can be restored onto an empty cluster of any
+//! size.
 //!
-//! [`Partitions::backup`](crate::Partitions::backup) takes a backup, [`Summary::verify`] checks a backup, and
-//! [`Partitions::restore`](crate::Partitions::restore) restores a backup. [`PartitionsAdmin`](crate::PartitionsAdmin) does the same from
-//! another process. A table of `quorate-transactions` has its own methods, and uses the same format.
+//! [`Partitions::backup`](crate::Partitions::backup) takes a backup, [`Summary::verify`] checks a
+//! backup, and [`Partitions::restore`](crate::Partitions::restore) restores a backup.
+//! [`PartitionsAdmin`](crate::PartitionsAdmin) does the same from another process. A table of
+//! `quorate-transactions` has its own methods, and uses the same format.
 
 mod format;
 mod image_restore;
@@ -36,11 +38,13 @@ use crate::span::Span;
 pub struct Summary {
     /// The name of the source cluster.
     pub cluster: String,
-    /// The compiler's name for the state machine's type. Use it only in messages, because the type may be renamed.
+    /// The compiler's name for the state machine's type. Use it only in messages, because the type
+    /// may be renamed.
     pub service: String,
     /// The wall-clock time at the start of the backup.
     pub taken_at: LogTime,
-    /// The bits of the hybrid timestamp at which a table's backup is consistent. `None` for plain partitions.
+    /// The bits of the hybrid timestamp at which a table's backup is consistent. `None` for plain
+    /// partitions.
     pub timestamp: Option<u64>,
     /// The partitions, sorted by range or slot. They cover every key exactly once.
     pub spans: Vec<Span>,
@@ -50,12 +54,14 @@ pub struct Summary {
     pub data_bytes: u64,
     /// The CRC32C of the whole backup. Copies of a backup have the same checksum.
     pub checksum: u32,
-    /// The record numbers of the images that lack chunks, because their export failed and was repeated.
+    /// The record numbers of the images that lack chunks, because their export failed and was
+    /// repeated.
     superseded: BTreeSet<u64>,
 }
 
 impl Summary {
-    /// Reads a whole backup, and verifies its checksums and that its partitions cover every key. Holds 1 record in memory at a time.
+    /// Reads a whole backup, and verifies its checksums and that its partitions cover every key.
+    /// Holds 1 record in memory at a time.
     ///
     /// # Errors
     /// [`Error::File`] with the kind and the position of the fault.
@@ -118,7 +124,8 @@ pub enum Error {
         /// The cause and the remedy.
         reason: String,
     },
-    /// A restore has begun, and is incomplete. **Partitions may serve nothing until the restore is repeated or aborted.**
+    /// A restore has begun, and is incomplete. **Partitions may serve nothing until the restore is
+    /// repeated or aborted.**
     Incomplete {
         /// The cause.
         reason: String,

@@ -1,4 +1,5 @@
-//! The restore of plain partitions and of tables. A [`RestoreTarget`] provides the steps that depend on the kind of state.
+//! The restore of plain partitions and of tables. A [`RestoreTarget`] provides the steps that
+//! depend on the kind of state.
 //!
 //! 1. *Stop* every partition: it must be empty, and then serves nothing.
 //! 2. Split the ranges at the backup's boundaries, and spread the empty partitions over the hosts.
@@ -30,7 +31,8 @@ const CONCURRENCY_MAX: usize = 16;
 pub enum Restored {
     /// The call has loaded the backup.
     Now,
-    /// An earlier call had loaded the backup, so this call has loaded nothing. Clients may have changed the data since.
+    /// An earlier call had loaded the backup, so this call has loaded nothing. Clients may have
+    /// changed the data since.
     Earlier,
 }
 
@@ -47,7 +49,8 @@ pub trait RestoreTarget {
     /// What [`serve`](Self::serve) compares with the partitions.
     type Loaded;
 
-    /// Stops all partitions. If an earlier restore has loaded this backup, makes all partitions serve instead.
+    /// Stops all partitions. If an earlier restore has loaded this backup, makes all partitions
+    /// serve instead.
     async fn stop(&self) -> Result<Restored, Error>;
 
     /// Splits the ranges at the ascending `cuts`, and leaves all partitions stopped.
@@ -89,7 +92,8 @@ impl<'a, R: AsyncRead + AsyncSeek + Unpin> Records<'a, R> {
         })
     }
 
-    /// Returns the next record. Returns `None` only if all records were those of the verified backup.
+    /// Returns the next record. Returns `None` only if all records were those of the verified
+    /// backup.
     ///
     /// # Errors
     /// [`Error::File`] or [`Error::Failed`] if the backup has changed since its verification.
@@ -180,7 +184,8 @@ impl PartitionsAdmin {
     }
 
     pub(super) async fn split_at(&self, cuts: &[Key]) -> Result<(), crate::Error> {
-        // A range has 1 split at a time, but its halves split concurrently. So the middle cut of each part comes first.
+        // A range has 1 split at a time, but its halves split concurrently. So the middle cut of
+        // each part comes first.
         let mut parts: Vec<&[Key]> = vec![cuts];
         loop {
             parts.retain(|part| !part.is_empty());
@@ -211,7 +216,8 @@ impl PartitionsAdmin {
     }
 }
 
-/// Runs `work` for all items, and returns the first error. Every call completes, so that no call takes effect after the caller's cleanup.
+/// Runs `work` for all items, and returns the first error. Every call completes, so that no call
+/// takes effect after the caller's cleanup.
 pub(super) async fn for_each<T, U, F>(
     items: Vec<T>,
     work: impl Fn(T) -> F,
@@ -227,7 +233,8 @@ where
     results.into_iter().try_for_each(|result| result.map(drop))
 }
 
-/// Returns the boundaries that the backup has and the cluster lacks, in ascending order. Hash partitions have no boundaries.
+/// Returns the boundaries that the backup has and the cluster lacks, in ascending order. Hash
+/// partitions have no boundaries.
 fn missing_cuts(backup: &[Span], cluster: &[Span]) -> Vec<Key> {
     let starts = |spans: &[Span]| -> BTreeSet<Key> {
         spans

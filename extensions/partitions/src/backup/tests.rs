@@ -12,7 +12,8 @@ use super::{Error, Header, Reader, Record, Summary, Writer};
 use crate::image::Image;
 use crate::{Key, KeyRange, Span};
 
-/// The encodings of `plain_records` and `table_records`, from an independent implementation of the format.
+/// The encodings of `plain_records` and `table_records`, from an independent implementation of the
+/// format.
 const PLAIN_GOLDEN: &[u8] = include_bytes!("data/b35ac6ad/plain.backup");
 const TABLE_GOLDEN: &[u8] = include_bytes!("data/b35ac6ad/table.backup");
 

@@ -1,6 +1,7 @@
 //! Administration from any host: splits, replica moves, and adding and removing hosts.
 //!
-//! A call records its change in the map, and then only waits. The change completes even if the caller is cancelled or its host fails.
+//! A call records its change in the map, and then only waits. The change completes even if the
+//! caller is cancelled or its host fails.
 
 use std::sync::Arc;
 
@@ -18,10 +19,12 @@ use crate::planner::plan::Plan;
 use crate::timer::sleep;
 
 impl<S: Partition> Partitions<S> {
-    /// Waits until this host has synced the map, and every partition serves. Requests can be sent without waiting for this.
+    /// Waits until this host has synced the map, and every partition serves. Requests can be sent
+    /// without waiting for this.
     ///
     /// # Errors
-    /// [`Error::Unfinished`] after [`change_deadline`](crate::PartitionsConfig#structfield.change_deadline).
+    /// [`Error::Unfinished`] after
+    /// [`change_deadline`](crate::PartitionsConfig#structfield.change_deadline).
     pub async fn ready(&self) -> Result<(), Error> {
         let is_ready = |map: &Map| {
             self.context().is_admitted() && self.context().is_synced() && map.is_ready()
@@ -52,13 +55,16 @@ impl<S: Partition> Partitions<S> {
         self.context().current_map().await
     }
 
-    /// Splits the range that contains `at`, so that a new partition on the same hosts starts at `at`. Requests for the upper half wait
-    /// while it is transferred. Does nothing if a range already starts at `at`, so the call is idempotent.
+    /// Splits the range that contains `at`, so that a new partition on the same hosts starts at
+    /// `at`. Requests for the upper half wait while it is transferred. Does nothing if a range
+    /// already starts at `at`, so the call is idempotent.
     ///
     /// # Errors
-    /// [`Error::Refused`] for hash partitions, and if the split was abandoned because a key on disk is too large. [`Error::Unavailable`] while the range is being split at another key, or if any of its hosts
-    /// does not respond within [`request_deadline`](crate::PartitionsConfig#structfield.request_deadline): the upper half would have fewer
-    /// voters than before. Other errors as for [`run`](Self::run).
+    /// [`Error::Refused`] for hash partitions, and if the split was abandoned because a key on disk
+    /// is too large. [`Error::Unavailable`] while the range is being split at another key, or if
+    /// any of its hosts does not respond within
+    /// [`request_deadline`](crate::PartitionsConfig#structfield.request_deadline): the upper half
+    /// would have fewer voters than before. Other errors as for [`run`](Self::run).
     pub async fn split(&self, at: impl Into<Key>) -> Result<(), Error> {
         let context = self.context();
         let at = at.into();
@@ -86,8 +92,9 @@ impl<S: Partition> Partitions<S> {
         )))
     }
 
-    /// Moves a group's replica to another host without downtime: the new replica catches up and becomes a voter before the old replica is
-    /// removed. To revert a move in progress or redirect it to a third host, move the replica away from its target.
+    /// Moves a group's replica to another host without downtime: the new replica catches up and
+    /// becomes a voter before the old replica is removed. To revert a move in progress or redirect
+    /// it to a third host, move the replica away from its target.
     ///
     /// # Errors
     /// As for [`run`](Self::run).
@@ -108,25 +115,29 @@ impl<S: Partition> Partitions<S> {
     /// Starts all moves of a plan atomically, and waits until they are complete.
     ///
     /// # Errors
-    /// [`Error::Refused`] if a move no longer fits the map. [`Error::OutcomeUnknown`] if the map may have recorded the moves.
-    /// [`Error::Unfinished`] if the moves are recorded, but take longer than
-    /// [`change_deadline`](crate::PartitionsConfig#structfield.change_deadline).
+    /// [`Error::Refused`] if a move no longer fits the map. [`Error::OutcomeUnknown`] if the map
+    /// may have recorded the moves. [`Error::Unfinished`] if the moves are recorded, but take
+    /// longer than [`change_deadline`](crate::PartitionsConfig#structfield.change_deadline).
     pub async fn run(&self, plan: &Plan) -> Result<(), Error> {
         self.run_moves(plan.moves()).await
     }
 
-    /// Adds a host that was started with [`join`](crate::PartitionsBuilder::join), or stops draining a host. The host then receives the map
-    /// and routes requests; the next [`plan`](Self::plan) gives it replicas. `address` is the host's address, if the transport needs it.
+    /// Adds a host that was started with [`join`](crate::PartitionsBuilder::join), or stops
+    /// draining a host. The host then receives the map and routes requests; the next
+    /// [`plan`](Self::plan) gives it replicas. `address` is the host's address, if the transport
+    /// needs it.
     ///
     /// # Errors
-    /// [`Error::Refused`] if the address is invalid, or belongs to another host. After [`Error::OutcomeUnknown`] the call can be repeated.
+    /// [`Error::Refused`] if the address is invalid, or belongs to another host. After
+    /// [`Error::OutcomeUnknown`] the call can be repeated.
     pub async fn add_host(
         &self,
         host: impl Into<NodeId>,
         address: impl AsRef<str>,
     ) -> Result<(), Error> {
         let address = self.context().rpc.check_address(address.as_ref())?;
-        // The addresses of the initial hosts are not in the map, but in the membership of the map's group.
+        // The addresses of the initial hosts are not in the map, but in the membership of the map's
+        // group.
         let host = host.into();
         let members = self.context().map_replica().status().membership;
         if let Some(other) = members
@@ -140,11 +151,12 @@ impl<S: Partition> Partitions<S> {
         self.change(Change::AddHost { host, address }).await
     }
 
-    /// Marks a host as draining, whether it is up or down. It gets no new replicas, and the next [`plan`](Self::plan) moves its replicas
-    /// and its vote on the map to other hosts.
+    /// Marks a host as draining, whether it is up or down. It gets no new replicas, and the next
+    /// [`plan`](Self::plan) moves its replicas and its vote on the map to other hosts.
     ///
     /// # Errors
-    /// [`Error::Refused`] if too few hosts would be left. After [`Error::OutcomeUnknown`] the call can be repeated.
+    /// [`Error::Refused`] if too few hosts would be left. After [`Error::OutcomeUnknown`] the call
+    /// can be repeated.
     pub async fn drain(&self, host: impl Into<NodeId>) -> Result<(), Error> {
         self.change(Change::Drain(host.into())).await
     }
@@ -152,12 +164,14 @@ impl<S: Partition> Partitions<S> {
     /// Removes an empty host from the map. Shut the host down afterwards.
     ///
     /// # Errors
-    /// [`Error::Refused`] while the host has a replica, or a vote on the map. After [`Error::OutcomeUnknown`] the call can be repeated.
+    /// [`Error::Refused`] while the host has a replica, or a vote on the map. After
+    /// [`Error::OutcomeUnknown`] the call can be repeated.
     pub async fn remove_host(&self, host: impl Into<NodeId>) -> Result<(), Error> {
         self.change(Change::RemoveHost(host.into())).await
     }
 
-    /// Returns the hosts of the range that contains `at`, once all of them respond. Does not wait if no split would start.
+    /// Returns the hosts of the range that contains `at`, once all of them respond. Does not wait
+    /// if no split would start.
     async fn initial_members_of_split(&self, at: &Key) -> Result<Vec<NodeId>, Error> {
         let context = self.context();
         let deadline = context.after(context.config.request_deadline);
@@ -169,7 +183,8 @@ impl<S: Partition> Partitions<S> {
             if !partition.is_some_and(|it| it.span.cut(at).is_some() && it.split.is_none()) {
                 return Ok(hosts.to_vec());
             }
-            // A group serves shortly before the map records that, and the map refuses a split until then.
+            // A group serves shortly before the map records that, and the map refuses a split until
+            // then.
             if placement.is_some_and(|it| it.stage == Stage::Opening) {
                 context
                     .map_where(deadline, |newer| newer.epoch() > map.epoch())

@@ -11,14 +11,16 @@ use crate::report::{HostReport, HostState, Report, collect};
 use crate::timer::sleep;
 
 impl<S: Partition> Partitions<S> {
-    /// Asks every host for the state of its replicas, and returns the state of the cluster. The call needs no leader, and wakes no quiescent
-    /// group. An unreachable host delays it by [`probe_timeout`](crate::PartitionsConfig#structfield.probe_timeout).
+    /// Asks every host for the state of its replicas, and returns the state of the cluster. The
+    /// call needs no leader, and wakes no quiescent group. An unreachable host delays it by
+    /// [`probe_timeout`](crate::PartitionsConfig#structfield.probe_timeout).
     ///
     /// # Errors
     /// [`Error::Unavailable`] if this host has no map yet. [`Error::Stopped`] if it has stopped.
     pub async fn report(&self) -> Result<Report, Error> {
         let (_, mut report) = collect(&self.running.router, true).await?;
-        // The map's membership lacks the address of an initial host until another host has confirmed it.
+        // The map's membership lacks the address of an initial host until another host has
+        // confirmed it.
         if let Some(own) = report
             .hosts
             .iter_mut()
@@ -33,8 +35,9 @@ impl<S: Partition> Partitions<S> {
         Ok(report)
     }
 
-    /// Returns the rebalancing plan for the current map and a new [`report`](Self::report), without executing it. An unreachable host gets
-    /// no replicas. A host that was just added may not respond yet, so the call waits for empty hosts, for at most
+    /// Returns the rebalancing plan for the current map and a new [`report`](Self::report), without
+    /// executing it. An unreachable host gets no replicas. A host that was just added may not
+    /// respond yet, so the call waits for empty hosts, for at most
     /// [`request_deadline`](crate::PartitionsConfig#structfield.request_deadline).
     ///
     /// # Errors
@@ -55,12 +58,15 @@ impl<S: Partition> Partitions<S> {
         }
     }
 
-    /// Transfers the leadership of a group to the voter on the host `to`. The group's writes wait meanwhile, for at most 1 election timeout.
-    /// With [`balance_leaders`](crate::PlannerConfig#structfield.balance_leaders), the planner reverts an imbalance that this call causes.
+    /// Transfers the leadership of a group to the voter on the host `to`. The group's writes wait
+    /// meanwhile, for at most 1 election timeout. With
+    /// [`balance_leaders`](crate::PlannerConfig#structfield.balance_leaders), the planner reverts
+    /// an imbalance that this call causes.
     ///
     /// # Errors
-    /// [`Error::Refused`] with the reason why the leader stays. [`Error::Unavailable`] if the host does not respond, or the group has no
-    /// leader. After [`Error::OutcomeUnknown`] the call can be repeated.
+    /// [`Error::Refused`] with the reason why the leader stays. [`Error::Unavailable`] if the host
+    /// does not respond, or the group has no leader. After [`Error::OutcomeUnknown`] the call can
+    /// be repeated.
     pub async fn transfer_leader(
         &self,
         group: impl Into<GroupId>,

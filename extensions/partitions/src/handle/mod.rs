@@ -27,8 +27,8 @@ use crate::scan::scan;
 use crate::shard::request::{command_bytes, query_bytes};
 use crate::span::Span;
 
-/// One host's handle to the partitions of a cluster. Cheap to clone. The host's replicas stop when the last clone is dropped, or at
-/// [`shutdown`](Self::shutdown).
+/// One host's handle to the partitions of a cluster. Cheap to clone. The host's replicas stop when
+/// the last clone is dropped, or at [`shutdown`](Self::shutdown).
 pub struct Partitions<S: Partition> {
     running: Arc<Running>,
     machine: PhantomData<fn() -> S>,
@@ -85,7 +85,8 @@ impl<S: Partition> Partitions<S> {
         }
     }
 
-    /// Returns a handle with another type. `T` is [`Erased`], or the state machine of the partitions.
+    /// Returns a handle with another type. `T` is [`Erased`], or the state machine of the
+    /// partitions.
     pub(crate) fn with_type<T: Partition>(&self) -> Partitions<T> {
         Partitions {
             running: self.running.clone(),
@@ -120,7 +121,8 @@ impl<S: Partition> Partitions<S> {
         self.context().latest.get()
     }
 
-    /// Returns the spans of the partitions that this host leads, by its local view. Use it for work that one host does for each partition.
+    /// Returns the spans of the partitions that this host leads, by its local view. Use it for work
+    /// that one host does for each partition.
     pub fn led(&self) -> Vec<Span> {
         let map = self.map();
         let led = map
@@ -130,8 +132,9 @@ impl<S: Partition> Partitions<S> {
         led.map(|partition| partition.span.clone()).collect()
     }
 
-    /// Executes a command in the partition of its keys, at most once. With a local replica the cost is that of [`Node::propose`](node::Node::propose);
-    /// otherwise it is one more round trip. Concurrent commands take effect in any order.
+    /// Executes a command in the partition of its keys, at most once. With a local replica the cost
+    /// is that of [`Node::propose`](node::Node::propose); otherwise it is one more round trip.
+    /// Concurrent commands take effect in any order.
     ///
     /// # Errors
     /// An [`Error`]; [`Error::may_have_happened`] tells whether the command may have taken effect.
@@ -141,8 +144,8 @@ impl<S: Partition> Partitions<S> {
         self.running.router.route::<Command<S>>(bytes).await
     }
 
-    /// Runs a linearizable query in the partition of its keys. The result includes every write to them that was acknowledged before this
-    /// call, on any host.
+    /// Runs a linearizable query in the partition of its keys. The result includes every write to
+    /// them that was acknowledged before this call, on any host.
     ///
     /// # Errors
     /// As for [`propose`](Self::propose). A query can always be retried.
@@ -150,8 +153,8 @@ impl<S: Partition> Partitions<S> {
         self.route_query(query, None, false).await
     }
 
-    /// Runs a query on the local replica, or on any replica if there is no local replica. Needs no leader. The result may be arbitrarily
-    /// stale, and older than an earlier result.
+    /// Runs a query on the local replica, or on any replica if there is no local replica. Needs no
+    /// leader. The result may be arbitrarily stale, and older than an earlier result.
     ///
     /// # Errors
     /// As for [`query`](Self::query).
@@ -159,7 +162,8 @@ impl<S: Partition> Partitions<S> {
         self.route_query(query, None, true).await
     }
 
-    /// Runs a linearizable query in the partition that contains all of `span`. The query needs no keys.
+    /// Runs a linearizable query in the partition that contains all of `span`. The query needs no
+    /// keys.
     ///
     /// # Errors
     /// As for [`query`](Self::query); [`Error::Apart`] if the span has been split.
@@ -167,8 +171,9 @@ impl<S: Partition> Partitions<S> {
         self.route_query(query, Some(span), false).await
     }
 
-    /// Queries the partitions that overlap `range` sequentially, and returns their results in that order. `query` receives each partition's
-    /// part of the range, or each slot with hash partitions. Concurrent splits neither skip nor repeat a key.
+    /// Queries the partitions that overlap `range` sequentially, and returns their results in that
+    /// order. `query` receives each partition's part of the range, or each slot with hash
+    /// partitions. Concurrent splits neither skip nor repeat a key.
     ///
     /// Each result is linearizable, but the results together are not a consistent snapshot.
     ///
@@ -186,8 +191,9 @@ impl<S: Partition> Partitions<S> {
         scan(range, || self.known_map(), query_in).await
     }
 
-    /// Groups items by the partitions of their keys, in the order of each group's first item. The halves of a split in progress count as
-    /// 2 partitions. After [`Error::Apart`], group the items again.
+    /// Groups items by the partitions of their keys, in the order of each group's first item. The
+    /// halves of a split in progress count as 2 partitions. After [`Error::Apart`], group the items
+    /// again.
     ///
     /// # Errors
     /// [`Error::Unavailable`] if this host has not synced the map in time after its start.
@@ -199,7 +205,8 @@ impl<S: Partition> Partitions<S> {
         Ok(group_by_partition(&*self.known_map().await?, items, key))
     }
 
-    /// Stops this host's replicas gracefully. The host keeps running, and the partitions can be opened on it again.
+    /// Stops this host's replicas gracefully. The host keeps running, and the partitions can be
+    /// opened on it again.
     pub async fn shutdown(&self) {
         let context = self.context();
         join_all(self.running.abort()).await;

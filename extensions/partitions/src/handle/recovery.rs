@@ -9,14 +9,17 @@ use crate::recovery::execution::{execute, prepare};
 use crate::recovery::plan::RecoveryPlan;
 
 impl<S: Partition> Partitions<S> {
-    /// Returns the plan for the recovery of all groups that have no quorum without the `lost` hosts, including the map. The call changes
-    /// nothing, and needs no leader. Print the plan: it says what may be lost.
+    /// Returns the plan for the recovery of all groups that have no quorum without the `lost`
+    /// hosts, including the map. The call changes nothing, and needs no leader. Print the plan: it
+    /// says what may be lost.
     ///
-    /// A host that runs again on an empty disk is not among the `lost` hosts. The plan takes its missing logs into account.
+    /// A host that runs again on an empty disk is not among the `lost` hosts. The plan takes its
+    /// missing logs into account.
     ///
     /// # Errors
-    /// [`Error::Refused`] if a lost host responds to any other host, or is not in the map. [`Error::Unavailable`] if another host does not
-    /// respond, or if a surviving replica of a lost group cannot be read.
+    /// [`Error::Refused`] if a lost host responds to any other host, or is not in the map.
+    /// [`Error::Unavailable`] if another host does not respond, or if a surviving replica of a lost
+    /// group cannot be read.
     pub async fn plan_recovery(
         &self,
         lost: impl IntoIterator<Item = impl Into<NodeId>>,
@@ -27,14 +30,17 @@ impl<S: Partition> Partitions<S> {
         Ok(prepare(self.router(), &lost).await?.plan)
     }
 
-    /// Rebuilds the groups of `plan` from their most advanced survivors, and returns once all partitions serve. **This can lose acknowledged
-    /// writes.** The other partitions keep serving. Afterwards, drain and remove the lost hosts, or [replace](Self::replace_host) them.
+    /// Rebuilds the groups of `plan` from their most advanced survivors, and returns once all
+    /// partitions serve. **This can lose acknowledged writes.** The other partitions keep serving.
+    /// Afterwards, drain and remove the lost hosts, or [replace](Self::replace_host) them.
     ///
-    /// This call drives the recovery. If it is cancelled or fails, splits and moves stay refused until another call completes the recovery.
+    /// This call drives the recovery. If it is cancelled or fails, splits and moves stay refused
+    /// until another call completes the recovery.
     ///
     /// # Errors
-    /// As for [`plan_recovery`](Self::plan_recovery), and [`Error::Refused`] if more would be lost than `plan` announces; nothing has changed
-    /// then. [`Error::OutcomeUnknown`] if the recovery was interrupted: plan and run it again.
+    /// As for [`plan_recovery`](Self::plan_recovery), and [`Error::Refused`] if more would be lost
+    /// than `plan` announces; nothing has changed then. [`Error::OutcomeUnknown`] if the recovery
+    /// was interrupted: plan and run it again.
     pub async fn unsafe_recover(&self, plan: &RecoveryPlan) -> Result<(), Error> {
         execute(self.router(), plan).await
     }

@@ -1,4 +1,5 @@
-//! The replacement of a dead host by a host with a new id, and the wait between the hosts of a rolling restart.
+//! The replacement of a dead host by a host with a new id, and the wait between the hosts of a
+//! rolling restart.
 
 use std::collections::BTreeSet;
 
@@ -20,11 +21,14 @@ use crate::partition::Partition;
 const CHECKS_MAX: usize = 64;
 
 impl<S: Partition> Partitions<S> {
-    /// Waits until each replica that the map assigns to this host is a voter, and has every write that was acknowledged before this call. In a
-    /// rolling restart, call it on the restarted host before you stop the next host. [`ready`](Self::ready) is not enough for that.
+    /// Waits until each replica that the map assigns to this host is a voter, and has every write
+    /// that was acknowledged before this call. In a rolling restart, call it on the restarted host
+    /// before you stop the next host. [`ready`](Self::ready) is not enough for that.
     ///
     /// # Errors
-    /// [`Error::Unfinished`] after [`change_deadline`](crate::PartitionsConfig#structfield.change_deadline), with the group that is behind.
+    /// [`Error::Unfinished`] after
+    /// [`change_deadline`](crate::PartitionsConfig#structfield.change_deadline), with the group
+    /// that is behind.
     pub async fn caught_up(&self) -> Result<(), Error> {
         let context = self.context();
         let mut done = BTreeSet::new();
@@ -37,14 +41,19 @@ impl<S: Partition> Partitions<S> {
         }
     }
 
-    /// Replaces the dead host `old` by the host `new`, which was started with [`join`](crate::PartitionsBuilder::join). `address` may be the
-    /// address of `old`, and the cluster needs no spare host. The call moves all replicas of `old` to `new`, and then removes `old`.
+    /// Replaces the dead host `old` by the host `new`, which was started with
+    /// [`join`](crate::PartitionsBuilder::join). `address` may be the address of `old`, and the
+    /// cluster needs no spare host. The call moves all replicas of `old` to `new`, and then removes
+    /// `old`.
     ///
-    /// A host that starts on an empty disk with its old id needs no call: its groups add it again by themselves.
+    /// A host that starts on an empty disk with its old id needs no call: its groups add it again
+    /// by themselves.
     ///
     /// # Errors
-    /// [`Error::Refused`] if `old` responds, or if the address is invalid or belongs to a third host. [`Error::Unfinished`] after
-    /// [`change_deadline`](crate::PartitionsConfig#structfield.change_deadline). Repeat the call after any error, and if it was cancelled.
+    /// [`Error::Refused`] if `old` responds, or if the address is invalid or belongs to a third
+    /// host. [`Error::Unfinished`] after
+    /// [`change_deadline`](crate::PartitionsConfig#structfield.change_deadline). Repeat the call
+    /// after any error, and if it was cancelled.
     pub async fn replace_host(
         &self,
         old: impl Into<NodeId>,
@@ -124,7 +133,8 @@ impl<S: Partition> Partitions<S> {
         {
             return Err(Error::unavailable(format!("group {group} is {placement}")));
         }
-        // A group that also waits for another dead host settles only after the replacement of that host.
+        // A group that also waits for another dead host settles only after the replacement of that
+        // host.
         let joining = || {
             map.groups()
                 .filter(|(_, placement)| placement.joining().contains(&new))

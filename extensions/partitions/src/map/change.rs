@@ -1,7 +1,8 @@
 //! [`Change`]: the commands of the map. Each command is atomic.
 //!
-//! A progress report may arrive twice, or long after another host has sent the same report. Each report therefore names its subject, and
-//! has no effect unless the map still waits for exactly that report.
+//! A progress report may arrive twice, or long after another host has sent the same report. Each
+//! report therefore names its subject, and has no effect unless the map still waits for exactly
+//! that report.
 
 use consensus_api::{GroupId, Membership, NodeId};
 use serde::{Deserialize, Serialize};
@@ -43,7 +44,8 @@ pub(crate) enum Change {
     /// Report: every initial member has applied an entry.
     #[serde(rename = "Founded")]
     Bootstrapped(GroupId),
-    /// Report: the group serves its keys. If they come from a split, the old group has dropped them.
+    /// Report: the group serves its keys. If they come from a split, the old group has dropped
+    /// them.
     Opened(GroupId),
     /// Report: the group's voters are the hosts that the map assigned at `epoch`.
     Settled {
@@ -51,13 +53,15 @@ pub(crate) enum Change {
         epoch: u64,
     },
     Recovery(RecoveryStep),
-    /// Report: a host that was leaving at `epoch` no longer has a part in the group, which still waits for a joining host.
+    /// Report: a host that was leaving at `epoch` no longer has a part in the group, which still
+    /// waits for a joining host.
     Left {
         group: GroupId,
         epoch: u64,
         host: NodeId,
     },
-    /// Works like `Started` with a layout, and spreads the partitions and the map's voters over the zones.
+    /// Works like `Started` with a layout, and spreads the partitions and the map's voters over the
+    /// zones.
     StartedInZones {
         layout: Layout,
         zones: Zones,
@@ -67,7 +71,8 @@ pub(crate) enum Change {
 }
 
 impl Change {
-    /// Returns the version of the map's state machine that every host needs in order to apply the change.
+    /// Returns the version of the map's state machine that every host needs in order to apply the
+    /// change.
     pub(crate) const fn version_needed(&self) -> u32 {
         match self {
             Self::Started(_)
@@ -167,7 +172,8 @@ impl Map {
         Ok(true)
     }
 
-    /// The hosts with the lowest ids have bootstrapped the map's group, so its votes reach their zones by moves.
+    /// The hosts with the lowest ids have bootstrapped the map's group, so its votes reach their
+    /// zones by moves.
     fn initialize_in_zones(&mut self, layout: &Layout, zones: &Zones) -> Outcome {
         zones
             .check(layout)

@@ -7,7 +7,8 @@ use crate::key::{Key, KeyRange};
 use crate::map::Map;
 use crate::span::Span;
 
-/// Minimum number of voters of the map, if there are enough hosts. All partitions depend on the map.
+/// Minimum number of voters of the map, if there are enough hosts. All partitions depend on the
+/// map.
 const MAP_VOTERS_MIN: usize = 3;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -98,7 +99,8 @@ impl Layout {
         }
     }
 
-    /// Returns the hosts of the partition at `position`. Assigned round-robin, so replica counts differ by at most 1 between hosts.
+    /// Returns the hosts of the partition at `position`. Assigned round-robin, so replica counts
+    /// differ by at most 1 between hosts.
     pub(super) fn hosts_of(&self, position: usize) -> Vec<NodeId> {
         let first = (position * self.copies)
             .checked_rem(self.hosts.len())
@@ -112,7 +114,8 @@ impl Layout {
             .collect()
     }
 
-    /// Returns true if `map` may have been created with this scheme. Ranges split later, so their boundaries are not compared.
+    /// Returns true if `map` may have been created with this scheme. Ranges split later, so their
+    /// boundaries are not compared.
     pub(crate) fn fits(&self, map: &Map) -> bool {
         match (
             &self.scheme,

@@ -13,8 +13,8 @@ use crate::error::Error;
 use crate::map::Map;
 use crate::map::change::Change;
 
-/// The version of the map's state machine in release 0.1.2. Every host is a member of group 0, so an agreed version holds for the whole
-/// cluster.
+/// The version of the map's state machine in release 0.1.2. Every host is a member of group 0, so
+/// an agreed version holds for the whole cluster.
 pub(crate) const UPGRADED_VERSION: u32 = 1;
 /// The version of this program. From this version on, all frames between hosts have a lineage.
 pub(crate) const VERSION: u32 = 2;
@@ -25,7 +25,8 @@ thread_local! {
     pub(crate) static RUNS_RELEASE: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
 }
 
-/// The newest map that a host has seen. Not a `watch` channel, because that wakes waiters in an order that a simulation cannot reproduce.
+/// The newest map that a host has seen. Not a `watch` channel, because that wakes waiters in an
+/// order that a simulation cannot reproduce.
 #[derive(Default)]
 pub(crate) struct LatestMap {
     published: RwLock<Published>,
@@ -67,7 +68,8 @@ impl LatestMap {
         self.version() >= VERSION
     }
 
-    /// Publishes a committed map that this host's log may lack, if it is newer than the current map.
+    /// Publishes a committed map that this host's log may lack, if it is newer than the current
+    /// map.
     pub(crate) fn offer(&self, map: Arc<Map>) {
         self.publish(Published { map, is_own: false });
     }
@@ -94,7 +96,8 @@ impl LatestMap {
         *ignore_poison(self.published.write()) = Published { map, is_own: false };
     }
 
-    /// Returns a future that completes after any change that follows this call, however late it is first polled.
+    /// Returns a future that completes after any change that follows this call, however late it is
+    /// first polled.
     pub(crate) fn changed(&self) -> Notified<'_> {
         self.changed.notified()
     }
@@ -143,7 +146,8 @@ impl StateMachine for MapMachine {
         Arc::make_mut(&mut self.map).apply(change)
     }
 
-    /// Copies the map once per entry. Publishes it before any response is sent, so that a caller finds its change in the published map.
+    /// Copies the map once per entry. Publishes it before any response is sent, so that a caller
+    /// finds its change in the published map.
     fn apply_batch(
         &mut self,
         changes: impl Iterator<Item = Result<(ApplyContext, Change), Failure>>,

@@ -25,8 +25,8 @@ const ALLOCATED_GROUPS_MAX: u32 = 1 << 31;
 
 /// A version of the partition map. *Patterns of Distributed Systems*, "Consistent Core".
 ///
-/// Every key has exactly one partition in the map; the map is empty until the first host has started. A map may be stale: only a
-/// group's own log determines which keys the group serves.
+/// Every key has exactly one partition in the map; the map is empty until the first host has
+/// started. A map may be stale: only a group's own log determines which keys the group serves.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Map {
     epoch: u64,
@@ -52,8 +52,8 @@ pub struct MapEntry {
 }
 
 impl MapEntry {
-    /// Returns the group that holds `key` after the split in progress, if any, completes. Keys with the same result can share a command
-    /// throughout the split.
+    /// Returns the group that holds `key` after the split in progress, if any, completes. Keys with
+    /// the same result can share a command throughout the split.
     pub fn group_after_split(&self, key: &[u8]) -> GroupId {
         self.split
             .as_ref()
@@ -84,10 +84,12 @@ impl Map {
     pub const PARTITIONS_MAX: usize = 16_384;
     /// Maximum length of a range boundary, in bytes. Other keys have no such limit.
     pub const CUT_BYTES_MAX: usize = 1024;
-    /// The lowest group id of a partition. The ids from 1 to below this id are free for other groups on the same hosts.
+    /// The lowest group id of a partition. The ids from 1 to below this id are free for other
+    /// groups on the same hosts.
     pub const FIRST_GROUP: GroupId = GroupId(1_000_000);
 
-    /// Returns the epoch, which increases with each change. Maps with the same epoch are equal on all hosts.
+    /// Returns the epoch, which increases with each change. Maps with the same epoch are equal on
+    /// all hosts.
     pub const fn epoch(&self) -> u64 {
         self.epoch
     }
@@ -117,7 +119,8 @@ impl Map {
         self.hosts.keys().copied()
     }
 
-    /// Returns true if the host is draining: its replicas are to be moved away, and it gets no new replicas.
+    /// Returns true if the host is draining: its replicas are to be moved away, and it gets no new
+    /// replicas.
     pub fn is_draining(&self, host: NodeId) -> bool {
         self.hosts.get(&host).is_some_and(|host| host.is_draining)
     }
@@ -155,7 +158,8 @@ impl Map {
         self.hosts.get(&host).map_or("", |host| &host.address)
     }
 
-    /// Returns true if the map has allocated this group id, even if it has since abandoned the group.
+    /// Returns true if the map has allocated this group id, even if it has since abandoned the
+    /// group.
     pub(crate) fn has_allocated(&self, group: GroupId) -> bool {
         group
             .0

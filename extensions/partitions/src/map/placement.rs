@@ -5,24 +5,28 @@ use std::fmt;
 use consensus_api::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// The lifecycle stage of a group. The stage of a partition only moves forward. Add new variants at the end: snapshots store the variant
-/// indexes.
+/// The lifecycle stage of a group. The stage of a partition only moves forward. Add new variants at
+/// the end: snapshots store the variant indexes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Stage {
-    /// The initial members are bootstrapping the group. It holds no data, so it may still be replaced by another group.
+    /// The initial members are bootstrapping the group. It holds no data, so it may still be
+    /// replaced by another group.
     #[serde(rename = "Founding")]
     Bootstrapping,
-    /// Every initial member has its first entry on disk. The group is receiving its keys, and is never abandoned.
+    /// Every initial member has its first entry on disk. The group is receiving its keys, and is
+    /// never abandoned.
     Opening,
     /// The group serves its keys.
     Serving,
-    /// The group has lost its quorum. Its surviving replicas have no contact with each other, and are the sources of new groups.
+    /// The group has lost its quorum. Its surviving replicas have no contact with each other, and
+    /// are the sources of new groups.
     Frozen,
     /// The stage of group 0 during an unsafe recovery.
     Recovering,
 }
 
-/// The hosts of one group's replicas: the target hosts, and the hosts that are still joining or leaving.
+/// The hosts of one group's replicas: the target hosts, and the hosts that are still joining or
+/// leaving.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Placement {
     pub(crate) stage: Stage,
@@ -34,7 +38,8 @@ pub struct Placement {
 }
 
 impl Placement {
-    /// Returns the placement of a new group. The `hosts` that are in `initial_members` bootstrap it; the others join afterwards.
+    /// Returns the placement of a new group. The `hosts` that are in `initial_members` bootstrap
+    /// it; the others join afterwards.
     pub(super) fn new(hosts: &[NodeId], initial_members: &[NodeId], epoch: u64) -> Self {
         let mut hosts = hosts.to_vec();
         hosts.sort_unstable();
@@ -95,7 +100,8 @@ impl Placement {
             .collect()
     }
 
-    /// Returns true if `initial_members` are a majority of the hosts. A minority could be partitioned from the rest, and then unable to add them.
+    /// Returns true if `initial_members` are a majority of the hosts. A minority could be
+    /// partitioned from the rest, and then unable to add them.
     pub(crate) fn is_majority(&self, initial_members: &[NodeId]) -> bool {
         2 * self
             .hosts
@@ -118,7 +124,8 @@ impl Placement {
         self.epoch = epoch;
     }
 
-    /// Adds those of `hosts` that have no replica in this placement as leaving, so that they keep their logs until the group has removed them.
+    /// Adds those of `hosts` that have no replica in this placement as leaving, so that they keep
+    /// their logs until the group has removed them.
     pub(super) fn add_leaving(&mut self, hosts: &[NodeId], epoch: u64) {
         let unlisted: Vec<NodeId> = hosts
             .iter()
@@ -130,7 +137,8 @@ impl Placement {
         self.epoch = epoch;
     }
 
-    /// Freezes the group. The hosts without a surviving replica count as joining, and further survivors as leaving.
+    /// Freezes the group. The hosts without a surviving replica count as joining, and further
+    /// survivors as leaving.
     pub(super) fn freeze(&mut self, survivors: &[NodeId], epoch: u64) {
         self.stage = Stage::Frozen;
         self.joining = self

@@ -1,6 +1,7 @@
 //! [`RecoveryStep`]: the changes by which an unsafe recovery replaces lost groups, and the first map of a new generation.
 //!
-//! Between `Begin` and `End` no split or move begins, and no host removes a log. The map may then list groups that no partition names.
+//! Between `Begin` and `End` no split or move begins, and no host removes a log. The map may then
+//! list groups that no partition names.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,19 +16,22 @@ use crate::span::Span;
 
 /// Number of epochs in a generation of the map.
 const GENERATION_EPOCHS: u64 = 1_000_000_000_000;
-/// Number of group ids that a new generation skips. Lost hosts may have logs of groups that no surviving host knows.
+/// Number of group ids that a new generation skips. Lost hosts may have logs of groups that no
+/// surviving host knows.
 const SKIPPED_GROUPS: u32 = 1_000_000;
 
 /// A step of a recovery. Add new variants at the end: logs store the variant indexes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum RecoveryStep {
     Begin,
-    /// Ends a group that has lost its quorum. The `survivors` keep their replicas as sources for new groups.
+    /// Ends a group that has lost its quorum. The `survivors` keep their replicas as sources for
+    /// new groups.
     Freeze {
         group: GroupId,
         survivors: Vec<NodeId>,
     },
-    /// Replaces a partition, unless it has changed, by partitions with the same keys. New groups start on the `live` hosts.
+    /// Replaces a partition, unless it has changed, by partitions with the same keys. New groups
+    /// start on the `live` hosts.
     Replace {
         old: MapEntry,
         pieces: Vec<Piece>,
@@ -49,12 +53,14 @@ impl Map {
     /// Maximum number of recoveries of the map.
     pub(crate) const GENERATIONS_MAX: u32 = 2000;
 
-    /// Returns true while an [unsafe recovery](crate::Partitions::unsafe_recover) is in progress, or was interrupted.
+    /// Returns true while an [unsafe recovery](crate::Partitions::unsafe_recover) is in progress,
+    /// or was interrupted.
     pub fn is_recovering(&self) -> bool {
         self.stage(GroupId::ZERO) == Some(Stage::Recovering)
     }
 
-    /// Returns the number of recoveries of the map. Every epoch of a generation is above all epochs of earlier generations.
+    /// Returns the number of recoveries of the map. Every epoch of a generation is above all epochs
+    /// of earlier generations.
     pub(crate) const fn generation(&self) -> u32 {
         Self::generation_of(self.epoch)
     }
@@ -165,8 +171,9 @@ impl Map {
             .unwrap_or(1)
     }
 
-    /// Returns `count` hosts: the `preferred` hosts that live, then other `live` hosts in rotation, then lost hosts. A lost host is a
-    /// placeholder that keeps the replication factor in the map: draining it gives the group another replica.
+    /// Returns `count` hosts: the `preferred` hosts that live, then other `live` hosts in rotation,
+    /// then lost hosts. A lost host is a placeholder that keeps the replication factor in the map:
+    /// draining it gives the group another replica.
     fn choose_hosts(&self, count: usize, preferred: &[NodeId], live: &[NodeId]) -> Vec<NodeId> {
         let mut hosts: Vec<NodeId> = self.hosts().collect();
         let turn = (self.numbered as usize)
@@ -184,8 +191,9 @@ impl Map {
         hosts
     }
 
-    /// Returns the first map of the next generation, which the first of the `live` hosts bootstraps. This map may be stale. `holders` lists,
-    /// for each group, the live hosts that have entries of the group. `members` supplies the addresses of the initial hosts.
+    /// Returns the first map of the next generation, which the first of the `live` hosts
+    /// bootstraps. This map may be stale. `holders` lists, for each group, the live hosts that have
+    /// entries of the group. `members` supplies the addresses of the initial hosts.
     pub(crate) fn next_generation(
         &self,
         live: &[NodeId],

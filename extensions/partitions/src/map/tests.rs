@@ -1,4 +1,5 @@
-//! Tests of the map under any order of changes, including late and duplicate reports, and of the plan for any map.
+//! Tests of the map under any order of changes, including late and duplicate reports, and of the
+//! plan for any map.
 
 use std::collections::BTreeSet;
 

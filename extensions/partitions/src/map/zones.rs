@@ -35,8 +35,9 @@ impl Zones {
         Ok(())
     }
 
-    /// Returns the hosts of any number of groups with `copies` replicas. Each replica goes to a zone with the fewest replicas of its group,
-    /// and there to the host with the fewest replicas so far. The map's log is replayed with this function, so its results must never change.
+    /// Returns the hosts of any number of groups with `copies` replicas. Each replica goes to a
+    /// zone with the fewest replicas of its group, and there to the host with the fewest replicas
+    /// so far. The map's log is replayed with this function, so its results must never change.
     pub(super) fn assignments(&self, copies: usize) -> impl Iterator<Item = Vec<NodeId>> {
         // For each zone, its hosts with their numbers of replicas.
         let mut zones = BTreeMap::<&str, BTreeSet<(usize, NodeId)>>::new();

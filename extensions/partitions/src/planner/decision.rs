@@ -88,7 +88,8 @@ impl Decisions {
         has_action
     }
 
-    /// Records a reason. Only the first reason of each kind is kept, as an example, because thousands of groups may wait.
+    /// Records a reason. Only the first reason of each kind is kept, as an example, because
+    /// thousands of groups may wait.
     pub(super) fn wait(&mut self, wait: Wait) {
         let is_same_kind = |known: &Wait| match (known, &wait) {
             (Wait::Limit(known), Wait::Limit(new)) => known == new,

@@ -1,7 +1,9 @@
-//! The task that runs the planner on the leader of the map, once per `interval`, and executes its actions.
+//! The task that runs the planner on the leader of the map, once per `interval`, and executes its
+//! actions.
 //!
-//! The driver has no essential state. The map records each split, move and replacement before it begins, so the next leader of the map
-//! finds the work in progress there, and counts it towards the rate limits.
+//! The driver has no essential state. The map records each split, move and replacement before it
+//! begins, so the next leader of the map finds the work in progress there, and counts it towards
+//! the rate limits.
 
 use std::sync::Arc;
 
@@ -92,7 +94,8 @@ impl Driver {
             mut actions, waits, ..
         } = decide(&map, &report, &self.history, config);
         self.status.waits = waits.iter().map(ToString::to_string).collect();
-        // A deposed leader, or a leader with a stale map, must not act. An idle round omits the read, which would wake the map's group.
+        // A deposed leader, or a leader with a stale map, must not act. An idle round omits the
+        // read, which would wake the map's group.
         if !actions.is_empty() {
             let is_current = context
                 .current_map()

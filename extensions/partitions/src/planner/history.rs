@@ -1,7 +1,7 @@
 //! [`History`]: what the planner remembers from earlier rounds. Its unit of time is the round.
 //!
-//! The history is not replicated. A new leader of the map starts with an empty history, which only delays the replacement of a dead host,
-//! and retries failed actions earlier.
+//! The history is not replicated. A new leader of the map starts with an empty history, which only
+//! delays the replacement of a dead host, and retries failed actions earlier.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -68,8 +68,9 @@ impl History {
         }
     }
 
-    /// Starts backoffs for the transfers that failed or did not last. A transfer pauses writes, so it must not be repeated in every round.
-    /// A host with a slow disk or a skewed clock gives all its leaders away, so the host gets a backoff if most transfers to it did not last.
+    /// Starts backoffs for the transfers that failed or did not last. A transfer pauses writes, so
+    /// it must not be repeated in every round. A host with a slow disk or a skewed clock gives all
+    /// its leaders away, so the host gets a backoff if most transfers to it did not last.
     fn check_transfers(&mut self, report: &Report) {
         let leaders: BTreeMap<_, _> = report
             .groups()
@@ -113,8 +114,9 @@ impl History {
             .is_some_and(|backoff| self.round < backoff.until)
     }
 
-    /// Returns the number of rounds that have passed since the host was first found unreachable. Rounds are counted instead of time, so that
-    /// a pause of the planner's own process does not count.
+    /// Returns the number of rounds that have passed since the host was first found unreachable.
+    /// Rounds are counted instead of time, so that a pause of the planner's own process does not
+    /// count.
     pub(super) fn unreachable_rounds(&self, host: NodeId) -> u32 {
         let rounds = self
             .unreachable_since

@@ -15,7 +15,8 @@ use crate::report::{GroupReport, HostState, ReplicaReport, ReplicaRole};
 /// Maximum lag of a new leader. Writes wait while the target of a transfer catches up.
 pub(super) const LAG_ENTRIES_MAX: u64 = 128;
 
-/// Plans up to `transfers_max` transfers. The host with the most leaders goes first, after the draining hosts. Each group is examined once.
+/// Plans up to `transfers_max` transfers. The host with the most leaders goes first, after the
+/// draining hosts. Each group is examined once.
 pub(super) fn balance(
     cluster: &Cluster,
     history: &History,

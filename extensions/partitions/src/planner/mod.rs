@@ -1,7 +1,8 @@
-//! The planner: a pure function from the map, a report and the options to the next actions. `driver` runs it on the leader of the map.
+//! The planner: a pure function from the map, a report and the options to the next actions.
+//! `driver` runs it on the leader of the map.
 //!
-//! Each action lowers one of these quantities, and raises none of the earlier quantities. A cluster without faults and writes therefore
-//! reaches a state in which the planner does nothing.
+//! Each action lowers one of these quantities, and raises none of the earlier quantities. A cluster
+//! without faults and writes therefore reaches a state in which the planner does nothing.
 //!
 //! 1. The number of dead hosts that are not draining.
 //! 2. The bytes by which ranges exceed the size limit.
@@ -56,7 +57,8 @@ fn decide(map: &Map, report: &Report, history: &History, config: &PlannerConfig)
     decisions
 }
 
-/// Marks the hosts that have been unreachable for `replace_after` as draining. Later rounds move their replicas.
+/// Marks the hosts that have been unreachable for `replace_after` as draining. Later rounds move
+/// their replicas.
 fn replace_dead_hosts(
     cluster: &Cluster,
     history: &History,
@@ -66,7 +68,8 @@ fn replace_dead_hosts(
     let (Some(timeout), map) = (config.replace_after, cluster.map) else {
         return;
     };
-    // A host that has been replaced no longer counts as dead, even if no operator has removed it yet.
+    // A host that has been replaced no longer counts as dead, even if no operator has removed it
+    // yet.
     let is_replaced =
         |host| map.is_draining(host) && !map.groups().any(|(_, it)| it.has_replica_on(host));
     let unreachable = map
@@ -149,7 +152,8 @@ fn split_large_ranges(
     }
 }
 
-/// Empties the draining hosts. With `balance_replicas`, also spreads replicas over zones and balances the hosts.
+/// Empties the draining hosts. With `balance_replicas`, also spreads replicas over zones and
+/// balances the hosts.
 fn move_replicas(cluster: &Cluster, config: &PlannerConfig, decisions: &mut Decisions) {
     let map = cluster.map;
     let mut in_progress = map

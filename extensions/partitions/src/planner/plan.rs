@@ -13,10 +13,12 @@ use crate::planner::decision::{Decisions, Wait};
 use crate::planner::replicas::{Draft, Scope};
 use crate::report::{HostState, Report};
 
-/// A rebalancing plan. Its moves empty the draining hosts, spread the replicas of each group over the zones, and balance the hosts by the
-/// sizes of their replicas. Without zones and sizes, the replica counts of the hosts then differ by at most 1.
+/// A rebalancing plan. Its moves empty the draining hosts, spread the replicas of each group over
+/// the zones, and balance the hosts by the sizes of their replicas. Without zones and sizes, the
+/// replica counts of the hosts then differ by at most 1.
 ///
-/// `Display` prints the plan for an operator. Nothing happens until it is [run](crate::Partitions::run).
+/// `Display` prints the plan for an operator. Nothing happens until it is
+/// [run](crate::Partitions::run).
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Plan {
     moves: Vec<Move>,
@@ -27,8 +29,9 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Computes the plan for `map` alone: all hosts count as up, and no zone or size is known. [`Partitions::plan`](crate::Partitions::plan)
-    /// also uses a report. Moves in progress count as complete; groups that are still bootstrapping are not moved.
+    /// Computes the plan for `map` alone: all hosts count as up, and no zone or size is known.
+    /// [`Partitions::plan`](crate::Partitions::plan) also uses a report. Moves in progress count as
+    /// complete; groups that are still bootstrapping are not moved.
     pub fn of(map: &Map) -> Self {
         Self::for_cluster(&Cluster::of(map))
     }
@@ -56,7 +59,8 @@ impl Plan {
                 .map(|host| (host, (0, 0)))
                 .collect::<BTreeMap<_, _>>(),
         );
-        // Derive the moves from the difference, so that a replica that the draft moved twice is moved once.
+        // Derive the moves from the difference, so that a replica that the draft moved twice is
+        // moved once.
         for ((group, placement), after) in map.groups().zip(draft.hosts.into_values()) {
             let before = placement.hosts();
             let sources = before.iter().copied().filter(|host| !after.contains(host));

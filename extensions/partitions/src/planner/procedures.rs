@@ -8,7 +8,8 @@ use crate::key::Key;
 use crate::router::Router;
 use crate::rpc::procedure::Procedure;
 
-/// Makes the receiving host the leader of the group. The request goes to the new leader, so a dead target never pauses the group's writes.
+/// Makes the receiving host the leader of the group. The request goes to the new leader, so a dead
+/// target never pauses the group's writes.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct TakeLeadership(GroupId);
 

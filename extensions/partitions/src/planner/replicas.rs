@@ -1,6 +1,7 @@
 //! [`Draft`]: chooses the hosts of replicas. It empties draining hosts, spreads each group over zones, and balances the hosts' loads.
 //!
-//! A host's *load* is the sum of the weights of its replicas. A host without a zone shares a zone with no other host.
+//! A host's *load* is the sum of the weights of its replicas. A host without a zone shares a zone
+//! with no other host.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,17 +15,21 @@ use crate::planner::cluster::Cluster;
 use crate::planner::decision::{Action, Decisions, Wait};
 use crate::report::HostState;
 
-/// Minimum weight of a replica, in bytes. A replica weighs its size, so small replicas and replicas without a size are balanced by count.
+/// Minimum weight of a replica, in bytes. A replica weighs its size, so small replicas and replicas
+/// without a size are balanced by count.
 const WEIGHT_BYTES_MIN: u64 = 1 << 20;
-/// Difference between 2 loads that causes no move, in percent of the mean bytes per host. Sizes that fluctuate by less move nothing back.
+/// Difference between 2 loads that causes no move, in percent of the mean bytes per host. Sizes
+/// that fluctuate by less move nothing back.
 const TOLERANCE_PERCENT: u128 = 5;
 
 /// The extent of a draft.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scope {
-    /// All moves, for an operator to review. A group may move several replicas at once, also while another change is in progress.
+    /// All moves, for an operator to review. A group may move several replicas at once, also while
+    /// another change is in progress.
     Complete,
-    /// The moves of one automatic round: at most 1 in each group, and at most `moves` in the groups that have no move in progress.
+    /// The moves of one automatic round: at most 1 in each group, and at most `moves` in the groups
+    /// that have no move in progress.
     Round { moves: usize },
 }
 
@@ -95,7 +100,8 @@ impl<'a> Draft<'a> {
         draft
     }
 
-    /// Moves replicas off the draining hosts. The unreachable hosts go first, because their groups lack a copy.
+    /// Moves replicas off the draining hosts. The unreachable hosts go first, because their groups
+    /// lack a copy.
     pub(super) fn drain(&mut self) {
         let cluster = self.cluster;
         let replicas = cluster
@@ -151,8 +157,8 @@ impl<'a> Draft<'a> {
         while self.balance_once(tolerance) {}
     }
 
-    /// Examines each replica once. The host with the highest load goes first, and offers its heaviest replica first. Returns true if a
-    /// further pass may find more moves.
+    /// Examines each replica once. The host with the highest load goes first, and offers its
+    /// heaviest replica first. Returns true if a further pass may find more moves.
     fn balance_once(&mut self, tolerance: u128) -> bool {
         let mut replicas = BTreeMap::<NodeId, Vec<(u128, Reverse<GroupId>)>>::new();
         for (group, hosts) in self
@@ -206,7 +212,8 @@ impl<'a> Draft<'a> {
         (keeps_spread && is_gain).then_some(target.host)
     }
 
-    /// Returns the move that lowers the number of the group's replicas in a zone the most, if any move does.
+    /// Returns the move that lowers the number of the group's replicas in a zone the most, if any
+    /// move does.
     fn spreading_move(&self, group: GroupId) -> Option<Move> {
         let neighbors = |host: NodeId| self.neighbors(group, host, self.cluster.zone(host));
         let from = self
@@ -224,7 +231,8 @@ impl<'a> Draft<'a> {
         })
     }
 
-    /// Returns the best host for the replica that `from` has: in a zone with the fewest other replicas, and with the lowest load.
+    /// Returns the best host for the replica that `from` has: in a zone with the fewest other
+    /// replicas, and with the lowest load.
     fn best_target(&self, group: GroupId, from: NodeId) -> Option<Target> {
         let best_in_zone = |zone: Option<&str>, hosts: &BTreeSet<(u128, NodeId)>| {
             let &(load, host) = hosts
@@ -330,7 +338,8 @@ impl<'a> Draft<'a> {
         self.loads.get(&host).copied().unwrap_or_default()
     }
 
-    /// Returns the weight of a replica of `group`. A vote on the map weighs nothing, because every host has a replica of the map.
+    /// Returns the weight of a replica of `group`. A vote on the map weighs nothing, because every
+    /// host has a replica of the map.
     fn weight(&self, group: GroupId) -> u128 {
         let bytes = self
             .cluster

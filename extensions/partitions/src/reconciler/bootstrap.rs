@@ -1,5 +1,5 @@
-//! Bootstrap of new groups. A group starts only once all its initial members have reached each other, so it gets no keys until each of
-//! them has the first entry.
+//! Bootstrap of new groups. A group starts only once all its initial members have reached each
+//! other, so it gets no keys until each of them has the first entry.
 
 use consensus_api::{GroupId, NodeId};
 use futures::future::join_all;
@@ -12,8 +12,9 @@ use crate::map::placement::Stage;
 use crate::reconciler::take_step;
 use crate::shard::transfer::Step;
 
-/// Reports the bootstrap as complete once every initial member has applied an entry. A member without an entry needs a response from
-/// every other member, so the failure of another member would cost the group 2 members.
+/// Reports the bootstrap as complete once every initial member has applied an entry. A member
+/// without an entry needs a response from every other member, so the failure of another member
+/// would cost the group 2 members.
 pub(super) async fn report_bootstrapped(
     context: &HostContext,
     group: GroupId,
@@ -41,7 +42,8 @@ pub(super) async fn report_bootstrapped(
     Ok(())
 }
 
-/// Replaces a bootstrapping group if an initial member does not run it, and a majority of its hosts does.
+/// Replaces a bootstrapping group if an initial member does not run it, and a majority of its hosts
+/// does.
 pub(super) async fn replace(context: &HostContext, group: GroupId) -> Result<(), Error> {
     let map = context.latest.get();
     let Some(placement) = map.placement(group) else {
@@ -75,9 +77,10 @@ pub(super) async fn replace(context: &HostContext, group: GroupId) -> Result<(),
         .await
 }
 
-/// Fails while any of `hosts` is unreachable and not draining. The new group of a split gets no keys before all its hosts are voters, so
-/// bootstrapping without a host gains nothing. It is also a risk: a bootstrapped group is never abandoned, even if it loses its majority.
-/// A draining host is exempt, because its replica can move only after the bootstrap.
+/// Fails while any of `hosts` is unreachable and not draining. The new group of a split gets no
+/// keys before all its hosts are voters, so bootstrapping without a host gains nothing. It is also
+/// a risk: a bootstrapped group is never abandoned, even if it loses its majority. A draining host
+/// is exempt, because its replica can move only after the bootstrap.
 async fn check_hosts_reachable(
     context: &HostContext,
     map: &Map,

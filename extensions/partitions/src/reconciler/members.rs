@@ -1,5 +1,5 @@
-//! Replica moves: changes a group's membership to match the map, one change at a time. New replicas become voters before old replicas
-//! are removed.
+//! Replica moves: changes a group's membership to match the map, one change at a time. New replicas
+//! become voters before old replicas are removed.
 
 use consensus_api::{GroupId, Membership, NodeId};
 use node::{AnyNode, StoreRefusal};
@@ -25,7 +25,8 @@ pub(super) enum MemberStep {
     Remove(NodeId),
 }
 
-/// Returns the possible next changes, the most urgent first. Empty if the membership matches the map.
+/// Returns the possible next changes, the most urgent first. Empty if the membership matches the
+/// map.
 pub(super) fn steps(map: &Map, group: GroupId, members: &Membership) -> Vec<MemberStep> {
     let Some(voters) = map.placement(group).map(Placement::hosts) else {
         return Vec::new();
@@ -71,8 +72,9 @@ pub(super) fn steps(map: &Map, group: GroupId, members: &Membership) -> Vec<Memb
     steps
 }
 
-/// Changes the membership until it matches the map. Both are read again before each change, so a paused leader makes at most one stale
-/// change, which the reconciler's next periodic audit reverts.
+/// Changes the membership until it matches the map. Both are read again before each change, so a
+/// paused leader makes at most one stale change, which the reconciler's next periodic audit
+/// reverts.
 pub(super) async fn reconcile(
     context: &HostContext,
     group: GroupId,
@@ -81,7 +83,8 @@ pub(super) async fn reconcile(
     while context.leads(group) {
         let map = context.current_map().await?;
         let members = replica.members().await?;
-        // A new generation of the map must agree on its version before lost hosts become members, because they would block the agreement.
+        // A new generation of the map must agree on its version before lost hosts become members,
+        // because they would block the agreement.
         if group == GroupId::ZERO
             && map.generation() > 0
             && members.members().count() == 1
@@ -124,7 +127,8 @@ pub(super) async fn reconcile(
             )
             .await;
         }
-        // A lost host must be removable while the group still waits for the replacement of another lost host.
+        // A lost host must be removable while the group still waits for the replacement of another
+        // lost host.
         let has_left = |host: &&NodeId| {
             if group == GroupId::ZERO {
                 !members.is_voter(**host)
@@ -151,7 +155,8 @@ pub(super) async fn reconcile(
             let step = first_possible(context, &map, group, &steps).await?;
             steps.retain(|other| *other != step);
             match change(&map, group, replica, &members, step).await {
-                // A host that cannot be added, for example because of its address, must not block other changes.
+                // A host that cannot be added, for example because of its address, must not block
+                // other changes.
                 Err(Error::Refused { .. })
                     if matches!(step, MemberStep::Add(_)) && !steps.is_empty() => {}
                 outcome => break outcome?,
@@ -161,8 +166,9 @@ pub(super) async fn reconcile(
     Ok(())
 }
 
-/// Returns a member that the group rejects because its `StoreId` differs from the recorded id. Confirms this with the host, because late
-/// frames from a removed replica are rejected in the same way.
+/// Returns a member that the group rejects because its `StoreId` differs from the recorded id.
+/// Confirms this with the host, because late frames from a removed replica are rejected in the same
+/// way.
 async fn member_with_lost_log(
     context: &HostContext,
     group: GroupId,
@@ -188,7 +194,8 @@ async fn member_with_lost_log(
     None
 }
 
-/// Returns the first step whose host is ready. A host cannot be reached before group 0 has its address, so it is added there without a probe.
+/// Returns the first step whose host is ready. A host cannot be reached before group 0 has its
+/// address, so it is added there without a probe.
 async fn first_possible(
     context: &HostContext,
     map: &Map,
@@ -217,8 +224,8 @@ async fn first_possible(
     )))
 }
 
-/// Returns true if the host has applied the move. A lagging host may still run a replica from before an earlier move away, and removes
-/// that log, with its votes, when it catches up.
+/// Returns true if the host has applied the move. A lagging host may still run a replica from
+/// before an earlier move away, and removes that log, with its votes, when it catches up.
 fn is_ready(presence: Presence, map: &Map, group: GroupId) -> bool {
     let mut knows_the_move = map
         .placement(group)
@@ -268,8 +275,8 @@ async fn change(
     Ok(())
 }
 
-/// Reports progress, after which hosts remove their logs, if `members` is still the membership. An engine may use an uncommitted
-/// membership, so a barrier entry is committed first.
+/// Reports progress, after which hosts remove their logs, if `members` is still the membership. An
+/// engine may use an uncommitted membership, so a barrier entry is committed first.
 async fn report(
     context: &HostContext,
     group: GroupId,

@@ -1,7 +1,8 @@
 //! [`Reconciler`]: executes the bootstraps, splits and moves that the map records. The leader of the affected group executes each step.
 //!
-//! The reconciler has no essential state: its work follows from the map and the groups' logs. The next leader therefore continues after
-//! any crash, and the steps that a deposed leader repeats have no effect.
+//! The reconciler has no essential state: its work follows from the map and the groups' logs. The
+//! next leader therefore continues after any crash, and the steps that a deposed leader repeats
+//! have no effect.
 
 mod bootstrap;
 mod members;
@@ -29,8 +30,8 @@ use crate::shard::request::step_bytes;
 use crate::shard::transfer::{Progress, Step};
 use crate::timer::unless;
 
-/// Interval at which the membership of each locally led group is compared with the map. A deposed leader may have made a stale change,
-/// or a member may have lost its log.
+/// Interval at which the membership of each locally led group is compared with the map. A deposed
+/// leader may have made a stale change, or a member may have lost its log.
 const AUDIT_EVERY: Duration = Duration::from_secs(30);
 /// Maximum number of concurrent jobs other than moves and splits.
 const SMALL_JOBS_MAX: usize = 64;
@@ -50,7 +51,8 @@ enum Job {
     Members(GroupId),
 }
 
-/// A class of jobs with its own concurrency limit. The keys that a split transfers are unavailable, so a split must not wait behind moves.
+/// A class of jobs with its own concurrency limit. The keys that a split transfers are unavailable,
+/// so a split must not wait behind moves.
 #[derive(Clone, Copy)]
 enum Queue {
     Splits,
@@ -195,7 +197,8 @@ impl Reconciler {
         }
     }
 
-    /// Recomputes the pending jobs. An audit also checks the membership of groups that the map shows as settled.
+    /// Recomputes the pending jobs. An audit also checks the membership of groups that the map
+    /// shows as settled.
     fn refresh_jobs(&mut self, map: &Map, is_audit: bool) {
         let context = &*self.router.context;
         let mut jobs = Job::all_in(map);
@@ -249,7 +252,8 @@ impl Reconciler {
             .iter()
             .filter(|(job, due)| **due <= now && !self.running.contains(job));
         let mut due: Vec<(Time, Job)> = due.map(|(job, due)| (*due, *job)).collect();
-        // A split that was attempted before has priority: the old group may already have stopped serving the keys to transfer.
+        // A split that was attempted before has priority: the old group may already have stopped
+        // serving the keys to transfer.
         due.sort_unstable_by_key(|&(due, job)| {
             (!matches!(job, Job::Split(_)) || due == Time::ZERO, due, job)
         });
@@ -275,7 +279,8 @@ impl Reconciler {
         }
     }
 
-    /// Waits for a job to end, and then collects all ended jobs, so that one call of `refresh_jobs` covers them.
+    /// Waits for a job to end, and then collects all ended jobs, so that one call of `refresh_jobs`
+    /// covers them.
     async fn collect_finished_jobs(&mut self) {
         let Some((job, outcome)) = self.work.next().await else {
             return pending().await;

@@ -1,7 +1,7 @@
 //! The report of lost logs, for example from a host that has started on an empty disk.
 //!
-//! A group refuses a member whose log differs from the recorded log. The member's host reports the refusal, and the group's leader then
-//! removes the member and adds it again.
+//! A group refuses a member whose log differs from the recorded log. The member's host reports the
+//! refusal, and the group's leader then removes the member and adds it again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,10 +1,12 @@
 //! The steps of a split after its new group is bootstrapped: seal, transfer, release, report.
 //!
-//! The *upper half* is the state of the keys from the split key on. To *seal* it, the old group stops serving those keys, and keeps their
-//! state. To *release* it, the old group drops that state once the new group has it. The upper half is in a group's log at all times.
+//! The *upper half* is the state of the keys from the split key on. To *seal* it, the old group
+//! stops serving those keys, and keeps their state. To *release* it, the old group drops that state
+//! once the new group has it. The upper half is in a group's log at all times.
 //!
-//! A split on disk is *abandoned* if a page cannot be encoded: the new group declines the upper half, the old group unseals it, and the map
-//! drops the new group. Routers also try the new group, so the old group must not unseal while the new group may still open.
+//! A split on disk is *abandoned* if a page cannot be encoded: the new group declines the upper
+//! half, the old group unseals it, and the map drops the new group. Routers also try the new group,
+//! so the old group must not unseal while the new group may still open.
 
 use bytes::Bytes;
 use consensus_api::{Failure, GroupId, Index};
@@ -27,7 +29,8 @@ use crate::shard::contents::{AnyShard, Contents, Source};
 use crate::shard::transfer::{Manifest, Progress, Step, chunk_capacity};
 use crate::span::Span;
 
-/// The read level of a transfer. The local replica has applied the seal, and sealed keys never change.
+/// The read level of a transfer. The local replica has applied the seal, and sealed keys never
+/// change.
 const LOCAL: ReadLevel = ReadLevel::AtLeast(Index::ZERO);
 
 /// Runs the remaining steps of the split of `group`.
@@ -58,7 +61,8 @@ pub(super) async fn run(router: &Router, group: GroupId) -> Result<(), Error> {
     let (version, span) = replica
         .read(|shard| (shard.version(), shard.span().cloned()))
         .await?;
-    // The old group serves the upper half until the new group has all its voters. A sealed half is unavailable, and must not wait.
+    // The old group serves the upper half until the new group has all its voters. A sealed half is
+    // unavailable, and must not wait.
     let is_sealed = span.is_some_and(|span| span.cut(&at).is_none());
     if let Some(placement) = map
         .placement(new_group)
@@ -68,7 +72,8 @@ pub(super) async fn run(router: &Router, group: GroupId) -> Result<(), Error> {
             "group {new_group} lacks a voter: it is {placement}"
         )));
     }
-    // Check the version before sealing, so that the upper half stays available while the new group cannot decode it.
+    // Check the version before sealing, so that the upper half stays available while the new group
+    // cannot decode it.
     if version > 0 {
         router.send_step(new_group, &Step::Require(version)).await?;
     }
@@ -135,7 +140,8 @@ async fn abandon(
     Ok(())
 }
 
-/// Opens the bootstrapped group `to` with the keys `span` of a local replica whose state no longer changes. Does nothing if `to` is open.
+/// Opens the bootstrapped group `to` with the keys `span` of a local replica whose state no longer
+/// changes. Does nothing if `to` is open.
 pub(crate) async fn copy_to(
     router: &Router,
     source: &ShardHandle,
@@ -314,8 +320,8 @@ impl Transfer<'_> {
         self.deliver(pages.try_flatten().boxed()).await
     }
 
-    /// Returns the deliveries of the first page of `range`, and the first key of the next page. A page has several chunks only if the
-    /// state of a key does not fit into a command.
+    /// Returns the deliveries of the first page of `range`, and the first key of the next page. A
+    /// page has several chunks only if the state of a key does not fit into a command.
     async fn read_page(
         &self,
         range: KeyRange,
@@ -356,8 +362,9 @@ impl Transfer<'_> {
         Ok((deliveries.collect(), next))
     }
 
-    /// Sends the steps in order, with up to `inflight_pieces_max` steps in flight. Returns true if the new group has opened. Fails if a
-    /// chunk was lost or reordered; the next attempt continues at that chunk.
+    /// Sends the steps in order, with up to `inflight_pieces_max` steps in flight. Returns true if
+    /// the new group has opened. Fails if a chunk was lost or reordered; the next attempt continues
+    /// at that chunk.
     async fn deliver(
         &self,
         deliveries: BoxStream<'_, Result<Delivery, TransferError>>,
@@ -412,7 +419,8 @@ impl Transfer<'_> {
     }
 }
 
-/// Returns each chunk with the offsets of its start and its end. The iterator drops each chunk that it has returned.
+/// Returns each chunk with the offsets of its start and its end. The iterator drops each chunk that
+/// it has returned.
 fn with_offsets(chunks: Vec<Bytes>) -> impl Iterator<Item = (u64, Bytes, u64)> + Send {
     chunks.into_iter().scan(0, |end, chunk| {
         let start = *end;

@@ -1,8 +1,9 @@
 //! [`Holdings`]: the keys that the surviving replicas hold, and the partitions that follow from them. Pure functions of a map and a survey.
 //!
-//! A map and the groups' logs may disagree in both directions. A surviving map may lack splits that groups have completed, and the survivor
-//! of a group may lack splits that the map has recorded. 2 facts decide: a group's first key never changes, and of 2 groups with the same
-//! first key the group with the higher id has replaced the other.
+//! A map and the groups' logs may disagree in both directions. A surviving map may lack splits that
+//! groups have completed, and the survivor of a group may lack splits that the map has recorded. 2
+//! facts decide: a group's first key never changes, and of 2 groups with the same first key the
+//! group with the higher id has replaced the other.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -109,7 +110,8 @@ impl<'a> Holdings<'a> {
         self.map.stage(group) == Some(Stage::Frozen)
     }
 
-    /// Returns the partitions that must replace `old`, or `None` if `old` agrees with the holdings and has no frozen group.
+    /// Returns the partitions that must replace `old`, or `None` if `old` agrees with the holdings
+    /// and has no frozen group.
     pub(super) fn pieces_of(&self, old: &MapEntry) -> Option<Vec<Piece>> {
         let mut cuts: BTreeSet<&Key> = old.split.iter().map(|split| &split.at).collect();
         if let Some(range) = old.span.range() {
@@ -141,7 +143,8 @@ impl<'a> Holdings<'a> {
         (!pieces.iter().map(|piece| piece.group).eq(named.map(Some))).then_some(pieces)
     }
 
-    /// Returns the newest group that begins with `span`, a part of `old`. Returns `None` if there is none, or if that group is frozen.
+    /// Returns the newest group that begins with `span`, a part of `old`. Returns `None` if there
+    /// is none, or if that group is frozen.
     fn owner(&self, old: &MapEntry, span: &Span) -> Option<GroupId> {
         let start = start_of(span);
         let lower = (start_of(&old.span) == start).then_some(old.group);
@@ -166,8 +169,8 @@ impl<'a> Holdings<'a> {
             .any(|it| it.replica.group == partition.group && it.sealed_for.is_none())
     }
 
-    /// Returns the newest copy of the keys `span`: in the group that begins with them, else in a sealed half, else in the group that they were
-    /// last split from.
+    /// Returns the newest copy of the keys `span`: in the group that begins with them, else in a
+    /// sealed half, else in the group that they were last split from.
     pub(super) fn source(&self, span: &Span) -> Option<&Holding> {
         let own = self
             .starting_with(span)
@@ -185,8 +188,8 @@ impl<'a> Holdings<'a> {
         })
     }
 
-    /// Returns each group that keeps a sealed half outside a split although the half's partition serves, with the group that the half was
-    /// sealed for.
+    /// Returns each group that keeps a sealed half outside a split although the half's partition
+    /// serves, with the group that the half was sealed for.
     pub(super) fn unreleased(&self) -> impl Iterator<Item = (GroupId, GroupId)> + '_ {
         self.by_start.values().flatten().filter_map(
             |Holding {
@@ -242,7 +245,8 @@ pub(super) fn replacements(holdings: &Holdings<'_>, live: &[NodeId]) -> Vec<Reco
         .collect()
 }
 
-/// Returns the plan, by taking the steps of the recovery on a copy of the map. `first_map` is set if the map is rebuilt.
+/// Returns the plan, by taking the steps of the recovery on a copy of the map. `first_map` is set
+/// if the map is rebuilt.
 pub(super) fn plan(
     map: &Map,
     first_map: Option<&Map>,

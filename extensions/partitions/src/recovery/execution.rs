@@ -38,7 +38,8 @@ pub(crate) async fn prepare(router: &Router, lost: &[NodeId]) -> Result<Preparat
     let is_map_lost = map
         .placement(GroupId::ZERO)
         .is_some_and(|it| survey.is_lost(GroupId::ZERO, it));
-    // The steps of a recovery need the agreement of all members of group 0 on a version, which a lost host can no longer give.
+    // The steps of a recovery need the agreement of all members of group 0 on a version, which a
+    // lost host can no longer give.
     let blocks_upgrade =
         !context.is_upgraded() && !lost.is_empty() && !analysis::freezes(&map, &survey)?.is_empty();
     let mut first_map = None;
@@ -125,7 +126,8 @@ impl Recovery<'_> {
         }
         while !attempts.is_over(self.freeze(&freezes).await).await? {}
         while !attempts.is_over(self.rebuild().await).await? {}
-        // The survey waits until each live host has the final map. A host that misses it gets it from the map's log.
+        // The survey waits until each live host has the final map. A host that misses it gets it
+        // from the map's log.
         let _ = Survey::take(self.router, &context.latest.get(), &self.plan.lost, false).await;
         tracing::warn!("the unsafe recovery is complete");
         Ok(())
@@ -264,7 +266,8 @@ impl Recovery<'_> {
     }
 }
 
-/// Fails unless the survey shows the final keys of each frozen group, and the current keys of each other group.
+/// Fails unless the survey shows the final keys of each frozen group, and the current keys of each
+/// other group.
 fn check_is_current(map: &Map, survey: &Survey) -> Result<(), Error> {
     for (group, placement) in map.groups().filter(|(group, _)| *group != GroupId::ZERO) {
         let is_current = |host| {

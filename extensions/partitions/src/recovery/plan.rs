@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::span::Span;
 
-/// The result of [`plan_recovery`](crate::Partitions::plan_recovery). `Display` tells an operator what may be lost.
+/// The result of [`plan_recovery`](crate::Partitions::plan_recovery). `Display` tells an operator
+/// what may be lost.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct RecoveryPlan {
@@ -37,7 +38,8 @@ pub struct PartitionRecovery {
     pub span: Span,
     /// The group that the map names for these keys before the recovery.
     pub group: GroupId,
-    /// The replica from which the keys are copied. `None` if no replica has them: **the partition restarts empty.**
+    /// The replica from which the keys are copied. `None` if no replica has them: **the partition
+    /// restarts empty.**
     pub source: Option<Survivor>,
 }
 
@@ -47,7 +49,8 @@ pub struct PartitionRecovery {
 pub struct Survivor {
     /// The host of the replica.
     pub host: NodeId,
-    /// The group of the replica. It differs from the lost group if the keys survive only in the group that they were split from.
+    /// The group of the replica. It differs from the lost group if the keys survive only in the
+    /// group that they were split from.
     pub group: GroupId,
     /// The last entry of the replica's log. All entries up to this index take effect.
     pub last: Index,

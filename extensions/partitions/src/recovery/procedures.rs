@@ -20,7 +20,8 @@ use crate::timer::sleep;
 
 /// Maximum number of replicas in a response to [`DescribeReplicas`].
 const PAGE_REPLICAS_MAX: usize = 64;
-/// Time for which a host must not respond in order to count as lost, in multiples of `probe_timeout`.
+/// Time for which a host must not respond in order to count as lost, in multiples of
+/// `probe_timeout`.
 pub(super) const SILENCE_TIMEOUTS: u32 = 4;
 
 /// A request to probe `hosts` repeatedly. The response is a host that has responded, if any.
@@ -54,23 +55,27 @@ impl Procedure for FindResponding {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct ReplicaState {
     pub(super) store: u128,
-    /// The generation and the index of the last entry. The highest value marks the most advanced replica.
+    /// The generation and the index of the last entry. The highest value marks the most advanced
+    /// replica.
     pub(super) position: (Generation, Index),
     pub(super) committed: Index,
-    /// The voters and, during a membership change, the outgoing voters, each with its recorded store.
+    /// The voters and, during a membership change, the outgoing voters, each with its recorded
+    /// store.
     pub(super) electorates: Vec<Vec<(NodeId, Option<u128>)>>,
     /// The keys that the replica serves.
     pub(super) span: Option<Span>,
     /// The keys from a split key on that the replica has sealed, and their new group.
     pub(super) sealed: Option<(GroupId, Span)>,
-    /// True if `span` and `sealed` are final or were read linearizably. For group 0, true if the replica has a map of the newest generation.
+    /// True if `span` and `sealed` are final or were read linearizably. For group 0, true if the
+    /// replica has a map of the newest generation.
     pub(super) is_current: bool,
 }
 
 /// The state of a replica, or the reason why it cannot be read.
 pub(super) type Description = Result<ReplicaState, String>;
 
-/// A request for the replicas of a host from the group `first` on, once the host has applied the map of `epoch`.
+/// A request for the replicas of a host from the group `first` on, once the host has applied the
+/// map of `epoch`.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct DescribeReplicas {
     /// The host that has the map of `epoch`.
@@ -195,7 +200,8 @@ async fn describe_shard(
     })
 }
 
-/// A request to bootstrap a new generation with this map. The receiving host bootstraps each generation at most once.
+/// A request to bootstrap a new generation with this map. The receiving host bootstraps each
+/// generation at most once.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct BootstrapMap(pub(super) Map);
 

@@ -18,7 +18,8 @@ use crate::recovery::procedures::{
 use crate::router::Router;
 use crate::timer::sleep;
 
-/// Timeout of a survey's call, in multiples of `request_deadline`. The called host itself waits up to 2 of these.
+/// Timeout of a survey's call, in multiples of `request_deadline`. The called host itself waits up
+/// to 2 of these.
 const CALL_DEADLINES: u32 = 3;
 
 /// The state of the replicas on the live hosts.
@@ -28,7 +29,8 @@ pub(super) struct Survey {
     replicas: BTreeMap<GroupId, BTreeMap<NodeId, Description>>,
 }
 
-/// Returns the newest map of all live hosts. Fails unless exactly the `lost` hosts of that map do not respond.
+/// Returns the newest map of all live hosts. Fails unless exactly the `lost` hosts of that map do
+/// not respond.
 pub(super) async fn newest_map(router: &Router, lost: &[NodeId]) -> Result<Arc<Map>, Error> {
     let context = &*router.context;
     let mut asked: BTreeSet<NodeId> = lost.iter().copied().chain([context.id]).collect();
@@ -186,7 +188,8 @@ impl Survey {
             .collect()
     }
 
-    /// Returns the replica of `group` that was read linearizably, or else the most advanced replica.
+    /// Returns the replica of `group` that was read linearizably, or else the most advanced
+    /// replica.
     pub(super) fn best(&self, group: GroupId) -> Option<(NodeId, &ReplicaState)> {
         if mutated("recovery/least-advanced-survivor") {
             return self
@@ -197,7 +200,8 @@ impl Survey {
             .max_by_key(|(_, state)| (state.is_current, state.position))
     }
 
-    /// Fails if a replica of `group` cannot be read. The replica may have more entries than the others.
+    /// Fails if a replica of `group` cannot be read. The replica may have more entries than the
+    /// others.
     pub(super) fn check_readable(&self, group: GroupId) -> Result<(), Error> {
         let mut replicas = self.replicas.get(&group).into_iter().flatten();
         replicas.find_map(|(host, description)| Some((host, description.as_ref().err()?))).map_or(Ok(()), |(host, why)| {
@@ -225,7 +229,8 @@ impl Survey {
         }
     }
 
-    /// Returns true if a quorum of the candidate's voters has its recorded stores, and would vote for the candidate.
+    /// Returns true if a quorum of the candidate's voters has its recorded stores, and would vote
+    /// for the candidate.
     fn can_be_elected(&self, group: GroupId, host: NodeId, candidate: &ReplicaState) -> bool {
         let would_vote = |&&(voter, store): &&(NodeId, Option<u128>)| {
             let state = self

@@ -16,8 +16,8 @@ use crate::remote::connection::Connector;
 use crate::remote::protocol::Request;
 
 impl<S: Partition> RemotePartitions<S> {
-    /// Returns a builder for a client of `cluster`. `addresses` are the client ports (`host:port`) of some hosts. The client finds the
-    /// other hosts by itself.
+    /// Returns a builder for a client of `cluster`. `addresses` are the client ports (`host:port`)
+    /// of some hosts. The client finds the other hosts by itself.
     pub fn builder(
         cluster: impl Into<String>,
         addresses: impl IntoIterator<Item = impl Into<String>>,
@@ -44,7 +44,8 @@ pub struct RemoteBuilder<S> {
 }
 
 impl<S: Partition> RemoteBuilder<S> {
-    /// Sets the secret, the TLS settings or the dialer. The default has no secret and uses plain TCP.
+    /// Sets the secret, the TLS settings or the dialer. The default has no secret and uses plain
+    /// TCP.
     #[must_use]
     pub fn credentials(mut self, credentials: impl Into<ClientCredentials>) -> Self {
         self.credentials = credentials.into();
@@ -58,7 +59,8 @@ impl<S: Partition> RemoteBuilder<S> {
         self
     }
 
-    /// Sets the local clock. Its wall-clock time is used only if it has a [bound](Clock::wall_bound); see [`RemotePartitions::clock`].
+    /// Sets the local clock. Its wall-clock time is used only if it has a
+    /// [bound](Clock::wall_bound); see [`RemotePartitions::clock`].
     #[must_use]
     pub fn clock(mut self, clock: impl Clock) -> Self {
         self.clock = Arc::new(clock);
@@ -68,8 +70,9 @@ impl<S: Partition> RemoteBuilder<S> {
     /// Fetches the map from the first host that responds. Needs a tokio runtime.
     ///
     /// # Errors
-    /// [`Error::Refused`] if an option is invalid, or if every address rejects this client, for example because of a wrong secret.
-    /// [`Error::Unavailable`] if no host responds within [`request_timeout`](RemoteConfig#structfield.request_timeout).
+    /// [`Error::Refused`] if an option is invalid, or if every address rejects this client, for
+    /// example because of a wrong secret. [`Error::Unavailable`] if no host responds within
+    /// [`request_timeout`](RemoteConfig#structfield.request_timeout).
     pub async fn connect(self) -> Result<RemotePartitions<S>, Error> {
         let Self {
             cluster,

@@ -33,10 +33,12 @@ const RESPONSE_NOT_KEPT: &str =
     "the command was applied, but its response was too large to keep for a retry";
 const UNTIMELY: &str = "the partition keeps no records of commands from that time";
 
-/// A client of [`Partitions`](crate::Partitions) in another process. Cheap to clone; clones share their connections.
+/// A client of [`Partitions`](crate::Partitions) in another process. Cheap to clone; clones share
+/// their connections.
 ///
-/// The client sends each request to the leader of its partition, or to any other host if it cannot reach the leader. It follows splits,
-/// moves, leader changes, and hosts that are added or removed. The hosts must [serve](crate::Partitions::serve) clients.
+/// The client sends each request to the leader of its partition, or to any other host if it cannot
+/// reach the leader. It follows splits, moves, leader changes, and hosts that are added or removed.
+/// The hosts must [serve](crate::Partitions::serve) clients.
 pub struct RemotePartitions<S> {
     shared: Arc<Shared>,
     /// The cluster's name and the credentials for an admin client.
@@ -96,7 +98,8 @@ impl<S: Partition> RemotePartitions<S> {
         &self.shared.dispatcher
     }
 
-    /// Returns an admin client with the current addresses and the credentials of this client. `None` for a simulated connection.
+    /// Returns an admin client with the current addresses and the credentials of this client.
+    /// `None` for a simulated connection.
     #[doc(hidden)]
     pub fn admin(&self) -> Option<PartitionsAdmin> {
         let (cluster, credentials) = self.admin.as_deref()?;
@@ -124,7 +127,8 @@ impl<S: Partition> RemotePartitions<S> {
         self.dispatcher().directory().map.clone()
     }
 
-    /// Returns the hosts that this client currently reaches directly, sorted by ID. Requests for other hosts take an additional hop.
+    /// Returns the hosts that this client currently reaches directly, sorted by ID. Requests for
+    /// other hosts take an additional hop.
     pub fn reachable_hosts(&self) -> Vec<NodeId> {
         self.dispatcher().directory().reachable_hosts()
     }
@@ -134,22 +138,26 @@ impl<S: Partition> RemotePartitions<S> {
         self.dispatcher().directory().permission
     }
 
-    /// Returns the [settings](crate::ClientPolicy::settings) that a host has sent most recently. Empty if the host has no policy.
+    /// Returns the [settings](crate::ClientPolicy::settings) that a host has sent most recently.
+    /// Empty if the host has no policy.
     pub fn settings(&self) -> Bytes {
         self.dispatcher().directory().settings.clone()
     }
 
-    /// Returns a clock whose wall-clock time is the median of the hosts' clocks, whatever the client's own wall clock shows. A local clock
-    /// with a [bound](Clock::wall_bound) is used unchanged.
+    /// Returns a clock whose wall-clock time is the median of the hosts' clocks, whatever the
+    /// client's own wall clock shows. A local clock with a [bound](Clock::wall_bound) is used
+    /// unchanged.
     pub fn clock(&self) -> Arc<dyn Clock> {
         self.dispatcher().clock.clone()
     }
 
-    /// Executes a command exactly once in the partition of its keys, despite lost responses, failed hosts, splits and moves. Concurrent
-    /// commands take effect in any order. If the future is dropped, the command is applied at most once.
+    /// Executes a command exactly once in the partition of its keys, despite lost responses, failed
+    /// hosts, splits and moves. Concurrent commands take effect in any order. If the future is
+    /// dropped, the command is applied at most once.
     ///
     /// # Errors
-    /// After [`Error::OutcomeUnknown`] the command is applied at most once. After any other [`Error`] it is never applied.
+    /// After [`Error::OutcomeUnknown`] the command is applied at most once. After any other
+    /// [`Error`] it is never applied.
     pub async fn propose(&self, command: S::Command) -> Result<S::Response, Error> {
         let group = self.group_of(S::keys(&command));
         let bytes = encode(&command)?;
@@ -180,8 +188,9 @@ impl<S: Partition> RemotePartitions<S> {
         }
     }
 
-    /// Executes a command at most once, like [`Partitions::propose`](crate::Partitions::propose). The partition keeps no record of the
-    /// command, so the client cannot retry after a lost response. Use it for commands that detect their own duplicates.
+    /// Executes a command at most once, like [`Partitions::propose`](crate::Partitions::propose).
+    /// The partition keeps no record of the command, so the client cannot retry after a lost
+    /// response. Use it for commands that detect their own duplicates.
     ///
     /// # Errors
     /// An [`Error`]; [`Error::may_have_happened`] tells whether the command may have taken effect.
@@ -199,8 +208,8 @@ impl<S: Partition> RemotePartitions<S> {
         )
     }
 
-    /// Runs a linearizable query in the partition of its keys. The result includes every write to them that was acknowledged before this
-    /// call.
+    /// Runs a linearizable query in the partition of its keys. The result includes every write to
+    /// them that was acknowledged before this call.
     ///
     /// # Errors
     /// An [`Error`]. A query can always be retried.
@@ -208,7 +217,8 @@ impl<S: Partition> RemotePartitions<S> {
         self.send_query(query, None, false).await
     }
 
-    /// Runs a query on any replica. Needs no leader. The result may be arbitrarily stale, and older than an earlier result.
+    /// Runs a query on any replica. Needs no leader. The result may be arbitrarily stale, and older
+    /// than an earlier result.
     ///
     /// # Errors
     /// As for [`query`](Self::query).
@@ -216,7 +226,8 @@ impl<S: Partition> RemotePartitions<S> {
         self.send_query(query, None, true).await
     }
 
-    /// Runs a linearizable query in the partition that contains all of `span`. The query needs no keys.
+    /// Runs a linearizable query in the partition that contains all of `span`. The query needs no
+    /// keys.
     ///
     /// # Errors
     /// As for [`query`](Self::query); [`Error::Apart`] if the span has been split.
@@ -224,7 +235,8 @@ impl<S: Partition> RemotePartitions<S> {
         self.send_query(query, Some(span.clone()), false).await
     }
 
-    /// Queries the partitions that overlap `range` sequentially, like [`Partitions::scan`](crate::Partitions::scan).
+    /// Queries the partitions that overlap `range` sequentially, like
+    /// [`Partitions::scan`](crate::Partitions::scan).
     ///
     /// # Errors
     /// As for [`query`](Self::query).
@@ -240,7 +252,8 @@ impl<S: Partition> RemotePartitions<S> {
         scan(range, || ready(Ok(self.map())), query_in).await
     }
 
-    /// Groups items by the partitions of their keys, like [`Partitions::group_by_partition`](crate::Partitions::group_by_partition).
+    /// Groups items by the partitions of their keys, like
+    /// [`Partitions::group_by_partition`](crate::Partitions::group_by_partition).
     pub fn group_by_partition<T>(
         &self,
         items: impl IntoIterator<Item = T>,

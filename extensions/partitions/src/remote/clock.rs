@@ -9,8 +9,8 @@ use consensus_api::{Clock, LogTime, NodeId, Time, Timer, WallInterval};
 
 use crate::map::Map;
 
-/// The client's monotonic clock, with the median of the hosts' wall clocks. A wrong wall clock on the client or on a minority of the hosts
-/// has no effect.
+/// The client's monotonic clock, with the median of the hosts' wall clocks. A wrong wall clock on
+/// the client or on a minority of the hosts has no effect.
 ///
 /// A local clock with an error bound is used unchanged, because a reading from a host has no bound.
 pub(crate) struct ClusterClock {
@@ -42,7 +42,8 @@ impl ClusterClock {
         );
         let mut sorted: Vec<i64> = offsets.values().copied().collect();
         sorted.sort_unstable();
-        // Of 2 middle values the lower is used: a partition corrects a time that is behind, but rejects a time that is ahead.
+        // Of 2 middle values the lower is used: a partition corrects a time that is behind, but
+        // rejects a time that is ahead.
         self.offset_ms
             .store(sorted[(sorted.len() - 1) / 2], Ordering::Relaxed);
     }

@@ -9,7 +9,8 @@ use crate::remote::protocol::{Request, Response};
 
 /// A channel to the client listener at one address.
 pub(crate) trait Connection: Send + Sync {
-    /// Sends a request at most once, and waits for the response. The errors are those of [`ExtensionClient::call`].
+    /// Sends a request at most once, and waits for the response. The errors are those of
+    /// [`ExtensionClient::call`].
     fn call(&self, request: &Request) -> BoxFuture<'_, Result<Response, consensus_api::Error>>;
 }
 

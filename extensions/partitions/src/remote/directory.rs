@@ -25,7 +25,8 @@ struct Endpoint {
     host: Option<NodeId>,
     /// True for an address that the user has configured. Such an address is never forgotten.
     is_seed: bool,
-    /// True from a successful probe or request until the next failure. Requests prefer healthy endpoints.
+    /// True from a successful probe or request until the next failure. Requests prefer healthy
+    /// endpoints.
     is_healthy: bool,
     /// The value of [`Directory::choices`] when the endpoint was last chosen.
     last_choice: u64,
@@ -90,8 +91,9 @@ impl Directory {
             .collect()
     }
 
-    /// Returns the endpoint for the next attempt. Prefers a healthy endpoint, then an endpoint that the request has tried less often, then
-    /// the leader of `group`, then a replica, and then the least recently used endpoint.
+    /// Returns the endpoint for the next attempt. Prefers a healthy endpoint, then an endpoint that
+    /// the request has tried less often, then the leader of `group`, then a replica, and then the
+    /// least recently used endpoint.
     pub(crate) fn choose(&mut self, group: Option<GroupId>, tried: &[Arc<str>]) -> Option<Target> {
         let leader = group.and_then(|group| self.leaders.get(&group).copied());
         let placement = group.and_then(|group| self.map.placement(group));
@@ -148,8 +150,8 @@ impl Directory {
         hosts
     }
 
-    /// Records the response to a probe of `address` that was sent with the cluster ID `sent`. The host has checked that its own ID is
-    /// `sent`, or has replaced `sent` in a recovery of the map.
+    /// Records the response to a probe of `address` that was sent with the cluster ID `sent`. The
+    /// host has checked that its own ID is `sent`, or has replaced `sent` in a recovery of the map.
     pub(crate) fn record_description(
         &mut self,
         address: &str,
@@ -178,8 +180,9 @@ impl Directory {
         }
     }
 
-    /// Adds the advertised address of each unreachable host, and forgets the earlier addresses of that host. A new endpoint gets requests
-    /// only after a probe, because the client may be unable to reach an advertised address.
+    /// Adds the advertised address of each unreachable host, and forgets the earlier addresses of
+    /// that host. A new endpoint gets requests only after a probe, because the client may be unable
+    /// to reach an advertised address.
     pub(crate) fn record_addresses(&mut self, addresses: &Addresses) {
         let reachable = self.reachable_hosts();
         let map = self.map.clone();
@@ -199,7 +202,8 @@ impl Directory {
         }
     }
 
-    /// Records a host's hint about the leader of `group`. Without a hint, the next request goes to a replica.
+    /// Records a host's hint about the leader of `group`. Without a hint, the next request goes to
+    /// a replica.
     pub(crate) fn record_leader(&mut self, group: GroupId, leader: Option<NodeId>) {
         match leader {
             Some(leader) => self.leaders.insert(group, leader),

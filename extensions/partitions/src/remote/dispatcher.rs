@@ -90,7 +90,8 @@ impl Dispatcher {
         }
     }
 
-    /// Probes all configured addresses concurrently, until a host responds. Fails at once if all of them reject this client.
+    /// Probes all configured addresses concurrently, until a host responds. Fails at once if all of
+    /// them reject this client.
     pub(crate) async fn connect(&self) -> Result<(), Error> {
         let deadline = self.clock.now() + self.config.request_timeout;
         let mut retry = Retry::new(RetrySafety::ReadOnly, deadline, CONNECT_BACKOFF);
@@ -166,7 +167,8 @@ impl Dispatcher {
         retry.check_deadline(self.clock.now())
     }
 
-    /// Returns the request for `operation`. Checks the size, because a host closes the connection at an oversized request.
+    /// Returns the request for `operation`. Checks the size, because a host closes the connection
+    /// at an oversized request.
     pub(super) fn request(
         &self,
         group: Option<GroupId>,
@@ -304,7 +306,8 @@ impl Dispatcher {
             })
     }
 
-    /// Fetches a host's description, with its map if that map is newer. Success marks the endpoint as healthy.
+    /// Fetches a host's description, with its map if that map is newer. Success marks the endpoint
+    /// as healthy.
     async fn probe(&self, target: &Target, deadline: Time) -> Result<(), FailedAttempt> {
         let (cluster, known_epoch) = {
             let directory = self.directory();

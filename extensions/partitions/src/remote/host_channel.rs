@@ -10,8 +10,9 @@ use crate::remote::directory::Target;
 use crate::remote::dispatcher::{Dispatcher, decode};
 use crate::remote::protocol::Operation;
 
-/// A channel from a remote client to the [`ClientPolicy`](crate::ClientPolicy) of 1 host, for requests that refer to state in the memory of
-/// that host. The channel never retries, and never changes its host.
+/// A channel from a remote client to the [`ClientPolicy`](crate::ClientPolicy) of 1 host, for
+/// requests that refer to state in the memory of that host. The channel never retries, and never
+/// changes its host.
 pub struct HostChannel {
     dispatcher: Arc<Dispatcher>,
     target: Target,
@@ -29,10 +30,12 @@ impl HostChannel {
         })
     }
 
-    /// Sends `request` at most once, and waits for the response until `deadline` on the client's clock.
+    /// Sends `request` at most once, and waits for the response until `deadline` on the client's
+    /// clock.
     ///
     /// # Errors
-    /// An [`Error`]; [`Error::may_have_happened`] tells whether the host may have executed the request.
+    /// An [`Error`]; [`Error::may_have_happened`] tells whether the host may have executed the
+    /// request.
     pub async fn call<T: Payload>(
         &self,
         request: impl Payload,

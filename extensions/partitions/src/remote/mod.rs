@@ -1,7 +1,7 @@
 //! Remote clients of partitions, over the client port.
 //!
-//! Any host routes any request, so a client is correct with any map and with any reachable host. The client's map, its addresses and its
-//! leader hints only save the hop between hosts.
+//! Any host routes any request, so a client is correct with any map and with any reachable host.
+//! The client's map, its addresses and its leader hints only save the hop between hosts.
 
 pub(crate) mod builder;
 pub(crate) mod client;

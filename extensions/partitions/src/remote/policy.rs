@@ -9,29 +9,34 @@ use crate::error::Error;
 use crate::partition::Partition;
 use crate::shard::request::encode_with_header;
 
-/// The reason for refusing a [`HostChannel`](crate::HostChannel)'s request on a host whose policy serves none.
+/// The reason for refusing a [`HostChannel`](crate::HostChannel)'s request on a host whose policy
+/// serves none.
 pub(crate) const NO_CALLS: &str = "the host serves only commands and queries";
 
-/// A host's rules for the commands of remote clients. Pass a policy to [`Partitions::serve_with`](crate::Partitions::serve_with).
+/// A host's rules for the commands of remote clients. Pass a policy to
+/// [`Partitions::serve_with`](crate::Partitions::serve_with).
 ///
-/// Without a policy, every command requires [`Permission::Write`], and is proposed unchanged. A query always requires
-/// [`Permission::Read`].
+/// Without a policy, every command requires [`Permission::Write`], and is proposed unchanged. A
+/// query always requires [`Permission::Read`].
 pub trait ClientPolicy<S: Partition>: Send + Sync + 'static {
-    /// Returns the permission that `command` requires. A command that requires only [`Permission::Read`] must be safe to repeat.
+    /// Returns the permission that `command` requires. A command that requires only
+    /// [`Permission::Read`] must be safe to repeat.
     fn permission(&self, command: &S::Command) -> Permission;
 
-    /// Returns the command to propose for a client that has the permission `granted`. Use it to set fields that the host controls. The
-    /// keys of the command must not change.
+    /// Returns the command to propose for a client that has the permission `granted`. Use it to set
+    /// fields that the host controls. The keys of the command must not change.
     fn rewrite(&self, command: S::Command, _granted: Permission) -> S::Command {
         command
     }
 
-    /// Returns the bytes that clients get from [`RemotePartitions::settings`](crate::RemotePartitions::settings).
+    /// Returns the bytes that clients get from
+    /// [`RemotePartitions::settings`](crate::RemotePartitions::settings).
     fn settings(&self) -> Bytes {
         Bytes::new()
     }
 
-    /// Serves a request from a [`HostChannel`](crate::HostChannel). The client has at least [`Permission::Write`].
+    /// Serves a request from a [`HostChannel`](crate::HostChannel). The client has at least
+    /// [`Permission::Write`].
     #[doc(hidden)]
     fn call(&self, _request: Bytes) -> BoxFuture<'_, Result<Bytes, Error>> {
         Box::pin(async { Err(Error::refused(NO_CALLS)) })

@@ -1,4 +1,5 @@
-//! The messages between remote clients and hosts. Their versions may differ: add variants at the end, and change nothing else.
+//! The messages between remote clients and hosts. Their versions may differ: add variants at the
+//! end, and change nothing else.
 
 use std::collections::BTreeMap;
 
@@ -15,8 +16,9 @@ use crate::span::Span;
 /// A request of a remote client.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Request {
-    /// The cluster that the client has connected to. A host of another cluster rejects the request, even if the clusters have the same name.
-    /// [`Operation::Describe`] is also accepted with the ID from before a recovery of the map.
+    /// The cluster that the client has connected to. A host of another cluster rejects the request,
+    /// even if the clusters have the same name. [`Operation::Describe`] is also accepted with the
+    /// ID from before a recovery of the map.
     pub(crate) cluster: Option<ClusterId>,
     /// The group whose leader the response should name.
     pub(crate) group: Option<GroupId>,
@@ -41,11 +43,14 @@ pub(crate) enum Operation {
         span: Option<Span>,
         query: Bytes,
     },
-    /// Executes a command without detecting duplicates. The client must not send the command again after an unknown outcome.
+    /// Executes a command without detecting duplicates. The client must not send the command again
+    /// after an unknown outcome.
     Command(Bytes),
-    /// Executes a command unless its partition has applied a command with this ID. The result is a [`Once`](crate::shard::once::Once).
+    /// Executes a command unless its partition has applied a command with this ID. The result is a
+    /// [`Once`](crate::shard::once::Once).
     CommandOnce { id: RequestId, command: Bytes },
-    /// Runs [`ClientPolicy::call`](crate::ClientPolicy::call) on the host that receives the request.
+    /// Runs [`ClientPolicy::call`](crate::ClientPolicy::call) on the host that receives the
+    /// request.
     Call(Bytes),
 }
 

@@ -18,9 +18,11 @@ pub(crate) struct Sequences {
 #[derive(Default)]
 struct State {
     next: u64,
-    /// The commands whose callers still wait. A partition may forget the responses to all lower numbers.
+    /// The commands whose callers still wait. A partition may forget the responses to all lower
+    /// numbers.
     in_flight: BTreeSet<u64>,
-    /// The time of the partitions minus the client's time, in milliseconds. Zero until a partition has rejected the time of a command.
+    /// The time of the partitions minus the client's time, in milliseconds. Zero until a partition
+    /// has rejected the time of a command.
     offset_ms: i64,
 }
 
@@ -66,7 +68,8 @@ impl Sequences {
 }
 
 impl InFlight<'_> {
-    /// Adopts the time of a partition that has rejected this command. Allowed only if no attempt can have been applied.
+    /// Adopts the time of a partition that has rejected this command. Allowed only if no attempt
+    /// can have been applied.
     pub(crate) fn reissue(&mut self, partition_ms: u64, wall: LogTime) {
         self.id.issued_ms = partition_ms;
         self.sequences.state().offset_ms = partition_ms.wrapping_sub(wall.0).cast_signed();

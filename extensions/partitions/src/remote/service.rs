@@ -17,20 +17,24 @@ use crate::remote::policy::{AnyPolicy, NO_CALLS};
 use crate::remote::protocol::{Addresses, Description, Operation, Request, Response};
 use crate::shard::request::{command_bytes, encoded, query_bytes};
 
-/// Lower bound of the size limit of a command or a query. The limit of the log does not apply to queries.
+/// Lower bound of the size limit of a command or a query. The limit of the log does not apply to
+/// queries.
 const PAYLOAD_BYTES_MIN: usize = 64 << 10;
 /// Upper bound of the bytes in a request besides the command or query, for a span with 2 keys.
 const ENVELOPE_BYTES: usize = 2 * Map::CUT_BYTES_MAX + 256;
-/// Time for which the addresses from a health check are reused, so that the number of clients does not determine the rate of checks.
+/// Time for which the addresses from a health check are reused, so that the number of clients does
+/// not determine the rate of checks.
 const ADDRESSES_MAX_AGE: Duration = Duration::from_secs(1);
 
-/// The extension of a host's client listener that serves [`RemotePartitions`](crate::RemotePartitions).
+/// The extension of a host's client listener that serves
+/// [`RemotePartitions`](crate::RemotePartitions).
 pub(crate) struct Service {
     partitions: AnyPartitions,
     policy: Option<Box<dyn AnyPolicy>>,
     /// The addresses from the last health check, and their expiry. Locked during a check.
     addresses: Mutex<(Addresses, Time)>,
-    /// The check that reports the listener. The map's replica runs the check for as long as this service exists.
+    /// The check that reports the listener. The map's replica runs the check for as long as this
+    /// service exists.
     _health_check: Option<Arc<HealthCheck>>,
 }
 
@@ -62,8 +66,9 @@ impl Service {
 
     /// Fails if the client has connected to another cluster. Returns the ID of this host's cluster.
     ///
-    /// A client from before a recovery of the map may only request a description, which gives that client the new ID. The hosts that have
-    /// missed the recovery reject the client from then on, so the client never alternates between the 2 generations.
+    /// A client from before a recovery of the map may only request a description, which gives that
+    /// client the new ID. The hosts that have missed the recovery reject the client from then on,
+    /// so the client never alternates between the 2 generations.
     fn check_cluster(&self, request: &Request) -> Result<Option<ClusterId>, Error> {
         let context = self.partitions.context();
         let host = context.id;
@@ -120,7 +125,8 @@ impl Service {
         }
     }
 
-    /// Returns the permission that an encoded command requires. A command that does not decode is refused later.
+    /// Returns the permission that an encoded command requires. A command that does not decode is
+    /// refused later.
     fn permission_of(&self, command: &Bytes) -> Permission {
         let Some(policy) = &self.policy else {
             return Permission::Write;
@@ -160,7 +166,8 @@ impl Service {
         })
     }
 
-    /// Returns the client addresses from a health check of the map's group, which has all hosts as members and needs no leader.
+    /// Returns the client addresses from a health check of the map's group, which has all hosts as
+    /// members and needs no leader.
     async fn addresses(&self) -> Addresses {
         let context = self.partitions.context();
         let mut cached = self.addresses.lock().await;

@@ -17,7 +17,8 @@ use crate::remote::policy::{AnyPolicy, ClientPolicy};
 use crate::remote::service::Service;
 
 impl<S: Partition> Partitions<S> {
-    /// Opens a client listener with the default options, and [serves](Self::serve) these partitions on it until it is dropped.
+    /// Opens a client listener with the default options, and [serves](Self::serve) these partitions
+    /// on it until it is dropped.
     ///
     /// # Errors
     /// The OS error, such as an address in use.
@@ -31,7 +32,8 @@ impl<S: Partition> Partitions<S> {
         Ok(listener)
     }
 
-    /// Opens a client listener for this host with the default options. The listener serves nothing yet.
+    /// Opens a client listener for this host with the default options. The listener serves nothing
+    /// yet.
     ///
     /// # Errors
     /// As for [`listen`](Self::listen).
@@ -45,10 +47,12 @@ impl<S: Partition> Partitions<S> {
         self.listener_factory()(ClientListenerConfig::default(), incoming, access)
     }
 
-    /// Serves [remote clients](crate::RemotePartitions) and the program `quorate` on a listener from
-    /// [`open_on_host`](ClientListenerConfig::open_on_host). The listener keeps a clone of these partitions.
+    /// Serves [remote clients](crate::RemotePartitions) and the program `quorate` on a listener
+    /// from [`open_on_host`](ClientListenerConfig::open_on_host). The listener keeps a clone of
+    /// these partitions.
     ///
-    /// Operators can inspect the groups of the map and the partitions, but the groups refuse direct commands and membership changes.
+    /// Operators can inspect the groups of the map and the partitions, but the groups refuse direct
+    /// commands and membership changes.
     ///
     /// # Errors
     /// [`Error::Refused`] if the listener belongs to another host.

@@ -13,7 +13,8 @@ use crate::report::{
     Report, SplitReport,
 };
 
-/// For each host, all its replicas, or its state if it has not sent them. A missing host counts as unreachable.
+/// For each host, all its replicas, or its state if it has not sent them. A missing host counts as
+/// unreachable.
 pub(super) type Responses = BTreeMap<NodeId, Result<Page, HostState>>;
 
 pub(super) fn assemble(reporter: NodeId, map: &Map, responses: &Responses) -> Report {
@@ -217,8 +218,8 @@ impl Samples<'_> {
     }
 }
 
-/// Returns the number of committed entries that the replica on `host` has not applied, or not stored. A replica applies entries from
-/// memory, so only the leader notices that its disk hangs.
+/// Returns the number of committed entries that the replica on `host` has not applied, or not
+/// stored. A replica applies entries from memory, so only the leader notices that its disk hangs.
 fn lag_of(host: NodeId, own: &ReplicaSample, samples: &[&ReplicaSample]) -> u64 {
     let unapplied = samples
         .iter()
@@ -235,7 +236,8 @@ fn lag_of(host: NodeId, own: &ReplicaSample, samples: &[&ReplicaSample]) -> u64 
         .unwrap_or_default()
 }
 
-/// Returns the leader of the highest generation that any replica knows, unless that leader itself reports another role.
+/// Returns the leader of the highest generation that any replica knows, unless that leader itself
+/// reports another role.
 fn leader_among(samples: &[&ReplicaSample], replicas: &[ReplicaReport]) -> Option<NodeId> {
     let (_, leader) = samples
         .iter()

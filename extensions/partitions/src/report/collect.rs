@@ -1,4 +1,5 @@
-//! Collects a [`Report`] from all hosts concurrently. It needs no leader, neither of the map nor of a partition.
+//! Collects a [`Report`] from all hosts concurrently. It needs no leader, neither of the map nor of
+//! a partition.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,10 +16,12 @@ use crate::router::Router;
 
 /// Timeout of a page, in multiples of `probe_timeout`.
 const PAGE_TIMEOUTS: u32 = 4;
-/// Maximum number of replicas that a host may describe. A host runs at most the partitions, and as many new groups of splits.
+/// Maximum number of replicas that a host may describe. A host runs at most the partitions, and as
+/// many new groups of splits.
 const REPLICAS_MAX: usize = 2 * Map::PARTITIONS_MAX;
 
-/// Returns a report, and the map that it describes. Measuring a size may take a snapshot, so `with_sizes` can omit the sizes.
+/// Returns a report, and the map that it describes. Measuring a size may take a snapshot, so
+/// `with_sizes` can omit the sizes.
 pub(crate) async fn collect(
     router: &Router,
     with_sizes: bool,

@@ -18,8 +18,9 @@ use crate::key::Key;
 use crate::span::Span;
 use crate::statistics::PlannerReport;
 
-/// The state of a cluster, as [`Partitions::report`](crate::Partitions::report) returns it. Each host describes its own replicas, so the
-/// parts of a report are from slightly different moments. `Display` prints a line for each host and each partition.
+/// The state of a cluster, as [`Partitions::report`](crate::Partitions::report) returns it. Each
+/// host describes its own replicas, so the parts of a report are from slightly different moments.
+/// `Display` prints a line for each host and each partition.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Report {
@@ -33,7 +34,8 @@ pub struct Report {
     pub map: GroupReport,
     /// The partitions, sorted by range or slot.
     pub partitions: Vec<PartitionReport>,
-    /// The state of the planner. `None` unless the map has a reachable leader that has completed a round.
+    /// The state of the planner. `None` unless the map has a reachable leader that has completed a
+    /// round.
     pub planner: Option<PlannerReport>,
 }
 
@@ -51,8 +53,8 @@ pub struct HostReport {
     pub state: HostState,
     /// True if the host's replicas are to be moved away.
     pub is_draining: bool,
-    /// The host's rank in leader placement, from its priorities and the preferred zone: the highest rank should lead. `None` if the host is
-    /// not up, or places leaders by latency.
+    /// The host's rank in leader placement, from its priorities and the preferred zone: the highest
+    /// rank should lead. `None` if the host is not up, or places leaders by latency.
     pub leader_rank: Option<u32>,
     /// Number of partition replicas on the host, including joining and leaving replicas.
     pub replicas: usize,
@@ -68,7 +70,8 @@ pub struct HostReport {
 pub enum HostState {
     /// The host has described its replicas.
     Up,
-    /// The host responds, but has not described its replicas. It runs an older program, or is overloaded.
+    /// The host responds, but has not described its replicas. It runs an older program, or is
+    /// overloaded.
     NoStatistics,
     /// The host does not respond.
     Unreachable,
@@ -90,10 +93,12 @@ pub struct PartitionReport {
     pub writes_per_second: f64,
     /// Queries per second in the last 10 to 20 seconds, summed over the hosts that are up.
     pub reads_per_second: f64,
-    /// The result of [`Partition::stuck_locks`](crate::Partition::stuck_locks), or 0 if no replica has reported it in time.
+    /// The result of [`Partition::stuck_locks`](crate::Partition::stuck_locks), or 0 if no replica
+    /// has reported it in time.
     pub stuck_locks: u64,
-    /// The reasons why the partition refuses requests although it has a leader. Hosts of release 0.1.2 report none. Serde skips this field,
-    /// so that programs of that release can decode a report.
+    /// The reasons why the partition refuses requests although it has a leader. Hosts of release
+    /// 0.1.2 report none. Serde skips this field, so that programs of that release can decode a
+    /// report.
     #[serde(skip)]
     pub impediments: Vec<Impediment>,
 }
@@ -126,13 +131,15 @@ pub struct GroupReport {
     pub replicas: Vec<ReplicaReport>,
 }
 
-/// The redundancy and availability of a group, ordered from best to worst. A voter *works* if it runs with its log on a host that is up.
+/// The redundancy and availability of a group, ordered from best to worst. A voter *works* if it
+/// runs with its log on a host that is up.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum GroupHealth {
     /// The group has a leader, and at least [`copies`](GroupReport::copies) voters work.
     Healthy,
-    /// No fault is known, but the host of a voter has sent [no statistics](HostState::NoStatistics).
+    /// No fault is known, but the host of a voter has sent [no
+    /// statistics](HostState::NoStatistics).
     Unknown,
     /// The group has a leader, but fewer than [`copies`](GroupReport::copies) voters work.
     UnderReplicated,
@@ -156,10 +163,12 @@ pub struct ReplicaReport {
     pub is_joining: bool,
     /// True if the replica is the source of a move in progress.
     pub is_leaving: bool,
-    /// Number of committed entries that the replica has not applied or not stored. Under load, this includes the entries that were committed while the
-    /// report was collected. `None` if the replica has not reported.
+    /// Number of committed entries that the replica has not applied or not stored. Under load, this
+    /// includes the entries that were committed while the report was collected. `None` if the
+    /// replica has not reported.
     pub lag_entries: Option<u64>,
-    /// The index of the last entry that the replica has applied. `None` if the replica has not reported.
+    /// The index of the last entry that the replica has applied. `None` if the replica has not
+    /// reported.
     pub applied: Option<Index>,
     /// The reason why the replica is [down](ReplicaRole::Down).
     pub problem: Option<String>,
@@ -210,7 +219,8 @@ impl Report {
         report
     }
 
-    /// Returns all groups: the map's group, the partitions' groups, and the new groups of splits in progress.
+    /// Returns all groups: the map's group, the partitions' groups, and the new groups of splits in
+    /// progress.
     pub fn groups(&self) -> impl Iterator<Item = &GroupReport> {
         [&self.map]
             .into_iter()
@@ -219,7 +229,8 @@ impl Report {
 }
 
 impl PartitionReport {
-    /// Describes the bootstrap, the split and the move in progress. Returns `None` if there is none.
+    /// Describes the bootstrap, the split and the move in progress. Returns `None` if there is
+    /// none.
     pub fn work(&self) -> Option<String> {
         let bootstrap = (!self.group.is_serving).then(|| "bootstrapping".to_owned());
         let split = self

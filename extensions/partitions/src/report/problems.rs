@@ -12,9 +12,11 @@ use crate::report::{GroupHealth, GroupReport, PartitionReport, ReplicaReport, Re
 const HOSTS_SHOWN_MAX: usize = 8;
 
 impl Report {
-    /// Returns the problems of the partitions, the most severe first. The partitions with the same fault share a condition.
+    /// Returns the problems of the partitions, the most severe first. The partitions with the same
+    /// fault share a condition.
     ///
-    /// The leader of the map adds these conditions to the health checks of the map's group, once per planner `interval`.
+    /// The leader of the map adds these conditions to the health checks of the map's group, once
+    /// per planner `interval`.
     pub fn problems(&self) -> Vec<Condition> {
         let with_health = |health| self.affected(move |partition| partition.group.health == health);
         let no_quorum = with_health(GroupHealth::NoQuorum).map(|(partitions, hosts)| {
@@ -86,8 +88,9 @@ impl Report {
 
     /// Returns the groups with a voter on `host` that would lack a quorum if `host` stopped.
     ///
-    /// A voter counts only if it has applied everything that its group had committed in the `earlier` report. So lag is measured in time,
-    /// whatever the write rate. If `earlier` is this report, a voter must have no lag at all.
+    /// A voter counts only if it has applied everything that its group had committed in the
+    /// `earlier` report. So lag is measured in time, whatever the write rate. If `earlier` is this
+    /// report, a voter must have no lag at all.
     pub fn depending_on(&self, host: NodeId, earlier: &Self) -> Vec<GroupId> {
         let targets = earlier.commit_indexes();
         let depends = |group: &&GroupReport| {
@@ -103,8 +106,8 @@ impl Report {
             .collect()
     }
 
-    /// Returns the groups with a voter that is not known to work, or that has not applied everything that its group had committed in the
-    /// `earlier` report.
+    /// Returns the groups with a voter that is not known to work, or that has not applied
+    /// everything that its group had committed in the `earlier` report.
     pub fn lagging(&self, earlier: &Self) -> Vec<GroupId> {
         let targets = earlier.commit_indexes();
         let lags = |group: &&GroupReport| {
@@ -122,7 +125,8 @@ impl Report {
             .collect()
     }
 
-    /// Describes the partitions that satisfy `holds`, and the hosts of their replicas that do not work. `None` without such a partition.
+    /// Describes the partitions that satisfy `holds`, and the hosts of their replicas that do not
+    /// work. `None` without such a partition.
     fn affected(&self, holds: impl Fn(&PartitionReport) -> bool) -> Option<(String, String)> {
         let groups: Vec<&GroupReport> = self
             .partitions
@@ -175,7 +179,8 @@ fn commit_index(group: &GroupReport) -> Index {
         .unwrap_or_default()
 }
 
-/// Returns true if the voter works, and has reached its group's target. A group without a target is new, and its target is its commit index.
+/// Returns true if the voter works, and has reached its group's target. A group without a target is
+/// new, and its target is its commit index.
 fn has_caught_up(
     group: &GroupReport,
     voter: &ReplicaReport,

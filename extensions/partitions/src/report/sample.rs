@@ -1,6 +1,7 @@
 //! [`Sample`]: the procedure by which a host describes its own replicas, one page at a time.
 //!
-//! A sample reads only published status and local state. It sends no message in any group, so quiescent groups stay quiescent.
+//! A sample reads only published status and local state. It sends no message in any group, so
+//! quiescent groups stay quiescent.
 
 use std::time::Duration;
 
@@ -21,7 +22,8 @@ use crate::rpc::procedure::Procedure;
 use crate::statistics::{PlannerReport, Requests};
 use crate::timer::{sleep, unless};
 
-/// Maximum number of partition replicas in a page. A page has fewer if the frame size limit requires it.
+/// Maximum number of partition replicas in a page. A page has fewer if the frame size limit
+/// requires it.
 const PAGE_REPLICAS_MAX: usize = 2048;
 /// Bytes of a frame that are reserved for the header of the response.
 const HEADER_BYTES: usize = 128;
@@ -63,7 +65,8 @@ pub(super) struct ReplicaSample {
     pub(super) applied: Index,
     /// The voters. During a membership change, these are the old voters and the new voters.
     pub(super) voters: Vec<NodeId>,
-    /// On a leader, the members that have not stored all committed entries, each with the number of missing entries.
+    /// On a leader, the members that have not stored all committed entries, each with the number of
+    /// missing entries.
     pub(super) unsynced: Vec<(NodeId, u64)>,
     pub(super) problem: Option<String>,
     pub(super) requests: Requests,
@@ -205,7 +208,8 @@ impl Page {
             .collect()
     }
 
-    /// Leaves replicas to the next page until the encoding fits into `bytes_max`, or only 1 replica is left.
+    /// Leaves replicas to the next page until the encoding fits into `bytes_max`, or only 1 replica
+    /// is left.
     pub(super) fn shrink_to(&mut self, bytes_max: usize) {
         while self.replicas.len() > 1
             && postcard::to_stdvec(&(&*self, self.impediments()))
@@ -220,8 +224,9 @@ impl Page {
     }
 }
 
-/// Reads the stuck locks, the impediments and the sizes of the replicas that do not follow another leader. Omits the values that take longer than
-/// `probe_timeout`, so that a busy state machine does not hide the state of the others.
+/// Reads the stuck locks, the impediments and the sizes of the replicas that do not follow another
+/// leader. Omits the values that take longer than `probe_timeout`, so that a busy state machine
+/// does not hide the state of the others.
 async fn read_states(
     context: &HostContext,
     replicas: &[(GroupId, ShardHandle)],

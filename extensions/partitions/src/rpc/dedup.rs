@@ -1,7 +1,8 @@
 //! [`ReceivedCommands`]: the commands that this incarnation of a host has received from other hosts.
 //!
-//! Rejections are cached like any response: a rejected command must not execute when its frame arrives again. Eviction is safe, because
-//! an evicted call is ignored: at worst, its caller gets an unknown outcome.
+//! Rejections are cached like any response: a rejected command must not execute when its frame
+//! arrives again. Eviction is safe, because an evicted call is ignored: at worst, its caller gets
+//! an unknown outcome.
 
 use consensus_api::internal::{DedupTable, RecentRequests, RequestState};
 use consensus_api::{Frame, NodeId};
@@ -14,13 +15,15 @@ pub(super) const CALLS_MAX: usize = 1 << 16;
 /// Maximum bytes of responses cached for one caller.
 pub(super) const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
-/// Number of incarnations of one host that have a record. A late frame of an earlier incarnation must not evict the current incarnation.
+/// Number of incarnations of one host that have a record. A late frame of an earlier incarnation
+/// must not evict the current incarnation.
 const INCARNATIONS_MAX: usize = 2;
 
 /// The received commands of each calling host, with their cached responses.
 ///
-/// Each incarnation of a caller has a record with a unique *token*, which every response carries. A command must name the token, so no
-/// command executes again after its record is lost by an eviction or a restart.
+/// Each incarnation of a caller has a record with a unique *token*, which every response carries. A
+/// command must name the token, so no command executes again after its record is lost by an
+/// eviction or a restart.
 pub(crate) struct ReceivedCommands {
     callers: DedupTable<Caller, INCARNATIONS_MAX>,
     last_token: Incarnation,
@@ -62,8 +65,8 @@ impl ReceivedCommands {
             .get_mut(from, consensus_api::Incarnation(incarnation.0))
     }
 
-    /// Records a call that names the current [`token`](Self::token). Returns [`RequestState::New`] at
-    /// most once for each call. `floor` is the lowest number for which the caller still waits.
+    /// Records a call that names the current [`token`](Self::token). Returns [`RequestState::New`]
+    /// at most once for each call. `floor` is the lowest number for which the caller still waits.
     pub(crate) fn admit(&mut self, from: NodeId, id: CallId, floor: u64) -> RequestState<Frame> {
         if mutated("rpc/duplicates-executed") {
             return RequestState::New;

@@ -1,7 +1,7 @@
 //! [`IdentityCheck`]: keeps the hosts of another cluster of the same name off the channel between hosts.
 //!
-//! The identity of a partitioned cluster is its [`Lineage`]. Once all hosts run a program that knows lineages, each frame begins with
-//! the sender's lineage, and all other frames are dropped.
+//! The identity of a partitioned cluster is its [`Lineage`]. Once all hosts run a program that
+//! knows lineages, each frame begins with the sender's lineage, and all other frames are dropped.
 //!
 //! ```text
 //!  u8       2
@@ -9,8 +9,9 @@
 //!           the head of version 1, or nothing in a hello
 //! ```
 //!
-//! A host responds to a frame without a lineage with a *hello*. So a host that does not know of the upgrade yet learns of it, and a
-//! host on an empty disk learns the lineage. Both then resend their calls.
+//! A host responds to a frame without a lineage with a *hello*. So a host that does not know of the
+//! upgrade yet learns of it, and a host on an empty disk learns the lineage. Both then resend their
+//! calls.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -84,7 +85,8 @@ impl IdentityCheck {
         }
     }
 
-    /// Returns the lineage that all frames must have, or `None` while a host may run a program before 0.1.3.
+    /// Returns the lineage that all frames must have, or `None` while a host may run a program
+    /// before 0.1.3.
     pub(crate) fn required(&self) -> Option<Lineage> {
         self.required_in(&self.state())
     }
@@ -105,8 +107,9 @@ impl IdentityCheck {
         self.state().is_confirmed
     }
 
-    /// Publishes a map from another host. `required` is the result of [`required`](Self::required) before the call. Returns false if
-    /// that result has changed, because the response may then have passed an earlier check.
+    /// Publishes a map from another host. `required` is the result of [`required`](Self::required)
+    /// before the call. Returns false if that result has changed, because the response may then
+    /// have passed an earlier check.
     pub(crate) fn offer_fetched(&self, map: Map, required: Option<Lineage>) -> bool {
         let state = self.state();
         let is_checked = self.required_in(&state) == required;
@@ -124,7 +127,8 @@ impl IdentityCheck {
         }
     }
 
-    /// Handles a new connection to `host`, which may have restarted on another disk. Returns the hello for it.
+    /// Handles a new connection to `host`, which may have restarted on another disk. Returns the
+    /// hello for it.
     pub(super) fn connected(&self, host: NodeId) -> Option<Frame> {
         let mut state = self.state();
         state.foreign.remove(&host);

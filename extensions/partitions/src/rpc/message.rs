@@ -1,4 +1,5 @@
-//! The RPC messages between hosts. A frame's head holds a version byte and a [`Head`]; its body holds a request or a response.
+//! The RPC messages between hosts. A frame's head holds a version byte and a [`Head`]; its body
+//! holds a request or a response.
 
 use bytes::Bytes;
 use consensus_api::{Frame, GroupId, Lane, NodeId, Payload};
@@ -11,8 +12,9 @@ const VERSION: u8 = 1;
 
 /// The identity of one run of a host's partitions.
 ///
-/// In a call, it identifies the caller's run. In a response, it identifies the record of that caller's commands on the responding host. It is
-/// random, except that release 0.1.1 uses the index of the map log entry that recorded its start, and requires that of its callers.
+/// In a call, it identifies the caller's run. In a response, it identifies the record of that
+/// caller's commands on the responding host. It is random, except that release 0.1.1 uses the index
+/// of the map log entry that recorded its start, and requires that of its callers.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug, Serialize, Deserialize)]
 #[serde(rename = "Life")]
 pub(crate) struct Incarnation(pub(crate) u64);
@@ -38,7 +40,8 @@ pub(crate) struct CallId {
     pub(crate) number: u64,
 }
 
-/// The operation that a call requests. Add new variants at the end: a host drops a frame with an unknown variant.
+/// The operation that a call requests. Add new variants at the end: a host drops a frame with an
+/// unknown variant.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Kind {
     /// Requests the [`Presence`] of the group.
@@ -48,7 +51,8 @@ pub(crate) enum Kind {
         newer_than: u64,
     },
     Query(GroupId),
-    /// A command. Only the incarnation `to` may execute it, because only that incarnation can detect a duplicate.
+    /// A command. Only the incarnation `to` may execute it, because only that incarnation can
+    /// detect a duplicate.
     Command {
         group: GroupId,
         to: Incarnation,
@@ -78,9 +82,11 @@ pub(crate) struct Presence {
     pub(crate) runs: bool,
     /// True if the replica has applied an entry.
     pub(crate) has_begun: bool,
-    /// The `StoreId` that the group has recorded for this host, if the replica runs on a different log.
+    /// The `StoreId` that the group has recorded for this host, if the replica runs on a different
+    /// log.
     pub(crate) lacks_log: Option<u128>,
-    /// The epoch of the last map by which the host started and removed replicas. The host never acts on an older map.
+    /// The epoch of the last map by which the host started and removed replicas. The host never
+    /// acts on an older map.
     #[serde(rename = "kept")]
     pub(crate) applied_epoch: u64,
 }

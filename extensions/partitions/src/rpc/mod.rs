@@ -1,6 +1,7 @@
 //! [`Rpc`]: calls to other hosts, over a channel that may lose, duplicate and reorder frames.
 //!
-//! A call is resent with the same id until a response arrives. The receiving host deduplicates commands.
+//! A call is resent with the same id until a response arrives. The receiving host deduplicates
+//! commands.
 
 pub(crate) mod dedup;
 pub(crate) mod identity;
@@ -39,7 +40,8 @@ pub(crate) struct Rpc {
     pub(crate) identity: Arc<IdentityCheck>,
     frame_bytes_max: usize,
     incarnation: Incarnation,
-    /// The index of the map log entry that recorded this start. It identifies this host in commands to hosts of release 0.1.1.
+    /// The index of the map log entry that recorded this start. It identifies this host in commands
+    /// to hosts of release 0.1.1.
     recorded_incarnation: OnceLock<Incarnation>,
     calls: Mutex<Calls>,
 }
@@ -48,7 +50,8 @@ pub(crate) struct Rpc {
 struct Calls {
     last_number: u64,
     waiting: BTreeMap<(NodeId, u64), oneshot::Sender<Response>>,
-    /// For each host, the time at which the last call ended, and the incarnation that responded (`None` after a timeout).
+    /// For each host, the time at which the last call ended, and the incarnation that responded
+    /// (`None` after a timeout).
     contacts: BTreeMap<NodeId, (Time, Option<Incarnation>)>,
 }
 
@@ -131,7 +134,8 @@ impl Rpc {
             .send(to, lane, frame)
     }
 
-    /// Polls for the next event. Returns `None` for a frame that the [`IdentityCheck`] does not accept.
+    /// Polls for the next event. Returns `None` for a frame that the [`IdentityCheck`] does not
+    /// accept.
     pub(crate) fn poll_arrival(&self, cx: &mut Context<'_>) -> Poll<Option<TransportEvent>> {
         let event = ready!(
             self.channel()
@@ -175,7 +179,8 @@ impl Rpc {
         }
     }
 
-    /// Returns the incarnation of `host`, if the host has responded within the last `probe_timeout`.
+    /// Returns the incarnation of `host`, if the host has responded within the last
+    /// `probe_timeout`.
     pub(crate) fn recent_incarnation(&self, host: NodeId) -> Option<Incarnation> {
         let (at, incarnation) = *self.calls().contacts.get(&host)?;
         incarnation.filter(|_| self.clock.now() < at + self.probe_timeout)
@@ -203,7 +208,8 @@ impl Rpc {
         ))
     }
 
-    /// Sends a call and waits for its response. A command that was sent and has no response by the deadline fails with an unknown outcome.
+    /// Sends a call and waits for its response. A command that was sent and has no response by the
+    /// deadline fails with an unknown outcome.
     pub(crate) async fn call(
         &self,
         to: NodeId,

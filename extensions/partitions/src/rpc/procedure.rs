@@ -1,7 +1,7 @@
 //! [`Procedure`]: an idempotent RPC that a module defines with its own request and response types.
 //!
-//! A host that runs release 0.1.1 drops the frame of a procedure, so the call times out. A later host that does not know the procedure's
-//! id refuses the call.
+//! A host that runs release 0.1.1 drops the frame of a procedure, so the call times out. A later
+//! host that does not know the procedure's id refuses the call.
 
 use consensus_api::{NodeId, Payload, Time};
 
@@ -10,7 +10,8 @@ use crate::router::Router;
 use crate::rpc::message::Kind;
 use crate::shard::request::encode_with_header;
 
-/// The request of an idempotent RPC. A host may execute a request several times, also after the caller's timeout.
+/// The request of an idempotent RPC. A host may execute a request several times, also after the
+/// caller's timeout.
 ///
 /// Register each implementation in `Server::start_procedure`.
 pub(crate) trait Procedure: Payload {
@@ -25,7 +26,8 @@ pub(crate) trait Procedure: Payload {
 }
 
 impl Router {
-    /// Executes `request` on `host`, which may be this host. Fails with [`Error::Unavailable`] if another host has not responded by `deadline`.
+    /// Executes `request` on `host`, which may be this host. Fails with [`Error::Unavailable`] if
+    /// another host has not responded by `deadline`.
     pub(crate) async fn call<P: Procedure>(
         &self,
         host: NodeId,

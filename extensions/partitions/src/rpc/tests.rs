@@ -1,4 +1,5 @@
-//! Tests of the deduplication table under any frame order, of its limits, and of the encoding of heads.
+//! Tests of the deduplication table under any frame order, of its limits, and of the encoding of
+//! heads.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +25,8 @@ fn response_to(from: NodeId, id: CallId) -> Frame {
     }
 }
 
-/// Sends frames of overlapping incarnations in any order. Returns the number of calls that were admitted twice.
+/// Sends frames of overlapping incarnations in any order. Returns the number of calls that were
+/// admitted twice.
 fn run_dedup(seed: u64) -> usize {
     let mut dedup = ReceivedCommands::new(Incarnation::random(seed));
     let mut prng = Prng(seed);
@@ -42,7 +44,8 @@ fn run_dedup(seed: u64) -> usize {
         };
         let call = id(incarnation, number);
         let token = dedup.token(from, Incarnation(incarnation));
-        // Every frame of a command names the token that its caller knew when it sent the first frame.
+        // Every frame of a command names the token that its caller knew when it sent the first
+        // frame.
         if *tokens.entry((from, call)).or_insert(token) != token {
             continue;
         }

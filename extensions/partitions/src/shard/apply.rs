@@ -67,8 +67,8 @@ impl<S: Partition> Applying<'_, S> {
         }
     }
 
-    /// Applies a command unless it has a record. The group of the command's first key has that record, even if a split has since
-    /// separated the command's keys.
+    /// Applies a command unless it has a record. The group of the command's first key has that
+    /// record, even if a split has since separated the command's keys.
     fn apply_once(
         &mut self,
         id: RequestId,
@@ -151,7 +151,8 @@ impl<S: Partition> UserState<'_, S> {
         Ok(())
     }
 
-    /// Replaces a state in memory with a snapshot in the format of version `format`. Frees each chunk once it is read.
+    /// Replaces a state in memory with a snapshot in the format of version `format`. Frees each
+    /// chunk once it is read.
     pub(super) fn restore(&mut self, format: u32, chunks: Vec<Bytes>) -> Result<(), Failure> {
         let Self::Memory {
             state,

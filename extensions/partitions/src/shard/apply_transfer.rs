@@ -75,7 +75,8 @@ impl<S: Partition> Applying<'_, S> {
         match (span.cut(at), self.metadata.outgoing) {
             (_, Some(group)) if group == to => Progress::Sealed,
             _ if self.metadata.has_abandoned(to) => Progress::Abandoned,
-            // Only the abandonment of this split could have extended the range, so this split is already complete.
+            // Only the abandonment of this split could have extended the range, so this split is
+            // already complete.
             (None, _) => Progress::Done,
             (Some(_), Some(group)) => {
                 Progress::Refused(format!("an earlier split still waits for group {group}"))
@@ -107,7 +108,8 @@ impl<S: Partition> Applying<'_, S> {
         }
     }
 
-    /// A failed restore stops this replica: it may succeed on another replica, so an error response would let the replicas diverge.
+    /// A failed restore stops this replica: it may succeed on another replica, so an error response
+    /// would let the replicas diverge.
     fn take_half(
         &mut self,
         manifest: Manifest,
@@ -133,7 +135,8 @@ impl<S: Partition> Applying<'_, S> {
         }
     }
 
-    /// Replaces the responses. Any copy from after the seal knows all commands of the sealed keys, so a late copy does no harm.
+    /// Replaces the responses. Any copy from after the seal knows all commands of the sealed keys,
+    /// so a late copy does no harm.
     fn take_responses(
         &mut self,
         manifest: Manifest,

@@ -13,7 +13,8 @@ use crate::key::{Key, KeyRange};
 /// A function that creates an empty state machine.
 pub(crate) type Empty<S> = Arc<dyn Fn() -> S + Send + Sync>;
 
-/// The directories of a host's states on disk, and the operations that a shard needs on such a state. All methods may block.
+/// The directories of a host's states on disk, and the operations that a shard needs on such a
+/// state. All methods may block.
 pub(crate) trait Disk<S: StateMachine>: Send + Sync {
     /// Opens the state of `group`. Without a log, the state is new.
     fn open(&self, group: GroupId, has_log: bool) -> Result<S, Failure>;
@@ -35,10 +36,12 @@ pub(crate) trait Disk<S: StateMachine>: Send + Sync {
         bytes_max: usize,
     ) -> Result<Option<EncodedPage>, PageError>;
 
-    /// Takes a view of `state`, and returns the function that copies the view with `records`. No command may be applied during this call.
+    /// Takes a view of `state`, and returns the function that copies the view with `records`. No
+    /// command may be applied during this call.
     fn export_with(&self, state: &S, version: u32, records: Records) -> Result<ExportFn, Failure>;
 
-    /// Runs `export`, and writes the pages of `range` in the copy to a temporary file. Also returns the highest version that a page needs.
+    /// Runs `export`, and writes the pages of `range` in the copy to a temporary file. Also returns
+    /// the highest version that a page needs.
     fn spool(
         &self,
         export: ExportFn,
@@ -60,7 +63,8 @@ pub(crate) struct EncodedPage {
 pub(crate) enum PageError {
     /// A later attempt may succeed.
     Unreadable(Failure),
-    /// The encoding refuses the command of the page, usually for its size. Every attempt fails until the keys change.
+    /// The encoding refuses the command of the page, usually for its size. Every attempt fails
+    /// until the keys change.
     Unencodable(Failure),
 }
 

@@ -1,6 +1,7 @@
 //! Reads of a shard's whole state or sealed half, for splits, exports and imports.
 //!
-//! A read of a state in memory delays the commands, so it only takes a snapshot, and returns the slow part as a [`Deferred`].
+//! A read of a state in memory delays the commands, so it only takes a snapshot, and returns the
+//! slow part as a [`Deferred`].
 
 use bytes::Bytes;
 use consensus_api::{Failure, GroupId, LogTime, Snapshot, Time};
@@ -36,7 +37,8 @@ impl<T> Deferred<T> {
 pub(crate) enum Source {
     /// The half that is sealed for this group.
     SealedFor(GroupId),
-    /// Some served or sealed keys of a replica whose group has lost its quorum, so that its state no longer changes.
+    /// Some served or sealed keys of a replica whose group has lost its quorum, so that its state
+    /// no longer changes.
     Survivor,
 }
 
@@ -46,7 +48,8 @@ pub(crate) struct Contents {
     pub(crate) version: u32,
     /// The encoded responses, unless the shard has never had an exactly-once command.
     pub(crate) responses: Option<Bytes>,
-    /// The snapshot of a state in memory, in chunks. A state on disk is read with [`AnyShard::page`].
+    /// The snapshot of a state in memory, in chunks. A state on disk is read with
+    /// [`AnyShard::page`].
     pub(crate) snapshot: Option<Deferred<Vec<Bytes>>>,
 }
 
@@ -59,7 +62,8 @@ impl Metadata {
         ))
     }
 
-    /// Returns true if the keys `span` of `source` are in the sealed half, and false if they are served. Fails if the shard lacks them.
+    /// Returns true if the keys `span` of `source` are in the sealed half, and false if they are
+    /// served. Fails if the shard lacks them.
     fn is_sealed(&self, source: Source, span: &Span) -> Result<bool, Failure> {
         match source {
             Source::SealedFor(group) if self.outgoing == Some(group) => Ok(true),
@@ -101,7 +105,8 @@ pub(crate) trait AnyShard {
     /// Returns a key near the middle of the served range, if the range can be split.
     fn split_key(&self) -> Result<Option<Key>, Failure>;
 
-    /// Returns the new group of the sealed half, and the keys from the split key on. The half may end earlier.
+    /// Returns the new group of the sealed half, and the keys from the split key on. The half may
+    /// end earlier.
     fn sealed_to(&self) -> Option<(GroupId, Span)>;
 
     /// Returns the state of the keys `span` in `source`.
@@ -112,7 +117,8 @@ pub(crate) trait AnyShard {
         chunk_bytes: usize,
     ) -> Result<Contents, Failure>;
 
-    /// Returns the first page of `range` in `source`, or `None` if `range` has no key. The state must be on disk.
+    /// Returns the first page of `range` in `source`, or `None` if `range` has no key. The state
+    /// must be on disk.
     fn page(
         &self,
         source: Source,
@@ -120,14 +126,15 @@ pub(crate) trait AnyShard {
         bytes_max: usize,
     ) -> Result<Option<EncodedPage>, PageError>;
 
-    /// Takes a consistent view of the served keys, and returns the work that writes their image. Returns `None` if the shard serves no keys.
+    /// Takes a consistent view of the served keys, and returns the work that writes their image.
+    /// Returns `None` if the shard serves no keys.
     fn image(&self, chunk_bytes: usize) -> Result<Option<Deferred<(Image, Spool)>>, Failure>;
 
     /// Returns the work that checks whether the state of `span` is that of a new partition.
     fn is_empty(&self, span: &Span) -> Deferred<bool>;
 
-    /// Returns the work that checks whether the received chunks of the import `id` can be restored as `image`. `Load` would stop all
-    /// replicas otherwise.
+    /// Returns the work that checks whether the received chunks of the import `id` can be restored
+    /// as `image`. `Load` would stop all replicas otherwise.
     fn check_import(&self, id: u64, image: &Image) -> Deferred<()>;
 }
 

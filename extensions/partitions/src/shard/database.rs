@@ -40,11 +40,13 @@ struct ShardDatabase<S> {
     user: Arc<dyn Database<S>>,
     disk: Arc<dyn Disk<S>>,
     usage: Arc<Usage>,
-    /// Locked during each call of a `DiskStateMachine` method, so it matches the database whenever it is unlocked.
+    /// Locked during each call of a `DiskStateMachine` method, so it matches the database whenever
+    /// it is unlocked.
     own: Mutex<OwnState>,
     /// The metadata of the last commit. Readers use it, so that they do not wait for a transaction.
     published: Mutex<Published>,
-    /// Number of transactions that may have withdrawn keys. It rises before such a transaction is committed.
+    /// Number of transactions that may have withdrawn keys. It rises before such a transaction is
+    /// committed.
     changes: AtomicU64,
 }
 
@@ -89,8 +91,9 @@ pub(crate) fn open<S: Partition>(state: S, disk: Arc<dyn Disk<S>>) -> Result<Sha
     .view())
 }
 
-/// Returns true if the database of `state` has never been written. The transaction of a shard's first step stores the head record.
-/// The node's first record marks the database of any other group.
+/// Returns true if the database of `state` has never been written. The transaction of a shard's
+/// first step stores the head record. The node's first record marks the database of any other
+/// group.
 pub(crate) fn is_unused<S: Partition>(state: &S) -> bool {
     let lacks = |key| {
         state

@@ -33,7 +33,8 @@ impl<S: Partition> Factory<S> {
         matches!(self, Self::Disk(_))
     }
 
-    /// Returns the shard with which the replica of `group` starts. Blocking work runs on the threads of the host of `node`.
+    /// Returns the shard with which the replica of `group` starts. Blocking work runs on the
+    /// threads of the host of `node`.
     pub(crate) async fn open(
         &self,
         node: &AnyNode,

@@ -1,7 +1,8 @@
 //! [`ImportStep`]: the commands that load an [`Image`] into an empty partition. Each command may arrive twice and late.
 //!
-//! A *fenced* shard serves nothing and does not split. The importer checks by a read that the state is empty, because a database cannot be
-//! read inside a command. `Watch` before that read and `Fence` after it prove that no command was applied in between.
+//! A *fenced* shard serves nothing and does not split. The importer checks by a read that the state
+//! is empty, because a database cannot be read inside a command. `Watch` before that read and
+//! `Fence` after it prove that no command was applied in between.
 
 use bytes::Bytes;
 use consensus_api::Index;
@@ -16,13 +17,15 @@ pub(crate) enum ImportStep {
     Watch,
     /// Stops serving, if no command was applied since the `Watch` with this index.
     Fence(Index),
-    /// Delivers a chunk, which needs `version` of the user's state machine. On disk, each chunk is a page.
+    /// Delivers a chunk, which needs `version` of the user's state machine. On disk, each chunk is
+    /// a page.
     Chunk {
         number: u64,
         version: u32,
         bytes: Bytes,
     },
-    /// Checks that the chunks are those of the image, and restores a state in memory. The shard stays fenced.
+    /// Checks that the chunks are those of the image, and restores a state in memory. The shard
+    /// stays fenced.
     Load(Image),
     /// Serves the loaded state. Does nothing in a shard that is not fenced.
     Open,

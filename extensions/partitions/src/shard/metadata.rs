@@ -10,22 +10,24 @@ use crate::shard::request::ShardCommand;
 use crate::shard::transfer::Incoming;
 use crate::span::Span;
 
-/// The keys of a shard, and the progress of a split or an import. Snapshots and databases store this struct, so a new field needs a new format.
+/// The keys of a shard, and the progress of a split or an import. Snapshots and databases store
+/// this struct, so a new field needs a new format.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub(super) struct Metadata {
     /// The keys of the shard; `None` until it opens.
     pub(super) span: Option<Span>,
     /// The new group of the sealed half, until that group has received the half.
     pub(super) outgoing: Option<GroupId>,
-    /// The received part of the half with which the shard will open. On disk: the received part of the next page.
+    /// The received part of the half with which the shard will open. On disk: the received part of
+    /// the next page.
     pub(super) incoming: Option<Incoming>,
     /// The received part of the old group's responses.
     pub(super) incoming_responses: Option<Incoming>,
     /// The first key of the next page that a new group on disk needs; `None` before the first page.
     pub(super) next_key: Option<Key>,
     pub(super) import: Option<Import>,
-    /// The new group of the last split that was abandoned, in the old group and in that new group. Only a state on disk has this field, and
-    /// its head record stores the field separately.
+    /// The new group of the last split that was abandoned, in the old group and in that new group.
+    /// Only a state on disk has this field, and its head record stores the field separately.
     #[serde(skip)]
     pub(super) abandoned: Option<GroupId>,
 }
@@ -40,7 +42,8 @@ impl Metadata {
         self.import.as_ref().is_some_and(Import::is_fenced)
     }
 
-    /// Returns true if the split into `group` was abandoned. Group IDs rise, and the earlier splits of this shard have ended.
+    /// Returns true if the split into `group` was abandoned. Group IDs rise, and the earlier splits
+    /// of this shard have ended.
     pub(super) fn has_abandoned(&self, group: GroupId) -> bool {
         self.abandoned >= Some(group)
     }
@@ -49,8 +52,8 @@ impl Metadata {
         self.outgoing.is_some() || self.incoming.is_some() || self.is_fenced()
     }
 
-    /// Returns the user's timer if the shard serves the keys of its command. A rejected command would leave the timer set, and it would
-    /// fire without end.
+    /// Returns the user's timer if the shard serves the keys of its command. A rejected command
+    /// would leave the timer set, and it would fire without end.
     pub(super) fn served_timer<S: Partition>(
         &self,
         (due, command): (LogTime, S::Command),

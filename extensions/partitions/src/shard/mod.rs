@@ -1,13 +1,16 @@
 //! [`Shard`]: the state machine of a partition's group. It wraps the user's state machine, and decides by its own log which keys to serve.
 //!
-//! A split moves the state of the keys from the split key on (the *half*) to a new group. The old group first *seals* the half: it stops
-//! serving those keys, and keeps their state unchanged. A group *opens* when it starts to serve.
+//! A split moves the state of the keys from the split key on (the *half*) to a new group. The old
+//! group first *seals* the half: it stops serving those keys, and keeps their state unchanged. A
+//! group *opens* when it starts to serve.
 //!
-//! At most one group serves a key, whatever any map says. A group gets keys only when it opens. A new group opens only with a half that
-//! an old group has sealed. The old group serves the sealed keys again only after the new group has recorded that it will never open.
+//! At most one group serves a key, whatever any map says. A group gets keys only when it opens. A
+//! new group opens only with a half that an old group has sealed. The old group serves the sealed
+//! keys again only after the new group has recorded that it will never open.
 //!
-//! Release 0.1.1 has no exactly-once commands, imports or states on disk. A shard writes the snapshot format of that release until it has
-//! applied such a command, and a host proposes such a command only once all hosts are upgraded.
+//! Release 0.1.1 has no exactly-once commands, imports or states on disk. A shard writes the
+//! snapshot format of that release until it has applied such a command, and a host proposes such a
+//! command only once all hosts are upgraded.
 
 mod apply;
 mod apply_import;
@@ -105,8 +108,9 @@ impl<S: Partition> Shard<S> {
             .map_or(Reply::Elsewhere, Reply::Done)
     }
 
-    /// Returns false if the state may no longer match the metadata. A read of a state on disk runs beside the commands, and a split may
-    /// delete its keys meanwhile. So call this method after the read.
+    /// Returns false if the state may no longer match the metadata. A read of a state on disk runs
+    /// beside the commands, and a split may delete its keys meanwhile. So call this method after
+    /// the read.
     fn is_current(&self) -> bool {
         match &self.storage {
             Storage::Memory(_) => true,
@@ -186,7 +190,8 @@ impl<S: Partition> StateMachine for Shard<S> {
         snapshot::proofread::<S>(version, from)
     }
 
-    /// Returns true during a split or an import, because the state is restored in a single call, whatever its size.
+    /// Returns true during a split or an import, because the state is restored in a single call,
+    /// whatever its size.
     fn may_block(&self) -> bool {
         self.metadata.is_transferring() || self.state.may_block()
     }

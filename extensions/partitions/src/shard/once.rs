@@ -1,4 +1,5 @@
-//! Exactly-once commands: a client sends a command with a [`RequestId`], and may send it again to any host after any failure.
+//! Exactly-once commands: a client sends a command with a [`RequestId`], and may send it again to
+//! any host after any failure.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use consensus_api::{Payload, PayloadError};
@@ -9,16 +10,19 @@ const APPLIED: u8 = 0;
 const FORGOTTEN: u8 = 1;
 const UNTIMELY: u8 = 2;
 
-/// The identity of an exactly-once command. Each retry has the same `client`, `sequence` and `issued_ms`.
+/// The identity of an exactly-once command. Each retry has the same `client`, `sequence` and
+/// `issued_ms`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct RequestId {
     /// The random id of the client.
     pub(crate) client: u128,
     /// The number of the command among the commands of the client.
     pub(crate) sequence: u64,
-    /// The lowest sequence number for which the client still waits. The partition drops the responses below it.
+    /// The lowest sequence number for which the client still waits. The partition drops the
+    /// responses below it.
     pub(crate) acknowledged: u64,
-    /// The time at which the client created the request, in milliseconds since the Unix epoch. Safety does not depend on its accuracy.
+    /// The time at which the client created the request, in milliseconds since the Unix epoch.
+    /// Safety does not depend on its accuracy.
     pub(crate) issued_ms: u64,
 }
 
@@ -27,11 +31,14 @@ pub(crate) struct RequestId {
 pub(crate) enum Once<T> {
     /// This attempt or an earlier attempt applied the command, with this response.
     Applied(T),
-    /// This attempt had no effect. The response of the command was too large to keep, or the client has acknowledged the command.
+    /// This attempt had no effect. The response of the command was too large to keep, or the client
+    /// has acknowledged the command.
     Forgotten,
-    /// This attempt had no effect, because `issued_ms` is older than the partition's records, or ahead of its clock.
+    /// This attempt had no effect, because `issued_ms` is older than the partition's records, or
+    /// ahead of its clock.
     ///
-    /// If an earlier attempt has an unknown outcome, so has the command. Otherwise the client may set `issued_ms` to `now_ms` and retry.
+    /// If an earlier attempt has an unknown outcome, so has the command. Otherwise the client may
+    /// set `issued_ms` to `now_ms` and retry.
     Untimely { now_ms: u64 },
 }
 

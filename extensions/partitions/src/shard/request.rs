@@ -1,4 +1,5 @@
-//! The requests and responses of a [`Shard`]. The user's payload keeps its own encoding, after a short header.
+//! The requests and responses of a [`Shard`]. The user's payload keeps its own encoding, after a
+//! short header.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use consensus_api::{Payload, PayloadError, PayloadSchema};
@@ -16,7 +17,8 @@ const ELSEWHERE: u8 = 2;
 const ONCE: u8 = 3;
 const APART: u8 = 4;
 
-/// A command of a shard with its encoding, so that it is encoded only once, however often it is routed.
+/// A command of a shard with its encoding, so that it is encoded only once, however often it is
+/// routed.
 pub(crate) struct ShardCommand<C> {
     /// The encoding, or the reason why the command of a timer cannot be encoded.
     bytes: Result<Bytes, PayloadError>,
@@ -149,7 +151,8 @@ impl<C: Payload> Payload for ShardCommand<C> {
         })
     }
 
-    /// Returns the stored bytes without a round-trip check, because a routed command was decoded from them.
+    /// Returns the stored bytes without a round-trip check, because a routed command was decoded
+    /// from them.
     fn into_bytes(self) -> Result<Bytes, PayloadError> {
         self.bytes
     }
@@ -198,7 +201,8 @@ pub(crate) enum Reply<T> {
     /// The group does not serve all keys of the request. The request had no effect.
     Elsewhere,
     Once(Once<T>),
-    /// A split has separated the keys of an exactly-once command, and no attempt was applied before.
+    /// A split has separated the keys of an exactly-once command, and no attempt was applied
+    /// before.
     Apart,
 }
 

@@ -1,10 +1,11 @@
 //! [`Responses`]: the replicated table by which a shard recognizes the retries of exactly-once commands.
 //!
-//! The table evicts whole clients, oldest first, and raises its *floor* to the newest request of an evicted client. A request at or below
-//! the floor is never applied, because its record may be gone. So eviction and wrong clocks cause rejections, but never a duplicate.
+//! The table evicts whole clients, oldest first, and raises its *floor* to the newest request of an
+//! evicted client. A request at or below the floor is never applied, because its record may be
+//! gone. So eviction and wrong clocks cause rejections, but never a duplicate.
 //!
-//! A split copies the whole table to the new group, so the records need no keys. The constants here are part of the replicated behaviour:
-//! a change needs a new command.
+//! A split copies the whole table to the new group, so the records need no keys. The constants here
+//! are part of the replicated behaviour: a change needs a new command.
 
 #[cfg(test)]
 mod tests;
@@ -22,17 +23,20 @@ use crate::shard::once::RequestId;
 
 /// Time after its newest request at which a client is evicted, in milliseconds.
 const RETENTION_MS: u64 = 300_000;
-/// Maximum time by which a request may be ahead of the table's clock, in milliseconds. Evicting such a request raises the floor as far.
+/// Maximum time by which a request may be ahead of the table's clock, in milliseconds. Evicting
+/// such a request raises the floor as far.
 const AHEAD_MS_MAX: u64 = 10_000;
 /// Maximum size of the table in bytes.
 const TABLE_BYTES_MAX: usize = 4 << 20;
-/// Size in bytes of a client's records above which its commands are recorded without their responses.
+/// Size in bytes of a client's records above which its commands are recorded without their
+/// responses.
 const CLIENT_BYTES_MAX: usize = 1 << 20;
 /// Bytes that a client counts in addition to its records.
 const CLIENT_OVERHEAD_BYTES: usize = 128;
 /// Bytes that a record counts in addition to its response.
 const RECORD_OVERHEAD_BYTES: usize = 48;
-/// Number of buckets of clients. A database stores each bucket in a record, so a transaction rewrites only a part of the table.
+/// Number of buckets of clients. A database stores each bucket in a record, so a transaction
+/// rewrites only a part of the table.
 pub(super) const BUCKETS: u32 = u64::BITS;
 const BUCKET_SHIFT: u32 = u128::BITS - BUCKETS.ilog2();
 
@@ -44,21 +48,24 @@ pub(super) struct Responses {
     /// The clients, by the time of their newest request.
     by_age: BTreeSet<(u64, u128)>,
     bytes: usize,
-    /// A bit for each bucket that has changed since the last call of [`take_changed_buckets`](Self::take_changed_buckets).
+    /// A bit for each bucket that has changed since the last call of
+    /// [`take_changed_buckets`](Self::take_changed_buckets).
     changed_buckets: u64,
 }
 
 /// The clock and the floor of a table, in milliseconds since the Unix epoch.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub(super) struct Times {
-    /// A running maximum of log time, because the table continues in another log after a split. 0 until the table is used.
+    /// A running maximum of log time, because the table continues in another log after a split. 0
+    /// until the table is used.
     now_ms: u64,
     floor_ms: u64,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Client {
-    /// The floor when this entry was created. The entry knows all requests of the client that were issued later.
+    /// The floor when this entry was created. The entry knows all requests of the client that were
+    /// issued later.
     since_ms: u64,
     newest_ms: u64,
     acknowledged: u64,
@@ -113,7 +120,8 @@ impl Responses {
         Admission::New
     }
 
-    /// Records a command that [`admit`](Self::admit) has admitted. `response` is `None` if it cannot be encoded.
+    /// Records a command that [`admit`](Self::admit) has admitted. `response` is `None` if it
+    /// cannot be encoded.
     pub(super) fn record(&mut self, id: RequestId, response: Option<&[u8]>) {
         let mut client = self.remove(id.client).unwrap_or_else(|| Client {
             since_ms: self.times.floor_ms,

@@ -1,4 +1,5 @@
-//! The size of a local replica, and a key near its middle. The user's state machine reports both, or the host measures them.
+//! The size of a local replica, and a key near its middle. The user's state machine reports both,
+//! or the host measures them.
 
 use std::io::{self, Write};
 
@@ -87,7 +88,8 @@ fn middle_on_disk<S: Partition>(
     Ok(read_pages(shard, disk, page_bytes, bytes / 2)?.1)
 }
 
-/// Reads pages until they have `bytes_max` bytes. Returns their size, and the last key at which a page began or will begin.
+/// Reads pages until they have `bytes_max` bytes. Returns their size, and the last key at which a
+/// page began or will begin.
 fn read_pages<S: Partition>(
     shard: &Shard<S>,
     disk: &dyn Disk<S>,

@@ -1,4 +1,5 @@
-//! The snapshot of a [`Shard`] in memory. The *sealed half* is the state that a split has set aside, until its new group has received it.
+//! The snapshot of a [`Shard`] in memory. The *sealed half* is the state that a split has set
+//! aside, until its new group has received it.
 //!
 //! ```text
 //!  0                                       a group that has received nothing
@@ -21,7 +22,8 @@ use crate::shard::metadata::Metadata;
 use crate::shard::responses::Responses;
 use crate::shard::{Shard, Storage, read_only};
 
-/// Format byte of an empty shard. A node treats an all-zero snapshot as no state, so a new group need not write it.
+/// Format byte of an empty shard. A node treats an all-zero snapshot as no state, so a new group
+/// need not write it.
 const BLANK: u8 = 0;
 const RELEASED: u8 = 1;
 const WITH_RESPONSES: u8 = 2;
@@ -90,7 +92,8 @@ impl<T: Snapshot> Snapshot for ShardSnapshot<T> {
     }
 
     fn write_canonical(self, out: &mut dyn Write) -> io::Result<()> {
-        // The initial members of a new group compare these bytes, also with hosts of earlier releases.
+        // The initial members of a new group compare these bytes, also with hosts of earlier
+        // releases.
         if self.metadata == Metadata::default() {
             return self.write_to(out);
         }

@@ -1,6 +1,8 @@
-//! Tests of a split between 2 shards with duplicate, late and interleaved steps, and of the shard's encodings.
+//! Tests of a split between 2 shards with duplicate, late and interleaved steps, and of the shard's
+//! encodings.
 //!
-//! The old shard *seals* the *half* (it stops serving the keys from `m` on), sends it in chunks, and *releases* (drops) it.
+//! The old shard *seals* the *half* (it stops serving the keys from `m` on), sends it in chunks,
+//! and *releases* (drops) it.
 
 use std::slice::from_ref;
 
@@ -23,7 +25,8 @@ const AT: ApplyContext = ApplyContext {
     time: LogTime(0),
 };
 const NEW_GROUP: GroupId = GroupId(2);
-/// The snapshot of a shard with the response to `once_command(&["m"])`, which is fenced by the import 7.
+/// The snapshot of a shard with the response to `once_command(&["m"])`, which is fenced by the
+/// import 7.
 const STORED_SNAPSHOT: &[u8] = include_bytes!("../tests/data/a999b19a/snapshot");
 
 fn empty() -> Shard<Table> {

@@ -1,7 +1,8 @@
 //! [`Step`]: the commands by which a group receives its keys, or transfers some to another group. Each command may arrive twice, late,
 //! and from several hosts concurrently.
 //!
-//! A *sealed half* is the state of the keys from a split key on, which the old group has stopped serving and keeps for the new group.
+//! A *sealed half* is the state of the keys from a split key on, which the old group has stopped
+//! serving and keeps for the new group.
 
 use bytes::Bytes;
 use consensus_api::{GroupId, Index};
@@ -31,7 +32,8 @@ pub(crate) enum Step {
     Open(Span),
     /// Stops serving the keys at or above `at`, and keeps their state for the group `to`.
     Seal { at: Key, to: GroupId },
-    /// Delivers a chunk of a sealed half in memory to its new group. The group starts to serve with the last chunk.
+    /// Delivers a chunk of a sealed half in memory to its new group. The group starts to serve with
+    /// the last chunk.
     Take {
         #[serde(rename = "parcel")]
         manifest: Manifest,
@@ -40,16 +42,19 @@ pub(crate) enum Step {
     },
     /// Drops the sealed half, because the named group has received it.
     Release(GroupId),
-    /// A no-op that is rejected until the members have agreed on this version of the user's state machine.
+    /// A no-op that is rejected until the members have agreed on this version of the user's state
+    /// machine.
     Require(u32),
-    /// Delivers a chunk of the old group's responses to the new group. The sender completes this transfer before it sends any keys.
+    /// Delivers a chunk of the old group's responses to the new group. The sender completes this
+    /// transfer before it sends any keys.
     TakeResponses {
         manifest: Manifest,
         offset: u64,
         bytes: Bytes,
     },
-    /// Delivers a chunk of the page with the keys from `start` up to `next` to a new group on disk. A page without keys has no bytes. The
-    /// group starts to serve with the page that has no `next`.
+    /// Delivers a chunk of the page with the keys from `start` up to `next` to a new group on disk.
+    /// A page without keys has no bytes. The group starts to serve with the page that has no
+    /// `next`.
     TakePage {
         start: Key,
         next: Option<Key>,
@@ -63,7 +68,8 @@ pub(crate) enum Step {
         span: Span,
         step: ImportStep,
     },
-    /// Keeps the new group on disk with this ID from ever opening, unless it is open. This step and the next need version 2 of the map.
+    /// Keeps the new group on disk with this ID from ever opening, unless it is open. This step and
+    /// the next need version 2 of the map.
     Decline(GroupId),
     /// Serves all keys of `span` again, because the group `to` has declined the sealed half.
     Unseal { to: GroupId, span: Span },
@@ -80,7 +86,8 @@ impl Step {
     }
 }
 
-/// The identity of a byte string that is sent in chunks. Replicas may encode the same state differently, and their chunks must not be mixed.
+/// The identity of a byte string that is sent in chunks. Replicas may encode the same state
+/// differently, and their chunks must not be mixed.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename = "Parcel")]
 pub(crate) struct Manifest {
@@ -110,7 +117,8 @@ impl Manifest {
 /// The response to a [`Step`]. Add new variants at the end: hosts exchange the variant indexes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Progress {
-    /// The step is complete. In response to `Seal`: the half was also released. In response to a chunk: the group has opened.
+    /// The step is complete. In response to `Seal`: the half was also released. In response to a
+    /// chunk: the group has opened.
     Done,
     /// The half is sealed, and awaits its transfer.
     Sealed,
@@ -145,7 +153,8 @@ pub(super) enum Received {
 }
 
 impl Incoming {
-    /// Adds a chunk to `slot`, if it is the next chunk. The first chunk of another byte string replaces the content of `slot`.
+    /// Adds a chunk to `slot`, if it is the next chunk. The first chunk of another byte string
+    /// replaces the content of `slot`.
     pub(super) fn receive(
         slot: &mut Option<Self>,
         manifest: Manifest,

@@ -1,4 +1,5 @@
-//! The tasks that run on each simulated host besides its partitions: a client, an auditor, and an operator.
+//! The tasks that run on each simulated host besides its partitions: a client, an auditor, and an
+//! operator.
 
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
@@ -192,7 +193,8 @@ impl Actor {
         self.history().check_spans(&spans);
     }
 
-    /// Records a violation if a voter on this host has another log than its group expects, unless the nemesis removed the log.
+    /// Records a violation if a voter on this host has another log than its group expects, unless
+    /// the nemesis removed the log.
     pub(crate) fn audit_logs(&self) {
         let context = self.partitions.context();
         let map = self.partitions.map();
@@ -260,7 +262,8 @@ impl Actor {
         }
     }
 
-    /// Makes random splits, moves and host changes. Every host runs an operator, and none waits for completion, so changes overlap.
+    /// Makes random splits, moves and host changes. Every host runs an operator, and none waits for
+    /// completion, so changes overlap.
     pub(crate) async fn run_operator(self, hosts: u64) {
         let mut random = self.process.random("operator");
         let partitions = &self.partitions;

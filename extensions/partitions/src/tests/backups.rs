@@ -66,8 +66,8 @@ fn source(engine: TestEngine) -> (Rows, Backup) {
     (rows(&mut world), world.on(2, take).unwrap())
 }
 
-/// Checks that each key has a prefix of its final values, with every write that was acknowledged before the backup began. Also checks that
-/// each partition has all or nothing of a write.
+/// Checks that each key has a prefix of its final values, with every write that was acknowledged
+/// before the backup began. Also checks that each partition has all or nothing of a write.
 fn check_contents(
     backup: &Backup,
     restored: &Rows,
@@ -181,7 +181,8 @@ fn visible_keys(world: &mut World) -> usize {
     })
 }
 
-/// Restores a backup whose file changes after its verification, so that the restore stops in the last partition.
+/// Restores a backup whose file changes after its verification, so that the restore stops in the
+/// last partition.
 fn interrupt_restore(world: &mut World, backup: &Backup) {
     let summary = backup.summary.clone();
     let cut = backup.bytes[..backup.bytes.len() - 30].to_vec();
@@ -283,7 +284,8 @@ fn restore_onto_ranges_with_same_boundaries_spreads_them() {
 fn restore_cancelled_at_any_time_can_be_repeated() {
     let (expected, backup) = source(Raft);
     let mut world = empty(Raft, 3, 3, None);
-    // The timeouts grow slowly, so that attempts end in each step. Each attempt continues from the state that the previous attempt has left.
+    // The timeouts grow slowly, so that attempts end in each step. Each attempt continues from the
+    // state that the previous attempt has left.
     let attempts = (1..400).position(|step| {
         let bytes = Cursor::new(backup.bytes.clone());
         let timeout = Duration::from_millis(7) * step;

@@ -1,4 +1,5 @@
-//! Tests of the planner and its driver in the simulator: a script for each behaviour, and random faults.
+//! Tests of the planner and its driver in the simulator: a script for each behaviour, and random
+//! faults.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -63,7 +64,8 @@ impl World {
         self.run_ok_on(host, async |actor| actor.partitions.report().await)
     }
 
-    /// Waits until all groups are healthy, and the planner has done nothing for 6 seconds. Returns the last report.
+    /// Waits until all groups are healthy, and the planner has done nothing for 6 seconds. Returns
+    /// the last report.
     fn until_planner_stops(&mut self, host: u64) -> Report {
         let mut quiet_seconds = 0;
         for _ in 0..120 {
@@ -109,7 +111,8 @@ impl World {
     }
 }
 
-/// Uses the default options. The partitions do not divide evenly, so a planner that exchanges leaders would never stop.
+/// Uses the default options. The partitions do not divide evenly, so a planner that exchanges
+/// leaders would never stop.
 pub(super) fn rolling_restart(engine: TestEngine) -> Violations {
     let mut world = World::filled(engine, 30, slots(3, 7, |config| config));
     world.restart_each(&[1, 2, 3]);
@@ -317,7 +320,8 @@ fn initial_zones(engine: TestEngine) -> Violations {
     world.finish_balanced(is_spread(&report), &report)
 }
 
-/// Counts are balanced, but 1 of 4 ranges has most of the bytes. So 1 host should have the 3 other ranges, and not the large range.
+/// Counts are balanced, but 1 of 4 ranges has most of the bytes. So 1 host should have the 3 other
+/// ranges, and not the large range.
 fn plan_by_size(engine: TestEngine) -> Violations {
     let mut world = World::filled(engine, 37, ClusterSpec::quiet(4));
     let report = world.run_ok_on(1, async |actor| {
@@ -402,8 +406,9 @@ fn two_dead_hosts(engine: TestEngine) -> Violations {
     world.finish()
 }
 
-/// Runs 5 hosts in 3 zones with clients, random faults and all functions of the planner. Odd seeds also have operators.
-/// Returns whether the planner has completed a transfer, a move, a split and a replacement.
+/// Runs 5 hosts in 3 zones with clients, random faults and all functions of the planner. Odd seeds
+/// also have operators. Returns whether the planner has completed a transfer, a move, a split and a
+/// replacement.
 fn run_random_faults(engine: TestEngine, seed: u64) -> [bool; 4] {
     let planner = |config: PlannerConfig| {
         let config = config

@@ -1,4 +1,5 @@
-//! The seeded bugs of this crate. Each bug violates a property in a scripted test that passes without the bug.
+//! The seeded bugs of this crate. Each bug violates a property in a scripted test that passes
+//! without the bug.
 
 use std::collections::BTreeSet;
 use std::fs;

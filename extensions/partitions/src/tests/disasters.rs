@@ -1,4 +1,5 @@
-//! The faults after which a recovery is needed, and the recovery itself with the check that it keeps what has survived.
+//! The faults after which a recovery is needed, and the recovery itself with the check that it
+//! keeps what has survived.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -29,7 +30,8 @@ impl World {
         }
     }
 
-    /// Audits the logs of `host` after every event, because a group soon readmits a replica that has lost its log.
+    /// Audits the logs of `host` after every event, because a group soon readmits a replica that
+    /// has lost its log.
     pub(super) fn audit_logs_for(&mut self, host: u64, duration: Duration) {
         self.sim.run_until(duration, |sim| {
             sim.app(host).iter().for_each(Actor::audit_logs);
@@ -47,7 +49,8 @@ impl World {
         self.history().wiped.insert(NodeId(host));
     }
 
-    /// Runs `change` on host 1, while `host` gets each new map only into its memory. After a restart, `host` has the map from before the change.
+    /// Runs `change` on host 1, while `host` gets each new map only into its memory. After a
+    /// restart, `host` has the map from before the change.
     pub(super) fn with_stale_map_log<F>(
         &mut self,
         host: u64,
@@ -155,7 +158,8 @@ impl World {
             .collect()
     }
 
-    /// Checks that the cluster has each of the `surviving` rows, unless a plan has given up its key.
+    /// Checks that the cluster has each of the `surviving` rows, unless a plan has given up its
+    /// key.
     fn check_survival(&mut self, host: u64, surviving: Vec<Rows>, plans: &[RecoveryPlan]) {
         let scan =
             (0..ATTEMPTS_MAX).find_map(|_| self.on(host, async |actor| actor.scan().await).ok());
@@ -179,8 +183,9 @@ impl World {
         }
     }
 
-    /// Repeats a recovery until nothing is left to recover, and checks that it keeps what has survived. With `interrupt_after`, the caller's
-    /// host loses power that long after the first call. Returns the plans.
+    /// Repeats a recovery until nothing is left to recover, and checks that it keeps what has
+    /// survived. With `interrupt_after`, the caller's host loses power that long after the first
+    /// call. Returns the plans.
     pub(super) fn recover_with_losses(
         &mut self,
         host: u64,
@@ -242,8 +247,9 @@ pub(super) enum Outcome {
     Resumed,
 }
 
-/// Runs random faults, and then loses 2 or 3 of the 5 hosts amid clients, splits and moves. Some lost hosts restart on empty disks at once, and
-/// the others return with their old disks after the recovery.
+/// Runs random faults, and then loses 2 or 3 of the 5 hosts amid clients, splits and moves. Some
+/// lost hosts restart on empty disks at once, and the others return with their old disks after the
+/// recovery.
 pub(super) fn random_disaster(engine: TestEngine, seed: u64) -> (World, BTreeSet<Outcome>) {
     let (mut world, _) = run_nemesis(engine, seed, 4);
     let mut random = Random::new(seed).stream("disaster", 0);

@@ -38,7 +38,8 @@ fn in_memory(count: u64) -> Vec<Host<Raft>> {
     (1..=count).map(|id| setup.start_host(id)).collect()
 }
 
-/// Appends a value. Returns false if the outcome is unknown, because a slow machine may hold an election at any time.
+/// Appends a value. Returns false if the outcome is unknown, because a slow machine may hold an
+/// election at any time.
 async fn append(partitions: &Partitions<Table>, key: &Key, value: u64) -> bool {
     match partitions.propose(Append(vec![key.clone()], value)).await {
         Ok(_) => true,
@@ -242,7 +243,8 @@ async fn report_of_several_pages_has_every_replica() {
     );
 }
 
-/// Returns the first report in which all groups are healthy, because a slow machine may miss any timeout.
+/// Returns the first report in which all groups are healthy, because a slow machine may miss any
+/// timeout.
 async fn complete_report(partitions: &Partitions<Table>) -> Report {
     partitions.ready().await.unwrap();
     let is_healthy = |report: &Report| {

@@ -1,4 +1,5 @@
-//! Tests of partitions in the host simulator: with random faults here, and with scripted faults in `scripted`. `hosts` runs in real time.
+//! Tests of partitions in the host simulator: with random faults here, and with scripted faults in
+//! `scripted`. `hosts` runs in real time.
 //!
 //! These are unit tests, because only unit tests can switch the seeded bugs on. `QUORATE_SEEDS=100`
 //! runs more seeds, `QUORATE_SEEDS=7..8` runs one seed, and `QUORATE_TELL=1` prints the events.
@@ -47,7 +48,8 @@ fn assert_no_violation(what: impl std::fmt::Display, violations: Violations) {
     }
 }
 
-/// Runs 5 hosts with clients, operators and random faults. Host 5 joins later. Every third seed uses hash partitions.
+/// Runs 5 hosts with clients, operators and random faults. Host 5 joins later. Every third seed
+/// uses hash partitions.
 fn run_nemesis(engine: TestEngine, seed: u64, seconds: u32) -> (World, FaultKinds) {
     let slots = (seed % 3 == 2).then_some(3);
     let mut world = World::new(

@@ -1,7 +1,8 @@
 //! [`Nemesis`]: injects random faults into machines and single replicas, also during splits and moves. The tests of transactions include
 //! this file.
 //!
-//! An even seed and the next seed divide all fault kinds between them. Each seed retries its kinds until they have had their effect.
+//! An even seed and the next seed divide all fault kinds between them. Each seed retries its kinds
+//! until they have had their effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -25,7 +26,8 @@ const LONG: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum number of attempts at one fault kind in a run.
 const ATTEMPTS_MAX: usize = 3;
-/// Maximum number of extra seeds that are run while a fault kind has not occurred. Any change to the code shifts the faults.
+/// Maximum number of extra seeds that are run while a fault kind has not occurred. Any change to
+/// the code shifts the faults.
 const EXTRA_SEEDS_MAX: u64 = 12;
 
 /// A kind of fault. It counts as having occurred only if it had the effect described here.
@@ -84,7 +86,8 @@ fn all_fault_kinds() -> Vec<FaultKind> {
         .collect()
 }
 
-/// Runs `seeds`, and further seeds until each fault kind has occurred. A single seed is run alone, for debugging.
+/// Runs `seeds`, and further seeds until each fault kind has occurred. A single seed is run alone,
+/// for debugging.
 pub(crate) fn assert_all_occur(seeds: Range<u64>, mut run: impl FnMut(u64) -> FaultKinds) {
     let mut missing: FaultKinds = all_fault_kinds().into_iter().collect();
     for seed in seeds.start..seeds.end + EXTRA_SEEDS_MAX {
@@ -223,8 +226,8 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
         }
     }
 
-    /// Runs for `duration`, with a fault every `gap` on average, and up to 50 % longer for kinds that have not occurred. Calls `meanwhile`
-    /// after each fault.
+    /// Runs for `duration`, with a fault every `gap` on average, and up to 50 % longer for kinds
+    /// that have not occurred. Calls `meanwhile` after each fault.
     pub(crate) fn inject_faults(
         mut self,
         gap: Duration,
@@ -508,7 +511,8 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
             partitions.split(key).await.is_ok() && process.now() < until
         });
         self.changes.push((FaultKind::LaggingSplit, change));
-        // With one member receiving no frames, almost any other fault would block the split until that member recovers.
+        // With one member receiving no frames, almost any other fault would block the split until
+        // that member recovers.
         self.run_until(LONG, |nemesis| {
             nemesis
                 .changes
@@ -518,7 +522,8 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
         Some(())
     }
 
-    /// Waits up to a second for a machine on which `holds` is true, and cuts its power at one of its next 2 disk operations.
+    /// Waits up to a second for a machine on which `holds` is true, and cuts its power at one of
+    /// its next 2 disk operations.
     fn crash_when(&mut self, holds: fn(&ReplicaFaults, NodeId) -> bool) {
         let replica_faults = &self.fault_state.replica_faults;
         let hosts = healthy(self.sim);

@@ -1,4 +1,5 @@
-//! Tests of a host that keeps its disk, or also its process, from before the restore of a cluster under the same name.
+//! Tests of a host that keeps its disk, or also its process, from before the restore of a cluster
+//! under the same name.
 
 use std::io::Cursor;
 use std::mem;
@@ -17,7 +18,8 @@ on_both_engines! {
     old_disk_with_recovered_map_replaces_nothing => recovered_cluster,
 }
 
-/// Returns a cluster of the hosts 1 to 4, in which host 4 has replaced host 1 as a replica of the only partition. Also returns a backup.
+/// Returns a cluster of the hosts 1 to 4, in which host 4 has replaced host 1 as a replica of the
+/// only partition. Also returns a backup.
 fn earlier_cluster(engine: TestEngine, seed: u64) -> (World, Vec<u8>) {
     let mut world = World::filled(
         engine,
@@ -55,7 +57,8 @@ pub(super) fn recovered_cluster(engine: TestEngine) -> Violations {
     restore_beside_host_4(world, backup, None)
 }
 
-/// The seed decides the history of the earlier cluster, whether host 4 keeps running, and how often the hosts crash.
+/// The seed decides the history of the earlier cluster, whether host 4 keeps running, and how often
+/// the hosts crash.
 pub(super) fn random_restore(engine: TestEngine, seed: u64) -> Violations {
     let (mut world, backup) = earlier_cluster(engine, seed);
     let mut random = Random::new(seed);
@@ -81,7 +84,8 @@ fn restore_beside_old_process_or_disk_under_random_crashes_loses_nothing() {
     }
 }
 
-/// Restores `backup` onto a new cluster of the hosts 1 to 3, and adds host 4 with its old disk. Then restarts the other hosts in turn.
+/// Restores `backup` onto a new cluster of the hosts 1 to 3, and adds host 4 with its old disk.
+/// Then restarts the other hosts in turn.
 fn restore_beside_host_4(
     mut world: World,
     backup: Vec<u8>,

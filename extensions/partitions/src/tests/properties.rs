@@ -76,7 +76,8 @@ pub(crate) struct History {
     pub(crate) planner_actions: [bool; 4],
     /// The hosts whose disks were emptied.
     pub(crate) wiped: BTreeSet<NodeId>,
-    /// The keys that a recovery has rebuilt, with the stamp of its end. Earlier writes to these keys may be lost.
+    /// The keys that a recovery has rebuilt, with the stamp of its end. Earlier writes to these
+    /// keys may be lost.
     pub(crate) losses: Vec<(Span, u64)>,
     findings: Findings<Property>,
     /// True once clients and operators should stop.
@@ -119,8 +120,8 @@ impl History {
         }
     }
 
-    /// Checks that spans do not overlap. They must have been read linearizably, newer groups first: a span only shrinks, and does so before
-    /// the newer group opens.
+    /// Checks that spans do not overlap. They must have been read linearizably, newer groups first:
+    /// a span only shrinks, and does so before the newer group opens.
     pub(crate) fn check_spans(&mut self, spans: &[(GroupId, Span)]) {
         for (at, (one, span)) in spans.iter().enumerate() {
             let overlaps = |other: &Span| match (span.range(), other.range()) {
@@ -179,7 +180,8 @@ impl History {
         }
     }
 
-    /// Checks that each write was applied as often as its outcome allows. `rows` is the final content of all partitions.
+    /// Checks that each write was applied as often as its outcome allows. `rows` is the final
+    /// content of all partitions.
     pub(crate) fn check_once(&mut self, rows: &Rows) {
         let violation = (0..).zip(&self.writes).find_map(|(value, write)| {
             let row = |key| rows.get(key).map_or(&[][..], Vec::as_slice);
@@ -208,7 +210,8 @@ impl History {
     }
 }
 
-/// Returns true if the partitions cover every key exactly once, and each partition has its own group.
+/// Returns true if the partitions cover every key exactly once, and each partition has its own
+/// group.
 pub(crate) fn covers_all_keys(map: &Map) -> bool {
     let partitions = map.partitions();
     let groups: BTreeSet<GroupId> = partitions.iter().map(|partition| partition.group).collect();

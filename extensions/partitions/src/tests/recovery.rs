@@ -1,4 +1,5 @@
-//! Tests of the unsafe recovery in the simulator. Where the survivors have every write, the history tolerates no loss.
+//! Tests of the unsafe recovery in the simulator. Where the survivors have every write, the history
+//! tolerates no loss.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -48,7 +49,8 @@ fn lose(world: &mut World, hosts: &[u64]) {
     hosts.iter().for_each(|host| world.sim.crash(*host));
 }
 
-/// Returns a cluster with the map and the lower partition on 1, 2, 3, and the upper partition on 3, 4, 5.
+/// Returns a cluster with the map and the lower partition on 1, 2, 3, and the upper partition on 3,
+/// 4, 5.
 fn two_partitions(engine: TestEngine, seed: u64) -> World {
     let mut world = World::filled(engine, seed, ClusterSpec::quiet(5));
     world.run_ok_on(1, async |actor| actor.partitions.split("i").await);
@@ -120,7 +122,8 @@ fn no_survivor(engine: TestEngine) -> Violations {
     world.finish()
 }
 
-/// The survivor restarts, so it does not know that its last entries are committed. Afterwards new hosts replace the lost hosts.
+/// The survivor restarts, so it does not know that its last entries are committed. Afterwards new
+/// hosts replace the lost hosts.
 fn last_host(engine: TestEngine) -> Violations {
     let spec = ClusterSpec {
         first_hosts: 3,
@@ -156,7 +159,8 @@ fn last_host(engine: TestEngine) -> Violations {
     world.finish()
 }
 
-/// Loses all voters of the map, and then the only voter of the next generation that has kept running.
+/// Loses all voters of the map, and then the only voter of the next generation that has kept
+/// running.
 fn only_learners(engine: TestEngine) -> Violations {
     let mut world = two_partitions(engine, 53);
     world.move_partition("a", &[(1, 4)]);
@@ -217,7 +221,8 @@ pub(super) fn map_without_split(engine: TestEngine) -> Violations {
     world.finish()
 }
 
-/// The survivor of the lower partition has missed a split, whose upper partition is healthy and has newer writes.
+/// The survivor of the lower partition has missed a split, whose upper partition is healthy and has
+/// newer writes.
 fn survivor_without_split(engine: TestEngine) -> Violations {
     let mut world = World::filled(engine, 56, ClusterSpec::quiet(5));
     let lower = world.group_of("a");
@@ -339,7 +344,8 @@ fn interrupted(engine: TestEngine) -> Violations {
     world.finish()
 }
 
-/// The lost hosts are a majority of the old map and of the old partition, and are far from the survivor.
+/// The lost hosts are a majority of the old map and of the old partition, and are far from the
+/// survivor.
 pub(super) fn returning_hosts(engine: TestEngine) -> Violations {
     let mut world = World::filled(engine, 60, ClusterSpec::quiet(3));
     lose(&mut world, &[1, 2]);
@@ -368,7 +374,8 @@ pub(super) fn returning_hosts(engine: TestEngine) -> Violations {
     world.finish()
 }
 
-/// The lost hosts have never run this program, so the map, which has a quorum, cannot agree on its version.
+/// The lost hosts have never run this program, so the map, which has a quorum, cannot agree on its
+/// version.
 fn old_release(engine: TestEngine) -> Violations {
     RUNS_RELEASE.set(true);
     let mut world = two_partitions(engine, 61);

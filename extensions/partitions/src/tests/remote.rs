@@ -139,7 +139,8 @@ fn assert_refused<T: std::fmt::Debug>(
     );
 }
 
-/// Each key has a counter: its writer appends 0, 1, 2 and so on, and each response must be the value itself.
+/// Each key has a counter: its writer appends 0, 1, 2 and so on, and each response must be the
+/// value itself.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn remote_counters_across_splits_moves_and_kills_count_once() {
     let mut cluster = Cluster::start(ClientAccess::default()).await;

@@ -1,4 +1,5 @@
-//! Remote clients in the simulator. Each host runs a client and a service, and [`Ports`] replaces the client port between them.
+//! Remote clients in the simulator. Each host runs a client and a service, and [`Ports`] replaces
+//! the client port between them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -75,7 +76,8 @@ impl Ports {
         hosts
     }
 
-    /// Connects a client that knows only hosts 1 and 2. One in `loss_odds` connections breaks before the response arrives.
+    /// Connects a client that knows only hosts 1 and 2. One in `loss_odds` connections breaks
+    /// before the response arrives.
     async fn connect(
         &self,
         process: &Process,
@@ -243,7 +245,8 @@ impl RemoteActor {
         }
     }
 
-    /// Sends random requests until the run is over. Counts the acknowledged writes in `acknowledged`.
+    /// Sends random requests until the run is over. Counts the acknowledged writes in
+    /// `acknowledged`.
     async fn run(&self, name: &str, acknowledged: &Mutex<usize>) {
         let keys = all_keys().collect::<Vec<_>>();
         let mut random = self.actor.process.random(name);
@@ -265,7 +268,8 @@ impl RemoteActor {
     }
 }
 
-/// Runs remote clients with operators and random faults. Returns the violations, and the number of acknowledged writes.
+/// Runs remote clients with operators and random faults. Returns the violations, and the number of
+/// acknowledged writes.
 fn random_faults(engine: TestEngine, seed: u64) -> (Violations, usize) {
     let slots = (seed % 3 == 2).then_some(3);
     let spec = ClusterSpec {
@@ -324,7 +328,8 @@ fn remote_clients_with_many_seeds_keep_properties() {
     check_random_faults(MultiPaxos, seeds(0..6));
 }
 
-/// Every third connection breaks, while a range splits. The hosts are healthy, so every exactly-once command must be acknowledged.
+/// Every third connection breaks, while a range splits. The hosts are healthy, so every
+/// exactly-once command must be acknowledged.
 pub(super) fn broken_connections() -> Violations {
     let mut world = World::filled(Raft, 1, ClusterSpec::quiet(4));
     let ports = Ports::default();
@@ -357,7 +362,8 @@ fn remote_command_with_broken_connections_is_applied_once() {
     assert_no_violation("Raft", broken_connections());
 }
 
-/// The response to a command is lost, and then the client reaches no host until the command times out.
+/// The response to a command is lost, and then the client reaches no host until the command times
+/// out.
 pub(super) fn lost_response_then_outage() -> Violations {
     let mut world = World::filled(Raft, 1, ClusterSpec::quiet(4));
     let ports = Ports::default();
@@ -367,7 +373,8 @@ pub(super) fn lost_response_then_outage() -> Violations {
             client: ports.connect(&actor.process, u64::MAX).await.unwrap(),
             actor,
         };
-        // The services take the request, but the client gets neither a response nor another connection.
+        // The services take the request, but the client gets neither a response nor another
+        // connection.
         let close = async {
             remote.actor.process.sleep(POLL / 2).await;
             ports.is_cut.store(true, Relaxed);

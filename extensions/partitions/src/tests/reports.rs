@@ -23,7 +23,8 @@ fn busy_partition(engine: TestEngine) -> Violations {
     let group = Map::FIRST_GROUP;
     let leader = world.leader_of(Map::FIRST_GROUP);
     let lagging = NodeId(leader % 3 + 1);
-    // In Multi-Paxos, the match index includes the chosen entries in memory, so a stalled disk causes no lag.
+    // In Multi-Paxos, the match index includes the chosen entries in memory, so a stalled disk
+    // causes no lag.
     let fault = if engine == Raft {
         ReplicaFault::Stalled
     } else {
@@ -161,7 +162,8 @@ pub(super) fn dead_hosts(engine: TestEngine) -> Violations {
     world.finish()
 }
 
-/// Checks that no replica of a partition wakes in an idle cluster. Returns the bytes per second that all hosts send together.
+/// Checks that no replica of a partition wakes in an idle cluster. Returns the bytes per second
+/// that all hosts send together.
 fn idle_traffic(
     engine: TestEngine,
     partitions: u32,

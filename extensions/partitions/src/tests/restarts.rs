@@ -18,7 +18,8 @@ on_both_engines! {
     dead_host_of_three_is_replaced_by_new_id => new_id,
 }
 
-/// The map is on 1, 2, 3, and a partition on 3, 4, 5. Host 6 has no replica, so its commands cross hosts.
+/// The map is on 1, 2, 3, and a partition on 3, 4, 5. Host 6 has no replica, so its commands cross
+/// hosts.
 fn restart_without_map_quorum(engine: TestEngine) -> Violations {
     let mut world = World::filled(engine, 40, ClusterSpec::quiet(6));
     world.move_partition("a", &[(1, 4), (2, 5)]);
@@ -63,7 +64,8 @@ fn map_from_another_host_removes_no_log() {
     assert_no_violation("Raft", world.finish());
 }
 
-/// Each host is stopped as soon as the previous host has caught up. Host 3 was down during the last steps of each split.
+/// Each host is stopped as soon as the previous host has caught up. Host 3 was down during the last
+/// steps of each split.
 fn rolling_restart(engine: TestEngine) -> Violations {
     let mut world = World::filled(engine, 42, ClusterSpec::quiet(3));
     for (at, wiped) in [("i", 1), ("e", 2)] {

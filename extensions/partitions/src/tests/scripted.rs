@@ -1,6 +1,8 @@
-//! Scripted faults at critical points. Each script returns the violated properties, so that `bugs` can run it too.
+//! Scripted faults at critical points. Each script returns the violated properties, so that `bugs`
+//! can run it too.
 //!
-//! In a split, the old group *seals* the upper *half* of its range (stops serving those keys), and *releases* it once the new group has it.
+//! In a split, the old group *seals* the upper *half* of its range (stops serving those keys), and
+//! *releases* it once the new group has it.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -76,7 +78,8 @@ on_both_engines! {
     dead_host_can_be_drained_and_removed => dead_host,
 }
 
-/// Resets the routers of a host with replicas and a host without to the maps from before a split and before a move.
+/// Resets the routers of a host with replicas and a host without to the maps from before a split
+/// and before a move.
 pub(super) fn old_map(engine: TestEngine) -> Violations {
     let mut world = World::filled(engine, 1, ClusterSpec::quiet(5));
     world.run_ok_on(1, async |actor| actor.partitions.ready().await);
@@ -114,7 +117,8 @@ pub(super) fn old_map(engine: TestEngine) -> Violations {
     violations
 }
 
-/// A member misses the seal and the release, and catches up with the old group by a snapshot. Finally both groups need its vote.
+/// A member misses the seal and the release, and catches up with the old group by a snapshot.
+/// Finally both groups need its vote.
 pub(super) fn lagging_member(engine: TestEngine) -> Violations {
     let mut world = World::filled(engine, 2, ClusterSpec::quiet(3));
     world.split_until(1, "i", Stage::Opening);
@@ -157,7 +161,8 @@ pub(super) fn idle_initial_member(engine: TestEngine) -> Violations {
     violations
 }
 
-/// Starts a split at `i`, and waits until the old group's leader has sealed the half. Returns the id of that leader.
+/// Starts a split at `i`, and waits until the old group's leader has sealed the half. Returns the
+/// id of that leader.
 fn until_sealed(world: &mut World) -> u64 {
     (0..4).for_each(|_| world.write_all(1));
     let old = world.group_of("a");
@@ -225,7 +230,8 @@ pub(super) fn deposed_amid_a_split(engine: TestEngine) -> Violations {
     world.finish()
 }
 
-/// Duplicates every frame within seconds, finally across a restart of the receiver. Host 4 has no replica.
+/// Duplicates every frame within seconds, finally across a restart of the receiver. Host 4 has no
+/// replica.
 pub(super) fn duplicates(engine: TestEngine) -> Violations {
     let mut world = World::filled(engine, 6, ClusterSpec::quiet(4));
     let doubling = NetworkFaults {
@@ -271,7 +277,8 @@ pub(super) fn lost_response(engine: TestEngine) -> Violations {
     violations
 }
 
-/// Moves the replicas so that no initial replica remains. Frames of the removed replicas arrive late.
+/// Moves the replicas so that no initial replica remains. Frames of the removed replicas arrive
+/// late.
 pub(super) fn away_and_back(engine: TestEngine) -> Violations {
     let mut world = World::filled(engine, 8, ClusterSpec::busy(4));
     let group = world.group_of("a");
@@ -309,8 +316,9 @@ pub(super) fn last_copy(engine: TestEngine) -> Violations {
     violations
 }
 
-/// Host 4 receives no map updates while its replica is moved away and back. Then it receives only the first of the 2 moves. The script
-/// needs Raft, whose learners receive entries only from the leader.
+/// Host 4 receives no map updates while its replica is moved away and back. Then it receives only
+/// the first of the 2 moves. The script needs Raft, whose learners receive entries only from the
+/// leader.
 pub(super) fn late_map() -> Violations {
     let mut world = World::filled(Raft, 13, ClusterSpec::quiet(4));
     let group = world.group_of("a");
@@ -424,7 +432,8 @@ pub(super) fn reverted_move(engine: TestEngine) -> Violations {
     world.finish()
 }
 
-/// Replaces a dead host that was also a voter of the map. Afterwards the cluster tolerates the loss of another host.
+/// Replaces a dead host that was also a voter of the map. Afterwards the cluster tolerates the loss
+/// of another host.
 pub(super) fn dead_host(engine: TestEngine) -> Violations {
     let mut world = World::filled(
         engine,
@@ -552,8 +561,9 @@ fn command_with_local_replica_sends_no_rpc() {
 /// Number of disk operations among which the point of the power loss is chosen.
 const SPLIT_OPERATIONS: u64 = 40;
 
-/// Cuts the power during a split. The new group has its own log from its first vote on, and nothing that the old group does may replace
-/// that log. Returns the world, the new group, and whether the split was in progress when the old group's leader crashed.
+/// Cuts the power during a split. The new group has its own log from its first vote on, and nothing
+/// that the old group does may replace that log. Returns the world, the new group, and whether the
+/// split was in progress when the old group's leader crashed.
 fn power_fails_amid_a_split(engine: TestEngine, seed: u64) -> (World, GroupId, bool) {
     let mut world = World::filled(engine, seed, ClusterSpec::quiet(3));
     let stage = if seed.is_multiple_of(4) {

@@ -1,4 +1,5 @@
-//! Tests of lost disks and absent hosts with TCP, files and real time. Each host keeps its address across restarts.
+//! Tests of lost disks and absent hosts with TCP, files and real time. Each host keeps its address
+//! across restarts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,7 +22,8 @@ struct Cluster {
     running: BTreeMap<u64, (Host<Raft>, Partitions<Table>)>,
 }
 
-/// Repeats an idempotent call until it succeeds, because a slow machine may hold an election at any time.
+/// Repeats an idempotent call until it succeeds, because a slow machine may hold an election at any
+/// time.
 async fn retry<T>(call: impl AsyncFn() -> Result<T, Error>) -> T {
     eventually("the call succeeds", call).await
 }
@@ -247,7 +249,8 @@ async fn last_host_recovers_and_removed_hosts_never_serve_again() {
     cluster.assert_last_value(3, 2).await;
 }
 
-/// Replaces members 1 and 2 of `group` by 4 and 5 while member 3 is down, on hosts without partitions. Group 0 works like a single node.
+/// Replaces members 1 and 2 of `group` by 4 and 5 while member 3 is down, on hosts without
+/// partitions. Group 0 works like a single node.
 async fn absent_member_finds_new_members(group: u32) {
     let cluster = Cluster::new();
     let mut members = BTreeMap::new();

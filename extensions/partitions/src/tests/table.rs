@@ -11,7 +11,8 @@ use crate::{Key, KeyRange, Partition};
 /// The value that sets a timer, which appends 0 to the key.
 pub(crate) const DUE: u64 = 0xd0e0_d0e0_d0e0_d0e0;
 
-/// The size that a table reports for each value. It is large, so that the planner balances small tables by size.
+/// The size that a table reports for each value. It is large, so that the planner balances small
+/// tables by size.
 pub(crate) const VALUE_BYTES: u64 = 1 << 20;
 /// The key whose values count as stuck locks.
 pub(crate) const STUCK: &str = "stuck";
@@ -26,7 +27,8 @@ pub(crate) type Rows = BTreeMap<Key, Vec<u64>>;
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Table(pub(crate) Rows);
 
-/// A command that appends the value to each key. The response is the value's position in the first key's list.
+/// A command that appends the value to each key. The response is the value's position in the first
+/// key's list.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Append(pub(crate) Vec<Key>, pub(crate) u64);
 
@@ -59,7 +61,8 @@ impl StateMachine for Table {
         Some((LogTime::ZERO, Append(vec![key.clone()], 0)))
     }
 
-    /// Returns a nonzero version, so that a new group has to agree on it before it receives the keys of a split.
+    /// Returns a nonzero version, so that a new group has to agree on it before it receives the
+    /// keys of a split.
     fn machine_version(&self) -> u32 {
         1
     }

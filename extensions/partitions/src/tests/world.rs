@@ -23,7 +23,8 @@ use crate::{
 };
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
-/// Timeout for convergence. Longer than the interval of membership audits plus the timeouts that follow an audit.
+/// Timeout for convergence. Longer than the interval of membership audits plus the timeouts that
+/// follow an audit.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The first violation of each property.
@@ -46,7 +47,8 @@ pub(crate) struct ClusterSpec {
     pub(crate) slots: Option<u32>,
     pub(crate) has_clients: bool,
     pub(crate) has_operators: bool,
-    /// The zones that the builder gets for the initial hosts, as 1 letter for each host. Empty for none.
+    /// The zones that the builder gets for the initial hosts, as 1 letter for each host. Empty for
+    /// none.
     pub(crate) zones: &'static str,
     /// Changes the default options of the planner.
     pub(crate) planner: fn(PlannerConfig) -> PlannerConfig,
@@ -341,7 +343,8 @@ impl World {
         });
     }
 
-    /// Starts a split, and waits until some host's map shows the new group at `stage`. Returns the new group.
+    /// Starts a split, and waits until some host's map shows the new group at `stage`. Returns the
+    /// new group.
     pub(crate) fn split_until(&mut self, host: u64, at: &str, stage: Stage) -> GroupId {
         let key = Key::from(at);
         self.sim
@@ -370,7 +373,8 @@ impl World {
         self.check_history(host.0)
     }
 
-    /// Describes a difference between the hosts and a settled map, or returns `None` if they have converged.
+    /// Describes a difference between the hosts and a settled map, or returns `None` if they have
+    /// converged.
     fn divergence(&self) -> Option<String> {
         let map = self.newest_map();
         if !map.is_settled() {
@@ -385,7 +389,8 @@ impl World {
                 .groups()
                 .filter(|(group, it)| *group == GroupId::ZERO || it.has_replica_on(host));
             let assigned: Vec<GroupId> = assigned.map(|(group, _)| group).collect();
-            // The map has a log of its own, and after recoveries also the logs of its last two generations.
+            // The map has a log of its own, and after recoveries also the logs of its last two
+            // generations.
             let (logs, of_map): (Vec<_>, Vec<_>) = actor
                 .host
                 .groups()

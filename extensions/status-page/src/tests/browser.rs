@@ -78,7 +78,8 @@ fn with_markup() -> FakeNode {
     }
 }
 
-/// JavaScript that lists the texts whose contrast with their background is below WCAG 2 level AA for small text.
+/// JavaScript that lists the texts whose contrast with their background is below WCAG 2 level AA
+/// for small text.
 const LOW_CONTRAST: &str = r#"(() => {
   const parts = color => color.match(/[\d.]+/g).map(Number);
   const light = ([r, g, b]) => [r, g, b].map(c => (c /= 255) <= .04045 ? c / 12.92 : ((c + .055) / 1.055) ** 2.4)

@@ -150,7 +150,8 @@ fn request_without_password_gets_only_probes_without_causes() {
             &format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n{header}\r\n"),
         )
     };
-    // As curl and Prometheus send them: the user `prometheus` with `open sesame`, or the password alone.
+    // As curl and Prometheus send them: the user `prometheus` with `open sesame`, or the password
+    // alone.
     let right = [
         "Authorization: Basic cHJvbWV0aGV1czpvcGVuIHNlc2FtZQ==\r\n",
         "Authorization: Bearer open sesame\r\n",

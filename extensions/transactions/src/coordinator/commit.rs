@@ -1,7 +1,8 @@
 //! Two-phase commit. *Patterns of Distributed Systems*, "Two-Phase Commit".
 //!
-//! All partitions except the primary prepare in parallel. Then a single entry in the primary's log validates and writes the primary's
-//! keys, and records the decision. The primary therefore takes no locks, and a single-partition transaction is that entry alone.
+//! All partitions except the primary prepare in parallel. Then a single entry in the primary's log
+//! validates and writes the primary's keys, and records the decision. The primary therefore takes
+//! no locks, and a single-partition transaction is that entry alone.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -24,7 +25,8 @@ use crate::route::Freshness;
 use crate::time::HybridTime;
 use crate::turn_protocol::{AttemptFailure, Proposal};
 
-/// The accesses and conditions of an attempt that one partition validates. Without conditions, the steps of version 0 suffice.
+/// The accesses and conditions of an attempt that one partition validates. Without conditions, the
+/// steps of version 0 suffice.
 #[derive(Default)]
 struct Share {
     accesses: Vec<Access>,
@@ -127,7 +129,8 @@ fn commit_of(reply: Reply) -> Result<Commit, AttemptFailure> {
 }
 
 impl Coordinator {
-    /// Runs one commit attempt. Returns the commit recorded under `name`, which may be that of an earlier call.
+    /// Runs one commit attempt. Returns the commit recorded under `name`, which may be that of an
+    /// earlier call.
     pub(crate) async fn commit(
         &self,
         name: TransactionName,
@@ -155,7 +158,8 @@ impl Coordinator {
         };
         match decided {
             Ok(commit) => self.acknowledge(&name, commit, deadline).await,
-            // Waiting for another lock cannot deadlock here, because the release of this attempt's locks is already queued.
+            // Waiting for another lock cannot deadlock here, because the release of this attempt's
+            // locks is already queued.
             Err(AttemptFailure::Rejected(Reply::Conflict(Some(held_key)))) => self
                 .resolve_and_release(held_key, deadline)
                 .await
@@ -189,7 +193,8 @@ impl Coordinator {
             .divide(access_set, &attempt.name.primary, turns)
             .map_err(no_map)?;
         if let Some(pipeline) = &pipeline {
-            // A secondary locks its keys until the decision, so only commits in the primary can follow each other without waiting.
+            // A secondary locks its keys until the decision, so only commits in the primary can
+            // follow each other without waiting.
             if turns.is_exclusive || primary.conditions.tickets.len() < turns.tickets().count() {
                 self.await_predecessors(pipeline, |commit| &commit.committed)
                     .await?;
@@ -233,7 +238,8 @@ impl Coordinator {
         decided
     }
 
-    /// Waits for an event of each commit from which the transaction has inherited a value. Fails if any of these commits has failed.
+    /// Waits for an event of each commit from which the transaction has inherited a value. Fails if
+    /// any of these commits has failed.
     async fn await_predecessors(
         &self,
         pipeline: &Pipeline,
@@ -247,7 +253,8 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Divides a transaction between its primary and its secondaries. Fails only if there is no map.
+    /// Divides a transaction between its primary and its secondaries. Fails only if there is no
+    /// map.
     fn divide(
         &self,
         access_set: AccessSet,
@@ -348,7 +355,8 @@ impl Coordinator {
         }
     }
 
-    /// Sends the commit to the primary. `sent` is notified once the commit is submitted, so that the next commit reaches the log after it.
+    /// Sends the commit to the primary. `sent` is notified once the commit is submitted, so that
+    /// the next commit reaches the log after it.
     async fn decide(
         &self,
         attempt: &Attempt,
@@ -374,7 +382,8 @@ impl Coordinator {
         }
     }
 
-    /// Decides an attempt whose commit may still be in flight. Of commit and abort, the first in the primary's log wins.
+    /// Decides an attempt whose commit may still be in flight. Of commit and abort, the first in
+    /// the primary's log wins.
     pub(super) async fn abort_unless_committed(
         &self,
         attempt: &Attempt,
@@ -402,7 +411,8 @@ impl Coordinator {
         }
     }
 
-    /// Performs the clock-bound wait for a commit. No lock is held for the wait: the secondary partitions finish concurrently.
+    /// Performs the clock-bound wait for a commit. No lock is held for the wait: the secondary
+    /// partitions finish concurrently.
     async fn acknowledge(
         &self,
         name: &TransactionName,

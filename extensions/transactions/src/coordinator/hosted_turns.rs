@@ -1,4 +1,5 @@
-//! A host's side of the [turns of remote tables](super::remote_turns): it waits in its own queues for them, and runs their commits.
+//! A host's side of the [turns of remote tables](super::remote_turns): it waits in its own queues
+//! for them, and runs their commits.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -32,7 +33,8 @@ pub(super) struct HostedTurns(Mutex<Runs>);
 struct Runs {
     /// The turns of each run, and the time by which they have expired.
     by_id: BTreeMap<u64, (SharedTurns, Time)>,
-    /// The time from which the next request removes the expired runs. A queue does not wait for that removal.
+    /// The time from which the next request removes the expired runs. A queue does not wait for
+    /// that removal.
     purge_at: Time,
 }
 
@@ -165,7 +167,8 @@ impl Coordinator {
         let deadline = self.deadline();
         turns.is_exclusive = is_exclusive;
         let mut decided = self.run_attempt(proposal, &mut turns, deadline).await;
-        // This host's next command then carries the release of the lock. After a failure, the client tries, and gets the error.
+        // This host's next command then carries the release of the lock. After a failure, the
+        // client tries, and gets the error.
         if let Err(AttemptFailure::Rejected(Reply::Conflict(Some(held_key)))) = &decided
             && self
                 .resolve_and_release(held_key.clone(), deadline)

@@ -1,11 +1,13 @@
 //! The coordinator's side of the queue of a contended key.
 //!
-//! The partition's log orders the coordinators that wait for a key, with 1 *ticket* for each. A coordinator orders its own transactions
-//! in memory, oldest first. When its ticket is first, it grants a [`Turn`] to each transaction that waits at that time. Then it takes a
-//! new ticket at the end of the queue, unless no other coordinator waits.
+//! The partition's log orders the coordinators that wait for a key, with 1 *ticket* for each. A
+//! coordinator orders its own transactions in memory, oldest first. When its ticket is first, it
+//! grants a [`Turn`] to each transaction that waits at that time. Then it takes a new ticket at the
+//! end of the queue, unless no other coordinator waits.
 //!
-//! Turns are pipelined: a transaction hands its written value to the next transaction before its own commit is decided, so several
-//! commits share a round of consensus. The partition validates such a read by value, and rejects it if the earlier commit failed.
+//! Turns are pipelined: a transaction hands its written value to the next transaction before its
+//! own commit is decided, so several commits share a round of consensus. The partition validates
+//! such a read by value, and rejects it if the earlier commit failed.
 //!
 //! The transactions of [remote tables](super::remote_turns) wait in these queues too.
 
@@ -29,7 +31,8 @@ use crate::route::Freshness;
 use crate::time::{sleep_until, within};
 use crate::turn_protocol::Claim;
 
-/// Maximum number of undecided commits on one key. If a commit fails, the transactions that follow it run again.
+/// Maximum number of undecided commits on one key. If a commit fails, the transactions that follow
+/// it run again.
 const PIPELINE_MAX: usize = 16;
 /// Number of times that a ticket is renewed within `lock_timeout`, after which it expires.
 pub(super) const RENEWALS_PER_TIMEOUT: u32 = 4;
@@ -101,12 +104,14 @@ impl KeyQueues {
         lock(&self.state).by_key.contains_key(key)
     }
 
-    /// Adds a waiter whose transaction has `started` at that time. The receiver fails if the transaction should continue without a turn.
+    /// Adds a waiter whose transaction has `started` at that time. The receiver fails if the
+    /// transaction should continue without a turn.
     pub(super) fn push(&self, key: &Bytes, started: Time, claim: Claim) -> oneshot::Receiver<Turn> {
         let (grant, granted) = oneshot::channel();
         let state = &mut *lock(&self.state);
         if !state.by_key.contains_key(key) {
-            // Only a conflict starts a queue. Otherwise a key that 1 client writes repeatedly would keep its queue for ever.
+            // Only a conflict starts a queue. Otherwise a key that 1 client writes repeatedly would
+            // keep its queue for ever.
             let mut may_start = claim.has_conflicted;
             may_start |= mutated("turns/any-waiter-starts-queue");
             if !may_start {
@@ -141,7 +146,8 @@ impl KeyQueues {
         self.with(key, |waiters| waiters.len())
     }
 
-    /// Removes the queue of `key` and returns true, unless a waiter `stays`. The waiters continue without a turn.
+    /// Removes the queue of `key` and returns true, unless a waiter `stays`. The waiters continue
+    /// without a turn.
     fn remove_unless(&self, key: &Bytes, stays: impl Fn(&Waiter) -> bool) -> bool {
         let mut state = lock(&self.state);
         let is_needed = state
@@ -176,8 +182,9 @@ impl Coordinator {
                 .wait_until_first(&key, ticket, previous.replace(ticket))
                 .await
             else {
-                // The partition is unavailable, has no room for the ticket, or still has members of version 0. The transactions continue
-                // without turns, and so get the partition's own errors.
+                // The partition is unavailable, has no room for the ticket, or still has members of
+                // version 0. The transactions continue without turns, and so get the partition's
+                // own errors.
                 self.queues.remove_unless(&key, |_| false);
                 self.change_queue(&key, ticket, QueueAction::Leave).await;
                 return;
@@ -192,7 +199,8 @@ impl Coordinator {
             if self.queues.len(&key) == 0 {
                 let place = self.change_queue(&key, ticket, QueueAction::Leave).await;
                 let is_contended = place.is_some_and(|place| place.len > 0);
-                // Otherwise a single client would keep the queue alive, because its next transaction arrives while the ticket is removed.
+                // Otherwise a single client would keep the queue alive, because its next
+                // transaction arrives while the ticket is removed.
                 if self
                     .queues
                     .remove_unless(&key, |waiter| is_contended || waiter.claim.has_conflicted)
@@ -237,9 +245,11 @@ impl Coordinator {
         }
     }
 
-    /// Joins the queue, and waits until the ticket is first or has expired. Returns `None` if the queue is unusable.
+    /// Joins the queue, and waits until the ticket is first or has expired. Returns `None` if the
+    /// queue is unusable.
     ///
-    /// The ticket keeps its place without waiters, because a remote transaction is absent between 2 requests.
+    /// The ticket keeps its place without waiters, because a remote transaction is absent between 2
+    /// requests.
     async fn wait_until_first(
         &self,
         key: &Bytes,

@@ -16,19 +16,22 @@ use crate::time::HybridTime;
 
 /// Maximum number of commands of one call that are in flight.
 const COMMANDS_IN_FLIGHT_MAX: usize = 16;
-/// Bytes that an entry counts towards the size of a command, in addition to its key and value. This limits the number of entries.
+/// Bytes that an entry counts towards the size of a command, in addition to its key and value. This
+/// limits the number of entries.
 const ENTRY_BYTES: usize = 128;
 
 type Entries = Vec<(Bytes, Bytes)>;
-/// The routing keys of each partition, with its number of loaded keys. The number is `None` if the partition has finished the load.
+/// The routing keys of each partition, with its number of loaded keys. The number is `None` if the
+/// partition has finished the load.
 type Counts = BTreeMap<Keys, Option<u64>>;
 
 impl Coordinator {
     pub(crate) async fn begin_load(&self, id: u64, timestamp: HybridTime) -> Result<(), Error> {
         let deadline = self.deadline();
         self.wait_for(timestamp, deadline).await?;
-        // The partitions of another cluster have accepted the timestamp, so it is exempt from `clock_ahead_max`. This coordinator observes
-        // the timestamp only afterwards, so that a rejected load does not move its clock.
+        // The partitions of another cluster have accepted the timestamp, so it is exempt from
+        // `clock_ahead_max`. This coordinator observes the timestamp only afterwards, so that a
+        // rejected load does not move its clock.
         let mut limits = self.config.limits();
         if !self.config.clock_bound_wait {
             limits.clock_ahead_max_ms = u64::MAX;
@@ -41,7 +44,8 @@ impl Coordinator {
             };
             move |part| self.execute_with(step(part), limits, deadline)
         };
-        // The check keeps the empty partitions of a table that is in use from being stopped, and their clocks from being moved.
+        // The check keeps the empty partitions of a table that is in use from being stopped, and
+        // their clocks from being moved.
         let all = KeyRange::all();
         self.for_all_parts(&all, deadline, send(|_| LoadAction::Check))
             .await?;
@@ -105,8 +109,8 @@ impl Coordinator {
             .collect())
     }
 
-    /// Finishes a load whose entries this caller has written, unless the partitions lack some of the `expected` keys. Another caller may
-    /// have aborted the load, and begun it again.
+    /// Finishes a load whose entries this caller has written, unless the partitions lack some of
+    /// the `expected` keys. Another caller may have aborted the load, and begun it again.
     pub(crate) async fn finish_load_with(&self, id: u64, expected: u64) -> Result<(), Error> {
         let counts = self.count_load(id).await?;
         // Once a partition has finished, no abort succeeds, and clients change the number of keys.

@@ -1,4 +1,5 @@
-//! An operator's listing of locks, and their resolution when the primary partition is lost or was rebuilt.
+//! An operator's listing of locks, and their resolution when the primary partition is lost or was
+//! rebuilt.
 
 use consensus_api::{GroupId, Time};
 use futures::future::{join, join_all};
@@ -130,7 +131,8 @@ impl Coordinator {
         })
     }
 
-    /// Returns the closed timestamp of any replica of `span`. The replica has the writes or the locks of all commits up to that timestamp.
+    /// Returns the closed timestamp of any replica of `span`. The replica has the writes or the
+    /// locks of all commits up to that timestamp.
     async fn last_timestamp(&self, span: Span) -> Option<HybridTime> {
         let key = self.slot_keys.key_in(&span);
         let deadline = self.short_deadline();
@@ -210,7 +212,8 @@ impl Coordinator {
         Ok(resolvable.len())
     }
 
-    /// Asks the primary again, because it may have returned since the plan. Discards writes without a decision only if the plan said so.
+    /// Asks the primary again, because it may have returned since the plan. Discards writes without
+    /// a decision only if the plan said so.
     async fn resolve_planned(&self, planned: &PlannedLock) -> Result<(), Error> {
         let held_key = planned.lock.held_key();
         let deadline = self.deadline();

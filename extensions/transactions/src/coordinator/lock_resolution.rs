@@ -1,8 +1,8 @@
-//! Resolution of in-doubt locks. A request that finds a lock asks the holder's primary partition for the outcome, and aborts the holder
-//! after `lock_timeout`.
+//! Resolution of in-doubt locks. A request that finds a lock asks the holder's primary partition
+//! for the outcome, and aborts the holder after `lock_timeout`.
 //!
-//! The timeout uses the waiter's monotonic clock. Log time does not advance in an idle group, and a wall clock that is ahead would abort
-//! every transaction.
+//! The timeout uses the waiter's monotonic clock. Log time does not advance in an idle group, and a
+//! wall clock that is ahead would abort every transaction.
 
 use consensus_api::Time;
 
@@ -47,7 +47,8 @@ impl Coordinator {
             .await
     }
 
-    /// Aborts the holder of a lock unless it is decided. The holder's timestamp is trusted, because the partition that granted the lock accepted it.
+    /// Aborts the holder of a lock unless it is decided. The holder's timestamp is trusted, because
+    /// the partition that granted the lock accepted it.
     pub(super) async fn abort_holder(
         &self,
         held_key: &HeldKey,
@@ -65,8 +66,8 @@ impl Coordinator {
         }
     }
 
-    /// Waits until the lock's holder is decided or the lock is gone, and aborts the holder after `lock_timeout`. Decisions are final, so
-    /// they can be read from any replica.
+    /// Waits until the lock's holder is decided or the lock is gone, and aborts the holder after
+    /// `lock_timeout`. Decisions are final, so they can be read from any replica.
     pub(super) async fn resolve(
         &self,
         held_key: &HeldKey,
@@ -90,7 +91,8 @@ impl Coordinator {
                     return Ok(LockOutcome::Committed(time));
                 }
                 self.finish_abort(&held_key.holder, [held_key.key.clone()].into(), &[]);
-                // A holder whose outcome has expired may have committed, if its lock was read from a lagging replica.
+                // A holder whose outcome has expired may have committed, if its lock was read from
+                // a lagging replica.
                 if !matches!(verdict, Verdict::Forgotten { .. }) {
                     return Ok(LockOutcome::Aborted);
                 }
@@ -98,7 +100,8 @@ impl Coordinator {
                     freshness = Freshness::Linearizable;
                 }
             }
-            // A coordinator that gives up releases its locks without recording an abort in the primary.
+            // A coordinator that gives up releases its locks without recording an abort in the
+            // primary.
             if self
                 .query(Query::Holds(held_key.clone()), freshness, deadline)
                 .await?
@@ -114,7 +117,8 @@ impl Coordinator {
         }
     }
 
-    /// Calls [`resolve`](Self::resolve) for a writer, and queues the release of the lock for the next command to the lock's partition.
+    /// Calls [`resolve`](Self::resolve) for a writer, and queues the release of the lock for the
+    /// next command to the lock's partition.
     pub(super) async fn resolve_and_release(
         &self,
         held_key: HeldKey,

@@ -1,7 +1,8 @@
-//! The part of a sweep that concerns every replica on this host: the host's memory limits, and expired tickets and leases.
+//! The part of a sweep that concerns every replica on this host: the host's memory limits, and
+//! expired tickets and leases.
 //!
-//! The host measures its own replicas, but changes them only through their logs. All replicas of a partition therefore stay equal, and
-//! follow the host with the tightest limit.
+//! The host measures its own replicas, but changes them only through their logs. All replicas of a
+//! partition therefore stay equal, and follow the host with the tightest limit.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,10 +20,12 @@ use crate::route::Freshness;
 use crate::tablet::collection::COLLECTED_BYTES_MIN;
 use crate::time::millis;
 
-/// The sequence of ticket renewals that the previous sweep found in each partition, by a key of the partition.
+/// The sequence of ticket renewals that the previous sweep found in each partition, by a key of the
+/// partition.
 pub(super) type Sequences = BTreeMap<Bytes, u64>;
 
-/// Returns the highest limit for each of `sizes` that keeps their sum within `budget`, or `None` if the sum is already within `budget`.
+/// Returns the highest limit for each of `sizes` that keeps their sum within `budget`, or `None` if
+/// the sum is already within `budget`.
 fn fair_limit(mut sizes: Vec<u64>, mut budget: u64) -> Option<u64> {
     sizes.sort_unstable();
     for (size, count) in sizes.iter().zip((1..=sizes.len() as u64).rev()) {
@@ -56,7 +59,8 @@ impl Coordinator {
         }
     }
 
-    /// Checks all replicas on this host, and starts a job for each that needs a command. Returns the input of the next call.
+    /// Checks all replicas on this host, and starts a job for each that needs a command. Returns
+    /// the input of the next call.
     pub(super) async fn maintain(
         self: &Arc<Self>,
         sequences: &Sequences,
@@ -125,8 +129,8 @@ impl Coordinator {
             .collect()
     }
 
-    /// Ends the readers' holds if only held versions make this host exceed its limit, so that no reader stops the writes. Returns true in
-    /// that case.
+    /// Ends the readers' holds if only held versions make this host exceed its limit, so that no
+    /// reader stops the writes. Returns true in that case.
     async fn evict_holds_if_full(&self, tablets: &[(Bytes, Usage)]) -> bool {
         let sum = |bytes: fn(&TabletStatus) -> u64| {
             tablets
@@ -153,7 +157,8 @@ impl Coordinator {
         true
     }
 
-    /// Returns the step that raises, renews or clears this host's alarm in a partition, if a step is due.
+    /// Returns the step that raises, renews or clears this host's alarm in a partition, if a step
+    /// is due.
     fn alarm_step(&self, host: NodeId, is_full: bool, key: &Bytes, usage: &Usage) -> Option<Step> {
         let now = self.wall();
         let is_due = match usage.alarms.get(&host) {
@@ -179,7 +184,8 @@ impl Coordinator {
         })
     }
 
-    /// Collects the oldest history and outcomes of a partition until both are within `bytes_max`. One command removes a limited number.
+    /// Collects the oldest history and outcomes of a partition until both are within `bytes_max`.
+    /// One command removes a limited number.
     async fn trim(self: Arc<Self>, key: Bytes, bytes_max: u64) {
         let limits = self.config.limits();
         let deadline = self.short_deadline();
@@ -188,7 +194,8 @@ impl Coordinator {
             outcome_bytes_max: limits.outcome_bytes_max.min(bytes_max),
             ..limits
         };
-        // Concurrent writes keep a busy partition slightly above the limit, so the number of commands is fixed in advance.
+        // Concurrent writes keep a busy partition slightly above the limit, so the number of
+        // commands is fixed in advance.
         let Ok(Usage { status, .. }) = self.usage(key.clone(), deadline).await else {
             return;
         };
@@ -209,7 +216,8 @@ impl Coordinator {
     }
 }
 
-/// Returns the step that removes the tickets that were not renewed since the previous sweep, or the expired leases, if there are any.
+/// Returns the step that removes the tickets that were not renewed since the previous sweep, or the
+/// expired leases, if there are any.
 fn expiry_step(key: &Bytes, usage: &Usage, sequences: &Sequences) -> Option<Step> {
     match sequences.get(key).zip(usage.oldest_renewal) {
         Some((sequence, oldest)) if oldest <= *sequence => Some(Step::ExpireTickets {

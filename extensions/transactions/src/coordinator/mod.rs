@@ -117,8 +117,9 @@ impl Coordinator {
         self.clock.now() + self.config.request_deadline
     }
 
-    /// Returns the earliest timeout of a request that is sent now. It may be after the caller's deadline: a request that is cut
-    /// off at the caller's deadline would make a healthy partition look unavailable, or leave the outcome of a commit unknown.
+    /// Returns the earliest timeout of a request that is sent now. It may be after the caller's
+    /// deadline: a request that is cut off at the caller's deadline would make a healthy partition
+    /// look unavailable, or leave the outcome of a commit unknown.
     fn short_deadline(&self) -> Time {
         self.clock.now() + self.config.lock_timeout
     }
@@ -278,7 +279,8 @@ impl Coordinator {
         sleep_until(&*self.clock, self.clock.now() + backoff).await;
     }
 
-    /// Backs off and returns `Ok` if the request should be retried. Returns `error` if it is permanent or the deadline has passed.
+    /// Backs off and returns `Ok` if the request should be retried. Returns `error` if it is
+    /// permanent or the deadline has passed.
     pub(crate) async fn before_retry(
         &self,
         error: Error,
@@ -293,7 +295,8 @@ impl Coordinator {
         if !error.is_transient() {
             return Err(error);
         }
-        // The first retry is immediate: the usual cause is a stale replica or map, which the failed attempt has refreshed.
+        // The first retry is immediate: the usual cause is a stale replica or map, which the failed
+        // attempt has refreshed.
         if let Some(retries) = tries.checked_sub(1) {
             self.backoff(retries).await;
         }

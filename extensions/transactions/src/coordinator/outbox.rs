@@ -1,7 +1,8 @@
 //! [`Outbox`]: pending lock resolutions, piggybacked on the next command to their partition. Under load, finishing a transaction
 //! needs no log entry and no sync of its own.
 //!
-//! Delivery is best effort. A resolution that is lost or dropped is recreated by the next request that finds the lock, or by a sweeper.
+//! Delivery is best effort. A resolution that is lost or dropped is recreated by the next request
+//! that finds the lock, or by a sweeper.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -23,7 +24,8 @@ use crate::name::{Attempt, TransactionName};
 use crate::protocol::{HeldKey, Keys, Resolution, Step};
 use crate::time::{HybridTime, within};
 
-/// Time that the resolutions of a commit wait to be piggybacked. Readers are not delayed meanwhile: they get the outcome from the primary.
+/// Time that the resolutions of a commit wait to be piggybacked. Readers are not delayed meanwhile:
+/// they get the outcome from the primary.
 const FLUSH_DELAY: Duration = Duration::from_millis(10);
 const OUTBOX_BYTES_MAX: usize = 16 << 20;
 /// Size at which a command takes no further resolution.
@@ -172,7 +174,8 @@ impl Outbox {
         queues
             .by_group
             .retain(|_, queue| !queue.resolutions.is_empty());
-        // Keep the flush deadline even if its resolutions were piggybacked. Otherwise every new resolution would wake the flush task.
+        // Keep the flush deadline even if its resolutions were piggybacked. Otherwise every new
+        // resolution would wake the flush task.
         let pending = queues.flush_at.filter(|flush_at| *flush_at > now);
         queues.flush_at = queues
             .by_group
@@ -186,7 +189,8 @@ impl Outbox {
 }
 
 impl Coordinator {
-    /// Returns the routing keys of the resolutions that together reach all locks on `keys` and `ranges`, even if partitions split meanwhile.
+    /// Returns the routing keys of the resolutions that together reach all locks on `keys` and
+    /// `ranges`, even if partitions split meanwhile.
     fn locked_keys(&self, keys: Keys, ranges: &[KeyRange]) -> Result<ByGroup<Keys>, Error> {
         let mut groups: ByGroup<Keys> = self.by_group(keys, |key| key)?;
         for range in ranges {
@@ -197,8 +201,8 @@ impl Coordinator {
         Ok(groups)
     }
 
-    /// Queues the commit of the attempt's prepared writes, and the release of its locks on `keys` and `ranges`. The primary is notified
-    /// once all partitions have finished.
+    /// Queues the commit of the attempt's prepared writes, and the release of its locks on `keys`
+    /// and `ranges`. The primary is notified once all partitions have finished.
     pub(super) fn finish_commit(
         &self,
         attempt: &Attempt,
@@ -230,7 +234,8 @@ impl Coordinator {
         }
     }
 
-    /// Queues the commit of another coordinator's attempt, only in the partition in which its lock was found.
+    /// Queues the commit of another coordinator's attempt, only in the partition in which its lock
+    /// was found.
     pub(super) fn finish_foreign_commit(&self, HeldKey { key, holder }: HeldKey, time: HybridTime) {
         if let Ok(group) = self.group_of(&key) {
             let resolution = Resolution::Finish {
@@ -243,7 +248,8 @@ impl Coordinator {
         }
     }
 
-    /// Releases the attempt's locks without delay. The primary may have no record of this abort, in which case other requests wait for the locks.
+    /// Releases the attempt's locks without delay. The primary may have no record of this abort, in
+    /// which case other requests wait for the locks.
     pub(super) fn finish_abort(&self, attempt: &Attempt, keys: Keys, ranges: &[KeyRange]) {
         for (group, keys) in self.locked_keys(keys, ranges).unwrap_or_default() {
             let resolution = Resolution::Finish {
@@ -268,7 +274,8 @@ impl Coordinator {
         }
     }
 
-    /// Runs the flush task, which sends the resolutions that were not piggybacked in time. Never returns.
+    /// Runs the flush task, which sends the resolutions that were not piggybacked in time. Never
+    /// returns.
     pub(crate) async fn run_flush_task(self: Arc<Self>) {
         let mut in_flight = JoinSet::new();
         loop {

@@ -1,7 +1,8 @@
 //! Reads within a transaction, snapshot reads at a timestamp, and reads of the current state.
 //!
-//! A timestamp is *closed* in a partition once the partition accepts no new write at or before it. Only transactions that already hold
-//! locks there can still commit at or before a closed timestamp.
+//! A timestamp is *closed* in a partition once the partition accepts no new write at or before it.
+//! Only transactions that already hold locks there can still commit at or before a closed
+//! timestamp.
 
 use std::collections::BTreeMap;
 
@@ -18,12 +19,14 @@ use crate::route::Freshness;
 use crate::time::HybridTime;
 use crate::view::View;
 
-/// Maximum number of keys in one query. A read blocks its partition while it runs, and its response may have to fit into a frame of
-/// 16 MiB: each key may have a value and a prepared write of 512 KiB.
+/// Maximum number of keys in one query. A read blocks its partition while it runs, and its response
+/// may have to fit into a frame of 16 MiB: each key may have a value and a prepared write of 512
+/// KiB.
 const QUERY_KEYS_MAX: usize = 15;
 
 impl Coordinator {
-    /// Returns the newest version of `key` on a replica. The version may be stale; the commit validates it.
+    /// Returns the newest version of `key` on a replica. The version may be stale; the commit
+    /// validates it.
     pub(crate) async fn read_newest(
         &self,
         key: &Bytes,
@@ -83,7 +86,8 @@ impl Coordinator {
             .collect())
     }
 
-    /// Reads `keys` at a timestamp that includes every commit to them that was acknowledged before this call.
+    /// Reads `keys` at a timestamp that includes every commit to them that was acknowledged before
+    /// this call.
     pub(crate) async fn read(&self, keys: &[Bytes], deadline: Time) -> Result<View, Error> {
         let view = self
             .retry(deadline, || self.try_read(keys, deadline))
@@ -91,7 +95,8 @@ impl Coordinator {
         if mutated("coordinator/reader-does-not-wait") {
             return Ok(view);
         }
-        // The view may include a commit whose clock-bound wait has not ended. Every later read must include that commit too.
+        // The view may include a commit whose clock-bound wait has not ended. Every later read must
+        // include that commit too.
         let is_past = self.wait_past(view.moment(), deadline).await;
         is_past.then_some(view).ok_or(Error::NoClockBound)
     }
@@ -119,13 +124,15 @@ impl Coordinator {
         self.try_read_at(timestamp, keys, deadline)
             .await
             .map_err(|error| match error {
-                // The versions at the chosen timestamp were garbage-collected. A retry chooses a newer timestamp.
+                // The versions at the chosen timestamp were garbage-collected. A retry chooses a
+                // newer timestamp.
                 Error::Collected { .. } => Error::Conflict,
                 other => other,
             })
     }
 
-    /// Returns the highest of the partitions' closed timestamps and the timestamps of commits that they have prepared but not yet finished.
+    /// Returns the highest of the partitions' closed timestamps and the timestamps of commits that
+    /// they have prepared but not yet finished.
     pub(super) async fn current_timestamp(
         &self,
         responses: Vec<(HybridTime, Vec<Row>)>,
@@ -153,7 +160,8 @@ impl Coordinator {
             .fold(closed, HybridTime::max))
     }
 
-    /// Returns the commit timestamp of the lock's holder, or `None` if the holder has not committed.
+    /// Returns the commit timestamp of the lock's holder, or `None` if the holder has not
+    /// committed.
     async fn commit_time(
         &self,
         held_key: HeldKey,
@@ -163,7 +171,8 @@ impl Coordinator {
             .query_decision(&held_key.holder, Freshness::Linearizable, deadline)
             .await?
         {
-            // The primary's record has expired. Retry the read of the lock's partition once the lock is gone.
+            // The primary's record has expired. Retry the read of the lock's partition once the
+            // lock is gone.
             Some(Verdict::Forgotten { .. }) => self
                 .resolve(&held_key, deadline)
                 .await
@@ -198,8 +207,8 @@ impl Coordinator {
         ))
     }
 
-    /// Reads keys of one partition at `timestamp`. Waits only for locks that existed when `timestamp` was closed, so writers cannot
-    /// starve the read.
+    /// Reads keys of one partition at `timestamp`. Waits only for locks that existed when
+    /// `timestamp` was closed, so writers cannot starve the read.
     async fn read_batch_at(
         &self,
         timestamp: HybridTime,
@@ -239,7 +248,8 @@ impl Coordinator {
         }
     }
 
-    /// Runs a query that reads at `timestamp`. Closes `timestamp` first if new writes could still change the result.
+    /// Runs a query that reads at `timestamp`. Closes `timestamp` first if new writes could still
+    /// change the result.
     pub(super) async fn query_at(
         &self,
         timestamp: HybridTime,
@@ -287,7 +297,8 @@ impl Coordinator {
         }
     }
 
-    /// Returns the row's key with its version at `timestamp`, or with the freshness at which the key must be read again.
+    /// Returns the row's key with its version at `timestamp`, or with the freshness at which the
+    /// key must be read again.
     async fn resolve_row_at(
         &self,
         timestamp: HybridTime,

@@ -1,9 +1,11 @@
 //! A remote table's side of the queues of contended keys.
 //!
-//! A remote transaction waits in the queue of a host, usually the leader of the key's partition. That host also runs its commit. So the
-//! commits of all remote clients form 1 pipeline, and a waiting client writes nothing to the log.
+//! A remote transaction waits in the queue of a host, usually the leader of the key's partition.
+//! That host also runs its commit. So the commits of all remote clients form 1 pipeline, and a
+//! waiting client writes nothing to the log.
 //!
-//! The client chooses the ID of the attempt. If the host does not respond, the client learns the outcome from the primary partition.
+//! The client chooses the ID of the attempt. If the host does not respond, the client learns the
+//! outcome from the primary partition.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -27,15 +29,16 @@ use crate::turn_protocol::{
     AttemptFailure, Claim, Grant, Proposal, TurnAction, TurnRequest, TurnResponse,
 };
 
-/// Maximum number of a table's transactions that wait on hosts. A connection has 128 requests in progress by default, and the transactions
-/// that hold turns need some of them.
+/// Maximum number of a table's transactions that wait on hosts. A connection has 128 requests in
+/// progress by default, and the transactions that hold turns need some of them.
 const WAITING_MAX: usize = 64;
 /// Maximum number of keys that a table remembers as having a queue.
 const KEYS_MAX: usize = 1024;
 
 /// What a remote table knows about the queues on the hosts.
 pub(super) struct RemoteQueues {
-    /// The keys whose last request for a turn was granted. A write to such a key asks for a turn without trying to commit first.
+    /// The keys whose last request for a turn was granted. A write to such a key asks for a turn
+    /// without trying to commit first.
     keys: Mutex<BTreeSet<Bytes>>,
     waiting: Arc<Semaphore>,
 }
@@ -110,7 +113,8 @@ impl Drop for RemoteRun {
 }
 
 impl Coordinator {
-    /// Chooses the host for a transaction whose first contended key is `key`. Returns `None` if this coordinator has its own queues.
+    /// Chooses the host for a transaction whose first contended key is `key`. Returns `None` if
+    /// this coordinator has its own queues.
     pub(super) fn begin_remote_run(&self, key: &Bytes) -> Option<RemoteRun> {
         let host = self.route.turn_host(key)?;
         let clock = self.clock.clone();
@@ -127,7 +131,8 @@ impl Coordinator {
         })
     }
 
-    /// Waits for the turn of `key`. Returns `None` if the transaction should continue without that turn.
+    /// Waits for the turn of `key`. Returns `None` if the transaction should continue without that
+    /// turn.
     pub(super) async fn take_remote_turn(
         &self,
         run: &RemoteRun,
@@ -135,7 +140,8 @@ impl Coordinator {
         started: Time,
         claim: Claim,
     ) -> Result<Option<Turn>, RouteError> {
-        // The wait is short and repeated. Otherwise each dead client in the queue would get a turn, and block the key until its turn expired.
+        // The wait is short and repeated. Otherwise each dead client in the queue would get a turn,
+        // and block the key until its turn expired.
         let timeout = self.config.lock_timeout / RENEWALS_PER_TIMEOUT;
         let grant = loop {
             let age = self.clock.now().since(started);
@@ -191,7 +197,8 @@ impl Coordinator {
         }))
     }
 
-    /// Runs a commit attempt on the host that holds the transaction's turns, and gives up the turns.
+    /// Runs a commit attempt on the host that holds the transaction's turns, and gives up the
+    /// turns.
     pub(super) async fn run_attempt_on_host(
         &self,
         proposal: Proposal,
@@ -213,7 +220,8 @@ impl Coordinator {
                 run.runtime = None;
                 self.adopt(decided)
             }
-            // The host has not run the attempt, for example because the request is too large. The tickets are valid in any command.
+            // The host has not run the attempt, for example because the request is too large. The
+            // tickets are valid in any command.
             Ok(TurnResponse::NoTurn) => self.run_attempt(proposal, turns, deadline).await,
             Err(error) if !error.may_have_happened() => {
                 self.run_attempt(proposal, turns, deadline).await

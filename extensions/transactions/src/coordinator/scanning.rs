@@ -1,4 +1,5 @@
-//! Reads of key ranges, the holds that keep their timestamps readable, and the validation of a transaction that only reads.
+//! Reads of key ranges, the holds that keep their timestamps readable, and the validation of a
+//! transaction that only reads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,7 +24,8 @@ impl Coordinator {
         self.route.span_of(key).ok_or_else(Error::no_map)
     }
 
-    /// Returns the unvisited keys of the cursor's partition by the current map, or `None` at the end of the range.
+    /// Returns the unvisited keys of the cursor's partition by the current map, or `None` at the
+    /// end of the range.
     fn part_at(&self, cursor: &mut Cursor) -> Result<Option<RangePart>, Error> {
         let Some(position) = cursor.position() else {
             return Ok(None);
@@ -43,7 +45,8 @@ impl Coordinator {
         Ok(parts)
     }
 
-    /// Runs `work` concurrently for all parts of `range`, and retries the parts that fail. A part that was split is divided again.
+    /// Runs `work` concurrently for all parts of `range`, and retries the parts that fail. A part
+    /// that was split is divided again.
     pub(super) async fn for_all_parts<T, F>(
         &self,
         range: &KeyRange,
@@ -98,7 +101,8 @@ impl Coordinator {
         }
     }
 
-    /// Returns the next rows of the cursor in their newest versions, or `None` at the end. The rows may be stale; the commit validates them.
+    /// Returns the next rows of the cursor in their newest versions, or `None` at the end. The rows
+    /// may be stale; the commit validates them.
     pub(crate) async fn scan_newest(
         &self,
         cursor: &mut Cursor,
@@ -126,7 +130,8 @@ impl Coordinator {
         Ok(Some(rows))
     }
 
-    /// Returns a timestamp that includes every commit in `range` that was acknowledged before this call.
+    /// Returns a timestamp that includes every commit in `range` that was acknowledged before this
+    /// call.
     pub(crate) async fn timestamp_of(
         &self,
         range: &KeyRange,
@@ -176,8 +181,8 @@ impl Coordinator {
         }
     }
 
-    /// Returns the next keys and values of the cursor at `timestamp`, or `None` at the end. The page may be empty. The cursor moves only if
-    /// the call succeeds.
+    /// Returns the next keys and values of the cursor at `timestamp`, or `None` at the end. The
+    /// page may be empty. The cursor moves only if the call succeeds.
     pub(crate) async fn scan_page(
         &self,
         timestamp: HybridTime,
@@ -353,7 +358,8 @@ impl Coordinator {
             .map(drop)
     }
 
-    /// Renews a hold until the sender of `dropped` is dropped, and then releases the hold. A scan reports a hold that was lost.
+    /// Renews a hold until the sender of `dropped` is dropped, and then releases the hold. A scan
+    /// reports a hold that was lost.
     pub(crate) async fn keep_hold(
         self: Arc<Self>,
         id: u64,

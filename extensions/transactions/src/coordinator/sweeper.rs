@@ -1,8 +1,8 @@
-//! The sweeper: a background task for the partitions that this host leads. It resolves the locks and commits of crashed coordinators,
-//! and triggers garbage collection in idle partitions.
+//! The sweeper: a background task for the partitions that this host leads. It resolves the locks
+//! and commits of crashed coordinators, and triggers garbage collection in idle partitions.
 //!
-//! The sweeper reads the local replica, and writes only where there is work. A round waits for no write, so an unavailable partition
-//! delays only the work that needs that partition.
+//! The sweeper reads the local replica, and writes only where there is work. A round waits for no
+//! write, so an unavailable partition delays only the work that needs that partition.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -48,7 +48,8 @@ impl Coordinator {
         }
     }
 
-    /// Resolves the remaining `suspects`, which are the attempts that the previous round found. Returns the attempts that this round finds.
+    /// Resolves the remaining `suspects`, which are the attempts that the previous round found.
+    /// Returns the attempts that this round finds.
     async fn sweep_once(
         self: &Arc<Self>,
         suspects: &BTreeSet<Attempt>,
@@ -108,7 +109,8 @@ impl Coordinator {
         }
     }
 
-    /// Returns the unfinished work in the partition of `key`: all pages, or those that arrive before the deadline.
+    /// Returns the unfinished work in the partition of `key`: all pages, or those that arrive
+    /// before the deadline.
     async fn leftovers(&self, key: &Bytes, deadline: Time) -> Leftovers {
         let mut all = Leftovers::default();
         let mut query = Query::Leftovers(key.clone());
@@ -164,8 +166,9 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Estimates by this host's wall clock whether the partition has garbage, because log time does not advance in an idle log. The tablet
-    /// decides by the time of the entry. A large difference in either direction justifies an entry.
+    /// Estimates by this host's wall clock whether the partition has garbage, because log time does
+    /// not advance in an idle log. The tablet decides by the time of the entry. A large difference
+    /// in either direction justifies an entry.
     fn has_garbage(&self, leftovers: &Leftovers) -> bool {
         let now = self.wall().0;
         let is_older =

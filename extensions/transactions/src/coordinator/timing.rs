@@ -1,8 +1,10 @@
-//! The coordinator's timestamps: from its wall clock, within the range that partitions accept, and from the partitions' responses.
+//! The coordinator's timestamps: from its wall clock, within the range that partitions accept, and
+//! from the partitions' responses.
 //!
-//! A wall clock is ahead of log time either because it is wrong, or because all clocks were stepped forward and log time is catching up.
-//! Log time lags in this way only for steps of less than a day. The coordinator need not tell the 2 cases apart: it uses log time, and
-//! so advances no other clock.
+//! A wall clock is ahead of log time either because it is wrong, or because all clocks were stepped
+//! forward and log time is catching up. Log time lags in this way only for steps of less than a
+//! day. The coordinator need not tell the 2 cases apart: it uses log time, and so advances no other
+//! clock.
 
 use std::time::Duration;
 
@@ -20,17 +22,21 @@ use crate::time::{
 
 /// Lag behind a majority's wall clocks, in milliseconds, from which log time jumps to them at once.
 const LOG_LAG_MS_MAX: u64 = 24 * 3_600_000;
-/// Time within which the members of a partition compare their clocks. They do so every 20 heartbeats.
+/// Time within which the members of a partition compare their clocks. They do so every 20
+/// heartbeats.
 const COMPARED_WITHIN: Duration = Duration::from_secs(3);
 const COMPARISON_BACKOFF: Duration = Duration::from_millis(250);
-/// Key of the partition that is asked for its log time. A host returns to its wall clock once that partition has caught up.
+/// Key of the partition that is asked for its log time. A host returns to its wall clock once that
+/// partition has caught up.
 const REFERENCE_KEY: Bytes = Bytes::new();
 
 /// The clock state of a coordinator.
 pub(super) struct Timing {
-    /// The highest timestamp that a partition has accepted. Excludes the local wall clock, so correcting that clock takes effect at once.
+    /// The highest timestamp that a partition has accepted. Excludes the local wall clock, so
+    /// correcting that clock takes effect at once.
     observed: HybridClock,
-    /// A time that partitions accept (log time, or the wall clock before a step), and the monotonic time of that reading.
+    /// A time that partitions accept (log time, or the wall clock before a step), and the monotonic
+    /// time of that reading.
     anchor: (LogTime, Time),
 }
 
@@ -47,7 +53,8 @@ impl Coordinator {
     pub(crate) fn now(&self) -> HybridTime {
         let wall = self.clock.wall();
         let mut timing = lock(&self.timing);
-        // With the clock-bound wait, a timestamp far in the future would block every commit that it is propagated to.
+        // With the clock-bound wait, a timestamp far in the future would block every commit that it
+        // is propagated to.
         let mut is_harmful =
             self.config.clock_bound_wait && self.is_too_far(timing.observed.last().wall(), wall);
         is_harmful &= !mutated("timing/future-passed-on");
@@ -67,8 +74,8 @@ impl Coordinator {
             .unwrap_or(wall)
     }
 
-    /// Returns a substitute for the wall clock while log time may still be catching up with a step. Always `None` with the clock-bound
-    /// wait, which needs the true time.
+    /// Returns a substitute for the wall clock while log time may still be catching up with a step.
+    /// Always `None` with the clock-bound wait, which needs the true time.
     fn substitute_for(&self, wall: LogTime, timing: &Timing) -> Option<LogTime> {
         if mutated("timing/step-followed") {
             return None;
@@ -91,7 +98,8 @@ impl Coordinator {
         Duration::from_millis(time.millis_since(ahead_of)) > self.config.clock_ahead_max
     }
 
-    /// Moves the anchor to the wall clock, unless the wall clock was stepped. Returns true if it was stepped.
+    /// Moves the anchor to the wall clock, unless the wall clock was stepped. Returns true if it
+    /// was stepped.
     pub(super) fn refresh_anchor(&self) -> bool {
         let mut timing = lock(&self.timing);
         let wall = self.clock.wall();
@@ -103,7 +111,8 @@ impl Coordinator {
         is_stepped
     }
 
-    /// Sets the anchor to log time, by proposing to close `HybridTime::MAX`: the rejection contains the log time.
+    /// Sets the anchor to log time, by proposing to close `HybridTime::MAX`: the rejection contains
+    /// the log time.
     pub(super) async fn ask_log_time(&self) {
         let step = Step::Close {
             key: REFERENCE_KEY,
@@ -124,9 +133,10 @@ impl Coordinator {
         lock(&self.timing).observed.last()
     }
 
-    /// Returns the limits for a command. A timestamp that one partition has accepted is exempt from `clock_ahead_max` in the others: a
-    /// majority has confirmed it, and anything after a commit there needs a later timestamp. There is no exemption with the clock-bound
-    /// wait, which would have to wait for such a timestamp.
+    /// Returns the limits for a command. A timestamp that one partition has accepted is exempt from
+    /// `clock_ahead_max` in the others: a majority has confirmed it, and anything after a commit
+    /// there needs a later timestamp. There is no exemption with the clock-bound wait, which would
+    /// have to wait for such a timestamp.
     pub(crate) fn limits_for(&self, step: &Step, resolutions: &[Resolution]) -> Limits {
         let mut limits = self.config.limits();
         let latest = resolutions
@@ -141,8 +151,8 @@ impl Coordinator {
         limits
     }
 
-    /// Converts a rejected timestamp into an error. The error is transient if the timestamp came from another partition, whose log time
-    /// may be slightly ahead. Otherwise it is permanent.
+    /// Converts a rejected timestamp into an error. The error is transient if the timestamp came
+    /// from another partition, whose log time may be slightly ahead. Otherwise it is permanent.
     pub(super) fn clock_error(&self, refused: ClockAhead) -> Error {
         let mut timing = lock(&self.timing);
         if self.is_too_far(self.clock.wall(), refused.clock()) {
@@ -155,7 +165,8 @@ impl Coordinator {
         }
     }
 
-    /// Returns true if a request should be retried after a partition rejected a timestamp from this host's wall clock.
+    /// Returns true if a request should be retried after a partition rejected a timestamp from this
+    /// host's wall clock.
     pub(super) async fn should_retry_rejected_time(
         &self,
         refused: ClockAhead,
@@ -170,7 +181,8 @@ impl Coordinator {
         }
     }
 
-    /// Returns true if the partition of `REFERENCE_KEY` accepts `timestamp`. Each log catches up with a clock step independently.
+    /// Returns true if the partition of `REFERENCE_KEY` accepts `timestamp`. Each log catches up
+    /// with a clock step independently.
     async fn ask_reference_partition(&self, timestamp: HybridTime, deadline: Time) -> bool {
         if mutated("timing/no-witness") {
             return false;
@@ -194,8 +206,8 @@ impl Coordinator {
         is_accepted
     }
 
-    /// Sleeps and returns true if the members may not have compared their clocks yet. After the comparison, log time follows a step of
-    /// `LOG_LAG_MS_MAX` or more at once.
+    /// Sleeps and returns true if the members may not have compared their clocks yet. After the
+    /// comparison, log time follows a step of `LOG_LAG_MS_MAX` or more at once.
     async fn await_clock_comparison(&self, deadline: Time) -> bool {
         let again = self.clock.now() + COMPARISON_BACKOFF;
         let spent = self
@@ -210,7 +222,8 @@ impl Coordinator {
         is_worth_it
     }
 
-    /// With the clock-bound wait, rejects a partition's closed timestamp if it is too far ahead for a commit to wait for it.
+    /// With the clock-bound wait, rejects a partition's closed timestamp if it is too far ahead for
+    /// a commit to wait for it.
     pub(super) fn check_closed(&self, time: HybridTime) -> Result<(), Error> {
         let mut is_ahead =
             self.config.clock_bound_wait && self.is_too_far(time.wall(), self.clock.wall());
@@ -222,7 +235,8 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Returns true if this host has fallen back to log time since it issued the rejected timestamp.
+    /// Returns true if this host has fallen back to log time since it issued the rejected
+    /// timestamp.
     pub(crate) fn has_gone_back(&self, refused: ClockAhead) -> bool {
         !self.config.clock_bound_wait && self.now() < refused.time
     }
@@ -255,8 +269,9 @@ impl Coordinator {
         .is_some()
     }
 
-    /// With the clock-bound wait, waits until the upper bound of the true time reaches `timestamp`. If a partition observed `timestamp`
-    /// earlier, all its commits would have to wait for `timestamp`.
+    /// With the clock-bound wait, waits until the upper bound of the true time reaches `timestamp`.
+    /// If a partition observed `timestamp` earlier, all its commits would have to wait for
+    /// `timestamp`.
     pub(crate) async fn wait_for(
         &self,
         timestamp: HybridTime,

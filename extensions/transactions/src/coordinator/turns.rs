@@ -1,8 +1,8 @@
 //! [`Turns`]: a transaction's side of the queues of contended keys.
 //!
-//! A transaction first runs optimistically. It queues for a key that it writes if the key has a queue, and for any contended key after its
-//! second conflict. It waits between 2 runs of its closure, holds no lock meanwhile, and takes its turns in key order. So there are no
-//! deadlocks.
+//! A transaction first runs optimistically. It queues for a key that it writes if the key has a
+//! queue, and for any contended key after its second conflict. It waits between 2 runs of its
+//! closure, holds no lock meanwhile, and takes its turns in key order. So there are no deadlocks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +24,8 @@ use crate::route::Freshness;
 use crate::time::within;
 use crate::turn_protocol::Claim;
 
-/// Maximum number of keys for which one transaction queues. It remains optimistic for its other keys.
+/// Maximum number of keys for which one transaction queues. It remains optimistic for its other
+/// keys.
 pub(super) const QUEUED_KEYS_MAX: usize = 64;
 
 /// The contended keys of a transaction, and its turns. It lasts through all runs of the closure.
@@ -35,14 +36,16 @@ pub(crate) struct Turns {
     pub(super) held: Vec<Turn>,
     /// The host that has granted `held`, in a remote table.
     pub(super) remote: Option<RemoteRun>,
-    /// The right to wait on a host. It is kept after a conflict, so that younger transactions do not overtake the retry.
+    /// The right to wait on a host. It is kept after a conflict, so that younger transactions do
+    /// not overtake the retry.
     permit: Option<OwnedSemaphorePermit>,
     conflicts: u32,
     /// The number of the last commit attempt.
     pub(super) last_attempt: Option<u64>,
     /// True if the last run did not try to commit, because a key that it wrote has a queue.
     is_diverted: bool,
-    /// True after a conflict during a turn. The transaction then leaves the pipeline, and keeps its turns until it has committed.
+    /// True after a conflict during a turn. The transaction then leaves the pipeline, and keeps its
+    /// turns until it has committed.
     pub(super) is_exclusive: bool,
     /// The longest run of the closure so far.
     run_time_max: Duration,
@@ -63,7 +66,8 @@ impl Inheritance {
     }
 }
 
-/// The signals between the commit of a transaction that holds turns, and the commits before and after it.
+/// The signals between the commit of a transaction that holds turns, and the commits before and
+/// after it.
 pub(super) struct Pipeline {
     /// The commits whose values the transaction has inherited.
     pub(super) predecessors: Vec<Arc<PendingCommit>>,
@@ -92,8 +96,9 @@ impl Turns {
         }
     }
 
-    /// Returns the freshness of the reads of the next run, after `tries` retries without a turn. The nearest replica is usually current.
-    /// After a failure, it may be the lagging replica that caused the failure.
+    /// Returns the freshness of the reads of the next run, after `tries` retries without a turn.
+    /// The nearest replica is usually current. After a failure, it may be the lagging replica that
+    /// caused the failure.
     pub(crate) fn freshness(&self, tries: u32) -> Freshness {
         let has_failed = if self.held.is_empty() {
             tries > 0
@@ -107,7 +112,8 @@ impl Turns {
         }
     }
 
-    /// Extends `deadline` to the end of the turns. Otherwise, in an overloaded queue, every transaction would time out during its turn.
+    /// Extends `deadline` to the end of the turns. Otherwise, in an overloaded queue, every
+    /// transaction would time out during its turn.
     pub(crate) fn extend(&self, deadline: Time) -> Time {
         self.held
             .iter()
@@ -206,7 +212,8 @@ impl Coordinator {
         self.read_newest(key, freshness, deadline).await
     }
 
-    /// Waits for the commits of the previous turns. If any has failed, forgets the inherited values.
+    /// Waits for the commits of the previous turns. If any has failed, forgets the inherited
+    /// values.
     pub(crate) async fn await_previous_turns(&self, turns: &mut Turns) {
         for turn in &mut turns.held {
             for commit in std::mem::take(&mut turn.pending) {
@@ -222,8 +229,8 @@ impl Coordinator {
         self.queues.contains(key) || self.remote_queues.contains(key)
     }
 
-    /// Fails with [`Error::Conflict`] if a run has written a key that is known to have a queue, and holds no turn for the key. The
-    /// partition would reject the commit.
+    /// Fails with [`Error::Conflict`] if a run has written a key that is known to have a queue, and
+    /// holds no turn for the key. The partition would reject the commit.
     pub(crate) fn check_queues(&self, turns: &mut Turns, accesses: &[Access]) -> Result<(), Error> {
         for access in accesses
             .iter()
@@ -238,7 +245,8 @@ impl Coordinator {
         }
     }
 
-    /// Prepares the next run after a conflict: waits for the turns of the contended keys, or backs off if there are none.
+    /// Prepares the next run after a conflict: waits for the turns of the contended keys, or backs
+    /// off if there are none.
     pub(crate) async fn after_conflict(
         &self,
         turns: &mut Turns,
@@ -267,7 +275,8 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Adds the keys to queue for. A single conflict is often caused by a lagging replica, so it does not start a queue.
+    /// Adds the keys to queue for. A single conflict is often caused by a lagging replica, so it
+    /// does not start a queue.
     async fn find_contended(&self, turns: &mut Turns, probes: &[Probe]) {
         if mutated("turns/nobody-queues") {
             return;
@@ -313,8 +322,9 @@ impl Coordinator {
         }
     }
 
-    /// Gives up the held turns, and waits for all wanted turns in key order. Skips the keys whose queue has ended or is unusable. Returns
-    /// false if the transaction must continue without turns.
+    /// Gives up the held turns, and waits for all wanted turns in key order. Skips the keys whose
+    /// queue has ended or is unusable. Returns false if the transaction must continue without
+    /// turns.
     async fn take_turns(&self, turns: &mut Turns, deadline: Time) -> Result<bool, Error> {
         turns.release_held();
         let duration = self.config.lock_timeout + turns.run_time_max.saturating_mul(2);

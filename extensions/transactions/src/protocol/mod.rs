@@ -1,6 +1,8 @@
-//! The messages between coordinators and tablets. Commands are stored in logs: add variants at the end, and change nothing else.
+//! The messages between coordinators and tablets. Commands are stored in logs: add variants at the
+//! end, and change nothing else.
 //!
-//! A tablet is the state machine of a partition. A transaction's *primary* partition records its decision; the others are *secondaries*.
+//! A tablet is the state machine of a partition. A transaction's *primary* partition records its
+//! decision; the others are *secondaries*.
 
 mod version_1;
 
@@ -28,14 +30,16 @@ pub const TRANSACTION_BYTES_MAX: usize = 512 << 10;
 /// Maximum number of locks, and of commits, in one [`Leftovers`] page.
 pub(crate) const LEFTOVERS_MAX: usize = 128;
 
-/// Keys of one transaction, encoded like a `Vec`. The common case of a single key needs no allocation for the list.
+/// Keys of one transaction, encoded like a `Vec`. The common case of a single key needs no
+/// allocation for the list.
 pub(crate) type Keys = SmallVec<[Bytes; 1]>;
 
 /// A transaction's read and write of one key.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Access {
     pub(crate) key: Bytes,
-    /// The [`Version::time`] that the transaction read; `None` for a blind write, and for a read in [`Conditions::values`].
+    /// The [`Version::time`] that the transaction read; `None` for a blind write, and for a read in
+    /// [`Conditions::values`].
     pub(crate) read: Option<HybridTime>,
     pub(crate) write: Option<Write>,
 }
@@ -47,7 +51,8 @@ pub(crate) struct Write(pub(crate) Option<Bytes>);
 /// A value with its commit timestamp.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct Version {
-    /// Zero if there is no value. A deleted key then equals a key that never existed, so collecting the tombstone changes nothing.
+    /// Zero if there is no value. A deleted key then equals a key that never existed, so collecting
+    /// the tombstone changes nothing.
     pub(crate) time: HybridTime,
     pub(crate) value: Option<Bytes>,
 }
@@ -65,7 +70,8 @@ impl Version {
     }
 }
 
-/// The limits for applying a command. They are part of the command, so replicas stay equal even if their hosts' options differ.
+/// The limits for applying a command. They are part of the command, so replicas stay equal even if
+/// their hosts' options differ.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Limits {
     pub(crate) clock_ahead_max_ms: u64,
@@ -85,31 +91,35 @@ pub struct Command {
     pub(crate) step: Step,
 }
 
-/// Cleanup after a decision. No caller waits for it, so it is piggybacked on the next command to its partition.
+/// Cleanup after a decision. No caller waits for it, so it is piggybacked on the next command to
+/// its partition.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename = "Chore")]
 pub(crate) enum Resolution {
-    /// Releases the attempt's locks, and writes its values if it has committed. The partition must own `keys`, so success proves that the
-    /// attempt no longer locks any of them.
+    /// Releases the attempt's locks, and writes its values if it has committed. The partition must
+    /// own `keys`, so success proves that the attempt no longer locks any of them.
     Finish {
         attempt: Attempt,
         keys: Keys,
         committed: Option<HybridTime>,
     },
-    /// Notifies the primary that all secondaries have finished. Only then may the commit record expire.
+    /// Notifies the primary that all secondaries have finished. Only then may the commit record
+    /// expire.
     Settle(TransactionName),
 }
 
 /// The main operation of a command.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Step {
-    /// To a secondary: validates the reads, locks the read and written keys, and returns a timestamp above `after`.
+    /// To a secondary: validates the reads, locks the read and written keys, and returns a
+    /// timestamp above `after`.
     Prepare {
         attempt: Attempt,
         after: HybridTime,
         accesses: Vec<Access>,
     },
-    /// To the primary, once the keys in `prepared` are locked: validates and writes the primary's keys, and records the decision.
+    /// To the primary, once the keys in `prepared` are locked: validates and writes the primary's
+    /// keys, and records the decision.
     Commit {
         attempt: Attempt,
         after: HybridTime,
@@ -120,13 +130,16 @@ pub(crate) enum Step {
     },
     /// To the primary: aborts the attempt, unless it is decided.
     Abort(Attempt),
-    /// To the primary: aborts all current and future attempts under the name, unless an attempt has committed.
+    /// To the primary: aborts all current and future attempts under the name, unless an attempt has
+    /// committed.
     Withdraw(TransactionName),
     /// Forbids further prepares and commits at or before `moment` in the partition of `key`.
     Close { key: Bytes, moment: HybridTime },
-    /// Collects garbage in the partition of the key. Also carries resolutions that have no other command.
+    /// Collects garbage in the partition of the key. Also carries resolutions that have no other
+    /// command.
     Collect(Bytes),
-    /// A `Prepare` with further conditions. It also locks the scanned ranges. This step and all later steps need version 1.
+    /// A `Prepare` with further conditions. It also locks the scanned ranges. This step and all
+    /// later steps need version 1.
     PrepareIf {
         attempt: Attempt,
         after: HybridTime,
@@ -149,16 +162,19 @@ pub(crate) enum Step {
         ticket: u64,
         action: QueueAction,
     },
-    /// Removes the tickets in the partition of `key` whose last renewal has a number below `before`.
+    /// Removes the tickets in the partition of `key` whose last renewal has a number below
+    /// `before`.
     ExpireTickets { key: Bytes, before: u64 },
-    /// Closes `moment` in the partition of `keys`, and keeps it readable for `lease_ms`. A lease of 0 releases the hold.
+    /// Closes `moment` in the partition of `keys`, and keeps it readable for `lease_ms`. A lease of
+    /// 0 releases the hold.
     Hold {
         keys: Keys,
         id: u64,
         moment: HybridTime,
         lease_ms: u64,
     },
-    /// Forbids growth of the data in the partition of `key` for `lease_ms`, because `host` is full. A lease of 0 clears the alarm.
+    /// Forbids growth of the data in the partition of `key` for `lease_ms`, because `host` is full.
+    /// A lease of 0 clears the alarm.
     Alarm {
         key: Bytes,
         host: NodeId,
@@ -178,7 +194,8 @@ pub(crate) enum Step {
         lease_ms: u64,
         scope: HoldScope,
     },
-    /// Ends the readers' holds that keep versions in the partition of the key, because a host is full.
+    /// Ends the readers' holds that keep versions in the partition of the key, because a host is
+    /// full.
     EvictHolds(Bytes),
 }
 
@@ -299,7 +316,8 @@ pub enum Reply {
     Done,
     /// The keys are locked. The transaction must not commit before this timestamp.
     Prepared(HybridTime),
-    /// A key has changed since it was read or is reserved for the first ticket of its queue (`None`), or is locked by another attempt.
+    /// A key has changed since it was read or is reserved for the first ticket of its queue
+    /// (`None`), or is locked by another attempt.
     Conflict(Option<HeldKey>),
     /// The attempt is decided, now or earlier.
     Decided(Verdict),
@@ -309,7 +327,8 @@ pub enum Reply {
     Queued(Place),
     /// The command had no effect.
     Refused(Refusal),
-    /// The number of keys that the bulk load has written here. `None` once the tablet has finished the load.
+    /// The number of keys that the bulk load has written here. `None` once the tablet has finished
+    /// the load.
     Loaded(Option<u64>),
 }
 
@@ -329,9 +348,11 @@ pub enum Verdict {
     Aborted,
     /// No attempt ever commits under this name.
     Withdrawn,
-    /// The name has expired. The attempt can no longer commit; if it did commit, all its locks are released.
+    /// The name has expired. The attempt can no longer commit; if it did commit, all its locks are
+    /// released.
     Forgotten {
-        /// The oldest valid creation timestamp of a name. A coordinator whose clock is behind advances to it.
+        /// The oldest valid creation timestamp of a name. A coordinator whose clock is behind
+        /// advances to it.
         floor: HybridTime,
     },
 }
@@ -382,13 +403,15 @@ pub enum Query {
     },
     /// Reads the first rows of a range.
     Scan(ScanQuery),
-    /// To the primary: asks for the ranges that the secondaries of an unsettled commit may have locked.
+    /// To the primary: asks for the ranges that the secondaries of an unsettled commit may have
+    /// locked.
     PreparedRanges(TransactionName),
     /// Asks which keys of a failed attempt are contended.
     Contended {
         /// The accesses.
         probes: Vec<Probe>,
-        /// The number of the transaction's last attempt. Its locks may not be released yet, and are not contention.
+        /// The number of the transaction's last attempt. Its locks may not be released yet, and are
+        /// not contention.
         attempt: Option<u64>,
     },
     /// Asks for the place of a ticket.
@@ -508,7 +531,8 @@ impl Leftovers {
         holders.chain(self.unsettled.iter().map(|commit| &commit.attempt))
     }
 
-    /// If a list is full, truncates both lists at the same attempt and returns it. The next page begins after that attempt.
+    /// If a list is full, truncates both lists at the same attempt and returns it. The next page
+    /// begins after that attempt.
     pub(crate) fn truncate_page(&mut self) -> Option<Attempt> {
         let lock = self
             .locks

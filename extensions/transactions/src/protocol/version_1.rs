@@ -1,5 +1,5 @@
-//! The types within the commands, queries and responses that versions 1 and 2 of the tablet have added. Commands are stored in logs: add variants
-//! at the end, and change nothing else.
+//! The types within the commands, queries and responses that versions 1 and 2 of the tablet have
+//! added. Commands are stored in logs: add variants at the end, and change nothing else.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -31,7 +31,8 @@ const STUCK_AFTER: Duration = Duration::from_secs(10);
 pub(crate) struct Conditions {
     /// The scanned ranges. The transaction must have read every key that exists in them.
     pub(crate) ranges: Vec<RangePart>,
-    /// Reads that are validated by value, because the value came from the previous transaction in a queue and had no timestamp yet.
+    /// Reads that are validated by value, because the value came from the previous transaction in a
+    /// queue and had no timestamp yet.
     pub(crate) values: Vec<(Bytes, Option<Bytes>)>,
     pub(crate) tickets: Vec<TicketUse>,
 }
@@ -54,7 +55,8 @@ impl Conditions {
 pub(crate) struct TicketUse {
     pub(crate) key: Bytes,
     pub(crate) id: u64,
-    /// If true, a successful commit removes the ticket, so that the next ticket need not wait for a further command.
+    /// If true, a successful commit removes the ticket, so that the next ticket need not wait for a
+    /// further command.
     pub(crate) is_last: bool,
 }
 
@@ -104,7 +106,8 @@ pub(crate) enum LoadAction {
     CheckAbort,
     /// Removes the loaded keys, and serves again.
     Abort,
-    /// A `Begin` that also expires the transaction names up to the timestamp. This action and all later actions need version 2.
+    /// A `Begin` that also expires the transaction names up to the timestamp. This action and all
+    /// later actions need version 2.
     BeginAndExpire(HybridTime),
     /// Changes nothing, and returns the number of loaded keys.
     Count,
@@ -143,7 +146,8 @@ pub(crate) struct Lease {
 }
 
 impl Lease {
-    /// Returns true if the lease has ended. A lease also ends if log time has gone back by more than the lease's duration.
+    /// Returns true if the lease has ended. A lease also ends if log time has gone back by more
+    /// than the lease's duration.
     pub(crate) const fn is_expired(self, now: LogTime) -> bool {
         now.0.abs_diff(self.renewed_ms) > self.duration_ms
     }
@@ -213,7 +217,8 @@ impl LockRecord {
     }
 }
 
-/// The memory and the locks of one partition of a table. Sizes are estimates that include the overhead of each record.
+/// The memory and the locks of one partition of a table. Sizes are estimates that include the
+/// overhead of each record.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct TabletStatus {
@@ -231,7 +236,8 @@ pub struct TabletStatus {
     pub locks: u64,
     /// Number of transactions whose locks are older than 10 seconds.
     pub stuck_locks: u64,
-    /// Number of tickets in the queues of contended keys. A host or a remote client has at most 1 ticket for each key.
+    /// Number of tickets in the queues of contended keys. A host or a remote client has at most 1
+    /// ticket for each key.
     pub queued: u64,
 }
 

@@ -1,7 +1,9 @@
-//! Tables in other processes. A remote table runs the same coordinator as a host, over [`RemotePartitions`].
+//! Tables in other processes. A remote table runs the same coordinator as a host, over
+//! [`RemotePartitions`].
 //!
-//! No other coordinator needs the state of a coordinator, so a client that dies blocks no transaction: the hosts resolve its locks.
-//! Only a transaction that waits for a contended key is committed by a host.
+//! No other coordinator needs the state of a coordinator, so a client that dies blocks no
+//! transaction: the hosts resolve its locks. Only a transaction that waits for a contended key is
+//! committed by a host.
 
 mod policy;
 mod route;
@@ -20,14 +22,17 @@ use crate::table::Table;
 use crate::tablet::Tablet;
 
 impl Table {
-    /// Opens the table of a cluster from another process. The hosts must [serve](Self::serve) the table.
+    /// Opens the table of a cluster from another process. The hosts must [serve](Self::serve) the
+    /// table.
     ///
     /// The table has the options of the hosts, except that its `request_deadline` is the client's
-    /// [`request_timeout`](quorate_partitions::RemoteConfig#structfield.request_timeout). Its timestamps come from the
-    /// [hosts' clocks](RemotePartitions::clock). A client that may only read can use all methods that do not write.
+    /// [`request_timeout`](quorate_partitions::RemoteConfig#structfield.request_timeout). Its
+    /// timestamps come from the [hosts' clocks](RemotePartitions::clock). A client that may only
+    /// read can use all methods that do not write.
     ///
     /// # Errors
-    /// [`Error::Refused`] if the hosts do not serve a table, or if the client's timeout does not fit their options.
+    /// [`Error::Refused`] if the hosts do not serve a table, or if the client's timeout does not
+    /// fit their options.
     pub fn remote(partitions: RemotePartitions<Tablet>) -> Result<Self, Error> {
         let refused = |reason| Error::Refused { reason };
         let settings = Settings::decode(partitions.settings()).map_err(|_| {
@@ -41,7 +46,8 @@ impl Table {
             .map_err(|error| refused(error.to_string()))
     }
 
-    /// Opens a client listener with the default options, and [serves](Self::serve) this table on it until it is dropped.
+    /// Opens a client listener with the default options, and [serves](Self::serve) this table on it
+    /// until it is dropped.
     ///
     /// # Errors
     /// The OS error, such as an address in use; or the error of [`serve`](Self::serve).
@@ -59,8 +65,8 @@ impl Table {
         Ok(listener)
     }
 
-    /// Serves [remote tables](Self::remote) and the program `quorate` on a listener of this host. Call this method instead of
-    /// [`Partitions::serve`]. The listener keeps a clone of this table.
+    /// Serves [remote tables](Self::remote) and the program `quorate` on a listener of this host.
+    /// Call this method instead of [`Partitions::serve`]. The listener keeps a clone of this table.
     ///
     /// # Errors
     /// [`Error::Refused`] if the listener belongs to another host, or if this table is remote.

@@ -16,7 +16,8 @@ use crate::tablet::Tablet;
 use crate::time::millis;
 use crate::turn_protocol::TurnRequest;
 
-/// The options that every coordinator of a table must share. Hosts send them to clients of any version: add variants at the end.
+/// The options that every coordinator of a table must share. Hosts send them to clients of any
+/// version: add variants at the end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) enum Settings {
     V1 {
@@ -44,7 +45,8 @@ impl Settings {
         }
     }
 
-    /// Returns the options of a remote table whose requests time out after `timeout`, or the reason why that timeout does not fit.
+    /// Returns the options of a remote table whose requests time out after `timeout`, or the reason
+    /// why that timeout does not fit.
     pub(super) fn config_with_timeout(self, timeout: Duration) -> Result<TableConfig, String> {
         let Self::V1 {
             lock_timeout,
@@ -70,7 +72,8 @@ impl Settings {
 /// Returns the permission that a step requires.
 const fn permission_of(step: &Step) -> Permission {
     match step {
-        // A read at a timestamp closes that timestamp first. That changes no value, and aborts no transaction.
+        // A read at a timestamp closes that timestamp first. That changes no value, and aborts no
+        // transaction.
         Step::Close { .. } | Step::Hold { .. } => Permission::Read,
         Step::ScopedHold { scope, .. } if !scope.is_backup => Permission::Read,
         Step::Prepare { .. }
@@ -102,12 +105,13 @@ impl ClientPolicy<Tablet> for TablePolicy {
         permission_of(&command.step).max(of_resolutions)
     }
 
-    /// Replaces the client's limits by those of this host, so that no client changes how long the table keeps history and outcomes.
+    /// Replaces the client's limits by those of this host, so that no client changes how long the
+    /// table keeps history and outcomes.
     fn rewrite(&self, mut command: Command, granted: Permission) -> Command {
         let coordinator = self.0.coordinator();
         let mut limits = coordinator.limits_for(&command.step, &command.resolutions);
-        // Only the client knows that another partition has accepted its timestamp. A reader is not trusted with that claim, because
-        // the claim can move the table's clock arbitrarily far.
+        // Only the client knows that another partition has accepted its timestamp. A reader is not
+        // trusted with that claim, because the claim can move the table's clock arbitrarily far.
         let is_accepted = command.limits.clock_ahead_max_ms == u64::MAX;
         if is_accepted && granted >= Permission::Write && !coordinator.config().clock_bound_wait {
             limits.clock_ahead_max_ms = u64::MAX;

@@ -41,11 +41,12 @@ impl Route for RemoteRoute {
         Some(Arc::new(self.0.channel_for(key)?))
     }
 
-    /// Sends the command at most once. After an unknown outcome the coordinator asks the primary partition.
+    /// Sends the command at most once. After an unknown outcome the coordinator asks the primary
+    /// partition.
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<Reply, Error>> {
         async move {
-            // A client that may only read cannot resolve the locks that it finds. The coordinator drops the resolutions and retries,
-            // and a host resolves the locks meanwhile.
+            // A client that may only read cannot resolve the locks that it finds. The coordinator
+            // drops the resolutions and retries, and a host resolves the locks meanwhile.
             if self.0.permission() == Permission::Read && resolves_locks(&command) {
                 let reason = "a key is locked, and this client may not resolve locks".to_owned();
                 return Err(Error::Unavailable { reason });

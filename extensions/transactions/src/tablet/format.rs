@@ -1,4 +1,5 @@
-//! The earlier snapshot formats. A tablet writes such a format until all members of its group support the next version.
+//! The earlier snapshot formats. A tablet writes such a format until all members of its group
+//! support the next version.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,8 @@
 //! [`Holds`]: timestamps that stay readable after garbage collection has passed them.
 //!
-//! A hold does not delay garbage collection. When a version that is visible at a held timestamp is collected, the hold keeps it. A hold
-//! therefore keeps at most 1 version of each key in its range, however often the key is written.
+//! A hold does not delay garbage collection. When a version that is visible at a held timestamp is
+//! collected, the hold keeps it. A hold therefore keeps at most 1 version of each key in its range,
+//! however often the key is written.
 
 use std::collections::BTreeMap;
 
@@ -149,7 +150,8 @@ impl Holds {
         });
     }
 
-    /// Keeps the held versions of `key`, before its versions below `time` are removed from `values`.
+    /// Keeps the held versions of `key`, before its versions below `time` are removed from
+    /// `values`.
     pub(super) fn keep(&mut self, values: &VersionMap, key: &Bytes, time: HybridTime) {
         for (timestamp, hold) in self.by_timestamp.range_mut(..time) {
             if hold.covers(&self.scopes, |range| range.contains(key))

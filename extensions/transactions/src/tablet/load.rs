@@ -1,4 +1,5 @@
-//! A tablet's side of a bulk load. From the beginning of a load to its end, the tablet serves no read and no transaction.
+//! A tablet's side of a bulk load. From the beginning of a load to its end, the tablet serves no
+//! read and no transaction.
 
 use quorate_partitions::KeyRange;
 use serde::{Deserialize, Serialize};
@@ -36,7 +37,8 @@ impl Tablet {
                 if load.is_none() {
                     self.begin_load(id, timestamp, limits)?;
                 }
-                // The data has the effects of the transactions up to `timestamp`, but their outcomes are lost.
+                // The data has the effects of the transactions up to `timestamp`, but their
+                // outcomes are lost.
                 if !mutated("load/names-not-expired") {
                     self.outcomes.expire_names(timestamp.min(self.clock.last()));
                 }
@@ -111,7 +113,8 @@ impl Tablet {
 
     fn begin_load(&mut self, id: u64, timestamp: HybridTime, limits: Limits) -> Result<(), Reply> {
         self.check_loadable()?;
-        // Reads at closed timestamps have seen an empty tablet, so the loaded versions need a later timestamp.
+        // Reads at closed timestamps have seen an empty tablet, so the loaded versions need a later
+        // timestamp.
         let time = timestamp.max(self.clock.last().next());
         self.observe(timestamp, limits)?;
         self.clock.advance(time);

@@ -16,7 +16,8 @@ use crate::time::HybridTime;
 /// Maximum number of attempts that share the read lock of a key.
 const READERS_MAX: usize = 256;
 
-/// The lock table. A key has either one write lock or several read locks. A conflicting request is rejected, and never waits in the tablet.
+/// The lock table. A key has either one write lock or several read locks. A conflicting request is
+/// rejected, and never waits in the tablet.
 #[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
 pub(super) struct Locks {
     #[serde(deserialize_with = "ord_map::deserialize")]
@@ -51,7 +52,8 @@ impl Locks {
             .filter(move |lock| conflicts_with_readers || lock.write.is_some())
     }
 
-    /// Returns true if a lock conflicts with a read or a write of `key`. Ignores the attempt with the number `ignored`.
+    /// Returns true if a lock conflicts with a read or a write of `key`. Ignores the attempt with
+    /// the number `ignored`.
     pub(super) fn is_locked_against(
         &self,
         key: &Bytes,
@@ -107,7 +109,8 @@ impl Locks {
         lock.write.clone().map(|write| (lock.holder.clone(), write))
     }
 
-    /// Locks a key that has no [conflicting lock](Self::conflicting_lock). Does nothing if `holder` already locks the key.
+    /// Locks a key that has no [conflicting lock](Self::conflicting_lock). Does nothing if `holder`
+    /// already locks the key.
     pub(super) fn acquire(
         &mut self,
         holder: &Attempt,

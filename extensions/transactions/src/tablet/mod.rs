@@ -46,20 +46,23 @@ use crate::protocol::{
 use crate::range::covers;
 use crate::time::{HybridClock, HybridTime};
 
-/// Key count above which the tablet is applied on a thread instead of the node's task. A split visits all keys, and would delay heartbeats.
+/// Key count above which the tablet is applied on a thread instead of the node's task. A split
+/// visits all keys, and would delay heartbeats.
 const INLINE_KEYS_MAX: usize = 1 << 16;
-/// History size above which the tablet is applied on a thread. A split processes history faster than keys. The default
-/// `history_bytes_max` is below this size.
+/// History size above which the tablet is applied on a thread. A split processes history faster
+/// than keys. The default `history_bytes_max` is below this size.
 const INLINE_HISTORY_BYTES_MAX: u64 = 80 << 20;
 
-/// The state machine of one partition of a [`Table`](crate::Table): multi-version values, locks and commit decisions. Open
-/// `Partitions<Tablet>` and pass it to the table; only the table creates commands.
+/// The state machine of one partition of a [`Table`](crate::Table): multi-version values, locks and
+/// commit decisions. Open `Partitions<Tablet>` and pass it to the table; only the table creates
+/// commands.
 #[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
 pub struct Tablet {
     versions: Versions,
     locks: Locks,
     outcomes: Outcomes,
-    /// The clock's last value is the *closed timestamp*: only existing locks can still write at or before it.
+    /// The clock's last value is the *closed timestamp*: only existing locks can still write at or
+    /// before it.
     clock: HybridClock,
     /// Log time. A running maximum, because the upper half of a split continues in another log.
     now_ms: u64,
@@ -69,7 +72,8 @@ pub struct Tablet {
     prepared_ranges: OrdMap<TransactionName, Vec<KeyRange>>,
     queues: Queues,
     holds: Holds,
-    /// The hosts that have a replica of this tablet and are full. The data does not grow while there is an alarm.
+    /// The hosts that have a replica of this tablet and are full. The data does not grow while
+    /// there is an alarm.
     alarms: BTreeMap<NodeId, Lease>,
     load: Option<Load>,
 }
@@ -85,7 +89,8 @@ struct CommitRequest {
 }
 
 impl Tablet {
-    /// Advances the clock to a coordinator's timestamp, unless the timestamp is too far ahead of log time, which follows a majority's clocks.
+    /// Advances the clock to a coordinator's timestamp, unless the timestamp is too far ahead of
+    /// log time, which follows a majority's clocks.
     fn observe(&mut self, time: HybridTime, limits: Limits) -> Result<(), Reply> {
         let ahead_max = Duration::from_millis(limits.clock_ahead_max_ms);
         self.clock
@@ -93,8 +98,8 @@ impl Tablet {
             .map_err(Reply::ClockAhead)
     }
 
-    /// Returns a timestamp above all that the tablet has observed. Log time is not used: it may be further ahead than any clock's bound,
-    /// and a clock-bound wait would have to wait for it.
+    /// Returns a timestamp above all that the tablet has observed. Log time is not used: it may be
+    /// further ahead than any clock's bound, and a clock-bound wait would have to wait for it.
     fn tick(&mut self) -> HybridTime {
         self.clock.tick(LogTime::ZERO)
     }
@@ -259,7 +264,8 @@ impl Tablet {
         let checked = self
             .observe(after, limits)
             .and_then(|()| self.validate(Phase::Commit, &attempt, &accesses, &conditions));
-        // The coordinator releases the attempt's locks after this rejection, so the attempt must never commit.
+        // The coordinator releases the attempt's locks after this rejection, so the attempt must
+        // never commit.
         checked.inspect_err(|_| self.outcomes.record_ended(attempt.clone(), self.now_ms))?;
         let commit = Commit {
             number: attempt.number,
@@ -312,8 +318,9 @@ impl Tablet {
             .map_err(Reply::Refused)
     }
 
-    /// Checks that the primary may decide the attempt. A name from the future is rejected without a record: evicting such a record later
-    /// would expire all earlier names. The rejection is final only because the router executes a command at most once.
+    /// Checks that the primary may decide the attempt. A name from the future is rejected without a
+    /// record: evicting such a record later would expire all earlier names. The rejection is final
+    /// only because the router executes a command at most once.
     fn admit(&mut self, attempt: &Attempt, limits: Limits) -> Result<(), Reply> {
         self.check_undecided(attempt)?;
         self.observe(attempt.name.created_at, limits)
@@ -335,7 +342,8 @@ impl Tablet {
             }
         });
         self.range_locks.release(&attempt);
-        // The next write to these keys, including keys that were only read, must get a later timestamp than this commit.
+        // The next write to these keys, including keys that were only read, must get a later
+        // timestamp than this commit.
         if !mutated("tablet/commit-time-ignored") {
             self.clock.advance(committed.unwrap_or_default());
         }
@@ -442,8 +450,8 @@ impl Partition for Tablet {
         query.keys()
     }
 
-    /// Returns the size of the current keys and values. History and outcomes are excluded: they expire, and a split does not reduce those of
-    /// a hot key.
+    /// Returns the size of the current keys and values. History and outcomes are excluded: they
+    /// expire, and a split does not reduce those of a hot key.
     fn size_bytes(&self) -> Option<u64> {
         Some(self.versions.data_bytes())
     }

@@ -1,4 +1,5 @@
-//! Helpers for the [`OrdMap`]s of a tablet. An `OrdMap` is cheap to clone, so taking a snapshot copies no entries.
+//! Helpers for the [`OrdMap`]s of a tablet. An `OrdMap` is cheap to clone, so taking a snapshot
+//! copies no entries.
 
 use std::marker::PhantomData;
 use std::{fmt, mem};
@@ -7,7 +8,8 @@ use imbl::OrdMap;
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
-/// Deserializes a map. `OrdMap`'s own implementation preallocates for the encoded length, which a damaged snapshot can make arbitrarily large.
+/// Deserializes a map. `OrdMap`'s own implementation preallocates for the encoded length, which a
+/// damaged snapshot can make arbitrarily large.
 pub(super) fn deserialize<'de, D, K, V>(deserializer: D) -> Result<OrdMap<K, V>, D::Error>
 where
     D: Deserializer<'de>,

@@ -15,23 +15,27 @@ use crate::time::HybridTime;
 /// Approximate memory of a record without its key and result.
 const RECORD_BYTES: u64 = 160;
 
-/// The decision records. The first decision about an attempt is final. Once a record expires, all names of its age are rejected.
+/// The decision records. The first decision about an attempt is final. Once a record expires, all
+/// names of its age are rejected.
 #[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
 pub(super) struct Outcomes {
-    /// Commits, with the keys that secondaries may still have locked. These records never expire: a partition that was down for a week
-    /// must still be able to apply the commit.
+    /// Commits, with the keys that secondaries may still have locked. These records never expire: a
+    /// partition that was down for a week must still be able to apply the commit.
     #[serde(deserialize_with = "ord_map::deserialize")]
     unsettled: OrdMap<TransactionName, (Commit, Keys)>,
-    /// The other names whose primary is this tablet, each with the log time of its record and its commit (`None` if withdrawn).
+    /// The other names whose primary is this tablet, each with the log time of its record and its
+    /// commit (`None` if withdrawn).
     #[serde(deserialize_with = "ord_map::deserialize")]
     settled: OrdMap<TransactionName, (u64, Option<Commit>)>,
-    /// Attempts that were aborted or finished here, each with its log time. Their late commands have no effect.
+    /// Attempts that were aborted or finished here, each with its log time. Their late commands
+    /// have no effect.
     #[serde(deserialize_with = "ord_map::deserialize")]
     ended: OrdMap<Attempt, u64>,
     /// Approximate memory of `settled` and `ended`.
     bytes: u64,
-    /// Names created before this timestamp have expired. The floor moves only past removed records, never to log time, so new names stay
-    /// valid if log time jumps because most clocks were briefly wrong.
+    /// Names created before this timestamp have expired. The floor moves only past removed records,
+    /// never to log time, so new names stay valid if log time jumps because most clocks were
+    /// briefly wrong.
     floor: HybridTime,
 }
 
@@ -76,7 +80,8 @@ impl Outcomes {
         self.unsettled.contains_key(name)
     }
 
-    /// Records a commit. `prepared` holds the keys that secondaries have locked, and is `None` if there is no secondary.
+    /// Records a commit. `prepared` holds the keys that secondaries have locked, and is `None` if
+    /// there is no secondary.
     pub(super) fn commit(
         &mut self,
         name: TransactionName,
@@ -135,7 +140,8 @@ impl Outcomes {
         commits.filter(move |commit| Some(&commit.attempt) > after)
     }
 
-    /// Returns the next record to expire: its name's creation timestamp, its log time, and whether it is in `settled`.
+    /// Returns the next record to expire: its name's creation timestamp, its log time, and whether
+    /// it is in `settled`.
     fn oldest(&self) -> Option<(HybridTime, u64, bool)> {
         let settled = self
             .settled
@@ -177,7 +183,8 @@ impl Outcomes {
         }
     }
 
-    /// Moves the decisions whose primary key is at or above `at`. Both halves keep `ended`, because either may receive a late command.
+    /// Moves the decisions whose primary key is at or above `at`. Both halves keep `ended`, because
+    /// either may receive a late command.
     pub(super) fn split_off(&mut self, at: &[u8]) -> Self {
         let unsettled = ord_map::take_where(&mut self.unsettled, |name| *name.primary >= *at);
         let settled = ord_map::take_where(&mut self.settled, |name| *name.primary >= *at);

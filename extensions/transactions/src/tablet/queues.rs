@@ -1,10 +1,11 @@
 //! [`Queues`]: the FIFO queues of coordinators that wait for contended keys.
 //!
-//! While a key has a queue, only the first ticket may write the key. A queue only rejects requests: it never replaces a lock or a
-//! validation, so a ticket may be lost or expire at any time.
+//! While a key has a queue, only the first ticket may write the key. A queue only rejects requests:
+//! it never replaces a lock or a validation, so a ticket may be lost or expire at any time.
 //!
-//! Tickets do not expire by log time, which may stall or jump. Each renewal gets the next number of a sequence. A host that has observed a
-//! number for `lock_timeout` on its monotonic clock removes the tickets with lower numbers.
+//! Tickets do not expire by log time, which may stall or jump. Each renewal gets the next number of
+//! a sequence. A host that has observed a number for `lock_timeout` on its monotonic clock removes
+//! the tickets with lower numbers.
 
 use bytes::Bytes;
 use imbl::OrdMap;
@@ -31,7 +32,8 @@ pub(super) struct Queues {
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 struct Ticket {
     id: u64,
-    /// If true, the ticket also rejects new read locks while it is first, so that overlapping readers cannot starve its write.
+    /// If true, the ticket also rejects new read locks while it is first, so that overlapping
+    /// readers cannot starve its write.
     is_writer: bool,
     /// The number of the ticket's last renewal.
     renewal: u64,
@@ -42,7 +44,8 @@ impl Queues {
         self.by_key.get(key).map_or(&[], Vec::as_slice)
     }
 
-    /// Returns true if a request with `tickets` may not write `key`, or may not take a read lock on it if `is_write` is false.
+    /// Returns true if a request with `tickets` may not write `key`, or may not take a read lock on
+    /// it if `is_write` is false.
     pub(super) fn rejects(&self, key: &Bytes, is_write: bool, tickets: &[TicketUse]) -> bool {
         let is_foreign = |first: &Ticket| tickets.iter().all(|ticket| ticket.id != first.id);
         self.tickets(key)

@@ -13,7 +13,8 @@ use crate::range::RangePart;
 use crate::tablet::ord_map;
 use crate::time::HybridTime;
 
-/// Maximum number of attempts that hold range locks in one tablet. Every write checks all range locks.
+/// Maximum number of attempts that hold range locks in one tablet. Every write checks all range
+/// locks.
 const HOLDERS_MAX: usize = 256;
 
 #[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]

@@ -9,12 +9,14 @@ use crate::range::{covers, successor};
 use crate::tablet::Tablet;
 use crate::time::HybridTime;
 
-/// Maximum number of keys that one page visits, including keys without a value at the read timestamp. A query delays the tablet's commands.
+/// Maximum number of keys that one page visits, including keys without a value at the read
+/// timestamp. A query delays the tablet's commands.
 const VISITED_KEYS_MAX: usize = 4 * PAGE_ROWS_MAX;
 
 impl Tablet {
-    /// Returns the timestamp to read at, or the response if the tablet cannot serve the read. `None` reads the newest versions. `fits` tells
-    /// whether the range of a hold has all keys of the read.
+    /// Returns the timestamp to read at, or the response if the tablet cannot serve the read.
+    /// `None` reads the newest versions. `fits` tells whether the range of a hold has all keys of
+    /// the read.
     fn readable(
         &self,
         timestamp: Option<HybridTime>,

@@ -756,7 +756,8 @@ fn scoped_hold(id: u64, moment: HybridTime, range: KeyRange, is_backup: bool) ->
     }
 }
 
-/// Returns a tablet whose keys `a` and `b` were replaced and collected after the returned timestamp, which `b` is held at.
+/// Returns a tablet whose keys `a` and `b` were replaced and collected after the returned
+/// timestamp, which `b` is held at.
 fn with_hold_of_b(is_backup: bool) -> (Log, HybridTime) {
     let mut log = Log::new();
     log.write(&[put("a", "1"), put("b", "1")]);
@@ -830,7 +831,8 @@ fn impediments_name_load_alarm_and_exhausted_holds_until_they_expire() {
     );
 }
 
-/// Returns a tablet with data in every part of the state of version 1, and a command of each kind that version 1 has added.
+/// Returns a tablet with data in every part of the state of version 1, and a command of each kind
+/// that version 1 has added.
 fn sample_state_1() -> (Log, Vec<Command>) {
     let mut log = Log::new();
     let [holding, decided] = ["x", "a"].map(|primary| log.attempt(primary));
@@ -1056,7 +1058,8 @@ fn restore_huge_map_length_fails_without_allocating() {
     let mut empty = Vec::new();
     Tablet::default().snapshot().write_to(&mut empty).unwrap();
     for at in 0..empty.len() {
-        // The snapshot is truncated after the number, so it is valid only if the number replaces the last field.
+        // The snapshot is truncated after the number, so it is valid only if the number replaces
+        // the last field.
         let damaged = [&empty[..at], &huge].concat();
         let restored = Tablet::default().restore(&mut damaged.as_slice());
         assert!(restored.is_err() || at == empty.len() - 1, "offset {at}");

@@ -1,4 +1,5 @@
-//! The checks that a tablet applies to a prepare or a commit. Serializability depends only on these checks and on the locks.
+//! The checks that a tablet applies to a prepare or a commit. Serializability depends only on these
+//! checks and on the locks.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +23,8 @@ pub(super) enum Phase {
 }
 
 impl Tablet {
-    /// Checks that everything that the attempt has read is current, and that no lock, queue or limit rejects the attempt.
+    /// Checks that everything that the attempt has read is current, and that no lock, queue or
+    /// limit rejects the attempt.
     pub(super) fn validate(
         &self,
         phase: Phase,
@@ -99,8 +101,9 @@ impl Tablet {
         }
     }
 
-    /// Checks for phantoms. A scan records each key that it returns as a read, and those reads are validated separately. So a range is
-    /// unchanged if the attempt has read every key that exists in the range, and no other attempt has prepared a write there.
+    /// Checks for phantoms. A scan records each key that it returns as a read, and those reads are
+    /// validated separately. So a range is unchanged if the attempt has read every key that exists
+    /// in the range, and no other attempt has prepared a write there.
     fn validate_ranges(
         &self,
         phase: Phase,

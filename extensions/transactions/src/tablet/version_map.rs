@@ -49,7 +49,8 @@ impl VersionMap {
         self.bytes
     }
 
-    /// Returns the first key, other than the lowest key, below which the newest versions take at least `bytes`; or else the highest key.
+    /// Returns the first key, other than the lowest key, below which the newest versions take at
+    /// least `bytes`; or else the highest key.
     pub(super) fn key_after(&self, bytes: u64) -> Option<&Bytes> {
         let mut below = 0;
         let mut found = None;
@@ -107,7 +108,8 @@ impl VersionMap {
         }
     }
 
-    /// Removes the versions of `key` before `time`. If the version at `time` is a tombstone, removes it too and returns true.
+    /// Removes the versions of `key` before `time`. If the version at `time` is a tombstone,
+    /// removes it too and returns true.
     pub(super) fn collect(&mut self, key: &Bytes, time: HybridTime) -> bool {
         let is_deletion = self.at(key, time) == Some((time, &Write(None)));
         if mutated("versions/deleted-value-returns") {

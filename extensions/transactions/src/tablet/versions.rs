@@ -21,13 +21,15 @@ pub(super) struct Versions {
     replacements: OrdMap<(HybridTime, Bytes), Replacement>,
     /// The sum of [`Replacement::bytes`].
     history_bytes: u64,
-    /// The oldest readable timestamp. It moves only when a version is collected, so a partition without writes can be read at any timestamp.
+    /// The oldest readable timestamp. It moves only when a version is collected, so a partition
+    /// without writes can be read at any timestamp.
     horizon: HybridTime,
 }
 
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 struct Replacement {
-    /// Log time of the replacement. The commit timestamp is not used, so a coordinator whose clock is behind does not shorten the history.
+    /// Log time of the replacement. The commit timestamp is not used, so a coordinator whose clock
+    /// is behind does not shorten the history.
     at_ms: u64,
     bytes: u64,
 }
@@ -63,7 +65,8 @@ impl Versions {
                 );
             }
             _ if write.0.is_none() => return,
-            // A tombstone is collected together with the value that it replaced, so overwriting it needs no record.
+            // A tombstone is collected together with the value that it replaced, so overwriting it
+            // needs no record.
             _ => {}
         }
         self.values.insert(key, time, write);
@@ -79,7 +82,8 @@ impl Versions {
         self.values.insert(key, time, Write(Some(value)));
     }
 
-    /// Removes all versions, and makes `horizon` the oldest readable timestamp. `holds` keep the replaced versions that they need.
+    /// Removes all versions, and makes `horizon` the oldest readable timestamp. `holds` keep the
+    /// replaced versions that they need.
     pub(super) fn reset(&mut self, horizon: HybridTime, holds: &mut Holds) {
         for (time, key) in self.replacements.keys() {
             holds.keep(&self.values, key, *time);
@@ -98,7 +102,8 @@ impl Versions {
             .map(|(_, replacement)| replacement.at_ms)
     }
 
-    /// Removes up to `count` expired versions, and further versions while the byte limit is exceeded.
+    /// Removes up to `count` expired versions, and further versions while the byte limit is
+    /// exceeded.
     pub(super) fn collect(&mut self, now_ms: u64, limits: Limits, count: usize, holds: &mut Holds) {
         for removed in 0..count + EXCESS_COLLECTED_MAX {
             let is_kept = |at_ms| {
@@ -154,7 +159,8 @@ impl Versions {
         self.values.bytes().saturating_sub(self.history_bytes)
     }
 
-    /// Returns the key that divides the newest versions into halves of equal size, or `None` if there are fewer than 2 keys.
+    /// Returns the key that divides the newest versions into halves of equal size, or `None` if
+    /// there are fewer than 2 keys.
     pub(super) fn middle_key(&self) -> Option<&Bytes> {
         self.values.key_after(self.data_bytes() / 2)
     }

@@ -50,7 +50,8 @@ fn lists_in(backup: &[u8]) -> Lists {
     lists_of_entries(&entries, 0..KEYS)
 }
 
-/// Takes backups, and records each as a read of all keys, so that the checkers of reads apply. Records the result of each backup.
+/// Takes backups, and records each as a read of all keys, so that the checkers of reads apply.
+/// Records the result of each backup.
 async fn take_repeatedly(
     app: App,
     process: Process,

@@ -1,5 +1,6 @@
-//! Transactions that write keys without reading them, so that only locks and clocks order them. Each transaction writes its number to
-//! one key of every partition, so all 3 keys must be equal at every timestamp.
+//! Transactions that write keys without reading them, so that only locks and clocks order them.
+//! Each transaction writes its number to one key of every partition, so all 3 keys must be equal at
+//! every timestamp.
 
 use std::sync::{Arc, Mutex};
 

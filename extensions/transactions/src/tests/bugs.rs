@@ -9,7 +9,8 @@ use super::{
 use crate::mutation;
 use crate::tablet::tests as tablet;
 
-/// A bug, the property that it violates, and the first seed to try. Any change to the code may move the failing seed.
+/// A bug, the property that it violates, and the first seed to try. Any change to the code may move
+/// the failing seed.
 type Bug = (&'static str, Property, u64);
 
 const ON_THE_MODEL: [Bug; 28] = [

@@ -1,4 +1,5 @@
-//! Simulated clients that transact, read, cancel at any point, and retry on other hosts. They record the [`History`].
+//! Simulated clients that transact, read, cancel at any point, and retry on other hosts. They
+//! record the [`History`].
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -19,8 +20,9 @@ pub(super) const fn key(key: Key) -> [u8; 1] {
     [b'a' + key]
 }
 
-/// Returns the key to which a list is moved when its key is deleted, or `None` for keys that are never deleted. The checkers join both
-/// parts into one list, so a lost, early or undone deletion shows as missing or duplicate numbers.
+/// Returns the key to which a list is moved when its key is deleted, or `None` for keys that are
+/// never deleted. The checkers join both parts into one list, so a lost, early or undone deletion
+/// shows as missing or duplicate numbers.
 fn archive(list_key: Key) -> Option<Vec<u8>> {
     (list_key % 4 == 3).then(|| [&key(list_key)[..], b"'"].concat())
 }
@@ -44,7 +46,8 @@ fn rows_of(list_key: Key) -> KeyRange {
     )
 }
 
-/// Returns the key of a row that the transaction `number` writes. Consecutive numbers are far apart, so that splits separate them.
+/// Returns the key of a row that the transaction `number` writes. Consecutive numbers are far
+/// apart, so that splits separate them.
 pub(super) fn row_key(list_key: Key, number: u32, suffix: u8) -> Vec<u8> {
     [
         &key(list_key)[..],
@@ -107,7 +110,8 @@ async fn scan_lists(scan: Scan, keys: &[Key]) -> Result<(Lists, HybridTime), Err
     ))
 }
 
-/// Reads the lists of `keys` at `timestamp`, or at a current timestamp. Uses a scan if any list has rows.
+/// Reads the lists of `keys` at `timestamp`, or at a current timestamp. Uses a scan if any list has
+/// rows.
 pub(super) async fn read_lists(
     table: &Table,
     keys: &[Key],
@@ -143,10 +147,11 @@ pub(super) struct Plan {
     pub(super) number: u32,
     pub(super) reads: Vec<Key>,
     pub(super) appends: Vec<Key>,
-    /// If true, the closure returns an error when the total length of the lists that it read is odd.
+    /// If true, the closure returns an error when the total length of the lists that it read is
+    /// odd.
     pub(super) fails_if_odd: bool,
-    /// If true, the transaction deletes the keys that it appends to and that have an [`archive`], and moves a row of
-    /// each scanned list that it appends to.
+    /// If true, the transaction deletes the keys that it appends to and that have an [`archive`],
+    /// and moves a row of each scanned list that it appends to.
     pub(super) deletes: bool,
 }
 
@@ -173,7 +178,8 @@ impl Plan {
         }
     }
 
-    /// Scans the rows of a list, and appends to the list if the plan says so. Returns the list before the append.
+    /// Scans the rows of a list, and appends to the list if the plan says so. Returns the list
+    /// before the append.
     async fn work_on_rows(&self, t: &mut Transaction, list_key: Key) -> Result<Vec<u32>, Error> {
         let rows = t.scan(rows_of(list_key), usize::MAX).await?;
         if self.appends.contains(&list_key) {
@@ -404,7 +410,8 @@ impl Client {
         }
     }
 
-    /// Retries or looks up a recent transaction, which may be acknowledged, lost, or still running on another host.
+    /// Retries or looks up a recent transaction, which may be acknowledged, lost, or still running
+    /// on another host.
     async fn retry_or_look_up(&mut self) {
         let age = self.random.below(3) as usize;
         let Some((name, plan)) = self.shared_state().names.iter().rev().nth(age).cloned() else {

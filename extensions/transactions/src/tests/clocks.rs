@@ -34,7 +34,8 @@ fn with_clock_bound_wait(backend: Backend) -> World {
     world
 }
 
-/// Asserts that each host can append its number in a named transaction, and read it back at its own timestamp.
+/// Asserts that each host can append its number in a named transaction, and read it back at its own
+/// timestamp.
 fn all_hosts_work(world: &mut World, keys: &'static [u8]) {
     for host in 1..=HOSTS {
         let view = world.on(host, async move |app| {
@@ -120,8 +121,8 @@ fn single_clock_an_hour_ahead_falls_back_to_log_time() {
     assert!((1..=HOSTS).all(|host| ahead_ms(&world, host).abs() < 1000));
 }
 
-/// Sets 2 hosts of the partition of key 0 a year ahead until that partition adopts their time. Only 1 of the 2 hosts has a replica of
-/// the partition of key 4. Returns a host that was never ahead.
+/// Sets 2 hosts of the partition of key 0 a year ahead until that partition adopts their time. Only
+/// 1 of the 2 hosts has a replica of the partition of key 4. Returns a host that was never ahead.
 fn jump_a_majority(world: &mut World, bound: Option<Duration>) -> u64 {
     let map = world.sim.app(1).unwrap().partitions.unwrap().map();
     let hosts = |list_key| {

@@ -16,8 +16,9 @@ use crate::{Error, Table};
 /// The result of a transaction, with its client and the time at which it ended.
 type Ended = (u64, Result<u64, Error>, Duration);
 
-/// Runs `rounds` transactions on each of `clients`, which are spread over the hosts. `keys` receives the client and the round. Returns the
-/// results in the order in which they ended, with times since the start.
+/// Runs `rounds` transactions on each of `clients`, which are spread over the hosts. `keys`
+/// receives the client and the round. Returns the results in the order in which they ended, with
+/// times since the start.
 fn run_clients(
     world: &mut World,
     clients: u64,
@@ -90,7 +91,8 @@ pub(super) fn hot_key_with_120_clients_is_fair_and_not_slower_than_1_client() {
     assert_fair(&results, 4);
 }
 
-/// Runs `rounds` transactions on each of `tables` remote tables and `tasks` tasks of each table. All tables use the queues of host 1.
+/// Runs `rounds` transactions on each of `tables` remote tables and `tasks` tasks of each table.
+/// All tables use the queues of host 1.
 fn run_remote_clients(
     world: &mut World,
     tables: u64,
@@ -138,7 +140,8 @@ fn assert_fair(results: &[Ended], count: usize) {
     assert!(all(0).max() < all(count - 1).min());
 }
 
-/// Asserts that no other client has finished more than 2 transactions during any later transaction of a client.
+/// Asserts that no other client has finished more than 2 transactions during any later transaction
+/// of a client.
 fn assert_round_robin(results: &[Ended], clients: u64) {
     for client in 0..clients {
         let ends: Vec<usize> = (0..results.len())
@@ -172,9 +175,11 @@ fn hot_key_with_120_remote_clients_is_fair_and_not_slower_than_1_client() {
         );
         assert!(contended <= alone);
         assert_round_robin(&results, 120);
-        // The excess transactions of 1 table are ordered by arrival. So a client that commits before the queue exists keeps that lead.
+        // The excess transactions of 1 table are ordered by arrival. So a client that commits
+        // before the queue exists keeps that lead.
         if tasks == 1 {
-            // The first client commits several times while the others learn of the conflict. The round robin limits its lead afterwards.
+            // The first client commits several times while the others learn of the conflict. The
+            // round robin limits its lead afterwards.
             let queued: Vec<Ended> = results
                 .iter()
                 .filter(|it| it.0 != results[0].0)
@@ -209,7 +214,8 @@ pub(super) fn hot_key_with_private_second_keys_queues_only_for_hot_key() {
 pub(super) fn second_key_without_contention_loses_its_queue() {
     let mut world = world(Backend::Raft);
     let is_done = world.sim.call(1, async move |app, process| {
-        // Without reads, each transaction begins to commit before the previous ticket of "z" has been removed.
+        // Without reads, each transaction begins to commit before the previous ticket of "z" has
+        // been removed.
         let write_both = async || {
             let write = app
                 .table
@@ -223,7 +229,8 @@ pub(super) fn second_key_without_contention_loses_its_queue() {
             write_both().await;
             write_both().await;
         };
-        // These transactions are slow, so the queue of "z" ends while the client waits for the first key.
+        // These transactions are slow, so the queue of "z" ends while the client waits for the
+        // first key.
         let other = async |_| {
             for _ in 0..1000 {
                 increment(&app.table, &process, &[HOT], SECOND / 100)

@@ -147,7 +147,8 @@ pub(super) struct FaultyRoute {
     pub(super) process: Process,
     pub(super) command_faults: Arc<Mutex<CommandFaults>>,
     pub(super) random: Arc<Mutex<Random>>,
-    /// If set, this is the route of a remote table, which waits for contended keys in the queues of this table.
+    /// If set, this is the route of a remote table, which waits for contended keys in the queues of
+    /// this table.
     pub(super) turn_host: Option<Table>,
 }
 
@@ -191,7 +192,8 @@ impl FaultyRoute {
         Some(fault)
     }
 
-    /// Returns a table on this route that waits for contended keys in the queues of `host`, as a remote table does.
+    /// Returns a table on this route that waits for contended keys in the queues of `host`, as a
+    /// remote table does.
     pub(super) fn remote_table(&self, host: &Table, seed: u64) -> Table {
         let route = Self {
             turn_host: Some(host.clone()),

@@ -1,8 +1,10 @@
 //! [`History`]: the clients' requests and responses, and the checkers of its properties.
 //!
-//! Every key holds a list, to which a transaction appends its number. The final read therefore gives the write order of each key, and
-//! every other read has a position in that order. The checkers use nothing else of the table. Some keys are occasionally deleted, and
-//! their lists continue from another key. Other lists have a row for each number, and are read by scans: see `clients`.
+//! Every key holds a list, to which a transaction appends its number. The final read therefore
+//! gives the write order of each key, and every other read has a position in that order. The
+//! checkers use nothing else of the table. Some keys are occasionally deleted, and their lists
+//! continue from another key. Other lists have a row for each number, and are read by scans: see
+//! `clients`.
 
 use std::collections::BTreeMap;
 
@@ -17,9 +19,11 @@ pub(super) const SCANNED: [Key; 2] = [5, 9];
 /// A guarantee of the table that the checkers verify.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Property {
-    /// A transaction takes effect at most once, and all calls under its name return the same result.
+    /// A transaction takes effect at most once, and all calls under its name return the same
+    /// result.
     Once,
-    /// An acknowledged commit is in every partition, and a rejected transaction in none. Any other transaction is in all or none.
+    /// An acknowledged commit is in every partition, and a rejected transaction in none. Any other
+    /// transaction is in all or none.
     Atomic,
     /// A transaction that scans a range and inserts into it has seen every earlier insert.
     NoPhantoms,
@@ -27,7 +31,8 @@ pub(super) enum Property {
     Serializable,
     /// A current read includes every commit that was acknowledged before the read began.
     Fresh,
-    /// Snapshots grow with their timestamps, equal timestamps give equal snapshots, and a host's clock is not behind its commits.
+    /// Snapshots grow with their timestamps, equal timestamps give equal snapshots, and a host's
+    /// clock is not behind its commits.
     Moments,
     /// In the serial order, an operation precedes all operations that began after it ended.
     RealTime,
@@ -56,7 +61,8 @@ pub(super) struct Operation {
 pub(super) struct Response {
     pub(super) ended: u64,
     pub(super) read: Lists,
-    /// The timestamp of a view, or the host's clock after a commit; `None` for a transaction that only read.
+    /// The timestamp of a view, or the host's clock after a commit; `None` for a transaction that
+    /// only read.
     pub(super) timestamp: Option<HybridTime>,
 }
 
@@ -156,7 +162,8 @@ impl History {
         Ok(())
     }
 
-    /// Returns the dependency graph: for each operation, the operations that read or overwrote its writes, or overwrote its reads.
+    /// Returns the dependency graph: for each operation, the operations that read or overwrote its
+    /// writes, or overwrote its reads.
     fn dependencies(&self, last: &Lists) -> Result<Vec<Vec<usize>>, Violation> {
         let mut successors = vec![Vec::new(); self.0.len()];
         let mut order = |first: u32, second: u32| {
@@ -241,8 +248,8 @@ impl History {
             })
     }
 
-    /// Adds real-time edges through a chain of nodes, one for each response. An operation precedes its own response, and follows the last
-    /// response before its start.
+    /// Adds real-time edges through a chain of nodes, one for each response. An operation precedes
+    /// its own response, and follows the last response before its start.
     fn add_real_time(&self, successors: &mut Vec<Vec<usize>>) {
         let timed = self
             .responded()
@@ -298,7 +305,8 @@ fn require_order(successors: &[Vec<usize>], property: Property) -> Result<(), Vi
     })
 }
 
-/// Returns an operation that ran from `began` to `ended`, read the given lists of keys 0 and 1, and appended to `appends`.
+/// Returns an operation that ran from `began` to `ended`, read the given lists of keys 0 and 1, and
+/// appended to `appends`.
 fn completed_operation(
     began: u64,
     ended: u64,

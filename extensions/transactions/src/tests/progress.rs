@@ -1,4 +1,5 @@
-//! The check of progress at the end of every random run: without faults, every transaction on a hot key commits.
+//! The check of progress at the end of every random run: without faults, every transaction on a hot
+//! key commits.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,7 +16,8 @@ use crate::{Error, Table};
 /// A key in the first partition that the random clients do not use.
 pub(super) const HOT: &str = "HOT";
 
-/// Increments the counters `keys`, and sleeps for `duration` before the commit. Returns the old value of the first counter.
+/// Increments the counters `keys`, and sleeps for `duration` before the commit. Returns the old
+/// value of the first counter.
 pub(super) async fn increment(
     table: &Table,
     process: &Process,

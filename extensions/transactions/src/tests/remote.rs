@@ -351,7 +351,8 @@ async fn request_for_turn_is_granted_only_to_writer() {
         error.to_string().contains("upgrade the host") && !error.may_have_happened(),
         "{error}"
     );
-    // The host grants no turn while the partition has no leader, or its members have not agreed on their version.
+    // The host grants no turn while the partition has no leader, or its members have not agreed on
+    // their version.
     while !matches!(
         writer.request(request.clone(), deadline).await.unwrap(),
         TurnResponse::Granted(_)

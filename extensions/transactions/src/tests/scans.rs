@@ -132,7 +132,8 @@ fn scan_in_transaction_on_hash_partitions_has_own_writes_and_limit() {
     }));
 }
 
-/// Scans `"e".."z"` with a limit of 2, while another transaction inserts `inserted` during the first run. Returns the number of runs.
+/// Scans `"e".."z"` with a limit of 2, while another transaction inserts `inserted` during the
+/// first run. Returns the number of runs.
 fn runs_with_concurrent_insert(inserted: &'static str, writes: bool) -> u32 {
     world(Backend::Model).on(1, async move |app| {
         app.table

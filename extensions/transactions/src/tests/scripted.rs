@@ -189,7 +189,8 @@ pub(super) fn prepare_and_commit_after_abort_have_no_effect() {
     );
 }
 
-/// Reproduces tidb#33641 and tikv#8589: one secondary gets no `Finish` for longer than `outcome_retention`.
+/// Reproduces tidb#33641 and tikv#8589: one secondary gets no `Finish` for longer than
+/// `outcome_retention`.
 #[test]
 pub(super) fn acknowledged_commit_is_visible_in_every_partition() {
     let mut world = world(Backend::MultiPaxos);
@@ -241,7 +242,8 @@ pub(super) fn clock_a_year_ahead_fails_only_its_own_transactions() {
             WALL_START.0 + (world.sim.now() + SECOND).as_millis() as u64,
         ));
         assert!((1..=HOSTS).all(|host| world.sim.app(host).unwrap().table.now() < soon));
-        // Members poll each other's clocks every few seconds. Before the next poll, 2 wrong readings would form a majority.
+        // Members poll each other's clocks every few seconds. Before the next poll, 2 wrong
+        // readings would form a majority.
         world.sim.run_for(20 * SECOND);
     }
     assert_eq!(
@@ -256,7 +258,8 @@ fn clock_a_year_behind_catches_up() {
     append(&mut world, 2, 1, &PARTITION_KEYS).unwrap();
     world.sim.run_for(8 * SECOND);
     world.sim.set_wall(1, -YEAR_MS, None);
-    // The transaction reads nothing, so the host learns the time only when its name is rejected as expired.
+    // The transaction reads nothing, so the host learns the time only when its name is rejected as
+    // expired.
     let written = world.on(1, |app| async move {
         app.table.transact(async |t| t.delete(key(0))).await
     });

@@ -1,5 +1,6 @@
-//! Power loss at each disk operation of a segment rotation: the shared log starts a segment, copies the entries of an idle partition
-//! forward, and frees the oldest segment. Runs are deterministic, so each power loss hits a replay of the same rotation.
+//! Power loss at each disk operation of a segment rotation: the shared log starts a segment, copies
+//! the entries of an idle partition forward, and frees the oldest segment. Runs are deterministic,
+//! so each power loss hits a replay of the same rotation.
 
 use std::sync::mpsc;
 use std::time::Duration;
@@ -12,12 +13,14 @@ use super::world::{Backend, Scenario, World};
 const STEP: Duration = Duration::from_millis(1);
 /// A key above the clients' keys, in a partition of its own.
 const IDLE_KEY: &str = "z";
-/// The host of the idle partition that loses power. `PEER` also has the key, and `ABSENT` has missed the write.
+/// The host of the idle partition that loses power. `PEER` also has the key, and `ABSENT` has
+/// missed the write.
 const HOST: u64 = 3;
 const PEER: u64 = 1;
 const ABSENT: u64 = 4;
 
-/// Returns a world whose idle partition has a single write. A longer log would be replaced by a snapshot instead of being copied.
+/// Returns a world whose idle partition has a single write. A longer log would be replaced by a
+/// snapshot instead of being copied.
 fn busy_world() -> World {
     let mut world = World::new(Scenario::new(Backend::Raft, 0));
     world
@@ -36,8 +39,8 @@ fn busy_world() -> World {
     world
 }
 
-/// Returns the number of steps before the rotation, and its number of disk operations. A rotation is recognized by the read of the old
-/// segment, right after the log has started a new segment.
+/// Returns the number of steps before the rotation, and its number of disk operations. A rotation
+/// is recognized by the read of the old segment, right after the log has started a new segment.
 fn find_rotation() -> Option<(usize, u64)> {
     let mut world = busy_world();
     let (disk, plan) = world.disks[HOST as usize - 1].clone();

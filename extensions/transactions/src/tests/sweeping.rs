@@ -10,7 +10,8 @@ use crate::name::Attempt;
 use crate::protocol::{Access, Answer, Command, LEFTOVERS_MAX, Query, Reply, Step};
 use crate::route::Freshness;
 
-/// Leaves `count` locks in the partition of key 0, as a crashed coordinator would. Returns the newest holder.
+/// Leaves `count` locks in the partition of key 0, as a crashed coordinator would. Returns the
+/// newest holder.
 fn abandon(world: &mut World, primary: u8, count: usize) -> Attempt {
     world.on(1, async move |app| {
         let attempts: Vec<_> = (0..count)

@@ -54,7 +54,8 @@ pub(super) struct Scenario {
     pub(super) retention_bytes_max: Option<u64>,
     /// The factor by which history and outcomes are kept for longer than usual.
     pub(super) retention_factor: u32,
-    /// The number of hosts whose clients use a remote table, whose transactions wait in the queues of the host's table.
+    /// The number of hosts whose clients use a remote table, whose transactions wait in the queues
+    /// of the host's table.
     pub(super) remote_tables: u64,
 }
 
@@ -160,7 +161,8 @@ impl Scenario {
         }
     }
 
-    /// Returns the unit of all durations in a run. It is shorter on the model, which has no elections.
+    /// Returns the unit of all durations in a run. It is shorter on the model, which has no
+    /// elections.
     pub(super) fn time_unit(self) -> Duration {
         Duration::from_millis(if self.backend == Backend::Model {
             50
@@ -320,7 +322,8 @@ impl World {
         self.model.tablets().into_iter().map(status).collect()
     }
 
-    /// Returns the unfinished work in the partition of a key, or `None` if the partition does not respond.
+    /// Returns the unfinished work in the partition of a key, or `None` if the partition does not
+    /// respond.
     pub(super) fn leftovers(&mut self, host: u64, list_key: Key) -> Option<Leftovers> {
         self.leftovers_at(host, key(list_key).to_vec())
     }
@@ -335,7 +338,8 @@ impl World {
         }
     }
 
-    /// Starts clients on every host, now and after each restart. On average, 1 in `faults_one_in` commands gets a fault.
+    /// Starts clients on every host, now and after each restart. On average, 1 in `faults_one_in`
+    /// commands gets a fault.
     pub(super) fn start_clients(&mut self, faults_one_in: u64) {
         self.shared_state.lock().unwrap().is_over = false;
         self.command_faults().one_in = faults_one_in;
@@ -425,7 +429,8 @@ impl World {
         }
     }
 
-    /// Stops faults and clients, and checks all properties. Returns the number of acknowledged commits.
+    /// Stops faults and clients, and checks all properties. Returns the number of acknowledged
+    /// commits.
     pub(super) fn finish_and_check(&mut self) -> Result<usize, Violation> {
         let time_unit = self.scenario.time_unit();
         self.command_faults().one_in = 0;
@@ -482,7 +487,8 @@ impl World {
     }
 }
 
-/// Returns the keys at which partitions are split: the key of each list, and keys between the rows of the scanned lists.
+/// Returns the keys at which partitions are split: the key of each list, and keys between the rows
+/// of the scanned lists.
 fn split_keys() -> Vec<Vec<u8>> {
     let between_rows = SCANNED
         .into_iter()
@@ -493,7 +499,8 @@ fn split_keys() -> Vec<Vec<u8>> {
         .collect()
 }
 
-/// Recovery timeout in time units. A clock may have been ahead by the allowed 10 seconds, which are 200 units of the model.
+/// Recovery timeout in time units. A clock may have been ahead by the allowed 10 seconds, which are
+/// 200 units of the model.
 const RECOVERY_UNITS_MAX: u32 = 300;
 
 fn spawn_clients(
@@ -542,7 +549,8 @@ async fn move_some_replica(partitions: Partitions<Tablet>, key: &[u8]) -> Option
         .ok()
 }
 
-/// Kills the leader of a transaction's primary just after a `Prepare` or `Commit` was sent. Returns false if there was no such leader.
+/// Kills the leader of a transaction's primary just after a `Prepare` or `Commit` was sent. Returns
+/// false if there was no such leader.
 fn kill_primary_leader(
     sim: &mut Simulation<App>,
     command_faults: &Mutex<CommandFaults>,
@@ -571,7 +579,8 @@ fn kill_primary_leader(
     true
 }
 
-/// With probability 1/3, sets a clock up to 2 seconds beyond the bound that it reports. Returns true if a clock was set.
+/// With probability 1/3, sets a clock up to 2 seconds beyond the bound that it reports. Returns
+/// true if a clock was set.
 fn maybe_exceed_bound(sim: &mut Simulation<App>, random: &mut Random) -> bool {
     let exceeds = random.one_in(3);
     if exceeds {

@@ -9,11 +9,13 @@ use consensus_api::{Clock, LogTime, Time, Timer, WallInterval};
 
 use crate::time::millis;
 
-/// A [`Clock`] with a [bound](Clock::wall_bound), for machines whose time service reports its maximum error, as chrony and PTP do. Pass a
-/// clone to the host, and [`report`](Self::report) each new measurement.
+/// A [`Clock`] with a [bound](Clock::wall_bound), for machines whose time service reports its
+/// maximum error, as chrony and PTP do. Pass a clone to the host, and [`report`](Self::report) each
+/// new measurement.
 ///
-/// Between 2 reports the interval advances by the monotonic clock, and widens by the drift. There is no bound before the first report,
-/// once the error exceeds `error_max`, and while the wall clock is outside the interval, which means that the wall clock was stepped.
+/// Between 2 reports the interval advances by the monotonic clock, and widens by the drift. There
+/// is no bound before the first report, once the error exceeds `error_max`, and while the wall
+/// clock is outside the interval, which means that the wall clock was stepped.
 ///
 /// ```
 /// use std::time::Duration;
@@ -44,8 +46,8 @@ struct Report {
 }
 
 impl BoundedClock {
-    /// Wraps `clock`. `drift_ppm_max` is the maximum drift of the monotonic clock from true time, in parts per million, including the time
-    /// service's own corrections.
+    /// Wraps `clock`. `drift_ppm_max` is the maximum drift of the monotonic clock from true time,
+    /// in parts per million, including the time service's own corrections.
     pub fn new(clock: impl Clock, drift_ppm_max: u32, error_max: Duration) -> Self {
         Self {
             clock: Arc::new(clock),
@@ -94,14 +96,16 @@ impl Clock for BoundedClock {
         let after = self.clock.now();
         let least = before.since(report.after);
         let most = after.since(report.before);
-        // A slow clock has counted less than the elapsed time, so its error is a larger fraction of its reading.
+        // A slow clock has counted less than the elapsed time, so its error is a larger fraction of
+        // its reading.
         let rate = 1_000_000_u32.checked_sub(self.drift_ppm_max)?;
         let drift = most.checked_mul(self.drift_ppm_max)?.checked_div(rate)?;
         let error = report
             .error
             .checked_add(drift)
             .filter(|error| *error <= self.error_max)?;
-        // Wall clocks and durations are whole milliseconds here. An extra millisecond on each side covers the truncation.
+        // Wall clocks and durations are whole milliseconds here. An extra millisecond on each side
+        // covers the truncation.
         let error = millis(error).saturating_add(1);
         let earliest = LogTime(
             report

@@ -1,4 +1,5 @@
-//! [`HybridTime`] and [`HybridClock`]: *Patterns of Distributed Systems*, "Hybrid Clock" and "Lamport Clock".
+//! [`HybridTime`] and [`HybridClock`]: *Patterns of Distributed Systems*, "Hybrid Clock" and
+//! "Lamport Clock".
 
 use std::fmt;
 use std::time::Duration;
@@ -13,9 +14,11 @@ use crate::time::millis;
 const COUNTER_BITS: u32 = 16;
 const MILLIS_MAX: u64 = u64::MAX >> COUNTER_BITS;
 
-/// A hybrid logical timestamp: 48 bits of milliseconds since the Unix epoch, and a 16-bit counter that orders events within a millisecond.
+/// A hybrid logical timestamp: 48 bits of milliseconds since the Unix epoch, and a 16-bit counter
+/// that orders events within a millisecond.
 ///
-/// Timestamps sort by milliseconds, then by counter. A counter that overflows carries into the milliseconds.
+/// Timestamps sort by milliseconds, then by counter. A counter that overflows carries into the
+/// milliseconds.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct HybridTime(u64);
 
@@ -25,12 +28,14 @@ impl HybridTime {
     /// The highest timestamp.
     pub const MAX: Self = Self(u64::MAX);
 
-    /// Returns the first timestamp of the millisecond `wall`. Times beyond 48 bits (after the year 10,000) saturate.
+    /// Returns the first timestamp of the millisecond `wall`. Times beyond 48 bits (after the year
+    /// 10,000) saturate.
     pub fn at(wall: LogTime) -> Self {
         Self(wall.0.min(MILLIS_MAX) << COUNTER_BITS)
     }
 
-    /// Returns the timestamp with these milliseconds and this counter. Milliseconds beyond 48 bits saturate.
+    /// Returns the timestamp with these milliseconds and this counter. Milliseconds beyond 48 bits
+    /// saturate.
     pub(crate) fn from_parts(millis: u64, counter: u16) -> Self {
         Self(Self::at(LogTime(millis)).0 | u64::from(counter))
     }
@@ -81,10 +86,11 @@ impl ClockAhead {
     }
 }
 
-/// A hybrid logical clock: an effect always has a later timestamp than its cause, and timestamps stay close to the wall clock.
+/// A hybrid logical clock: an effect always has a later timestamp than its cause, and timestamps
+/// stay close to the wall clock.
 ///
-/// Callers pass in the wall clock, so a state machine can hold a `HybridClock`. If they always pass zero, only the counter advances,
-/// which makes it a Lamport clock.
+/// Callers pass in the wall clock, so a state machine can hold a `HybridClock`. If they always pass
+/// zero, only the counter advances, which makes it a Lamport clock.
 ///
 /// ```
 /// use std::time::Duration;
@@ -108,12 +114,14 @@ impl HybridClock {
         self.last
     }
 
-    /// Returns the current timestamp. Unlike [`tick`](Self::tick), does not change the clock, so a wrong `wall` has no lasting effect.
+    /// Returns the current timestamp. Unlike [`tick`](Self::tick), does not change the clock, so a
+    /// wrong `wall` has no lasting effect.
     pub fn peek(self, wall: LogTime) -> HybridTime {
         self.last.max(HybridTime::at(wall))
     }
 
-    /// Issues the timestamp of a new event. It is higher than all earlier timestamps, even if the wall clock stalls or goes back.
+    /// Issues the timestamp of a new event. It is higher than all earlier timestamps, even if the
+    /// wall clock stalls or goes back.
     pub fn tick(&mut self, wall: LogTime) -> HybridTime {
         self.last = self.last.next().max(HybridTime::at(wall));
         self.last
@@ -122,8 +130,9 @@ impl HybridClock {
     /// Advances the clock to a received timestamp, so that all later ticks are higher.
     ///
     /// # Errors
-    /// [`ClockAhead`] if the clock would move more than `ahead_max` beyond `wall`. The clock is then unchanged: it never goes back, so one
-    /// wrong timestamp would keep it, and every clock that observes it, in the future.
+    /// [`ClockAhead`] if the clock would move more than `ahead_max` beyond `wall`. The clock is
+    /// then unchanged: it never goes back, so one wrong timestamp would keep it, and every clock
+    /// that observes it, in the future.
     pub fn observe(
         &mut self,
         time: HybridTime,
@@ -140,7 +149,8 @@ impl HybridClock {
         Ok(())
     }
 
-    /// Advances the clock without a check, to a timestamp that a trusted clock has already [observed](Self::observe).
+    /// Advances the clock without a check, to a timestamp that a trusted clock has already
+    /// [observed](Self::observe).
     pub fn advance(&mut self, time: HybridTime) {
         self.last = self.last.max(time);
     }

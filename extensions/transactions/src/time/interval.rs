@@ -8,10 +8,12 @@ use consensus_api::{Clock, WallInterval};
 
 use crate::time::{HybridTime, sleep_until};
 
-/// Maximum interval between clock reads during a wait. A bound may return or become narrower meanwhile.
+/// Maximum interval between clock reads during a wait. A bound may return or become narrower
+/// meanwhile.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// A clock that returns the true time as an interval, from [`Clock::wall_bound`]. It returns nothing while there is no bound.
+/// A clock that returns the true time as an interval, from [`Clock::wall_bound`]. It returns
+/// nothing while there is no bound.
 #[derive(Clone)]
 pub struct IntervalClock(Arc<dyn Clock>);
 
@@ -21,15 +23,16 @@ impl IntervalClock {
         Self(clock)
     }
 
-    /// Returns the interval that contains the true time, or `None` if there is no bound or the bound ends before it begins.
+    /// Returns the interval that contains the true time, or `None` if there is no bound or the
+    /// bound ends before it begins.
     pub fn now(&self) -> Option<WallInterval> {
         self.0
             .wall_bound()
             .filter(|bound| bound.earliest <= bound.latest)
     }
 
-    /// Waits until `timestamp` is certainly in the past. From then on, [`WallInterval::latest`] exceeds `timestamp` on every clock
-    /// with a correct bound.
+    /// Waits until `timestamp` is certainly in the past. From then on, [`WallInterval::latest`]
+    /// exceeds `timestamp` on every clock with a correct bound.
     ///
     /// Keeps waiting while there is no bound.
     pub async fn wait_past(&self, timestamp: HybridTime) {

@@ -1,5 +1,6 @@
-//! Clocks that order transactions. [`HybridClock`] gives causal order. [`IntervalClock`] gives real-time order if the wall clock has an
-//! error bound, and [`BoundedClock`] takes that bound from a time service.
+//! Clocks that order transactions. [`HybridClock`] gives causal order. [`IntervalClock`] gives
+//! real-time order if the wall clock has an error bound, and [`BoundedClock`] takes that bound from
+//! a time service.
 
 mod bounded;
 mod hybrid;

@@ -12,13 +12,15 @@ pub(super) struct CommandGap {
     pub(super) upto: Index,
 }
 
-/// Appends the position after the last command: `u64` index and `u32` offset. Earlier releases ignore these bytes.
+/// Appends the position after the last command: `u64` index and `u32` offset. Earlier releases
+/// ignore these bytes.
 pub(super) fn put_commands_end(end: ChangePosition, out: &mut impl BufMut) {
     out.put_u64_le(end.index.0);
     out.put_u32_le(end.offset);
 }
 
-/// Decodes the position after the last command of the state at entry `applied`. Earlier releases have not stored the position.
+/// Decodes the position after the last command of the state at entry `applied`. Earlier releases
+/// have not stored the position.
 pub(super) fn get_commands_end(from: &mut Bytes, applied: Index) -> ChangePosition {
     let mut get = || {
         Some(ChangePosition {
@@ -30,7 +32,8 @@ pub(super) fn get_commands_end(from: &mut Bytes, applied: Index) -> ChangePositi
 }
 
 impl AnyApplier {
-    /// Notes that a snapshot is taken now, so the log may soon be compacted up to the applied index.
+    /// Notes that a snapshot is taken now, so the log may soon be compacted up to the applied
+    /// index.
     pub const fn note_snapshot(&mut self) {
         self.snapshot_gap = CommandGap {
             from: self.commands_end,
@@ -38,7 +41,8 @@ impl AnyApplier {
         };
     }
 
-    /// Returns the position at which a change stream at `position` can continue without missing a command, if that position is later.
+    /// Returns the position at which a change stream at `position` can continue without missing a
+    /// command, if that position is later.
     pub fn skip_gap(&self, position: ChangePosition) -> Option<ChangePosition> {
         let gaps = [
             CommandGap {

@@ -1,7 +1,9 @@
-//! The applier's part in a comparison of replicas: a view of the state at the same log position on every member.
+//! The applier's part in a comparison of replicas: a view of the state at the same log position on
+//! every member.
 //!
-//! The operator gives each member a random marker, and then proposes the marker as the padding of a no-op write. A member takes its view
-//! after the entry with that write. A member that expects no marker, for example in a replay, does no work.
+//! The operator gives each member a random marker, and then proposes the marker as the padding of a
+//! no-op write. A member takes its view after the entry with that write. A member that expects no
+//! marker, for example in a replay, does no work.
 
 use std::sync::Weak;
 
@@ -15,7 +17,8 @@ use crate::origin::initial_state::Digesting;
 /// The random bytes that mark the log position of a comparison.
 pub type Marker = [u8; 16];
 
-/// Receives the index of the marked entry, and the function that computes the digest of the state after that entry.
+/// Receives the index of the marked entry, and the function that computes the digest of the state
+/// after that entry.
 pub type OnView = dyn Fn(Result<(Index, DigestFn), Failure>) + Send + Sync;
 
 /// A comparison whose marker is not applied yet.
@@ -34,7 +37,8 @@ impl Comparison {
 }
 
 impl AnyApplier {
-    /// Calls `on_view` after the entry with `marker`, unless the caller has dropped `on_view` by then.
+    /// Calls `on_view` after the entry with `marker`, unless the caller has dropped `on_view` by
+    /// then.
     pub fn expect_marker(&mut self, marker: Marker, on_view: Weak<OnView>) {
         // Without a quorum no entry is applied, so nothing else removes abandoned comparisons.
         self.comparisons
@@ -69,7 +73,8 @@ impl AnyApplier {
             .for_each(|comparison| comparison.finish(|| Err(Failure(cause.to_owned()))));
     }
 
-    /// A state machine with its own digest may have snapshots that differ between equal replicas, so its digest has precedence.
+    /// A state machine with its own digest may have snapshots that differ between equal replicas,
+    /// so its digest has precedence.
     fn digest_view(&self) -> Result<DigestFn, Failure> {
         if let Some(database) = self.database() {
             return database.digest_view();

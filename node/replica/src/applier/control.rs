@@ -1,4 +1,5 @@
-//! The applier's part in timers and in passing the members to the state machine. [`control_entry`](crate::control_entry) has the formats.
+//! The applier's part in timers and in passing the members to the state machine.
+//! [`control_entry`](crate::control_entry) has the formats.
 
 use std::collections::BTreeMap;
 
@@ -51,7 +52,8 @@ impl AnyApplier {
         }))
     }
 
-    /// Returns the announcement that `node` has to propose, if the log lacks its `labels` or the state machine lacks the members.
+    /// Returns the announcement that `node` has to propose, if the log lacks its `labels` or the
+    /// state machine lacks the members.
     pub fn announcement(
         &self,
         node: NodeId,
@@ -73,15 +75,17 @@ impl AnyApplier {
         }))
     }
 
-    /// Returns whether the result of [`announcement`](Self::announcement) may have changed since the last call.
+    /// Returns whether the result of [`announcement`](Self::announcement) may have changed since
+    /// the last call.
     pub const fn take_members_changed(&mut self) -> bool {
         std::mem::replace(&mut self.have_members_changed, false)
     }
 
-    /// Applies the command of a timer that was due at `due` in the state after entry `seen`. Returns whether the command was applied.
+    /// Applies the command of a timer that was due at `due` in the state after entry `seen`.
+    /// Returns whether the command was applied.
     ///
-    /// Retries and successive leaders may propose the same timer. The first of these entries changes the state after `seen`, so the others
-    /// are skipped.
+    /// Retries and successive leaders may propose the same timer. The first of these entries
+    /// changes the state after `seen`, so the others are skipped.
     pub(super) fn fire_timer(
         &mut self,
         at: ApplyContext,
@@ -122,7 +126,8 @@ impl AnyApplier {
         self.pass_members(at, transaction)
     }
 
-    /// Drops the labels of removed members, and applies the command that passes the members to the state machine, if it has such a command.
+    /// Drops the labels of removed members, and applies the command that passes the members to the
+    /// state machine, if it has such a command.
     pub(super) fn pass_members(
         &mut self,
         at: ApplyContext,

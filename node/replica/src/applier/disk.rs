@@ -1,6 +1,8 @@
-//! The applier's part in a state on disk: transactions of many entries, and the records that are committed with them.
+//! The applier's part in a state on disk: transactions of many entries, and the records that are
+//! committed with them.
 //!
-//! The records hold everything that the applier adds to the state machine. So after a crash the database alone says where to continue.
+//! The records hold everything that the applier adds to the state machine. So after a crash the
+//! database alone says where to continue.
 //!
 //! ```text
 //!  key 1    progress: u8 format, u64 index, generation, u64 log time, version, optional cluster ID, u32 number of journal records,
@@ -9,7 +11,8 @@
 //!  key 3..  journal: for each later transaction with session requests, u32 length and the changes, then the skipped commands
 //! ```
 //!
-//! Once the journal is larger than the base, a transaction writes a new base and empties the journal records.
+//! Once the journal is larger than the base, a transaction writes a new base and empties the
+//! journal records.
 
 use std::fmt;
 use std::io::Read;
@@ -80,13 +83,15 @@ impl AnyApplier {
         self.disk.as_ref().map(|disk| &disk.database)
     }
 
-    /// Returns the last index that the state machine holds on its own disk, if it persists its state.
+    /// Returns the last index that the state machine holds on its own disk, if it persists its
+    /// state.
     pub fn persisted_index(&self) -> Option<Index> {
         self.persisted
             .or_else(|| self.disk.as_ref().map(|_| self.applied))
     }
 
-    /// Fails if the database holds the initial state of another log than the log whose newest snapshot has the index `snapshot`.
+    /// Fails if the database holds the initial state of another log than the log whose newest
+    /// snapshot has the index `snapshot`.
     pub fn check_database(&self, snapshot: Index) -> Result<(), Failure> {
         if self.disk.is_some() && self.generation == Generation::ZERO && self.applied > snapshot {
             let cause = "the database was restored or recovered for a new cluster; start it with the log of that cluster";
@@ -105,9 +110,10 @@ impl AnyApplier {
         })
     }
 
-    /// Applies the next entries, and returns the responses for each entry. A state on disk commits them in 1 transaction, and in a further
-    /// transaction from each change of the agreed version on, and after the marker of a comparison. The responses are kept only for
-    /// the positions in `entries` at which `is_awaited` returns true, because each response needs an allocation.
+    /// Applies the next entries, and returns the responses for each entry. A state on disk commits
+    /// them in 1 transaction, and in a further transaction from each change of the agreed version
+    /// on, and after the marker of a comparison. The responses are kept only for the positions in
+    /// `entries` at which `is_awaited` returns true, because each response needs an allocation.
     pub fn apply_all(
         &mut self,
         entries: &[Entry],
@@ -143,7 +149,8 @@ impl AnyApplier {
         Ok(replies)
     }
 
-    /// Runs `work` in a transaction of the database, and commits the records with it. Without a database, only runs `work`.
+    /// Runs `work` in a transaction of the database, and commits the records with it. Without a
+    /// database, only runs `work`.
     pub(super) fn in_transaction(
         &mut self,
         version: ClusterVersion,
@@ -177,7 +184,8 @@ impl AnyApplier {
             (None, Ok(())) => Err(Failure(
                 "`DiskStateMachine::apply` returned without applying its batch".to_owned(),
             )),
-            // A database without durable records counts as new, and would be created again from its initial files.
+            // A database without durable records counts as new, and would be created again from its
+            // initial files.
             (Some(Ok(())), Ok(())) if writes_all_records => self.flush(),
             (Some(Ok(())), Ok(())) => Ok(()),
         }
@@ -296,7 +304,8 @@ impl AnyApplier {
         Some(journal_records)
     }
 
-    /// Restores a snapshot into a state on disk. The database is replaced only if it lacks the snapshot's state. `from` follows the sessions.
+    /// Restores a snapshot into a state on disk. The database is replaced only if it lacks the
+    /// snapshot's state. `from` follows the sessions.
     pub(super) fn restore_database(
         &mut self,
         mark: SnapshotMark,
@@ -325,7 +334,8 @@ impl AnyApplier {
             // A program in memory may have stored its initial state at index 0.
             is_initial || mark.index == Index::ZERO && header.is_on_disk
         } else if self.generation != Generation::ZERO && magic != CHECKPOINT_MAGIC {
-            // The database is left from the cluster before a restore, and may be the reason for that restore.
+            // The database is left from the cluster before a restore, and may be the reason for
+            // that restore.
             false
         } else {
             self.applied == mark.index

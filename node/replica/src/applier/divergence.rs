@@ -1,9 +1,10 @@
 //! [`DivergenceDetector`]: replicas compare digests of their states, and a replica that differs from a majority stops.
 //!
-//! At regular indexes, each replica computes a digest of its state. It proposes the index and the digest in a
-//! [`Digest`](consensus_api::EntryKind::Digest) entry. Every replica counts these entries. Once a majority of voters has reported the same
-//! digest for an index, a replica with a different digest has diverged. The causes are a nondeterministic state machine, faulty memory, or
-//! a manual change.
+//! At regular indexes, each replica computes a digest of its state. It proposes the index and the
+//! digest in a [`Digest`](consensus_api::EntryKind::Digest) entry. Every replica counts these
+//! entries. Once a majority of voters has reported the same digest for an index, a replica with a
+//! different digest has diverged. The causes are a nondeterministic state machine, faulty memory,
+//! or a manual change.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +23,8 @@ pub(crate) struct DivergenceDetector {
     last_reported: Index,
 }
 
-/// Recent digests, by the index of the state that they describe: this replica's own digests, and the digests that the log reports.
+/// Recent digests, by the index of the state that they describe: this replica's own digests, and
+/// the digests that the log reports.
 #[derive(Default, Debug)]
 struct Digests {
     own: BTreeMap<Index, u64>,
@@ -35,7 +37,8 @@ struct Digests {
 const DIGESTS_MAX: usize = 64;
 
 impl DivergenceDetector {
-    /// Returns a detector that computes a digest every `interval` entries, or never if `interval` is 0.
+    /// Returns a detector that computes a digest every `interval` entries, or never if `interval`
+    /// is 0.
     pub(crate) const fn new(interval: u64) -> Self {
         Self {
             interval,
@@ -44,15 +47,17 @@ impl DivergenceDetector {
         }
     }
 
-    /// Returns whether a digest is due after entry `index`. No digest is due after a `Digest` entry, because an idle cluster with a short
-    /// interval would write digests forever. Release 0.1.0 also computes a digest there, which is never compared.
+    /// Returns whether a digest is due after entry `index`. No digest is due after a `Digest`
+    /// entry, because an idle cluster with a short interval would write digests forever. Release
+    /// 0.1.0 also computes a digest there, which is never compared.
     pub(crate) const fn is_due(&self, index: Index) -> bool {
         self.interval > 0
             && index.0.is_multiple_of(self.interval)
             && index.0 != self.last_reported.0
     }
 
-    /// Records this replica's digest after entry `index`. `digest` is `None` if the state machine computes no digests.
+    /// Records this replica's digest after entry `index`. `digest` is `None` if the state machine
+    /// computes no digests.
     pub(crate) fn record_own(&mut self, index: Index, digest: Option<u64>) {
         let Some(digest) = digest else { return };
         let digests = self.digests.get_or_insert_default();
@@ -71,7 +76,8 @@ impl DivergenceDetector {
     /// Counts the digest in a `Digest` entry, which may come from this replica.
     ///
     /// # Errors
-    /// [`Failure`] with the index, if a majority agrees on a digest that differs from this replica's.
+    /// [`Failure`] with the index, if a majority agrees on a digest that differs from this
+    /// replica's.
     pub(crate) fn record_report(
         &mut self,
         entry: &Entry,

@@ -1,5 +1,5 @@
-//! The applier's part in cluster identity. It digests the initial state, checks the cluster ID of snapshots and of a persistent state
-//! machine, and derives session IDs.
+//! The applier's part in cluster identity. It digests the initial state, checks the cluster ID of
+//! snapshots and of a persistent state machine, and derives session IDs.
 
 use std::io;
 
@@ -20,7 +20,8 @@ use crate::origin::initial_state::{Digesting, InitialState};
 use crate::origin::{Origin, SharedOrigin};
 use crate::snapshot_header::SnapshotHeader;
 
-/// Bit that is set in the offset of a unique session ID. No command offset in an entry has this bit.
+/// Bit that is set in the offset of a unique session ID. No command offset in an entry has this
+/// bit.
 const UNIQUE_BIT: u32 = 1 << 31;
 
 /// The index of the snapshot that holds the initial state passed to the builder.
@@ -32,7 +33,8 @@ impl AnyApplier {
         self.origin.get().map(|origin| origin.id)
     }
 
-    /// Adopts the origin of the node's log. Fails if the snapshot or the state machine's persistent data belongs to another cluster.
+    /// Adopts the origin of the node's log. Fails if the snapshot or the state machine's persistent
+    /// data belongs to another cluster.
     pub fn share_origin(&mut self, log_origin: &SharedOrigin) -> Result<(), Failure> {
         let snapshot_origin = std::mem::replace(&mut self.origin, log_origin.clone());
         if let Some(origin) = snapshot_origin.get() {
@@ -51,15 +53,16 @@ impl AnyApplier {
         }
     }
 
-    /// Sets the membership to the log's initial membership, if the state is still the initial state. A backup's snapshot has no store IDs,
-    /// and the next snapshot must have them.
+    /// Sets the membership to the log's initial membership, if the state is still the initial
+    /// state. A backup's snapshot has no store IDs, and the next snapshot must have them.
     pub(crate) fn set_initial_members(&mut self, members: &Membership) {
         if self.applied > Index::ZERO && self.generation == Generation::ZERO {
             self.membership = members.clone();
         }
     }
 
-    /// Clears the cluster ID, also in a persistent state machine, before the state seeds a new cluster.
+    /// Clears the cluster ID, also in a persistent state machine, before the state seeds a new
+    /// cluster.
     pub fn leave_cluster(&mut self) -> Result<(), Failure> {
         self.origin = SharedOrigin::default();
         if self.disk.is_some() {
@@ -82,7 +85,8 @@ impl AnyApplier {
         )))
     }
 
-    /// Updates the version and the state machine's cluster ID, because the origin may have become known since the last entry.
+    /// Updates the version and the state machine's cluster ID, because the origin may have become
+    /// known since the last entry.
     #[inline]
     pub(super) fn sync_with_origin(&mut self) -> Result<(), Failure> {
         if !self.version.has_cluster_ids() {
@@ -95,8 +99,8 @@ impl AnyApplier {
         }
     }
 
-    /// Returns the agreed version, raised for a cluster that got its ID at its bootstrap. Such a cluster has no agreement entry for cluster
-    /// IDs.
+    /// Returns the agreed version, raised for a cluster that got its ID at its bootstrap. Such a
+    /// cluster has no agreement entry for cluster IDs.
     pub(super) fn version_with_origin(&self) -> ClusterVersion {
         let is_from_bootstrap = self
             .origin
@@ -109,7 +113,8 @@ impl AnyApplier {
         }
     }
 
-    /// Returns the header for a snapshot of the current state. It includes the origin only if all members support cluster IDs.
+    /// Returns the header for a snapshot of the current state. It includes the origin only if all
+    /// members support cluster IDs.
     pub(super) fn snapshot_header(&self) -> SnapshotHeader {
         let version = self.version_with_origin();
         let origin = self
@@ -144,8 +149,9 @@ impl AnyApplier {
 
     /// Returns the ID of the session that `command` opens.
     ///
-    /// A restored or rebuilt cluster uses the same log positions again. The incarnation of the proposing process is random, so it
-    /// distinguishes the sessions of two clusters. All members must derive the same ID, so this needs the agreed version.
+    /// A restored or rebuilt cluster uses the same log positions again. The incarnation of the
+    /// proposing process is random, so it distinguishes the sessions of two clusters. All members
+    /// must derive the same ID, so this needs the agreed version.
     pub(super) fn session_id(&self, entry: &Entry, at: ApplyContext, command: &[u8]) -> SessionId {
         let mut is_unique = SessionIdKind::decode(command) == SessionIdKind::Unique
             && self.version.has_cluster_ids();
@@ -161,17 +167,20 @@ impl AnyApplier {
         }
     }
 
-    /// Returns whether the state machine still has the state that was passed to the builder, with no entry applied.
+    /// Returns whether the state machine still has the state that was passed to the builder, with
+    /// no entry applied.
     pub(crate) fn has_initial_state(&self) -> bool {
         self.applied == Index::ZERO && !self.is_ahead()
     }
 
-    /// Returns whether the state machine has stored this cluster's ID. If so, an earlier start has checked its initial state.
+    /// Returns whether the state machine has stored this cluster's ID. If so, an earlier start has
+    /// checked its initial state.
     pub fn has_stored_cluster_id(&self) -> bool {
         self.machine_cluster.is_some() && self.machine_cluster == self.cluster_id()
     }
 
-    /// Returns the digest of the state that was passed to the builder, and the checksum that version 0.1.1 compares.
+    /// Returns the digest of the state that was passed to the builder, and the checksum that
+    /// version 0.1.1 compares.
     pub(crate) fn initial_state(
         &self,
         keeps_snapshots: bool,
@@ -216,8 +225,8 @@ impl AnyApplier {
 
     /// Returns the digest of the log time, the sessions and the canonical encoding of the state.
     ///
-    /// Equal databases have different files. So the index, the log time and the sessions identify a state on disk. An imported state has no
-    /// log time, and matches only the same snapshot.
+    /// Equal databases have different files. So the index, the log time and the sessions identify a
+    /// state on disk. An imported state has no log time, and matches only the same snapshot.
     fn content_digest(&self) -> Result<[u8; 16], Failure> {
         let mut digest = Digesting::new(());
         io::Write::write_all(&mut digest, &self.time.0.to_le_bytes())?;

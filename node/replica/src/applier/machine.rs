@@ -15,7 +15,8 @@ use consensus_api::{ClusterId, Failure, Index, LogTime, Member, Payload, Snapsho
 use crate::applier::executor::{Executor, InTransaction};
 use crate::applier::verification::Proofread;
 
-/// The due time of a timer, and its encoded command or the reason why the encoding refuses the command.
+/// The due time of a timer, and its encoded command or the reason why the encoding refuses the
+/// command.
 type EncodedTimer = (LogTime, Result<Bytes, String>);
 
 /// A [`StateMachine`] of any type. A method without a comment calls the method of the same name.

@@ -77,13 +77,14 @@ pub struct AnyApplier<M: ?Sized = dyn AnyMachine> {
     version: ClusterVersion,
     /// The version that this node runs.
     supported_version: ClusterVersion,
-    /// The last index that the state machine had persisted at startup, if it persists its own state. Entries up to it are not applied
-    /// again.
+    /// The last index that the state machine had persisted at startup, if it persists its own
+    /// state. Entries up to it are not applied again.
     persisted: Option<Index>,
     origin: SharedOrigin,
     /// The cluster ID that the state machine has stored.
     machine_cluster: Option<ClusterId>,
-    /// The digest of the restored snapshot, if the initial members have to compare it. Otherwise zero.
+    /// The digest of the restored snapshot, if the initial members have to compare it. Otherwise
+    /// zero.
     stored_digest: [u8; 16],
     /// The last field, so that a reference to the applier coerces to the default of `M`.
     machine: M,
@@ -129,8 +130,8 @@ impl AnyApplier {
         self.divergence = DivergenceDetector::new(entries);
     }
 
-    /// Records the initial members of a bootstrapped cluster. If the cluster has an initial state, the applied index moves to the snapshot
-    /// of that state.
+    /// Records the initial members of a bootstrapped cluster. If the cluster has an initial state,
+    /// the applied index moves to the snapshot of that state.
     pub fn bootstrapped(&mut self, members: Membership) {
         let initial = self.origin.get().and_then(|origin| origin.initial);
         if let Some(initial) = initial.filter(|_| !members.voters().is_empty()) {
@@ -140,7 +141,8 @@ impl AnyApplier {
         self.have_members_changed = true;
     }
 
-    /// Takes the state digest that is due to be proposed, with the index of the entry that it follows.
+    /// Takes the state digest that is due to be proposed, with the index of the entry that it
+    /// follows.
     pub fn take_digest(&mut self) -> Option<(Index, u64)> {
         self.divergence.take_own()
     }
@@ -185,7 +187,8 @@ impl AnyApplier {
         self.persisted.is_some_and(|persisted| persisted >= index)
     }
 
-    /// Returns whether a persistent state machine is ahead of the entries that were replayed since startup.
+    /// Returns whether a persistent state machine is ahead of the entries that were replayed since
+    /// startup.
     pub(crate) fn is_ahead(&self) -> bool {
         self.persisted
             .is_some_and(|persisted| persisted > self.applied)
@@ -283,7 +286,8 @@ impl AnyApplier {
         Ok(())
     }
 
-    /// Passes the agreed version to the state machine, unless it is 0, which every state machine starts with.
+    /// Passes the agreed version to the state machine, unless it is 0, which every state machine
+    /// starts with.
     fn announce_version(&mut self) -> Result<(), Failure> {
         let machine = &mut self.machine;
         let version = self.version.machine;
@@ -353,7 +357,8 @@ impl AnyApplier {
         }
     }
 
-    /// Applies a session request. A command is applied once, and every retry gets the same response.
+    /// Applies a session request. A command is applied once, and every retry gets the same
+    /// response.
     fn apply_in_session(
         &mut self,
         entry: &Entry,
@@ -507,7 +512,8 @@ impl AnyApplier {
         if has_stores || mark.generation != Generation::ZERO {
             return self.read_snapshot(mark, from, true);
         }
-        // The snapshot precedes a bootstrap, so its origin belongs to the cluster that it was copied from.
+        // The snapshot precedes a bootstrap, so its origin belongs to the cluster that it was
+        // copied from.
         if members.voters().len() < 2 {
             return self.read_snapshot(mark, from, false);
         }
@@ -518,7 +524,8 @@ impl AnyApplier {
         Ok(())
     }
 
-    /// Restores the header, the sessions and the state. `is_own_cluster` says whether the snapshot's origin is that of this cluster.
+    /// Restores the header, the sessions and the state. `is_own_cluster` says whether the
+    /// snapshot's origin is that of this cluster.
     fn read_snapshot(
         &mut self,
         mark: SnapshotMark,

@@ -1,12 +1,13 @@
 //! [`Sessions`]: client sessions, which deduplicate commands and cache their responses.
 //!
-//! A client that gets no response cannot know whether its command was applied. If it numbers its commands (session, sequence), it can retry
-//! safely, because the replicas cache the responses. See Ongaro's thesis, section 6.3, and *Patterns of Distributed Systems*, "Idempotent
-//! Receiver".
+//! A client that gets no response cannot know whether its command was applied. If it numbers its
+//! commands (session, sequence), it can retry safely, because the replicas cache the responses. See
+//! Ongaro's thesis, section 6.3, and *Patterns of Distributed Systems*, "Idempotent Receiver".
 //!
-//! Sessions are replicated state: every replica makes the same changes at the same entries, based only on the log and on log time. The
-//! cache is bounded in 3 ways: the client acknowledges responses, each session has an idle timeout, and [`Limits`] evict the session that
-//! would expire first. A command of an expired session is rejected, and never applied again.
+//! Sessions are replicated state: every replica makes the same changes at the same entries, based
+//! only on the log and on log time. The cache is bounded in 3 ways: the client acknowledges
+//! responses, each session has an idle timeout, and [`Limits`] evict the session that would expire
+//! first. A command of an expired session is rejected, and never applied again.
 
 mod journal;
 mod snapshot;
@@ -21,16 +22,19 @@ use consensus_api::{LogTime, SessionId};
 
 pub(crate) use crate::applier::sessions::snapshot::SessionsSnapshot;
 
-/// Bounds on the session table. They must be equal on all replicas and in all releases, so that replicas evict at the same entries.
+/// Bounds on the session table. They must be equal on all replicas and in all releases, so that
+/// replicas evict at the same entries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Limits {
     /// Maximum number of sessions.
     pub(crate) sessions_max: usize,
     /// Maximum bytes of all cached responses, including their overhead.
     pub(crate) responses_bytes_max: usize,
-    /// Maximum bytes of a cached response. For a larger response, the replicas record only that the command was applied.
+    /// Maximum bytes of a cached response. For a larger response, the replicas record only that the
+    /// command was applied.
     pub(crate) response_bytes_max: usize,
-    /// Maximum distance of a sequence number from the session's lowest unacknowledged sequence number.
+    /// Maximum distance of a sequence number from the session's lowest unacknowledged sequence
+    /// number.
     pub(crate) window: u64,
     /// Maximum idle timeout that a session may request, in milliseconds.
     pub(crate) idle_max_ms: u64,
@@ -54,7 +58,8 @@ const RESPONSE_OVERHEAD_BYTES: usize = 64;
 #[derive(Clone, Debug)]
 pub(crate) struct Sessions {
     limits: &'static Limits,
-    /// The sessions by ID. They are shared with snapshots in progress, so a snapshot copies the table but not the responses.
+    /// The sessions by ID. They are shared with snapshots in progress, so a snapshot copies the
+    /// table but not the responses.
     table: BTreeMap<SessionId, Arc<Session>>,
     /// The sessions by expiry time.
     by_expiry: BTreeSet<(LogTime, SessionId)>,
@@ -96,13 +101,15 @@ impl CachedResponse {
 /// The result of looking up a command in its session.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Lookup {
-    /// The command is new. The caller applies it, and passes the response to [`Sessions::cache_response`].
+    /// The command is new. The caller applies it, and passes the response to
+    /// [`Sessions::cache_response`].
     New,
     /// The command was applied before, with this response.
     Repeated(Bytes),
     /// The command was applied before, and its response is not cached.
     AppliedUncached,
-    /// The client has acknowledged this sequence number, and no longer waits for a response. The command may have been applied.
+    /// The client has acknowledged this sequence number, and no longer waits for a response. The
+    /// command may have been applied.
     Acknowledged,
     /// The command must not be applied, for this reason.
     Refused(&'static str),
@@ -150,7 +157,8 @@ impl Sessions {
         self.remove(id);
     }
 
-    /// Looks up a command, extends its session's timeout, and drops the responses below `acknowledged`.
+    /// Looks up a command, extends its session's timeout, and drops the responses below
+    /// `acknowledged`.
     pub(crate) fn receive(
         &mut self,
         id: SessionId,
@@ -189,8 +197,9 @@ impl Sessions {
         }
     }
 
-    /// Caches the response to an applied command. `response` is `None` if it could not be encoded. If the cache is full, other sessions are
-    /// evicted. If that does not free enough space, the response is not cached.
+    /// Caches the response to an applied command. `response` is `None` if it could not be encoded.
+    /// If the cache is full, other sessions are evicted. If that does not free enough space, the
+    /// response is not cached.
     pub(crate) fn cache_response(&mut self, id: SessionId, sequence: u64, response: Option<Bytes>) {
         let Limits {
             responses_bytes_max: bytes_max,
@@ -222,7 +231,8 @@ impl Sessions {
         }
     }
 
-    /// Evicts the session that would expire first, except `except`. Returns whether there was such a session.
+    /// Evicts the session that would expire first, except `except`. Returns whether there was such
+    /// a session.
     fn evict_first(&mut self, except: Option<SessionId>) -> bool {
         let first = self
             .by_expiry

@@ -6,7 +6,8 @@ use std::ops::{Range, RangeInclusive};
 use bytes::{Buf, BufMut, Bytes, TryGetError};
 use consensus_api::{ChangePosition, Index};
 
-/// Maximum number of runs. Beyond it the oldest runs are dropped, and change streams can no longer read their entries.
+/// Maximum number of runs. Beyond it the oldest runs are dropped, and change streams can no longer
+/// read their entries.
 const RUNS_MAX: usize = 16_384;
 
 /// The positions of the commands that are in the log but were not applied.
@@ -83,7 +84,8 @@ impl Skipped {
         }
     }
 
-    /// Appends the encoding: `u64` index, `u32` count, and for each run a `u64` index and 2 `u32` offsets.
+    /// Appends the encoding: `u64` index, `u32` count, and for each run a `u64` index and 2 `u32`
+    /// offsets.
     pub(crate) fn encode(&self, out: &mut impl BufMut) {
         out.put_u64_le(self.known_after.0);
         out.put_u32_le(self.runs.len() as u32);

@@ -106,7 +106,8 @@ fn apply_panic_or_undecodable_command_fails() {
     );
 }
 
-/// Entry 3 after entry 1 is a gap, and entry 1 again is a duplicate. Both are rejected, and entry 2 is still applied.
+/// Entry 3 after entry 1 is a gap, and entry 1 again is a duplicate. Both are rejected, and entry 2
+/// is still applied.
 #[test]
 fn apply_gap_or_duplicate_fails_without_effect() {
     let mut applier = applier();
@@ -190,7 +191,8 @@ fn session_retry_after_restore_returns_cached_response() {
     assert_eq!(original.machine().0, 12, "the command is not applied again");
 }
 
-/// A balance. A command withdraws its amount, or returns an error if the balance is too low. Command 0 refills the balance.
+/// A balance. A command withdraws its amount, or returns an error if the balance is too low.
+/// Command 0 refills the balance.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Balance {
     remaining: u64,
@@ -216,7 +218,8 @@ impl StateMachine for Balance {
     snapshot_with_serde!();
 }
 
-/// An error response is cached like any other response. The retry would succeed by now, but it is not applied.
+/// An error response is cached like any other response. The retry would succeed by now, but it is
+/// not applied.
 #[test]
 fn session_retry_of_error_response_returns_cached_error() {
     let balance = || Applier::new(Balance::default(), voters(&[1]));
@@ -335,7 +338,8 @@ fn apply_persisted_entries_are_skipped() {
         applier
             .apply(&entry(index, 0, commands), |reply| responses.push(reply))
             .unwrap();
-        // At entry 1 the state already includes entry 2. A member that restored such a snapshot would apply entry 2 twice.
+        // At entry 1 the state already includes entry 2. A member that restored such a snapshot
+        // would apply entry 2 twice.
         assert_eq!(applier.snapshot().is_ok(), index >= 2, "entry {index}");
     }
     assert_eq!(responses, [7, 15].map(Reply::Answer));

@@ -14,7 +14,8 @@ const CHUNK_BYTES: usize = 64 << 10;
 /// Capacity of the channel to the verifying thread, in chunks.
 const CHUNKS_MAX: usize = 4;
 
-/// Size in bytes up to which every snapshot is verified. A larger snapshot would need too much memory beside the live state.
+/// Size in bytes up to which every snapshot is verified. A larger snapshot would need too much
+/// memory beside the live state.
 pub(crate) const VERIFY_BYTES_MAX: usize = 8 << 20;
 
 /// The function [`StateMachine::proofread`](consensus_api::StateMachine::proofread).
@@ -39,7 +40,8 @@ impl Verifier {
         }
     }
 
-    /// Writes `state`, and fails if it cannot be read back. Needs no thread unless `any_size` is set, so simulations can use it.
+    /// Writes `state`, and fails if it cannot be read back. Needs no thread unless `any_size` is
+    /// set, so simulations can use it.
     pub(crate) fn write(self, state: impl Snapshot, out: &mut dyn Write) -> io::Result<()> {
         if self.any_size {
             return write_while_reading(state, self, out);

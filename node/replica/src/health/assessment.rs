@@ -1,4 +1,5 @@
-//! Derives the problems of a cluster from the reports of its members. Each cause gives a single problem.
+//! Derives the problems of a cluster from the reports of its members. Each cause gives a single
+//! problem.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +14,8 @@ use crate::health::{Contact, Health, MemberHealth, MemberReport, Problem, proble
 const CHECK_NETWORK: &str =
     "check the network and the firewalls between these machines, in both directions";
 
-/// Returns the problems, the most severe first. A problem that no member has reported starts at the time of the check.
+/// Returns the problems, the most severe first. A problem that no member has reported starts at the
+/// time of the check.
 pub(super) fn problems(health: &Health) -> Vec<Problem> {
     let broken = broken_links(health);
     let new = |node, condition| Problem::new(node, condition, health.checked_at);

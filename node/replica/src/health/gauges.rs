@@ -17,7 +17,8 @@ pub struct HealthGauge {
 }
 
 impl Health {
-    /// Returns the gauges that the observer exports. The set of labels never changes, so no series goes stale.
+    /// Returns the gauges that the observer exports. The set of labels never changes, so no series
+    /// goes stale.
     pub fn gauges(&self) -> Vec<HealthGauge> {
         let to_value = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
         let own = self.own_report();

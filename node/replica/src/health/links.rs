@@ -43,7 +43,8 @@ pub(super) fn broken_links(health: &Health) -> Pairs {
     broken
 }
 
-/// Attributes each pair to the member that is in the most pairs. Returns each such member with its peers.
+/// Attributes each pair to the member that is in the most pairs. Returns each such member with its
+/// peers.
 pub(super) fn attribute(mut pairs: Pairs) -> Vec<(NodeId, Vec<NodeId>)> {
     let mut attributed = Vec::new();
     loop {
@@ -70,7 +71,8 @@ pub(super) fn peers_of(pairs: &Pairs, node: NodeId) -> Vec<NodeId> {
         .collect()
 }
 
-/// Returns voters other than `excluded` that could take over, and that are all connected to each other.
+/// Returns voters other than `excluded` that could take over, and that are all connected to each
+/// other.
 pub(super) fn fit_voters(health: &Health, excluded: Option<NodeId>) -> Vec<NodeId> {
     let voters = health
         .members

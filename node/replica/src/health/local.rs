@@ -1,4 +1,5 @@
-//! Derives a member's own problems from its disk, its certificates and the conditions that its parts report.
+//! Derives a member's own problems from its disk, its certificates and the conditions that its
+//! parts report.
 
 use std::time::Duration;
 
@@ -9,9 +10,11 @@ use crate::config::NodeConfig;
 use crate::health::text::{approximate, byte_size, truncate};
 use crate::health::{MemberReport, Problem};
 
-/// Maximum number of conditions and of certificates in a report. With the limit on their texts, a report fits into the smallest frame.
+/// Maximum number of conditions and of certificates in a report. With the limit on their texts, a
+/// report fits into the smallest frame.
 const FINDINGS_MAX: usize = 16;
-/// Number of slow syncs in a row that are a problem. A single slow sync may be a pause of the process.
+/// Number of slow syncs in a row that are a problem. A single slow sync may be a pause of the
+/// process.
 const SLOW_SYNCS_MIN: u32 = 2;
 /// Time after the last slow sync at which an idle disk no longer counts as slow.
 const SLOW_SYNC_EXPIRY: Duration = Duration::from_secs(10);
@@ -39,7 +42,8 @@ impl SlowSyncs {
         };
     }
 
-    /// Returns the condition of a slow disk. `in_flight` is the time for which the current sync has run.
+    /// Returns the condition of a slow disk. `in_flight` is the time for which the current sync has
+    /// run.
     pub(crate) fn condition(
         &self,
         now: Time,
@@ -126,7 +130,8 @@ fn own_problem(node: NodeId, mut condition: Condition, now: LogTime) -> Problem 
     Problem::new(affected, condition, now)
 }
 
-/// A snapshot needs about as much space as the data has. The share of the capacity keeps a small, empty volume from being a problem.
+/// A snapshot needs about as much space as the data has. The share of the capacity keeps a small,
+/// empty volume from being a problem.
 fn disk_low(disk: DiskUsage, config: &NodeConfig) -> Option<Condition> {
     let needed = config
         .disk_free_bytes_min
@@ -144,7 +149,8 @@ fn disk_low(disk: DiskUsage, config: &NodeConfig) -> Option<Condition> {
     })
 }
 
-/// The share of the lifetime keeps a short-lived certificate, which is renewed automatically, from being a permanent problem.
+/// The share of the lifetime keeps a short-lived certificate, which is renewed automatically, from
+/// being a permanent problem.
 fn certificate_expiry(
     certificate: &CertificateValidity,
     now: LogTime,

@@ -1,7 +1,8 @@
 //! [`Health`]: the health model. It is the only source of problems for the status page, the metrics and the programs.
 //!
-//! A health check is a [`Survey`](survey::Survey): a node asks all members for a [`MemberReport`], and waits briefly until each member has
-//! reached the commit index. [`assessment`] derives the problems from the reports, and [`tracker`] gives each problem its start time.
+//! A health check is a [`Survey`](survey::Survey): a node asks all members for a [`MemberReport`],
+//! and waits briefly until each member has reached the commit index. [`assessment`] derives the
+//! problems from the reports, and [`tracker`] gives each problem its start time.
 
 mod assessment;
 mod gauges;
@@ -43,9 +44,11 @@ pub struct Health {
     pub members: Vec<MemberHealth>,
     /// The current problems, the most severe first.
     pub problems: Vec<Problem>,
-    /// The observer's recent warnings with their times, the newest last. A warning stays after its cause is gone.
+    /// The observer's recent warnings with their times, the newest last. A warning stays after its
+    /// cause is gone.
     pub warnings: Vec<(LogTime, String)>,
-    /// The sets of voters, each with the size of its quorum. There are 2 sets during a joint configuration.
+    /// The sets of voters, each with the size of its quorum. There are 2 sets during a joint
+    /// configuration.
     voter_sets: Vec<(Vec<NodeId>, usize)>,
 }
 
@@ -65,9 +68,11 @@ pub struct MemberHealth {
     pub contact: Contact,
     /// The number of committed entries that the member still lacked at the end of the check.
     pub lag_entries: u64,
-    /// The number of entries that the member had committed, but had not applied at the end of the check.
+    /// The number of entries that the member had committed, but had not applied at the end of the
+    /// check.
     pub unapplied_entries: u64,
-    /// The milliseconds by which the member's wall clock is ahead of the median, if that exceeds the limit. Otherwise 0.
+    /// The milliseconds by which the member's wall clock is ahead of the median, if that exceeds
+    /// the limit. Otherwise 0.
     pub clock_skew_ms: i64,
 }
 
@@ -96,15 +101,18 @@ impl MemberHealth {
 }
 
 impl Health {
-    /// Returns the health that follows from a node's `status` alone. Use it for a node that cannot run a health check, because it has stopped
-    /// or runs an earlier release. A member lags if it lacks the entry `committed`. All problems start at `now`.
+    /// Returns the health that follows from a node's `status` alone. Use it for a node that cannot
+    /// run a health check, because it has stopped or runs an earlier release. A member lags if it
+    /// lacks the entry `committed`. All problems start at `now`.
     pub fn from_status(status: &Status, committed: Index, now: LogTime) -> Self {
         survey::from_status(status, committed, now)
     }
 
-    /// Combines the checks of several members. A member that responded to any observer counts as running. Returns `None` without a check.
+    /// Combines the checks of several members. A member that responded to any observer counts as
+    /// running. Returns `None` without a check.
     ///
-    /// If the checks come from different clusters, the result describes one cluster, and has a problem that names the others.
+    /// If the checks come from different clusters, the result describes one cluster, and has a
+    /// problem that names the others.
     pub fn merge(checks: impl IntoIterator<Item = Self>) -> Option<Self> {
         let mut checks: Vec<Self> = checks.into_iter().collect();
         checks.sort_by_key(|check| std::cmp::Reverse(check.authority()));
@@ -170,13 +178,15 @@ impl Health {
             .any(|(voters, _)| voters.contains(&node))
     }
 
-    /// Returns the voters that could take over. A voter is fit if it responds, has no problem of the severity `Error`, has committed and
-    /// applied the log, and is connected to all other fit voters.
+    /// Returns the voters that could take over. A voter is fit if it responds, has no problem of
+    /// the severity `Error`, has committed and applied the log, and is connected to all other fit
+    /// voters.
     pub fn fit_voters(&self) -> Vec<NodeId> {
         links::fit_voters(self, None)
     }
 
-    /// Returns by how many voters the [fit voters](Self::fit_voters) exceed a quorum, or `None` if less than a quorum is fit.
+    /// Returns by how many voters the [fit voters](Self::fit_voters) exceed a quorum, or `None` if
+    /// less than a quorum is fit.
     pub fn failures_tolerated(&self) -> Option<usize> {
         self.surplus(&self.fit_voters())
     }
@@ -186,7 +196,8 @@ impl Health {
         self.surplus(&links::fit_voters(self, Some(node))).is_some()
     }
 
-    /// Returns whether any member that has responded has a leader or, with a leaderless engine, reaches a majority.
+    /// Returns whether any member that has responded has a leader or, with a leaderless engine,
+    /// reaches a majority.
     pub fn has_leader(&self) -> bool {
         self.reports().any(MemberReport::has_leader)
     }
@@ -197,7 +208,8 @@ impl Health {
         postcard::to_stdvec(self).unwrap_or_default()
     }
 
-    /// Decodes the result of [`encode`](Self::encode). Ignores further bytes, which later releases may append.
+    /// Decodes the result of [`encode`](Self::encode). Ignores further bytes, which later releases
+    /// may append.
     #[doc(hidden)]
     pub fn decode(bytes: &[u8]) -> Result<Self, MessageError> {
         postcard::from_bytes(bytes).map_err(|_| MessageError("an invalid health check"))

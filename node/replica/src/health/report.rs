@@ -18,7 +18,8 @@ pub struct MemberReport {
     pub node: NodeId,
     /// The ID of the member's cluster.
     pub cluster_id: Option<ClusterId>,
-    /// The version of quorate that the member runs. `None` for a release that does not report its version.
+    /// The version of quorate that the member runs. `None` for a release that does not report its
+    /// version.
     pub version: Option<String>,
     /// The version of the member's state machine.
     pub machine_version: u32,
@@ -50,7 +51,8 @@ pub struct MemberReport {
     pub disk: Option<DiskUsage>,
     /// The certificates that the member uses.
     pub certificates: Vec<CertificateValidity>,
-    /// The member's connections to the other members. Empty if the transport does not report connections.
+    /// The member's connections to the other members. Empty if the transport does not report
+    /// connections.
     pub links: Vec<Link>,
     /// The problems that the member finds without asking other members.
     pub problems: Vec<Problem>,
@@ -62,11 +64,13 @@ pub struct MemberReport {
 pub struct Link {
     /// The peer's ID.
     pub peer: NodeId,
-    /// Whether the member's connection to the peer is open. `None` until the first attempt has finished.
+    /// Whether the member's connection to the peer is open. `None` until the first attempt has
+    /// finished.
     pub is_outbound_open: Option<bool>,
     /// Whether the peer's connection to the member is open.
     pub is_inbound_open: bool,
-    /// The kind of problem and the transport's message, if the transport knows why the connection fails.
+    /// The kind of problem and the transport's message, if the transport knows why the connection
+    /// fails.
     pub failure: Option<(ProblemKind, String)>,
 }
 
@@ -127,7 +131,8 @@ impl MemberReport {
         }
     }
 
-    /// Returns whether the member runs and has a leader. With a leaderless engine, returns whether it reaches a majority.
+    /// Returns whether the member runs and has a leader. With a leaderless engine, returns whether
+    /// it reaches a majority.
     pub fn has_leader(&self) -> bool {
         self.why_no_leader.is_none() && self.problem(ProblemKind::Stopped).is_none()
     }

@@ -1,7 +1,8 @@
 //! [`Survey`]: a health check in progress.
 //!
-//! The target of a survey is the highest commit index that any member had when it was first asked. A member lags if it does not reach the
-//! target before the timeout. So lag is measured in time, and is independent of the write rate and the size of entries.
+//! The target of a survey is the highest commit index that any member had when it was first asked.
+//! A member lags if it does not reach the target before the timeout. So lag is measured in time,
+//! and is independent of the write rate and the size of entries.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,14 +21,16 @@ pub(crate) struct Survey {
     target: Index,
     /// The engine's quorum size, if it may differ from a majority.
     pub(crate) voters_needed: Option<usize>,
-    /// The newest report of each member, with the lowest and the highest possible offset of its wall clock in milliseconds.
+    /// The newest report of each member, with the lowest and the highest possible offset of its
+    /// wall clock in milliseconds.
     reports: BTreeMap<NodeId, (MemberReport, [i64; 2])>,
 }
 
 /// What an observer knows about a peer apart from the current survey.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct KnownPeer {
-    /// Whether the peer responds to health queries. `None` until it has sent its version on the current connection.
+    /// Whether the peer responds to health queries. `None` until it has sent its version on the
+    /// current connection.
     pub(crate) supports_health: Option<bool>,
     /// The store that the peer has last sent from, if the membership records another store.
     pub(crate) other_store: Option<StoreId>,
@@ -177,7 +180,8 @@ impl Survey {
         })
     }
 
-    /// Returns the smallest possible offset of the wall clock of `node` from the median, in milliseconds.
+    /// Returns the smallest possible offset of the wall clock of `node` from the median, in
+    /// milliseconds.
     fn clock_skew(&self, node: NodeId) -> Option<i64> {
         let mut offsets: Vec<[i64; 2]> = self.reports.values().map(|(_, offset)| *offset).collect();
         offsets.sort_unstable();

@@ -1,4 +1,5 @@
-//! Tests of the thresholds and the encoding of the health model. The tests of the program `quorate` cause each problem in a cluster.
+//! Tests of the thresholds and the encoding of the health model. The tests of the program `quorate`
+//! cause each problem in a cluster.
 
 use std::time::Duration;
 
@@ -240,7 +241,8 @@ fn report_with_oversized_findings_fits_into_smallest_frame() {
     );
 }
 
-/// Members of different releases exchange these bytes, so a change of the encoding must only append fields.
+/// Members of different releases exchange these bytes, so a change of the encoding must only append
+/// fields.
 #[test]
 fn report_encoding_is_stable_and_ignores_appended_fields() {
     let report = report_with(|findings| {

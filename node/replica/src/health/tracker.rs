@@ -17,7 +17,8 @@ pub(crate) struct ProblemTracker {
 }
 
 impl ProblemTracker {
-    /// Sets the start time of each problem that the previous call had too, and forgets all other problems.
+    /// Sets the start time of each problem that the previous call had too, and forgets all other
+    /// problems.
     pub(crate) fn set_start_times(&mut self, problems: &mut [Problem]) {
         for problem in &mut *problems {
             let since = self.start_times.get(&problem.key());
@@ -29,7 +30,8 @@ impl ProblemTracker {
             .collect();
     }
 
-    /// Logs the problems of `node` that started at or before `started_by`, once for each severity. Also logs the end of each problem.
+    /// Logs the problems of `node` that started at or before `started_by`, once for each severity.
+    /// Also logs the end of each problem.
     pub(crate) fn log_changes(&mut self, node: NodeId, problems: &[Problem], started_by: LogTime) {
         self.logged.retain(|key, logged| {
             let is_current = problems.iter().any(|problem| problem.key() == *key);

@@ -7,8 +7,8 @@ use consensus_api::{Membership, MembershipError, MessageError, NodeId, StoreId, 
 
 use crate::legacy::forced_membership::RequestedMembership;
 
-/// An operator's request to change the membership or the leader. The leader applies each request to its current membership, so concurrent
-/// requests do not undo each other.
+/// An operator's request to change the membership or the leader. The leader applies each request to
+/// its current membership, so concurrent requests do not undo each other.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum AdminRequest {
     /// Adds a learner.
@@ -35,12 +35,14 @@ pub enum AdminRequest {
         /// The new address.
         address: String,
     },
-    /// Readmits a member that lost its data, in 2 steps. The first request demotes a voter to a learner, and keeps its old store ID. Once
-    /// that is committed, the same request replaces the old store ID with the new store ID.
+    /// Readmits a member that lost its data, in 2 steps. The first request demotes a voter to a
+    /// learner, and keeps its old store ID. Once that is committed, the same request replaces the
+    /// old store ID with the new store ID.
     Readmit {
         /// The member.
         node: NodeId,
-        /// The lost store. If the membership records another store by now, the request is stale and has no effect.
+        /// The lost store. If the membership records another store by now, the request is stale and
+        /// has no effect.
         lost: StoreId,
         /// The new store.
         store: StoreId,
@@ -125,7 +127,8 @@ impl Encoding<Option<NodeId>> for TransferTarget {
 }
 
 impl AdminRequest {
-    /// Applies this request to the membership `to`. Returns `None` if the request is not a membership change.
+    /// Applies this request to the membership `to`. Returns `None` if the request is not a
+    /// membership change.
     ///
     /// # Errors
     /// A message with the problem and the remedy.
@@ -216,7 +219,8 @@ impl AdminRequest {
     }
 }
 
-/// Rejects a change that gives a member the address of another member. Connections to the first would reach the second.
+/// Rejects a change that gives a member the address of another member. Connections to the first
+/// would reach the second.
 pub(crate) fn check_addresses(changed: &Membership, before: &Membership) -> Result<(), String> {
     for node in changed.members() {
         let Some(address) = changed
@@ -347,7 +351,8 @@ mod tests {
             .with_address(NodeId(1), "b")
             .unwrap();
         assert!(refused(AdminRequest::Replace { membership: both }).contains("give node 1"));
-        // Duplicate addresses that an earlier release accepted can be corrected, and do not block other changes.
+        // Duplicate addresses that an earlier release accepted can be corrected, and do not block
+        // other changes.
         let with_duplicate = current.with_address(NodeId(3), "b").unwrap();
         assert!(
             AdminRequest::SetAddress {
@@ -364,7 +369,8 @@ mod tests {
         );
     }
 
-    /// Until the demotion is committed, no member may count the promises of the damaged store or the messages of the new store.
+    /// Until the demotion is committed, no member may count the promises of the damaged store or
+    /// the messages of the new store.
     #[test]
     fn readmit_voter_demotes_before_recording_new_store() {
         let node = NodeId(2);

@@ -9,9 +9,10 @@ const RUN_HEAD_BYTES: usize = 6;
 
 /// The payload of a peer message: entries, a snapshot chunk, or nothing.
 ///
-/// A single entry, which is the usual case, keeps its header separate, so its body is never copied. Several entries are encoded as
-/// [runs](record::run), like in the log: a full record, then a delta record for each further entry.
-/// Each run follows its length (`u32`) and the number of entries after its first entry (`u16`).
+/// A single entry, which is the usual case, keeps its header separate, so its body is never copied.
+/// Several entries are encoded as [runs](record::run), like in the log: a full record, then a delta
+/// record for each further entry. Each run follows its length (`u32`) and the number of entries
+/// after its first entry (`u16`).
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Attachment {
     header: Option<[u8; record::HEADER_BYTES]>,
@@ -104,7 +105,8 @@ impl From<Bytes> for Attachment {
     }
 }
 
-/// Splits the first run off `bytes`. Returns the run, and the number of entries after its first entry.
+/// Splits the first run off `bytes`. Returns the run, and the number of entries after its first
+/// entry.
 fn take_run(bytes: &mut Bytes) -> Result<(Bytes, u16), RecordError> {
     let short = |have, need| Err(RecordError::Short { have, need });
     if bytes.len() < RUN_HEAD_BYTES {

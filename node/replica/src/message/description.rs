@@ -6,7 +6,8 @@ use consensus_api::{Frame, Index, Message};
 
 use crate::message::peer_message::PeerMessage;
 
-/// Returns a description of a peer frame, and the index range of its entries, if any. `M` is the engine's message type.
+/// Returns a description of a peer frame, and the index range of its entries, if any. `M` is the
+/// engine's message type.
 ///
 /// The simulator uses it for recordings. The wording may change in any release.
 pub fn describe<M: Message>(frame: Frame) -> (String, Option<RangeInclusive<Index>>) {

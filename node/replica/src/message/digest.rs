@@ -1,4 +1,5 @@
-//! The encoding of a [`Digest`](consensus_api::EntryKind::Digest) entry, which reports the digest of a replica's state.
+//! The encoding of a [`Digest`](consensus_api::EntryKind::Digest) entry, which reports the digest
+//! of a replica's state.
 
 use bytes::{Bytes, BytesMut};
 use consensus_api::{Index, MessageError, Wire};

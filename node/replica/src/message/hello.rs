@@ -13,8 +13,8 @@ const IS_EMPTY: u8 = 1;
 /// The bit of [`Hello::is_ready`] in the flags.
 const IS_READY: u8 = 2;
 
-/// The sender's cluster identity. It is attached to the messages about stores. Versions before 0.1.2 ignore the attachment and do not send
-/// it, so a missing hello identifies them.
+/// The sender's cluster identity. It is attached to the messages about stores. Versions before
+/// 0.1.2 ignore the attachment and do not send it, so a missing hello identifies them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Hello {
     pub(crate) origin: Option<Origin>,
@@ -22,7 +22,8 @@ pub(crate) struct Hello {
     pub(crate) initial: Option<InitialState>,
     /// Whether the sender holds no data of any cluster.
     pub(crate) is_empty: bool,
-    /// Whether all other initial members have responded to the sender with a hello and with the same initial state.
+    /// Whether all other initial members have responded to the sender with a hello and with the
+    /// same initial state.
     pub(crate) is_ready: bool,
 }
 

@@ -17,8 +17,9 @@ pub(crate) use crate::message::peer_message::verdict::StoreVerdict;
 use crate::message::placement::PlacementMessage;
 use crate::message::state_checksum::StateChecksum;
 
-/// A message between nodes. A frame's head begins with the message kind (1 byte) and the sender's store ID. A member's message is accepted
-/// only from the store that the membership records for the member.
+/// A message between nodes. A frame's head begins with the message kind (1 byte) and the sender's
+/// store ID. A member's message is accepted only from the store that the membership records for the
+/// member.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum PeerMessage<M> {
     /// A message of the engine, with or without entries.
@@ -64,20 +65,25 @@ pub(crate) enum PeerMessage<M> {
         total: u64,
         offset: u64,
     },
-    /// Acknowledges the snapshot at `index` up to `offset`. `offset` equals the total length once the snapshot is installed.
+    /// Acknowledges the snapshot at `index` up to `offset`. `offset` equals the total length once
+    /// the snapshot is installed.
     ChunkAck { index: Index, offset: u64 },
-    /// The leader asks a follower to send its newest snapshot to `to`, if that snapshot reaches index `least`.
+    /// The leader asks a follower to send its newest snapshot to `to`, if that snapshot reaches
+    /// index `least`.
     SnapshotDelegated { to: NodeId, least: Index },
     /// A follower reports the progress of a delegated snapshot transfer to `to`.
     SnapshotProgress {
         to: NodeId,
         progress: TransferProgress,
     },
-    /// Asks which store the receiver has recorded for the sender. The attachment is a [hello](crate::message::hello).
+    /// Asks which store the receiver has recorded for the sender. The attachment is a
+    /// [hello](crate::message::hello).
     StoreQuery,
-    /// The response of a node that has no verdict. It carries only a hello. Versions before 0.1.2 drop it.
+    /// The response of a node that has no verdict. It carries only a hello. Versions before 0.1.2
+    /// drop it.
     Hello,
-    /// The response to a [`StoreQuery`](Self::StoreQuery) or to any other message from the store `asked`. The attachment is a hello.
+    /// The response to a [`StoreQuery`](Self::StoreQuery) or to any other message from the store
+    /// `asked`. The attachment is a hello.
     StoreVerdict {
         asked: StoreId,
         verdict: StoreVerdict,
@@ -97,16 +103,19 @@ pub(crate) enum PeerMessage<M> {
     },
     /// The checksum of the sender's initial state. Release 0.1.0 drops this message.
     StateChecksum(StateChecksum),
-    /// Durable states of the store `of`, in the body. For the sender's own store, they are its history. For another store, the body is the
-    /// highest state that the sender has seen.
+    /// Durable states of the store `of`, in the body. For the sender's own store, they are its
+    /// history. For another store, the body is the highest state that the sender has seen.
     DurableStates { of: StoreId },
-    /// Requests the members' addresses. Release 0.1.0 cannot decode it, so it is sent only to nodes that have reported their version.
+    /// Requests the members' addresses. Release 0.1.0 cannot decode it, so it is sent only to nodes
+    /// that have reported their version.
     MembersWanted,
     /// The response to `MembersWanted`: the members with their addresses.
     Members(Membership),
-    /// The sender's command schema. It is sent to a member that has reported its version and has a different schema.
+    /// The sender's command schema. It is sent to a member that has reported its version and has a
+    /// different schema.
     PayloadSchema(PayloadSchema),
-    /// A learner's applied index, for its leader. It is sent only in a cluster with an ID, because earlier versions cannot decode it.
+    /// A learner's applied index, for its leader. It is sent only in a cluster with an ID, because
+    /// earlier versions cannot decode it.
     Applied(Index),
     /// A message of leader placement.
     Placement(PlacementMessage),
@@ -188,7 +197,8 @@ impl<M: Message> PeerMessage<M> {
         }
     }
 
-    /// Returns whether the message concerns only versions or addresses. Such messages are accepted before the handshake.
+    /// Returns whether the message concerns only versions or addresses. Such messages are accepted
+    /// before the handshake.
     pub(crate) const fn is_discovery(&self) -> bool {
         matches!(
             self,

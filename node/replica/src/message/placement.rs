@@ -1,7 +1,8 @@
 //! [`PlacementMessage`]: the messages of leader placement, and their encoding.
 //!
-//! Earlier versions cannot decode these messages. So a member reports only to a leader whose version message shows that it supports
-//! placement, and a leader writes only to members that report.
+//! Earlier versions cannot decode these messages. So a member reports only to a leader whose
+//! version message shows that it supports placement, and a leader writes only to members that
+//! report.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -55,10 +56,12 @@ pub(crate) struct Report {
 
 /// A member's preference as a leader. Ranks are compared field by field.
 ///
-/// Each member derives its rank from its own options. So all leaders see the same order, even if their options differ.
+/// Each member derives its rank from its own options. So all leaders see the same order, even if
+/// their options differ.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub(crate) struct Rank {
-    /// The engine's own priority. It comes first, because the engine would undo a move to a lower value.
+    /// The engine's own priority. It comes first, because the engine would undo a move to a lower
+    /// value.
     pub(crate) engine_priority: u8,
     pub(crate) is_in_preferred_zone: bool,
     pub(crate) priority: u8,

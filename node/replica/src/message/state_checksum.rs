@@ -1,7 +1,7 @@
 //! [`StateChecksum`]: the checksum of an initial state that members of version 0.1.1 compare.
 //!
-//! The checksum counts how often each byte value occurs, so it misses differences in order. It is used only in a bootstrap with such
-//! members.
+//! The checksum counts how often each byte value occurs, so it misses differences in order. It is
+//! used only in a bootstrap with such members.
 
 use std::io::{self, Write};
 
@@ -33,7 +33,8 @@ impl StateChecksum {
         })
     }
 
-    /// Returns whether the snapshot consists only of zeros, which means that its numbers are 0 and its lists are empty.
+    /// Returns whether the snapshot consists only of zeros, which means that its numbers are 0 and
+    /// its lists are empty.
     pub(crate) fn is_blank(self) -> bool {
         self == Self::default()
     }
@@ -61,7 +62,8 @@ impl Write for Checksum {
     }
 }
 
-/// A pseudorandom weight for each byte value. The sum of the weights identifies how often each value occurs.
+/// A pseudorandom weight for each byte value. The sum of the weights identifies how often each
+/// value occurs.
 const BYTE_WEIGHTS: [u64; 256] = {
     let mut numbers = [0; 256];
     let mut byte = 0;

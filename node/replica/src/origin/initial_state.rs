@@ -7,15 +7,18 @@ use sha2::{Digest, Sha256};
 
 use crate::origin::truncated;
 
-/// A digest of the state that precedes a cluster's first entry. Initial members compare it during the bootstrap.
+/// A digest of the state that precedes a cluster's first entry. Initial members compare it during
+/// the bootstrap.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct InitialState {
-    /// The index of the snapshot that holds the state. 0 if the state is blank, or if the storage keeps no snapshots.
+    /// The index of the snapshot that holds the state. 0 if the state is blank, or if the storage
+    /// keeps no snapshots.
     pub(crate) index: Index,
-    /// The digest of the [canonical form](consensus_api::Snapshot::write_canonical) of the state, with its sessions and its log time.
+    /// The digest of the [canonical form](consensus_api::Snapshot::write_canonical) of the state,
+    /// with its sessions and its log time.
     pub(crate) content: [u8; 16],
-    /// The digest of the snapshot that the state was restored from, or 0. Two restores of the same backup have the same digest, even if the
-    /// state machine's snapshots are not deterministic.
+    /// The digest of the snapshot that the state was restored from, or 0. Two restores of the same
+    /// backup have the same digest, even if the state machine's snapshots are not deterministic.
     pub(crate) stored: [u8; 16],
 }
 

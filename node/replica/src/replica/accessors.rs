@@ -27,8 +27,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.log.writes.is_behind()
     }
 
-    /// Returns whether the engine has an unsent commit index or similar state, which the next entries would carry at no cost. See
-    /// [`Engine::has_news`].
+    /// Returns whether the engine has an unsent commit index or similar state, which the next
+    /// entries would carry at no cost. See [`Engine::has_news`].
     pub fn has_news(&self) -> bool {
         self.stopped.is_none() && self.engine.has_news()
     }
@@ -100,8 +100,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.cx.warnings.texts()
     }
 
-    /// Returns the log time, based on a majority of clocks. Returns `None` after startup, while responses that could change it are
-    /// outstanding.
+    /// Returns the log time, based on a majority of clocks. Returns `None` after startup, while
+    /// responses that could change it are outstanding.
     pub fn log_time(&self, now: Time) -> Option<LogTime> {
         self.log_clock.log_time(now)
     }
@@ -111,8 +111,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.members.removal.removal()
     }
 
-    /// Returns the stores that are rejected because the membership records another store for their node. This node's own store may be among
-    /// them.
+    /// Returns the stores that are rejected because the membership records another store for their
+    /// node. This node's own store may be among them.
     pub fn refused_stores(&self) -> Vec<StoreRefusal> {
         self.members
             .refused_stores(self.engine.membership(), &self.cx)

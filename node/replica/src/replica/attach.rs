@@ -8,12 +8,13 @@ use crate::replica::Replica;
 use crate::replica::members::joining::initial_state_error;
 
 impl<E: Engine, P, R> Replica<E, P, R> {
-    /// Connects this replica with the applier of its node. Call it before any other method, after the applier has restored the newest
-    /// snapshot. `keeps_snapshots` says whether the node's storage supports snapshots.
+    /// Connects this replica with the applier of its node. Call it before any other method, after
+    /// the applier has restored the newest snapshot. `keeps_snapshots` says whether the node's
+    /// storage supports snapshots.
     ///
     /// # Errors
-    /// [`StartError`] if the snapshot or the state machine's data belongs to another cluster than the log, or if the only initial member
-    /// cannot write its initial state.
+    /// [`StartError`] if the snapshot or the state machine's data belongs to another cluster than
+    /// the log, or if the only initial member cannot write its initial state.
     pub fn attach<S: StateMachine>(
         &mut self,
         applier: &mut Applier<S>,
@@ -37,14 +38,16 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.set_machine_version(applier.supported_version().machine);
         self.version_agreed(applier.cluster_version());
         let is_only_voter = self.engine().membership().voters() == [node];
-        // The state that was passed to the builder needs a digest only if no snapshot, entry or earlier start has replaced or checked it.
+        // The state that was passed to the builder needs a digest only if no snapshot, entry or
+        // earlier start has replaced or checked it.
         let has_initial_state = applier.has_initial_state() && !applier.has_stored_cluster_id();
         let initial = match has_initial_state.then(|| applier.initial_state(keeps_snapshots)) {
             Some(Ok((state, checksum))) => {
                 self.set_initial_state(&state, checksum);
                 Some(state)
             }
-            // The only voter has to save the state as a snapshot during this start, so report the failure now.
+            // The only voter has to save the state as a snapshot during this start, so report the
+            // failure now.
             Some(Err(failure)) if keeps_snapshots && is_only_voter && self.is_bootstrapping() => {
                 return Err(StartError::Log {
                     node,
@@ -55,12 +58,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             None => None,
         };
         if self.is_bootstrapping() {
-            // Initial members compare their states, also a state that was restored from a backup. The only voter compares nothing.
+            // Initial members compare their states, also a state that was restored from a backup.
+            // The only voter compares nothing.
             self.bootstrap_with(
                 initial.or_else(|| (!is_only_voter).then(|| applier.restored_state())),
             );
         } else if keeps_snapshots && initial.is_none_or(|state| state.index > Index::ZERO) {
-            // The state may hold data that no entry contains, so a new member may need a snapshot instead of entry 1.
+            // The state may hold data that no entry contains, so a new member may need a snapshot
+            // instead of entry 1.
             self.guard_first_entry(applier.machine().applied().unwrap_or_default());
         }
         Ok(())

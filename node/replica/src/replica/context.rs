@@ -34,7 +34,8 @@ pub(crate) struct Context {
     pub(crate) now: Time,
     /// The wall-clock time at the start of the current call.
     pub(crate) wall: LogTime,
-    /// The engine's status after its last step. It is cached because it is read more often than it changes.
+    /// The engine's status after its last step. It is cached because it is read more often than it
+    /// changes.
     pub(crate) engine_status: EngineStatus,
     /// The first generation (term or ballot) that this incarnation of the node led.
     pub(crate) led: Option<Generation>,
@@ -140,7 +141,8 @@ impl Context {
         );
     }
 
-    /// Sends a message with its attachment. `forwards` is the sequence number of the proposal that the message forwards, if any.
+    /// Sends a message with its attachment. `forwards` is the sequence number of the proposal that
+    /// the message forwards, if any.
     pub(crate) fn send_with<M: Message>(
         &mut self,
         to: NodeId,
@@ -171,7 +173,8 @@ impl Context {
     }
 }
 
-/// Moves all items of `from` to the end of `to`. If `to` is empty, which is usual, the vectors are swapped.
+/// Moves all items of `from` to the end of `to`. If `to` is empty, which is usual, the vectors are
+/// swapped.
 pub(crate) fn move_all<T>(from: &mut Vec<T>, to: &mut Vec<T>) {
     match (from.is_empty(), to.is_empty()) {
         (true, _) => {}

@@ -119,7 +119,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub(crate) fn install_snapshot(&mut self, mark: SnapshotMark) {
         self.members
             .record_membership(self.cx.now, mark.index, mark.membership.clone());
-        // The snapshot may contain proposals of its generation or an earlier generation. Those never appear as entries.
+        // The snapshot may contain proposals of its generation or an earlier generation. Those
+        // never appear as entries.
         self.requests
             .proposals
             .end_covered_by_snapshot(mark.generation);
@@ -129,7 +130,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.out.apply.push(ApplyWork::Restore(mark));
     }
 
-    /// Routes the outcome of a proposal to the admin requests, to this node's proposals, or to the node that forwarded it.
+    /// Routes the outcome of a proposal to the admin requests, to this node's proposals, or to the
+    /// node that forwarded it.
     fn proposal_outcome(&mut self, proposal: ProposalId, outcome: Outcome) {
         if AdminRequests::is_admin_request(proposal) {
             self.members
@@ -142,7 +144,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Sends an engine message with the entries that it names. Starts a disk read instead if the entries are not cached.
+    /// Sends an engine message with the entries that it names. Starts a disk read instead if the
+    /// entries are not cached.
     fn send(&mut self, outgoing: Outgoing<E::Message>) {
         let to = outgoing.to;
         let is_to_self = to == self.cx.identity.node;
@@ -201,7 +204,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.cx.send_engine_message(outgoing);
     }
 
-    /// Sends the held messages whose writes are durable. Drops those whose assertion is no longer true.
+    /// Sends the held messages whose writes are durable. Drops those whose assertion is no longer
+    /// true.
     #[inline]
     pub(crate) fn release_held(&mut self) {
         if self.log.writes.may_release() {
@@ -220,7 +224,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Returns whether `member` needs a snapshot although the log still has entry 1, because the member may lack the initial state.
+    /// Returns whether `member` needs a snapshot although the log still has entry 1, because the
+    /// member may lack the initial state.
     fn needs_a_snapshot(&self, member: NodeId) -> bool {
         self.apply.queue.lacks_first_snapshot()
             && !self

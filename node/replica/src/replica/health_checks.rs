@@ -1,6 +1,7 @@
 //! [`HealthChecks`]: runs health checks with the other members, and responds to their queries.
 //!
-//! The driver enables health checks, because a report includes findings of the storage and the transport.
+//! The driver enables health checks, because a report includes findings of the storage and the
+//! transport.
 
 use std::mem;
 use std::time::Duration;
@@ -37,7 +38,8 @@ pub(crate) struct HealthChecks {
 
 #[doc(hidden)]
 impl<E: Engine, P, R> Replica<E, P, R> {
-    /// Announces that this replica responds to health queries. The driver must then call [`advance_health`](Self::advance_health).
+    /// Announces that this replica responds to health queries. The driver must then call
+    /// [`advance_health`](Self::advance_health).
     pub const fn enable_health_checks(&mut self, now: Time) {
         self.cx.health_enabled_at = Some(now);
     }
@@ -67,7 +69,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Returns this member's report. `findings` come from the storage, the transport and the service.
+    /// Returns this member's report. `findings` come from the storage, the transport and the
+    /// service.
     pub fn health_report(
         &mut self,
         now: Time,
@@ -118,7 +121,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         report
     }
 
-    /// Responds to queries with `report`, and advances the health check. Returns the result of a check that has ended.
+    /// Responds to queries with `report`, and advances the health check. Returns the result of a
+    /// check that has ended.
     pub fn advance_health(
         &mut self,
         now: Time,
@@ -200,7 +204,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 }
 
 impl<E: Engine, P, R> Replica<E, P, R> {
-    /// Adds the members that have only sent handshakes from another store, as a member with a wiped disk does.
+    /// Adds the members that have only sent handshakes from another store, as a member with a wiped
+    /// disk does.
     fn with_other_stores(&self, mut status: Status) -> Status {
         let peers = self.health.iter().flat_map(|checks| &checks.peers);
         let refusals = peers.filter_map(|(node, peer)| {

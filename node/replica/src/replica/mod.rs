@@ -1,7 +1,8 @@
 //! [`Replica`]: a consensus engine and all engine-independent logic, as one synchronous state machine.
 //!
-//! The replica owns the engine, the entry cache, the pending requests and the order of log writes. Its inputs are method calls, and its
-//! results are [`Outputs`]. It has no clock, no I/O and no tasks, so a simulator runs the same code as the driver.
+//! The replica owns the engine, the entry cache, the pending requests and the order of log writes.
+//! Its inputs are method calls, and its results are [`Outputs`]. It has no clock, no I/O and no
+//! tasks, so a simulator runs the same code as the driver.
 
 mod accessors;
 pub(crate) mod apply;
@@ -76,10 +77,12 @@ impl<M> Default for Buffers<M> {
     }
 }
 
-/// One member of a cluster, as a synchronous state machine without I/O. This is a low-level interface for drivers and simulators.
+/// One member of a cluster, as a synchronous state machine without I/O. This is a low-level
+/// interface for drivers and simulators.
 ///
-/// A driver reports any number of inputs, calls [`advance`](Self::advance), and then executes the [`Outputs`]. Nothing is sent or written
-/// before that, so the inputs are batched. `P` and `R` are the driver's tickets for proposals and reads.
+/// A driver reports any number of inputs, calls [`advance`](Self::advance), and then executes the
+/// [`Outputs`]. Nothing is sent or written before that, so the inputs are batched. `P` and `R` are
+/// the driver's tickets for proposals and reads.
 #[derive(Debug)]
 pub struct Replica<E: Engine, P, R> {
     cx: Context,
@@ -128,7 +131,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             .push(now, QueuedCommand::InSession(Box::new(op), command), ticket);
     }
 
-    /// Proposes the digest of this replica's state after entry `index`, so that the other replicas can compare it.
+    /// Proposes the digest of this replica's state after entry `index`, so that the other replicas
+    /// can compare it.
     pub fn report_digest(&mut self, now: Time, index: Index, digest: u64) {
         self.requests.proposals.push_internal(
             now,
@@ -170,14 +174,15 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.step(Event::Durable(seq));
     }
 
-    /// Reports the log's free space. Unless it is ample, proposals that are not in the log yet fail with [`Error::StorageFull`], and do not
-    /// take effect.
+    /// Reports the log's free space. Unless it is ample, proposals that are not in the log yet fail
+    /// with [`Error::StorageFull`], and do not take effect.
     pub fn set_room(&mut self, room: DiskSpace) {
         self.log.disk_space.set_disk_space(room, &mut self.cx);
     }
 
-    /// Does all pending work: timers, queued proposals and reads, the next log write, and the dispatch of committed entries. `wall` is this
-    /// node's wall clock, which is one input to log time.
+    /// Does all pending work: timers, queued proposals and reads, the next log write, and the
+    /// dispatch of committed entries. `wall` is this node's wall clock, which is one input to log
+    /// time.
     pub fn advance(&mut self, now: Time, wall: LogTime) {
         if self.stopped.is_some() {
             return;
@@ -262,7 +267,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Returns whether this node has a leader, and committed entries wait because the state machine has a backlog.
+    /// Returns whether this node has a leader, and committed entries wait because the state machine
+    /// has a backlog.
     fn is_apply_behind(&self) -> bool {
         let queue = &self.apply.queue;
         self.cx.engine_status.leader.is_some()
@@ -288,8 +294,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.requests.reads.take_ready(applied, &mut self.out.reads);
     }
 
-    /// Sets whether [`advance`](Self::advance) holds back an [unsent commit index](Self::has_news), so that the next entries can carry it.
-    /// The default is `false`.
+    /// Sets whether [`advance`](Self::advance) holds back an [unsent commit index](Self::has_news),
+    /// so that the next entries can carry it. The default is `false`.
     pub const fn defer_commit_notice(&mut self, defers: bool) {
         self.defers_commit_notice = defers;
     }
@@ -310,13 +316,15 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         &mut self.out
     }
 
-    /// Returns the outputs without collecting anything. The next write, the apply work and the reads are always complete in them.
+    /// Returns the outputs without collecting anything. The next write, the apply work and the
+    /// reads are always complete in them.
     #[doc(hidden)]
     pub const fn direct_outputs(&mut self) -> &mut Outputs<P, R> {
         &mut self.out
     }
 
-    /// Returns the frames to send. Use either this method or [`outputs`](Self::outputs) to get frames.
+    /// Returns the frames to send. Use either this method or [`outputs`](Self::outputs) to get
+    /// frames.
     #[doc(hidden)]
     #[inline]
     pub fn frames(&mut self) -> &mut Vec<OutgoingFrame> {
@@ -339,7 +347,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         uncollected + out.actions.len() + out.failed.len() + out.failed_reads.len() > 0
     }
 
-    /// Stops the replica. It accepts, writes and sends nothing more, and fails all pending requests.
+    /// Stops the replica. It accepts, writes and sends nothing more, and fails all pending
+    /// requests.
     pub fn stop(&mut self, cause: String) {
         if self.stopped.is_none() {
             let error = Error::Stopped {
@@ -353,7 +362,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Fails all reads and all commands that are not proposed yet, before a graceful stop. Proposals in flight continue.
+    /// Fails all reads and all commands that are not proposed yet, before a graceful stop.
+    /// Proposals in flight continue.
     pub fn refuse_queued(&mut self, cause: &str) {
         self.requests.fail_queued(&Error::Stopped {
             cause: cause.into(),

@@ -7,16 +7,18 @@ use consensus_api::{
     Batch, Entry, Error, Frame, Index, Lane, Membership, NodeId, SnapshotMark, StoreId, WriteSeq,
 };
 
-/// The work that a replica requests. The driver drains it after every [`advance`](crate::Replica::advance), and the buffers are reused.
+/// The work that a replica requests. The driver drains it after every
+/// [`advance`](crate::Replica::advance), and the buffers are reused.
 ///
-/// `P` is the ticket of a proposal, and `R` is the ticket of a read. A ticket is a value that the driver attaches to a request, and gets
-/// back with the result.
+/// `P` is the ticket of a proposal, and `R` is the ticket of a read. A ticket is a value that the
+/// driver attaches to a request, and gets back with the result.
 #[derive(Debug)]
 pub struct Outputs<P, R> {
     /// Frames to send.
     pub frames: Vec<OutgoingFrame>,
-    /// The next batch to write to the log. Earlier batches may still be in flight. The driver reports durable batches in order, singly or
-    /// cumulatively, to [`Replica::durable`](crate::Replica::durable).
+    /// The next batch to write to the log. Earlier batches may still be in flight. The driver
+    /// reports durable batches in order, singly or cumulatively, to
+    /// [`Replica::durable`](crate::Replica::durable).
     pub write: Option<(WriteSeq, Batch)>,
     /// Work for the state machine, in order.
     pub apply: Vec<ApplyWork<P>>,
@@ -49,7 +51,8 @@ impl<P, R> Default for Outputs<P, R> {
 pub enum Action {
     /// Complete the admin request that has this ticket.
     AnswerAdmin(u64, Result<(), Error>),
-    /// Complete the snapshot request that has this ticket, with the snapshot's last index or an error.
+    /// Complete the snapshot request that has this ticket, with the snapshot's last index or an
+    /// error.
     AnswerSnapshot(u64, Result<Index, Error>),
     /// Set a peer's address in the transport. `None` removes the peer.
     SetAddress(NodeId, Option<String>),
@@ -95,7 +98,8 @@ pub enum ApplyWork<P> {
     Snapshot,
 }
 
-/// An iterator over the tickets of an entry's commands, in order. Commands that were proposed as a batch share a ticket.
+/// An iterator over the tickets of an entry's commands, in order. Commands that were proposed as a
+/// batch share a ticket.
 ///
 /// The first commands may have no ticket, because they have already timed out.
 #[derive(Debug)]
@@ -114,7 +118,8 @@ impl<P> Tickets<P> {
         }
     }
 
-    /// Takes the next ticket if `is_expired` selects it. `commands` returns the number of responses that a ticket still expects.
+    /// Takes the next ticket if `is_expired` selects it. `commands` returns the number of responses
+    /// that a ticket still expects.
     #[doc(hidden)]
     pub fn take_expired(
         &mut self,
@@ -165,7 +170,8 @@ pub struct Load {
     pub range: Range<Index>,
     /// Maximum bytes to read.
     pub bytes_max: usize,
-    /// Number of log truncations so far. The result is discarded if another truncation happens during the read.
+    /// Number of log truncations so far. The result is discarded if another truncation happens
+    /// during the read.
     #[doc(hidden)]
     pub epoch: u64,
 }

@@ -1,4 +1,5 @@
-//! The methods of [`Replica`] that propose queued commands, request read indexes, and accept forwarded proposals on the leader.
+//! The methods of [`Replica`] that propose queued commands, request read indexes, and accept
+//! forwarded proposals on the leader.
 
 use consensus_api::{Engine, Entry, Error, Event, Generation, NodeId, ReadId, SendError, Time};
 
@@ -9,7 +10,8 @@ use crate::replica::log_time::with_log_time;
 use crate::replica::requests::forwarding::{is_valid_proposal, refuse};
 
 impl<E: Engine, P, R> Replica<E, P, R> {
-    /// Proposes the queued commands to the local engine, or forwards them to the leader. Without a reachable leader they stay queued.
+    /// Proposes the queued commands to the local engine, or forwards them to the leader. Without a
+    /// reachable leader they stay queued.
     pub(crate) fn propose_queued(&mut self) {
         let effective = self.engine.membership();
         let proposals = &mut self.requests.proposals;
@@ -61,9 +63,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Accepts a forwarded proposal, if this node is the leader of `generation`.
     ///
-    /// A frame may be duplicated or delayed. So each sequence number is considered once, and a rejection is sent only if this incarnation
-    /// of the leader never accepted the proposal. If an earlier incarnation led `generation`, the outcome is unknown, and this node does
-    /// not respond.
+    /// A frame may be duplicated or delayed. So each sequence number is considered once, and a
+    /// rejection is sent only if this incarnation of the leader never accepted the proposal. If an
+    /// earlier incarnation led `generation`, the outcome is unknown, and this node does not
+    /// respond.
     pub(crate) fn handle_forwarded_proposal(
         &mut self,
         generation: Generation,
@@ -95,7 +98,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let versions = &self.members.versions;
         let me = self.cx.identity.node;
         if versions.schemas.is_unreadable(from, &entry, me, members) {
-            // The schema exchange lets the sender learn which commands this node can decode, before it retries.
+            // The schema exchange lets the sender learn which commands this node can decode, before
+            // it retries.
             versions.send_schema_digest(from, &mut self.cx);
             return refuse(proposal, ForwardRefusal::NotLeader, &mut self.cx);
         }
@@ -106,7 +110,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.step(Event::Propose(with_log_time(entry, time)));
     }
 
-    /// Reports that the transport rejected a frame from [`Outputs::frames`](crate::Outputs::frames).
+    /// Reports that the transport rejected a frame from
+    /// [`Outputs::frames`](crate::Outputs::frames).
     pub fn not_sent(&mut self, now: Time, to: NodeId, forwards: Option<u64>, error: SendError) {
         self.cx.now = now;
         self.rollback.resend_history(to);
@@ -133,7 +138,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Requests a read index for all queued reads, with one round for lease reads and another for the other reads.
+    /// Requests a read index for all queued reads, with one round for lease reads and another for
+    /// the other reads.
     pub(crate) fn begin_reads(&mut self) {
         let generation = self.cx.engine_status.generation;
         self.requests
@@ -159,7 +165,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Fails the queued proposals while the disk is full, and periodically tries to transfer leadership.
+    /// Fails the queued proposals while the disk is full, and periodically tries to transfer
+    /// leadership.
     #[cold]
     pub(crate) fn handle_full_disk(&mut self) {
         self.requests.proposals.fail_queued(&Error::StorageFull);

@@ -1,4 +1,5 @@
-//! The methods of [`Replica`] that a host uses to quiesce an idle group and to limit its memory. The host's `HostedGroup` decides when.
+//! The methods of [`Replica`] that a host uses to quiesce an idle group and to limit its memory.
+//! The host's `HostedGroup` decides when.
 
 use bytes::Bytes;
 use consensus_api::{Effects, Engine, Frame, NodeId, Time};
@@ -12,7 +13,8 @@ use crate::replica::{Buffers, Replica};
 pub enum Activity {
     /// The replica does all background work.
     Awake,
-    /// The replica has just restarted, and its group may be quiescent. It does not query members for clocks, versions or addresses yet.
+    /// The replica has just restarted, and its group may be quiescent. It does not query members
+    /// for clocks, versions or addresses yet.
     Passive,
     /// The replica does no background work, and its engine gets no ticks.
     Quiescent,
@@ -53,7 +55,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         !self.members.is_steady() && self.members.versions.is_undecided(self.engine.membership())
     }
 
-    /// Returns whether the replica can quiesce: nothing is in progress, and only a request would cause new work.
+    /// Returns whether the replica can quiesce: nothing is in progress, and only a request would
+    /// cause new work.
     pub fn can_quiesce(&self) -> bool {
         self.is_idle()
             && self.engine.may_rest()
@@ -97,7 +100,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         Some(Bytes::copy_from_slice(&frame.head))
     }
 
-    /// Handles the last heartbeat of a quiescent leader like a delayed frame. Drops the response, because it would wake the leader.
+    /// Handles the last heartbeat of a quiescent leader like a delayed frame. Drops the response,
+    /// because it would wake the leader.
     pub fn handle_leader_heartbeat(&mut self, now: Time, from: NodeId, head: Bytes) {
         self.cx.now = now;
         let sent = self.cx.frames.len();
@@ -112,7 +116,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.rollback.resend_history(from);
     }
 
-    /// Returns a digest of this node's command schema and version. Members with different digests may decode different commands.
+    /// Returns a digest of this node's command schema and version. Members with different digests
+    /// may decode different commands.
     pub fn program_digest(&self) -> u32 {
         let versions = &self.members.versions;
         versions.schemas.own_digest() ^ versions.own.machine ^ versions.own.core.reverse_bits()
@@ -155,7 +160,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             .set_bytes_max(apply_bytes.clamp(1, self.cx.config.apply_bytes_max));
     }
 
-    /// Requests a snapshot and a compaction, because the shared log needs the space. Only entries that lagging members need are retained.
+    /// Requests a snapshot and a compaction, because the shared log needs the space. Only entries
+    /// that lagging members need are retained.
     pub fn request_compaction(&mut self) {
         self.apply.queue.want_compaction();
     }

@@ -23,7 +23,8 @@ use crate::replica::snapshot_transfer::SnapshotTransfers;
 use crate::replica::stored_origin::{StoredOrigin, is_rolled_back};
 use crate::replica::{Buffers, Replica};
 
-/// The inputs to [`Replica::new`] besides the recovered log. `O` is the type of the engine's options.
+/// The inputs to [`Replica::new`] besides the recovered log. `O` is the type of the engine's
+/// options.
 #[derive(Debug)]
 pub struct ReplicaSetup<O> {
     /// The node's identity.
@@ -40,7 +41,8 @@ pub struct ReplicaSetup<O> {
     pub config: NodeConfig,
     /// Options of the engine.
     pub engine: O,
-    /// Whether the replica belongs to a host, in a group other than 0. The host then chooses the first candidate, and owns the log.
+    /// Whether the replica belongs to a host, in a group other than 0. The host then chooses the
+    /// first candidate, and owns the log.
     pub is_hosted: bool,
 }
 
@@ -85,7 +87,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
         let origin = StoredOrigin::recover(&mut summary, node)?;
         begin_after_snapshot(&mut summary, snapshot.as_ref(), &mut effects);
-        // The snapshot of a backup has no store IDs. The bootstrap records them in the log at the same index.
+        // The snapshot of a backup has no store IDs. The bootstrap records them in the log at the
+        // same index.
         let snapshot = snapshot.map(|mark| match &summary.snapshot {
             Some(logged) if logged.index == mark.index && mark.generation == Generation::ZERO => {
                 logged.clone()
@@ -159,7 +162,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 }
 
-/// Writes the initial membership at index 0 of a new log. From then on the log is the source of the membership.
+/// Writes the initial membership at index 0 of a new log. From then on the log is the source of the
+/// membership.
 fn write_initial_members<M>(
     summary: &mut LogSummary,
     initial_members: &Membership,
@@ -175,8 +179,9 @@ fn write_initial_members<M>(
     }
 }
 
-/// Starts an unused log after the snapshot of an initial state. This repairs a crash between writing that snapshot and writing the log.
-/// It also moves the log of a recovery behind a database that was ahead of the survivor's log.
+/// Starts an unused log after the snapshot of an initial state. This repairs a crash between
+/// writing that snapshot and writing the log. It also moves the log of a recovery behind a database
+/// that was ahead of the survivor's log.
 fn begin_after_snapshot<M>(
     summary: &mut LogSummary,
     snapshot: Option<&SnapshotMark>,
@@ -203,7 +208,8 @@ fn begin_after_snapshot<M>(
     }
 }
 
-/// Returns the snapshot index that the log records, and the index of the newest snapshot. Fails if the snapshot is older.
+/// Returns the snapshot index that the log records, and the index of the newest snapshot. Fails if
+/// the snapshot is older.
 fn check_snapshot(
     node: NodeId,
     summary: &LogSummary,

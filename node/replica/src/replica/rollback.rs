@@ -1,17 +1,19 @@
 //! [`RollbackGuard`]: detects that a member runs on an older state of its disk, from what the other members have seen.
 //!
-//! Votes, promises and acknowledgements assert a [`DurableState`]. Each node keeps, in memory, the highest state that it has seen of each
-//! peer's store. Each node also knows its own [`History`].
+//! Votes, promises and acknowledgements assert a [`DurableState`]. Each node keeps, in memory, the
+//! highest state that it has seen of each peer's store. Each node also knows its own [`History`].
 //!
-//! 1. A node sends its history before its first engine message on a connection. A leader acknowledges no entries, so it repeats its history
-//!    while its log grows.
-//! 2. If the history does not explain the state that the receiver has seen, the receiver *suspects* the node: it drops the node's engine
-//!    messages, and sends the seen state. It also sends that state on every new connection.
-//! 3. A node whose history explains that state responds with the history, which ends the suspicion. Any other node records the rollback
-//!    in its log, and stops. It must not start again: once it has reached a later term, its history would explain the lost states.
+//! 1. A node sends its history before its first engine message on a connection. A leader
+//!    acknowledges no entries, so it repeats its history while its log grows.
+//! 2. If the history does not explain the state that the receiver has seen, the receiver *suspects*
+//!    the node: it drops the node's engine messages, and sends the seen state. It also sends that
+//!    state on every new connection.
+//! 3. A node whose history explains that state responds with the history, which ends the suspicion.
+//!    Any other node records the rollback in its log, and stops. It must not start again: once it
+//!    has reached a later term, its history would explain the lost states.
 //!
-//! Only the owner of the disk decides, and only about a state that its store has asserted. So a delayed or duplicated message costs a round
-//! trip at most, and never stops a node.
+//! Only the owner of the disk decides, and only about a state that its store has asserted. So a
+//! delayed or duplicated message costs a round trip at most, and never stops a node.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +28,8 @@ use crate::message::peer_message::NodeMessage;
 use crate::replica::Replica;
 use crate::replica::context::Context;
 
-/// A suspicion ends after this number of election timeouts, because the peer may have been replaced by a release that cannot respond.
+/// A suspicion ends after this number of election timeouts, because the peer may have been replaced
+/// by a release that cannot respond.
 const SUSPICION_TIMEOUTS: u32 = 10;
 
 /// This node's history, and the states that it has seen of its peers.
@@ -44,7 +47,8 @@ pub(crate) struct RollbackGuard {
 struct History {
     /// The state at startup.
     recovered: DurableState,
-    /// The lowest and the highest state above `recovered` that this incarnation has asserted. Both are zero until it asserts such a state.
+    /// The lowest and the highest state above `recovered` that this incarnation has asserted. Both
+    /// are zero until it asserts such a state.
     first: DurableState,
     last: DurableState,
 }
@@ -56,7 +60,8 @@ struct Peer {
     store: StoreId,
     /// The highest state that `store` has asserted.
     seen: DurableState,
-    /// The end of a suspicion. It is zero once the peer has explained `seen`, or has sent an engine message after that end.
+    /// The end of a suspicion. It is zero once the peer has explained `seen`, or has sent an engine
+    /// message after that end.
     suspected_until: Time,
     /// Whether the peer has been sent this node's history on the current connection.
     has_history: bool,
@@ -85,7 +90,8 @@ impl History {
 }
 
 impl RollbackGuard {
-    /// Returns a guard for the recovered `engine`. `restored` is the last index of the newest snapshot, which the log may not record yet.
+    /// Returns a guard for the recovered `engine`. `restored` is the last index of the newest
+    /// snapshot, which the log may not record yet.
     pub(crate) fn new(engine: &impl Engine, store: StoreId, restored: Index) -> Self {
         let history = engine
             .recovered_state()
@@ -123,7 +129,8 @@ impl RollbackGuard {
 }
 
 impl<E: Engine, P, R> Replica<E, P, R> {
-    /// Records the state that an outgoing engine message asserts. Sends the history first, if it is due.
+    /// Records the state that an outgoing engine message asserts. Sends the history first, if it is
+    /// due.
     #[inline]
     pub(super) fn record_assertion(&mut self, to: NodeId, message: &E::Message) {
         let Some(history) = &mut self.rollback.history else {
@@ -144,7 +151,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Records the state that an incoming engine message asserts. Returns whether the engine may get the message.
+    /// Records the state that an incoming engine message asserts. Returns whether the engine may
+    /// get the message.
     #[inline]
     pub(super) fn record_asserted_state(
         &mut self,
@@ -192,7 +200,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Handles the highest state that `peer` has seen of `store`. Stops this node if its history does not explain that state.
+    /// Handles the highest state that `peer` has seen of `store`. Stops this node if its history
+    /// does not explain that state.
     #[cold]
     pub(super) fn seen_state_received(&mut self, peer: NodeId, store: StoreId, body: Attachment) {
         // The peer may have seen an earlier disk of this node.
@@ -239,7 +248,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Adds a condition for each member that has not explained its seen state within an election timeout.
+    /// Adds a condition for each member that has not explained its seen state within an election
+    /// timeout.
     pub(crate) fn report_rollbacks(&self, findings: &mut Findings) {
         let remaining_max = self.cx.config.election_timeout_max * (SUSPICION_TIMEOUTS - 1);
         let is_unexplained = |peer: &Peer| {
@@ -286,7 +296,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         (peer.has_history, peer.reported_commit, peer.report_at) = (true, commit, report_at);
     }
 
-    /// Returns the record of `node`, and resets it if the node sends from another store than before.
+    /// Returns the record of `node`, and resets it if the node sends from another store than
+    /// before.
     #[inline]
     fn peer_with_store(&mut self, node: NodeId, store: StoreId) -> &mut Peer {
         let peer = self.rollback_peer(node);
@@ -297,7 +308,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         peer
     }
 
-    /// Returns the record of `node`. Before it creates a record, it drops the records of former members.
+    /// Returns the record of `node`. Before it creates a record, it drops the records of former
+    /// members.
     #[inline]
     fn rollback_peer(&mut self, node: NodeId) -> &mut Peer {
         let peers = &mut self.rollback.peers;

@@ -8,7 +8,8 @@ use crate::control_entry::{Announcement, PendingTimer};
 use crate::replica::Replica;
 use crate::replica::requests::proposals::InternalProposal;
 
-/// The proposals that the applier has asked for. They are repeated until the applier withdraws them, and the applier skips duplicates.
+/// The proposals that the applier has asked for. They are repeated until the applier withdraws
+/// them, and the applier skips duplicates.
 #[derive(Debug)]
 pub(crate) struct Scheduled {
     timer: Option<PendingTimer>,
@@ -33,7 +34,8 @@ impl Default for Scheduled {
 }
 
 impl<E: Engine, P, R> Replica<E, P, R> {
-    /// Sets the state machine's earliest timer. Call it before you report the applied index of that state.
+    /// Sets the state machine's earliest timer. Call it before you report the applied index of that
+    /// state.
     #[doc(hidden)]
     pub fn set_timer(&mut self, timer: Option<PendingTimer>) {
         let scheduled = self.scheduled.get_or_insert_default();
@@ -98,8 +100,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Returns the time at which this node proposes the timer.
     ///
-    /// The leader proposes it. With a leaderless engine, each voter waits an election timeout longer than the voter before it, also
-    /// for a timer that is already overdue when it appears.
+    /// The leader proposes it. With a leaderless engine, each voter waits an election timeout
+    /// longer than the voter before it, also for a timer that is already overdue when it appears.
     fn timer_at(&self, scheduled: &Scheduled) -> Time {
         let rank = match self.cx.engine_status.role {
             Role::Leader => Some(0),

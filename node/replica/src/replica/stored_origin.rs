@@ -1,7 +1,8 @@
 //! [`StoredOrigin`]: stores the origin of a cluster in front of the engine's hard state.
 //!
-//! Every storage treats the hard state as opaque bytes, and writes it in order with the entries. So no storage needs to know about cluster
-//! IDs, and no entry is durable before the ID of its cluster.
+//! Every storage treats the hard state as opaque bytes, and writes it in order with the entries. So
+//! no storage needs to know about cluster IDs, and no entry is durable before the ID of its
+//! cluster.
 //!
 //! A node that learns that its disk was rolled back replaces its hard state, so that it never votes
 //! on this disk again. [`hard_state`] has the formats.
@@ -18,7 +19,8 @@ pub struct StoredOrigin {
     /// The origin, once it is known.
     pub shared: SharedOrigin,
     is_written: bool,
-    /// The engine's latest hard state, kept until the origin is written, because that write must include it.
+    /// The engine's latest hard state, kept until the origin is written, because that write must
+    /// include it.
     engine_state: Option<Box<Bytes>>,
 }
 
@@ -54,7 +56,8 @@ impl StoredOrigin {
         Some(Op::HardState(hard_state::with_origin(origin, engine_state)))
     }
 
-    /// Returns the write that records the rollback of this disk. It keeps the origin, which an unsafe recovery needs.
+    /// Returns the write that records the rollback of this disk. It keeps the origin, which an
+    /// unsafe recovery needs.
     pub(crate) fn rollback_write(&self) -> Op {
         Op::HardState(hard_state::rolled_back(self.get()))
     }
@@ -96,8 +99,8 @@ fn take_origin(summary: &mut LogSummary) -> Result<Option<Origin>, MessageError>
     Ok(origin)
 }
 
-/// Returns a log summary as the engine sees it, without the cluster ID in the hard state. Returns `None` if the hard state is truncated.
-/// For simulators.
+/// Returns a log summary as the engine sees it, without the cluster ID in the hard state. Returns
+/// `None` if the hard state is truncated. For simulators.
 #[doc(hidden)]
 pub fn outline_of_engine(summary: &LogSummary) -> Option<LogSummary> {
     let mut summary = summary.clone();

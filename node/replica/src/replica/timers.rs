@@ -1,4 +1,5 @@
-//! All timers of a [`Replica`]. Each part keeps its own timers, and reports [`Time::MAX`] for a timer that is not set.
+//! All timers of a [`Replica`]. Each part keeps its own timers, and reports [`Time::MAX`] for a
+//! timer that is not set.
 //!
 //! There is no dispatch by timer. [`Replica::advance`] lets every part do the work that is due.
 
@@ -25,7 +26,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Returns the time at which the driver must call [`advance`](Self::advance) again, if no input arrives earlier.
+    /// Returns the time at which the driver must call [`advance`](Self::advance) again, if no input
+    /// arrives earlier.
     pub fn deadline(&self) -> Time {
         let Self {
             cx,
@@ -99,7 +101,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             if_awake(members.peers.next_deadline()),
             // This node checks whether it was removed, or requests its promotion.
             members.removal.next_deadline(),
-            // Members are queried for their versions, or the wait for their versions or command schemas ends.
+            // Members are queried for their versions, or the wait for their versions or command
+            // schemas ends.
             if_awake(members.versions.next_deadline()),
         ];
         timers.into_iter().min().unwrap_or(Time::MAX)

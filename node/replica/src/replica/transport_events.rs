@@ -144,7 +144,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 {
                     return self.refuse_forwarded(generation, from, attachment);
                 }
-                // Versions before 0.1.2 may not respond to a handshake, but must learn that their store is rejected.
+                // Versions before 0.1.2 may not respond to a handshake, but must learn that their
+                // store is rejected.
                 let is_checked = cx.origin.get().is_none() || effective.store(from).is_none();
                 // A new node needs the addresses of the members before it can be added.
                 if is_checked
@@ -180,7 +181,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
         let is_empty = self.engine.membership().members().next().is_none();
         let is_undecided = self.hello_received(from, store, hello, None) == Relation::Undecided;
-        // An empty node needs a verdict to join. It queries only a cluster member, so that 2 empty nodes do not query each other in a loop.
+        // An empty node needs a verdict to join. It queries only a cluster member, so that 2 empty
+        // nodes do not query each other in a loop.
         if is_empty
             && is_undecided
             && hello.is_some_and(|hello| hello.origin.is_some() && !hello.is_empty)
@@ -243,7 +245,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 id,
                 index,
             } => {
-                // A response to an earlier incarnation of this node must not complete a read of this incarnation.
+                // A response to an earlier incarnation of this node must not complete a read of
+                // this incarnation.
                 let mut is_for_this_one = incarnation == own_incarnation;
                 is_for_this_one |= mutated("node/response-to-earlier-incarnation");
                 if is_for_this_one {
@@ -338,7 +341,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Passes a message and its entries to the engine. Drops it if the sender is suspected of a rollback, or if the disk is full.
+    /// Passes a message and its entries to the engine. Drops it if the sender is suspected of a
+    /// rollback, or if the disk is full.
     fn handle_engine_message(
         &mut self,
         from: NodeId,
@@ -380,7 +384,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Rejects the proposals of a new member that arrived before its handshake. The member retries a proposal only after a rejection.
+    /// Rejects the proposals of a new member that arrived before its handshake. The member retries
+    /// a proposal only after a rejection.
     fn refuse_forwarded(&mut self, generation: Generation, from: NodeId, attachment: Attachment) {
         // An earlier incarnation of this node may have accepted a copy of the frame.
         if !self.cx.has_led(generation) {
@@ -398,7 +403,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Decodes and verifies the entries of a message. Returns `None` if an entry is corrupt, so that the frame counts as lost.
+    /// Decodes and verifies the entries of a message. Returns `None` if an entry is corrupt, so
+    /// that the frame counts as lost.
     pub(crate) fn decode(&mut self, from: NodeId, attachment: Attachment) -> Option<Vec<Entry>> {
         let mut entries = std::mem::take(&mut self.buffers.entries);
         entries.clear();

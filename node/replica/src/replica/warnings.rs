@@ -10,14 +10,16 @@ use crate::log_field::log_field;
 
 /// Maximum number of warnings that are kept.
 const WARNINGS_MAX: usize = 32;
-/// Maximum number of log lines per [`LOG_WINDOW`] that differ only in numbers. An identical warning is logged only once per window.
+/// Maximum number of log lines per [`LOG_WINDOW`] that differ only in numbers. An identical warning
+/// is logged only once per window.
 const SIMILAR_LINES_MAX: usize = 8;
 /// Maximum number of log lines per [`LOG_WINDOW`].
 const LINES_MAX: usize = 64;
 /// The window of the rate limits.
 const LOG_WINDOW: Duration = Duration::from_secs(60);
 
-/// The most recent warnings. A frequent warning evicts only warnings of its own kind, and is logged at a limited rate.
+/// The most recent warnings. A frequent warning evicts only warnings of its own kind, and is logged
+/// at a limited rate.
 #[derive(Debug, Default)]
 pub struct Warnings {
     texts: Vec<String>,
@@ -89,7 +91,8 @@ impl Warnings {
         }
     }
 
-    /// Keeps a warning. If it should be logged, returns the number of warnings suppressed since the last log line.
+    /// Keeps a warning. If it should be logged, returns the number of warnings suppressed since the
+    /// last log line.
     fn keep(&mut self, warning: &str) -> Option<u64> {
         self.count += 1;
         let before = self.texts.iter().position(|text| text == warning);

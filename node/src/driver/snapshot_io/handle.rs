@@ -9,17 +9,19 @@ use tokio::task::JoinHandle;
 
 use crate::driver::snapshot_io::ChunkRequest;
 
-/// Time without a chunk after which an incoming snapshot is closed. The peer can resume the transfer later.
+/// Time without a chunk after which an incoming snapshot is closed. The peer can resume the
+/// transfer later.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The driver's handle to the snapshot I/O task. It tracks the open snapshots, because their files occupy disk space even after a newer
-/// snapshot has replaced them.
+/// The driver's handle to the snapshot I/O task. It tracks the open snapshots, because their files
+/// occupy disk space even after a newer snapshot has replaced them.
 #[derive(Debug)]
 pub(crate) struct SnapshotIoHandle {
     requests: UnboundedSender<ChunkRequest>,
     task: JoinHandle<()>,
     sending: BTreeSet<NodeId>,
-    /// The senders of incoming snapshots, with the time of their last chunk and the snapshot's index.
+    /// The senders of incoming snapshots, with the time of their last chunk and the snapshot's
+    /// index.
     receiving: BTreeMap<NodeId, (Time, Index)>,
 }
 
@@ -52,7 +54,8 @@ impl SnapshotIoHandle {
         let _ = self.requests.unbounded_send(request);
     }
 
-    /// Closes the snapshots whose transfers have ended, whose senders have timed out, or whose entries this node has `applied`.
+    /// Closes the snapshots whose transfers have ended, whose senders have timed out, or whose
+    /// entries this node has `applied`.
     pub(crate) fn close(&mut self, now: Time, applied: Index, is_sending: impl Fn(NodeId) -> bool) {
         if self.sending.is_empty() && self.receiving.is_empty() {
             return;

@@ -1,4 +1,5 @@
-//! The methods of [`HostedGroup`] that publish a leader's quiescence record, and match a follower against such a record.
+//! The methods of [`HostedGroup`] that publish a leader's quiescence record, and match a follower
+//! against such a record.
 
 use bytes::Bytes;
 use consensus_api::internal::lock;
@@ -27,7 +28,8 @@ impl LeaderPosition {
 }
 
 impl HostedGroup {
-    /// Looks up the quiescence record of the newest leader, and passes its heartbeat to a replica that is behind.
+    /// Looks up the quiescence record of the newest leader, and passes its heartbeat to a replica
+    /// that is behind.
     #[cold]
     pub(super) fn find_record<E: Engine, P, R>(
         &mut self,
@@ -100,8 +102,8 @@ impl HostedGroup {
         }
     }
 
-    /// Returns whether the leader is quiescent, its record is confirmed, and this follower's state matches the record. Asks the leader to
-    /// wake if a mismatch lasts for a heartbeat.
+    /// Returns whether the leader is quiescent, its record is confirmed, and this follower's state
+    /// matches the record. Asks the leader to wake if a mismatch lasts for a heartbeat.
     pub(super) fn matches_record(&mut self, engine_status: &EngineStatus, now: Time) -> bool {
         let Some(leader_position) = self.leader_position else {
             self.wake_at = Time::MAX;
@@ -126,12 +128,14 @@ impl HostedGroup {
             peers.signal(leader, &Signal::Wake(transport.group));
             self.wake_at = Time::MAX;
         }
-        // Wait for a heartbeat first, because the signal that removes the record may arrive just after the leader's new entries.
+        // Wait for a heartbeat first, because the signal that removes the record may arrive just
+        // after the leader's new entries.
         self.wake_at = self.wake_at.min(now + heartbeat);
         false
     }
 
-    /// Sends a quiescence record to the hosts of all members, unless that has been done. Returns whether the record is published.
+    /// Sends a quiescence record to the hosts of all members, unless that has been done. Returns
+    /// whether the record is published.
     pub(super) fn publish<E: Engine, P, R>(&mut self, replica: &Replica<E, P, R>) -> bool {
         if self.has_published {
             return true;
@@ -201,7 +205,8 @@ impl HostedGroup {
     }
 }
 
-/// Returns the record of `group` with the highest generation. Only a record from the leader's own host counts.
+/// Returns the record of `group` with the highest generation. Only a record from the leader's own
+/// host counts.
 fn newest_record(peers: &mut Peers, group: GroupId) -> Option<&mut QuiescenceRecord> {
     let records = peers.by_node.iter_mut().filter_map(|(node, peer)| {
         let is_live = peer.link.state != LinkState::TimedOut;

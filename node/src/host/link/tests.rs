@@ -1,4 +1,5 @@
-//! Model checking of [`Link`]: explores every order of record changes, host heartbeats, losses, duplicates and restarts up to a bound.
+//! Model checking of [`Link`]: explores every order of record changes, host heartbeats, losses,
+//! duplicates and restarts up to a bound.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -10,11 +11,13 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// Number of fault-free rounds of host heartbeats within which the hosts must converge.
 const ROUNDS_MAX: usize = 3;
 
-/// A leading host, a following host, and the signals in flight. Time advances only in explicit steps.
+/// A leading host, a following host, and the signals in flight. Time advances only in explicit
+/// steps.
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Model {
     links: [Link; 2],
-    /// Each signal with its receiver's position. A host heartbeat also has the records that its sender had at the time.
+    /// Each signal with its receiver's position. A host heartbeat also has the records that its
+    /// sender had at the time.
     signals: Vec<(usize, Signal, Records)>,
     /// The records that the replicas of the following host were notified of.
     notified: Records,

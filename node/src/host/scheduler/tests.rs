@@ -40,7 +40,8 @@ struct JobModel {
     is_busy: bool,
 }
 
-/// Workers and jobs under a random schedule. While a job is polled, jobs are woken and other workers run rounds, as on other threads.
+/// Workers and jobs under a random schedule. While a job is polled, jobs are woken and other
+/// workers run rounds, as on other threads.
 struct World {
     random: Mutex<Prng>,
     /// Each worker, unless it is in a round, and the flag that says that it has to run.
@@ -148,7 +149,8 @@ impl World {
         lock(&self.jobs[number]).is_running = false;
     }
 
-    /// Runs only the workers that are woken. Checks that they poll every woken job within a bounded number of rounds.
+    /// Runs only the workers that are woken. Checks that they poll every woken job within a bounded
+    /// number of rounds.
     fn check_all_are_polled(&self) {
         let steps = self.steps.swap(0, SeqCst);
         for _ in 0..self.workers.len() * (2 + self.jobs.len() / ROUND_JOBS_MAX) {

@@ -1,11 +1,13 @@
-//! Acceptor rules that are specific to Multi-Paxos: phase 1 reports, and the durability of a member's own ballots.
+//! Acceptor rules that are specific to Multi-Paxos: phase 1 reports, and the durability of a
+//! member's own ballots.
 
 use consensus_api::Generation;
 use quorate_paxos::Body;
 
 use crate::multi::{ACCEPT, Cluster, ClusterExt, PREPARE, ballot, is_prepare, is_promise, timing};
 
-/// frankenpaxos stored the promised round as the accepted one; Sutra 2019 (arXiv 1906.10917) on EPaxos' single ballot.
+/// frankenpaxos stored the promised round as the accepted one; Sutra 2019 (arXiv 1906.10917) on
+/// EPaxos' single ballot.
 #[test]
 fn report_carries_accepted_ballot_not_promised_ballot() {
     let mut cluster = Cluster::new(3);
@@ -27,8 +29,9 @@ fn report_carries_accepted_ballot_not_promised_ballot() {
     );
 }
 
-/// phxpaxos #145; libpaxos always gives every proposer the same first ballot. A ballot is not sent before its owner's promise is durable,
-/// so a crash cannot make a member start the same ballot twice.
+/// phxpaxos #145; libpaxos always gives every proposer the same first ballot. A ballot is not sent
+/// before its owner's promise is durable, so a crash cannot make a member start the same ballot
+/// twice.
 #[test]
 fn ballot_after_restart_is_not_reused() {
     let mut cluster = Cluster::new(3);
@@ -49,7 +52,8 @@ fn ballot_after_restart_is_not_reused() {
     );
 }
 
-/// Until a proposer's own promise is durable, the proposer sends nothing at that ballot, not even the commit index.
+/// Until a proposer's own promise is durable, the proposer sends nothing at that ballot, not even
+/// the commit index.
 #[test]
 fn own_ballot_is_sent_only_once_durable() {
     let mut cluster = Cluster::new(3);

@@ -45,8 +45,8 @@ fn cluster_grows_to_five_voters_and_shrinks_to_one() {
     }
 }
 
-/// frankenpaxos horizontal/Leader.scala:784: neither client commands nor filler no-ops are proposed in a slot whose configuration is not
-/// known yet.
+/// frankenpaxos horizontal/Leader.scala:784: neither client commands nor filler no-ops are proposed
+/// in a slot whose configuration is not known yet.
 #[test]
 fn proposals_beyond_window_are_queued() {
     let mut cluster = windowed(3, 4);
@@ -74,8 +74,8 @@ fn proposals_beyond_window_are_queued() {
     assert_eq!(cluster.commit(1), chosen + 6);
 }
 
-/// Lamport, Malkhi, Zhou 2009: the old voters decide the slots before the change takes effect, whatever the new voters accept. The new
-/// voters decide the later slots.
+/// Lamport, Malkhi, Zhou 2009: the old voters decide the slots before the change takes effect,
+/// whatever the new voters accept. The new voters decide the later slots.
 #[test]
 fn change_moves_quorum_to_new_voters_after_window() {
     let mut cluster = with_learners(windowed(3, 8));
@@ -100,7 +100,8 @@ fn change_moves_quorum_to_new_voters_after_window() {
     assert_eq!(cluster.commit(1), before + 1);
 }
 
-/// While a change waits to take effect, the new voters alone cannot get a slot of the old voters chosen.
+/// While a change waits to take effect, the new voters alone cannot get a slot of the old voters
+/// chosen.
 #[test]
 fn change_before_effective_slot_needs_old_voters() {
     let mut cluster = with_learners(windowed(3, 8));
@@ -124,8 +125,9 @@ fn change_before_effective_slot_needs_old_voters() {
     assert!(cluster.commit(1) >= slot + 8 && !knows_2(&cluster));
 }
 
-/// scylladb #5251, Cassandra CEP-14: 2 of 3 voters are replaced while values are in flight, and the leader crashes at each step in turn.
-/// Chosen values must stay and the cluster must make progress, whichever member leads next.
+/// scylladb #5251, Cassandra CEP-14: 2 of 3 voters are replaced while values are in flight, and the
+/// leader crashes at each step in turn. Chosen values must stay and the cluster must make progress,
+/// whichever member leads next.
 #[test]
 #[ignore = "takes long"]
 fn voter_replacement_with_leader_crash_at_any_step_recovers() {
@@ -162,7 +164,8 @@ fn voter_replacement_with_leader_crash_at_any_step_recovers() {
     }
 }
 
-/// Only the new voters can report a value that an earlier leader got chosen in their slots, so the leader runs phase 1 with them.
+/// Only the new voters can report a value that an earlier leader got chosen in their slots, so the
+/// leader runs phase 1 with them.
 #[test]
 fn new_voters_are_sent_prepare_at_current_ballot() {
     let mut cluster = with_learners(windowed(3, 4));
@@ -209,8 +212,9 @@ fn removed_leader_completes_change_and_transfers_leadership() {
     );
 }
 
-/// Values below the change may be only on the disks of the removed voters, and the commit index is mostly in memory. The removed voters
-/// may be shut down as soon as the change is complete, and the new voters may crash.
+/// Values below the change may be only on the disks of the removed voters, and the commit index is
+/// mostly in memory. The removed voters may be shut down as soon as the change is complete, and the
+/// new voters may crash.
 #[test]
 fn completed_change_survives_loss_of_removed_voters() {
     let mut cluster = windowed(1, 8);
@@ -229,8 +233,9 @@ fn completed_change_survives_loss_of_removed_voters() {
     assert!(cluster.commit(leader) >= done);
 }
 
-/// A later leader may still adopt a value that a crashed leader left. If that value is a membership, a later membership would record the
-/// wrong previous voters. So a membership waits until all lower slots are chosen, and later proposals queue behind it.
+/// A later leader may still adopt a value that a crashed leader left. If that value is a
+/// membership, a later membership would record the wrong previous voters. So a membership waits
+/// until all lower slots are chosen, and later proposals queue behind it.
 #[test]
 fn membership_waits_until_lower_slots_are_chosen() {
     let mut cluster = windowed(3, 16);
@@ -274,7 +279,8 @@ fn membership_waits_until_lower_slots_are_chosen() {
     );
 }
 
-/// A leader neither starts nor completes another change until the new voters have persisted what the old voters decided.
+/// A leader neither starts nor completes another change until the new voters have persisted what
+/// the old voters decided.
 #[test]
 fn repeated_change_completes_only_once_new_voters_persist_commit() {
     let mut cluster = windowed(3, 4);
@@ -295,8 +301,8 @@ fn repeated_change_completes_only_once_new_voters_persist_commit() {
     assert_eq!(cluster.outcomes(1, again)[1..], [Outcome::Completed]);
 }
 
-/// The only remaining voter lacks the entry that makes it a voter. The removed member has no vote either, so without an exchange of commit
-/// indices neither member would start an election.
+/// The only remaining voter lacks the entry that makes it a voter. The removed member has no vote
+/// either, so without an exchange of commit indices neither member would start an election.
 #[test]
 fn sole_voter_unaware_of_promotion_catches_up_and_leads() {
     let mut cluster = windowed(1, 4);
@@ -321,7 +327,8 @@ fn sole_voter_unaware_of_promotion_catches_up_and_leads() {
     assert!(cluster.commit(2) >= slot + 4);
 }
 
-/// A learner that is removed by a change must be sent the end of the change. Otherwise it considers the change in progress for ever.
+/// A learner that is removed by a change must be sent the end of the change. Otherwise it considers
+/// the change in progress for ever.
 #[test]
 fn learner_removed_by_change_learns_of_completion() {
     let mut cluster = windowed(3, 8);
@@ -329,7 +336,8 @@ fn learner_removed_by_change_learns_of_completion() {
     cluster.elect(1);
     cluster.change(1, &[1, 2, 3], &[4]);
     cluster.run(timing().heartbeat * 4);
-    // Nodes 1 and 3 decide the old voters' slots. The first slot of the new voters waits for node 2, whose disk hangs.
+    // Nodes 1 and 3 decide the old voters' slots. The first slot of the new voters waits for node
+    // 2, whose disk hangs.
     cluster.hung.insert(2);
     cluster.change_to(1, voters([1, 2]));
     cluster.run(timing().heartbeat * 4);
@@ -364,8 +372,8 @@ fn change_with_non_intersecting_quorums_is_rejected() {
     );
 }
 
-/// pikiwidb-raft #385, omnipaxos PR #58: a snapshot taken while a change waits to take effect records both memberships, and the slot at
-/// which the new membership takes effect.
+/// pikiwidb-raft #385, omnipaxos PR #58: a snapshot taken while a change waits to take effect
+/// records both memberships, and the slot at which the new membership takes effect.
 #[test]
 fn snapshot_during_pending_change_keeps_both_memberships() {
     let mut cluster = windowed(3, 4);
@@ -394,14 +402,16 @@ fn snapshot_during_pending_change_keeps_both_memberships() {
     }
 }
 
-/// A read that began under the old voters is not confirmed by the new voters' responses to messages sent before the change took effect.
+/// A read that began under the old voters is not confirmed by the new voters' responses to messages
+/// sent before the change took effect.
 #[test]
 fn read_confirmation_restarts_when_voters_change() {
     let mut cluster = with_learners(windowed(3, 2));
     cluster.change_to(1, voters([1, 4, 5]));
     cluster.read(1, 1);
     let began = cluster.commit(1);
-    // The old voters acknowledge only rounds from before the read began. The new voters acknowledge later rounds.
+    // The old voters acknowledge only rounds from before the read began. The new voters acknowledge
+    // later rounds.
     for _ in 0..100 {
         for mut packet in cluster.take(|packet| [2, 3].contains(&packet.from)) {
             if let Body::Accepted { round, .. } | Body::Heard { round, .. } =

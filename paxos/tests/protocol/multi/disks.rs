@@ -11,8 +11,9 @@ fn with_disk_of_third(store: u128) -> Membership {
         .expect("the node is a member")
 }
 
-/// During phase 1, a snapshot from a lower ballot shows that a member that has promised now has a different disk. No report covers what
-/// the new disk accepts below the promised ballot, so the member has to promise again.
+/// During phase 1, a snapshot from a lower ballot shows that a member that has promised now has a
+/// different disk. No report covers what the new disk accepts below the promised ballot, so the
+/// member has to promise again.
 #[test]
 fn promise_of_replaced_disk_is_discarded() {
     let mut cluster = Cluster::with_members(with_disk_of_third(7), 1);

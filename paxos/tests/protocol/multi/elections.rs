@@ -11,7 +11,8 @@ use crate::multi::{
 
 const LONG: Duration = Duration::from_secs(20);
 
-/// caspaxos-kv PR #11 treated equal ballots as higher. Here a ballot includes its owner's node id, so two ballots are never equal.
+/// caspaxos-kv PR #11 treated equal ballots as higher. Here a ballot includes its owner's node id,
+/// so two ballots are never equal.
 #[test]
 fn two_candidates_in_same_round_elect_higher_node_id() {
     let mut cluster = Cluster::new(3);
@@ -30,8 +31,8 @@ fn two_candidates_in_same_round_elect_higher_node_id() {
     assert_eq!(leaders, [3], "the higher number wins the round");
 }
 
-/// Lamport 2001, section 2.4: two proposers may duel for ever. A random timeout after each defeat ends the duel. phxpaxos also waits;
-/// frankenpaxos retries at once.
+/// Lamport 2001, section 2.4: two proposers may duel for ever. A random timeout after each defeat
+/// ends the duel. phxpaxos also waits; frankenpaxos retries at once.
 #[test]
 fn duelling_candidates_elect_leader() {
     let mut slow = 0;
@@ -48,7 +49,8 @@ fn duelling_candidates_elect_leader() {
     assert!(slow <= 2, "{slow} of 200 took longer than two timeouts");
 }
 
-/// A leader must not raise its ballot when a follower has promised a higher ballot, because that skips phase 1 (trex `TrexNode`).
+/// A leader must not raise its ballot when a follower has promised a higher ballot, because that
+/// skips phase 1 (trex `TrexNode`).
 #[test]
 fn leader_seeing_higher_ballot_steps_down_and_reruns_phase_one() {
     let mut cluster = Cluster::led(3);
@@ -65,7 +67,8 @@ fn leader_seeing_higher_ballot_steps_down_and_reruns_phase_one() {
     assert_eq!((cluster.role(1), cluster.round(1)), (Role::Leader, 10));
 }
 
-/// omnipaxos #1: ballots that spread by gossip depose healthy leaders. Nodes 1 and 3 reach node 2, but not each other.
+/// omnipaxos #1: ballots that spread by gossip depose healthy leaders. Nodes 1 and 3 reach node 2,
+/// but not each other.
 #[test]
 fn chain_topology_keeps_leader_and_far_end_catches_up() {
     let mut cluster = Cluster::led(3);
@@ -84,7 +87,8 @@ fn chain_topology_keeps_leader_and_far_end_catches_up() {
     );
 }
 
-/// A member that cannot win the pre-vote starts no ballot, so it does not depose the leader when it reconnects.
+/// A member that cannot win the pre-vote starts no ballot, so it does not depose the leader when it
+/// reconnects.
 #[test]
 fn isolated_member_reconnecting_does_not_depose_leader() {
     let mut cluster = Cluster::led(3);

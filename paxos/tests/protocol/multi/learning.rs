@@ -40,8 +40,8 @@ fn lagging_member_without_leader_catches_up() {
     assert_eq!((cluster.leader(), cluster.commit(4)), (None, 6));
 }
 
-/// A learner waits for its leader's entries only while that leader is active. Otherwise a sole voter that does not yet know of its vote
-/// would wait for ever.
+/// A learner waits for its leader's entries only while that leader is active. Otherwise a sole
+/// voter that does not yet know of its vote would wait for ever.
 #[test]
 fn learner_with_crashed_leader_catches_up_from_follower() {
     let mut cluster = Cluster::new(3);
@@ -58,7 +58,8 @@ fn learner_with_crashed_leader_catches_up_from_follower() {
     assert_eq!((cluster.leader(), cluster.commit(4)), (None, before + 5));
 }
 
-/// The source of a catch-up may lose its commit index in a crash. The lagging member then asks other members.
+/// The source of a catch-up may lose its commit index in a crash. The lagging member then asks
+/// other members.
 #[test]
 fn catch_up_source_losing_commit_index_is_replaced() {
     let mut cluster = Cluster::led(3);
@@ -75,7 +76,8 @@ fn catch_up_source_losing_commit_index_is_replaced() {
     assert_eq!((cluster.commit(1), cluster.commit(3)), (11, 11));
 }
 
-/// A follower does not request entries that are in flight. It requests them only if they are still missing at the next heartbeat.
+/// A follower does not request entries that are in flight. It requests them only if they are still
+/// missing at the next heartbeat.
 #[test]
 fn commit_overtaking_entries_causes_no_catch_up_request() {
     let mut cluster = Cluster::led(3);
@@ -114,8 +116,8 @@ fn leader_learning_entries_of_higher_ballot_steps_down() {
     assert_eq!((cluster.commit(1), cluster.shape(1).as_str()), (3, "nnC"));
 }
 
-/// The commit index is kept in memory. If all members that knew it have crashed, a leader that received it must not wait for the entries
-/// for ever. A new phase 1 finds the accepted values.
+/// The commit index is kept in memory. If all members that knew it have crashed, a leader that
+/// received it must not wait for the entries for ever. A new phase 1 finds the accepted values.
 #[test]
 fn commit_index_lost_by_all_is_recovered_by_new_ballot() {
     let mut cluster = Cluster::led(3);
@@ -146,8 +148,9 @@ fn commit_index_lost_by_all_is_recovered_by_new_ballot() {
     assert_eq!(cluster.commit(3), cluster.last(leader));
 }
 
-/// A leader does not send a slot that its follower reports as chosen. If that follower crashes and no other member knows that the slot is
-/// chosen, the current ballot would wait for ever, although it proposed the value itself. The next ballot finds the value again.
+/// A leader does not send a slot that its follower reports as chosen. If that follower crashes and
+/// no other member knows that the slot is chosen, the current ballot would wait for ever, although
+/// it proposed the value itself. The next ballot finds the value again.
 #[test]
 fn commit_index_lost_by_follower_causes_new_proposal() {
     let mut cluster = Cluster::new(3);
@@ -191,7 +194,8 @@ fn commit_index_lost_by_follower_causes_new_proposal() {
     assert_eq!(cluster.commit(1), cluster.last(1));
 }
 
-/// A response may overtake an earlier response. An entry above the sender's commit index is not chosen.
+/// A response may overtake an earlier response. An entry above the sender's commit index is not
+/// chosen.
 #[test]
 fn entry_after_gap_or_above_commit_index_is_not_learned() {
     let mut cluster = Cluster::led(3);

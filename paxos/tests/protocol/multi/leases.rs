@@ -1,5 +1,5 @@
-//! Lease reads, beyond the properties that all leader-based engines share. A member that grants a lease promises nothing to other members
-//! until the lease expires.
+//! Lease reads, beyond the properties that all leader-based engines share. A member that grants a
+//! lease promises nothing to other members until the lease expires.
 
 use std::time::Duration;
 
@@ -12,7 +12,8 @@ use crate::multi::{
     leader_info, sizes, timing, voters, with_learners,
 };
 
-/// Returns 3 voters with leases for a clock drift of 10%. Node 1 leads, and has just received responses from all voters.
+/// Returns 3 voters with leases for a clock drift of 10%. Node 1 leads, and has just received
+/// responses from all voters.
 fn leased() -> Cluster {
     let mut cluster =
         Cluster::with_options(voters(1..=3), MultiPaxosSubject::with_leases(100_000), 1);
@@ -39,7 +40,8 @@ fn prepare(after: Generation) -> Body {
     }
 }
 
-/// A member that granted a lease promises nothing to others, and refuses pre-votes, until the lease has expired.
+/// A member that granted a lease promises nothing to others, and refuses pre-votes, until the lease
+/// has expired.
 #[test]
 fn lease_grantor_promises_nothing_to_other_proposers() {
     let mut cluster = leased();
@@ -67,8 +69,8 @@ fn lease_grantor_promises_nothing_to_other_proposers() {
     );
 }
 
-/// yugabyte #16: a restart must not forget a grant. The member does not know what it granted before, so it promises nothing for the
-/// duration of a grant, even during a leadership transfer.
+/// yugabyte #16: a restart must not forget a grant. The member does not know what it granted
+/// before, so it promises nothing for the duration of a grant, even during a leadership transfer.
 #[test]
 fn lease_grant_survives_restart() {
     let mut cluster = leased();
@@ -97,7 +99,8 @@ fn lease_grant_survives_restart() {
     assert_eq!(cluster.lease_read(1, 1), Some(Ok(1)));
 }
 
-/// A ballot starts with the proposer's own promise, so a grant from before a restart also delays a transfer to the restarted member.
+/// A ballot starts with the proposer's own promise, so a grant from before a restart also delays a
+/// transfer to the restarted member.
 #[test]
 fn transfer_to_restarted_member_waits_for_earlier_grant() {
     let mut cluster = leased();
@@ -118,7 +121,8 @@ fn transfer_to_restarted_member_waits_for_earlier_grant() {
     assert_eq!(request_take_over(&mut cluster), ballot(2, 2));
 }
 
-/// A new leader does not know the commit index until its barrier is chosen, so heartbeat responses alone give it no lease.
+/// A new leader does not know the commit index until its barrier is chosen, so heartbeat responses
+/// alone give it no lease.
 #[test]
 fn leader_before_barrier_is_chosen_has_no_lease() {
     let mut cluster = leased();
@@ -140,7 +144,8 @@ fn leader_before_barrier_is_chosen_has_no_lease() {
     assert_eq!(cluster.lease_read(2, 1), None);
 }
 
-/// With flexible quorums, only a phase 2 quorum intersects every phase 1 quorum. Here nodes 4 and 5 could elect a leader.
+/// With flexible quorums, only a phase 2 quorum intersects every phase 1 quorum. Here nodes 4 and 5
+/// could elect a leader.
 #[test]
 fn read_confirmed_by_phase_1_quorum_is_not_served() {
     let options = MultiPaxosSubject::with_leases(400_000)
@@ -163,7 +168,8 @@ fn read_confirmed_by_phase_1_quorum_is_not_served() {
     );
 }
 
-/// The old voters govern all open slots until a change takes effect. Until then, the leader needs their grants for a lease.
+/// The old voters govern all open slots until a change takes effect. Until then, the leader needs
+/// their grants for a lease.
 #[test]
 fn lease_before_change_takes_effect_needs_old_voters() {
     let mut cluster = with_learners(with_small_window(3));
@@ -179,7 +185,8 @@ fn lease_before_change_takes_effect_needs_old_voters() {
     assert_eq!(cluster.lease_read(1, 2), None);
 }
 
-/// A leader that transfers leadership gives up its lease, and the grants for its ballot do not delay its successor.
+/// A leader that transfers leadership gives up its lease, and the grants for its ballot do not
+/// delay its successor.
 #[test]
 fn leadership_transfer_ends_lease() {
     let mut cluster = leased();
@@ -197,8 +204,8 @@ fn leadership_transfer_ends_lease() {
     );
 }
 
-/// The ballot of a leadership transfer arrives late, after another leader was elected. The ballot does not end that leader's lease, even
-/// though it is higher.
+/// The ballot of a leadership transfer arrives late, after another leader was elected. The ballot
+/// does not end that leader's lease, even though it is higher.
 #[test]
 fn late_transfer_does_not_end_lease_of_other_ballot() {
     let mut cluster = leased();
@@ -236,8 +243,8 @@ fn announced(packet: &Packet) -> Option<Index> {
     }
 }
 
-/// Replaces voters 2 and 3 by 4 and 5 without their knowledge. Node 3 is partitioned at once. Node 2 accepts all slots of the old voters, but
-/// never learns that the membership entry is chosen.
+/// Replaces voters 2 and 3 by 4 and 5 without their knowledge. Node 3 is partitioned at once. Node
+/// 2 accepts all slots of the old voters, but never learns that the membership entry is chosen.
 fn with_unaware_removed_voters() -> Cluster {
     let mut cluster = with_learners(with_small_window(3));
     let newest = |cluster: &Cluster| {
@@ -251,7 +258,8 @@ fn with_unaware_removed_voters() -> Cluster {
     };
     let before = newest(&cluster);
     let change = cluster.change_to(1, voters([1, 4, 5]));
-    // These proposals fill the window. No-ops would follow only after the membership entry is chosen, and would tell node 2 so.
+    // These proposals fill the window. No-ops would follow only after the membership entry is
+    // chosen, and would tell node 2 so.
     cluster.propose_many(1, 7);
     while !cluster.is_completed(1, change) {
         cluster.pass(Duration::from_millis(5));
@@ -268,7 +276,8 @@ fn with_unaware_removed_voters() -> Cluster {
     cluster
 }
 
-/// Partitions node 1, lets any new leader write, and asserts that node 1 serves no stale lease read.
+/// Partitions node 1, lets any new leader write, and asserts that node 1 serves no stale lease
+/// read.
 fn assert_no_stale_lease_reads(cluster: &mut Cluster) {
     for read in 0..90 {
         cluster.pass(Duration::from_millis(10));
@@ -290,8 +299,8 @@ fn assert_no_stale_lease_reads(cluster: &mut Cluster) {
     }
 }
 
-/// Voters that missed their removal elect a leader among themselves. That leader's first messages must not end the lease that the new voters
-/// granted, because they have not promised its ballot.
+/// Voters that missed their removal elect a leader among themselves. That leader's first messages
+/// must not end the lease that the new voters granted, because they have not promised its ballot.
 #[test]
 fn election_by_removed_voters_does_not_end_lease() {
     let mut cluster = with_unaware_removed_voters();
@@ -317,7 +326,8 @@ fn election_by_removed_voters_does_not_end_lease() {
     );
 }
 
-/// A member stores chosen entries of a higher ballot only once its lease grant has expired, because storing them promises that ballot.
+/// A member stores chosen entries of a higher ballot only once its lease grant has expired, because
+/// storing them promises that ballot.
 #[test]
 fn chosen_entry_of_higher_ballot_does_not_end_lease() {
     let mut cluster = leased();
@@ -340,11 +350,13 @@ fn chosen_entry_of_higher_ballot_does_not_end_lease() {
     );
 }
 
-/// A member installs a snapshot of a higher ballot, but promises that ballot only once its lease grant has expired.
+/// A member installs a snapshot of a higher ballot, but promises that ballot only once its lease
+/// grant has expired.
 #[test]
 fn snapshot_of_higher_ballot_does_not_end_lease() {
     let mut cluster = leased();
-    // Slots can be chosen without node 1 only after a member has promised a higher ballot. The invariants check this.
+    // Slots can be chosen without node 1 only after a member has promised a higher ballot. The
+    // invariants check this.
     cluster.advance(3, timing().election_timeout_min);
     cluster.inject(2, 3, ballot(9, 2), prepare(Generation::ZERO), &[]);
     cluster.receive_snapshot((3, 2), 10, ballot(9, 3), &voters(1..=3));
@@ -360,7 +372,8 @@ fn snapshot_of_higher_ballot_does_not_end_lease() {
     );
 }
 
-/// Node 1 of 2 removes itself, and misses that the removal is chosen. Node 2 alone is a quorum from then on.
+/// Node 1 of 2 removes itself, and misses that the removal is chosen. Node 2 alone is a quorum from
+/// then on.
 #[test]
 fn lease_grant_of_sole_voter_survives_restart() {
     let mut cluster = with_small_window(2);

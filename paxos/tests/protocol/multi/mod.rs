@@ -1,4 +1,5 @@
-//! Multi-Paxos scenarios, grouped by topic. A test cites the bug report if another implementation shipped the bug.
+//! Multi-Paxos scenarios, grouped by topic. A test cites the bug report if another implementation
+//! shipped the bug.
 
 mod acceptors;
 #[allow(clippy::duplicate_mod, reason = "both engines have it")]
@@ -44,7 +45,8 @@ impl Subject for MultiPaxosSubject {
         MultiPaxosConfig::default().lease_drift_ppm_max(Some(drift_ppm_max))
     }
 
-    /// A change takes effect only once a whole window is filled, so both a small and a large window are tested.
+    /// A change takes effect only once a whole window is filled, so both a small and a large window
+    /// are tested.
     fn options_for_changes() -> Vec<MultiPaxosConfig> {
         [16, 1024]
             .map(|window| MultiPaxosConfig::default().window_entries_max(window))
@@ -111,7 +113,8 @@ pub(crate) const PREPARE: Body = Body::Prepare {
 
 /// Extension methods of the test cluster for Multi-Paxos.
 pub(crate) trait ClusterExt {
-    /// Makes node `id` win the pre-vote and persist its own promise, so that its `Prepare` messages are in flight. Returns the ballot.
+    /// Makes node `id` win the pre-vote and persist its own promise, so that its `Prepare` messages
+    /// are in flight. Returns the ballot.
     fn begin_ballot(&mut self, id: u64) -> Generation;
     /// Delivers a handcrafted message to a member.
     fn inject(&mut self, from: u64, to: u64, ballot: Generation, body: Body, entries: &[Entry]);

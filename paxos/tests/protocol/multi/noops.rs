@@ -9,7 +9,8 @@ use crate::multi::{
     leader_info, log_of, sizes, timing, value, windowed,
 };
 
-/// Returns 3 voters with the given window, and the entries that an earlier leader left in `slots` of node 2.
+/// Returns 3 voters with the given window, and the entries that an earlier leader left in `slots`
+/// of node 2.
 fn with_values_in_slots(
     window: u64,
     slots: impl IntoIterator<Item = u64>,
@@ -23,8 +24,8 @@ fn with_values_in_slots(
     (cluster, accepted_earlier)
 }
 
-/// Delivers messages until none are left, and returns the phase 2 requests sent to node 3. Node 3 receives no `Prepare`, so the leader has
-/// to adopt all values of node 2.
+/// Delivers messages until none are left, and returns the phase 2 requests sent to node 3. Node 3
+/// receives no `Prepare`, so the leader has to adopt all values of node 2.
 fn proposed_to_3(cluster: &mut Cluster) -> Vec<Packet> {
     let mut proposed = Vec::new();
     loop {
@@ -79,8 +80,8 @@ fn hole_is_filled_with_one_message_per_member() {
     }
 }
 
-/// 100,000 slots take 7 messages of 69 bytes, and no message makes its acceptor write more than a frame of entries. As entries, the slots
-/// would take as many messages and 7.2 MB.
+/// 100,000 slots take 7 messages of 69 bytes, and no message makes its acceptor write more than a
+/// frame of entries. As entries, the slots would take as many messages and 7.2 MB.
 #[test]
 #[ignore = "takes long"]
 fn noop_range_is_limited_to_entries_per_frame() {
@@ -104,8 +105,8 @@ fn noop_range_is_limited_to_entries_per_frame() {
     assert_eq!(cluster.commit(3), 100_001);
 }
 
-/// A leader proposes at most a window above the commit index. So no hole is as wide as the window, however much the leader proposed, and
-/// whatever was lost.
+/// A leader proposes at most a window above the commit index. So no hole is as wide as the window,
+/// however much the leader proposed, and whatever was lost.
 #[test]
 fn widest_hole_is_narrower_than_window() {
     let mut cluster = windowed(3, 100);
@@ -173,7 +174,8 @@ fn values_between_holes_are_kept() {
     }
 }
 
-/// Short runs of no-ops are sent with the neighbouring entries, because separate ranges would need more messages.
+/// Short runs of no-ops are sent with the neighbouring entries, because separate ranges would need
+/// more messages.
 #[test]
 fn short_holes_are_sent_as_entries() {
     let (mut cluster, _) = with_values_in_slots(1024, [10, 73, 138]);
@@ -244,8 +246,8 @@ fn range(first: u64, last: u64) -> Body {
     }
 }
 
-/// A range behaves like one no-op per slot. It overwrites values of earlier ballots, is acknowledged only once it is durable, and is
-/// rejected below the promise.
+/// A range behaves like one no-op per slot. It overwrites values of earlier ballots, is
+/// acknowledged only once it is durable, and is rejected below the promise.
 #[test]
 fn noop_range_is_accepted_slot_by_slot() {
     let mut cluster = windowed(3, 100_000);
@@ -323,7 +325,8 @@ fn noop_range_skips_chosen_slots() {
     assert_eq!(cluster.shape(2), "nCnn");
 }
 
-/// No correct leader sends these ranges, but a tiny message must not cause an unbounded write or stop a member.
+/// No correct leader sends these ranges, but a tiny message must not cause an unbounded write or
+/// stop a member.
 #[test]
 fn invalid_noop_range_is_ignored() {
     let mut cluster = windowed(3, 100_000);

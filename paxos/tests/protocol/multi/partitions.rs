@@ -1,12 +1,13 @@
-//! Partial connectivity: the constrained election of Ng, Haridi, Carbone 2023 ("Omni-Paxos", section 2), with 3 and 5 members. The tests that
-//! all leader-based engines share cover the other 2 scenarios.
+//! Partial connectivity: the constrained election of Ng, Haridi, Carbone 2023 ("Omni-Paxos",
+//! section 2), with 3 and 5 members. The tests that all leader-based engines share cover the other
+//! 2 scenarios.
 
 use testkit::protocol::{Links, one_timeout, two_timeouts};
 
 use super::Cluster;
 
-/// Every member reaches only one hub, which lacks the newest entries. Either the old leader is down, or the hub still follows it until the
-/// old leader loses its quorum check.
+/// Every member reaches only one hub, which lacks the newest entries. Either the old leader is
+/// down, or the hub still follows it until the old leader loses its quorum check.
 #[test]
 #[ignore = "takes long"]
 fn lagging_hub_becomes_leader_and_catches_up() {

@@ -8,7 +8,8 @@ use crate::multi::{
     value, voters, windowed,
 };
 
-/// Returns 3 voters with a phase 1 quorum of `promises`, and the entries that were placed in their logs as (node, slot, ballot).
+/// Returns 3 voters with a phase 1 quorum of `promises`, and the entries that were placed in their
+/// logs as (node, slot, ballot).
 fn with_accepted_values(promises: usize, logs: &[(u64, u64, Generation)]) -> (Cluster, Vec<Entry>) {
     let options = MultiPaxosConfig::default().phase_1_quorum(Some(promises));
     let mut cluster = Cluster::with_options(voters(1..=3), options, 1);
@@ -27,7 +28,8 @@ fn with_accepted_values(promises: usize, logs: &[(u64, u64, Generation)]) -> (Cl
     (cluster, entries)
 }
 
-/// frankenpaxos' CASPaxos leader takes the value of the *lowest* round, under a comment that says the largest.
+/// frankenpaxos' CASPaxos leader takes the value of the *lowest* round, under a comment that says
+/// the largest.
 #[test]
 fn value_of_higher_ballot_is_adopted_in_either_report_order() {
     for order in [[2, 3], [3, 2]] {
@@ -47,7 +49,8 @@ fn value_of_higher_ballot_is_adopted_in_either_report_order() {
     }
 }
 
-/// OCons PR #21 merged whole logs. The ballot in each slot counts, not which log is longer or newer.
+/// OCons PR #21 merged whole logs. The ballot in each slot counts, not which log is longer or
+/// newer.
 #[test]
 fn values_are_adopted_per_slot_not_per_log() {
     let mut logs = vec![(2, 9, ballot(2, 2))];
@@ -92,7 +95,8 @@ fn hole_from_lost_accept_is_filled_with_noop() {
     assert_eq!((cluster.shape(1).as_str(), cluster.commit(1)), ("nCnCn", 5));
 }
 
-/// paxi's acceptor omits committed and compacted slots from its report, and a new leader then overwrites them.
+/// paxi's acceptor omits committed and compacted slots from its report, and a new leader then
+/// overwrites them.
 #[test]
 fn compacted_slots_are_reported_as_chosen_not_empty() {
     let mut cluster = Cluster::led(3);
@@ -116,7 +120,8 @@ fn compacted_slots_are_reported_as_chosen_not_empty() {
     assert_eq!((cluster.role(3), cluster.commit(3)), (Role::Leader, 6));
 }
 
-/// frankenpaxos: `nextSlot = maxSlot + 1` restarts at 0 if no slot is open and the whole log is compacted.
+/// frankenpaxos: `nextSlot = maxSlot + 1` restarts at 0 if no slot is open and the whole log is
+/// compacted.
 #[test]
 fn first_free_slot_after_compaction_is_above_commit_index() {
     let mut cluster = Cluster::led(3);
@@ -132,7 +137,8 @@ fn first_free_slot_after_compaction_is_above_commit_index() {
     assert_eq!((cluster.last(2), cluster.commit(2)), (12, 12));
 }
 
-/// Values to recover lie beyond the window. While the window slides, no client gets a slot that phase 1 has not covered.
+/// Values to recover lie beyond the window. While the window slides, no client gets a slot that
+/// phase 1 has not covered.
 #[test]
 fn client_proposals_wait_for_recovery_beyond_window() {
     let mut cluster = windowed(3, 2);
@@ -203,8 +209,8 @@ fn value_held_only_by_new_leader_is_adopted() {
     }
 }
 
-/// restate #2478 sent the whole open log in one message. Here a report is requested frame by frame, and the leader buffers no more than
-/// the limit.
+/// restate #2478 sent the whole open log in one message. Here a report is requested frame by frame,
+/// and the leader buffers no more than the limit.
 #[test]
 fn long_report_is_sent_in_bounded_frames() {
     let mut cluster = Cluster::new(3);
@@ -241,7 +247,8 @@ fn long_report_is_sent_in_bounded_frames() {
     );
 }
 
-/// A report part whose entries do not match its header was read before the log changed. The leader ignores it and asks again.
+/// A report part whose entries do not match its header was read before the log changed. The leader
+/// ignores it and asks again.
 #[test]
 fn inconsistent_report_is_ignored_and_requested_again() {
     let (mut cluster, entries) = with_accepted_values(2, &[(2, 1, ballot(3, 2))]);
@@ -266,7 +273,8 @@ fn inconsistent_report_is_ignored_and_requested_again() {
     assert_eq!(cluster.held(1, 1).map(value), Some(value(&entries[0])));
 }
 
-/// TigerBeetle PR #364, #1530: entries after a hole must not be truncated, because they may be chosen.
+/// TigerBeetle PR #364, #1530: entries after a hole must not be truncated, because they may be
+/// chosen.
 #[test]
 fn value_accepted_after_hole_is_kept() {
     let mut cluster = Cluster::new(3);

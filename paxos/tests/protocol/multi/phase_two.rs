@@ -13,7 +13,8 @@ fn slots(packet: &Packet) -> (u64, u64) {
     }
 }
 
-/// Lamport 2001, section 3: the leader may propose in slot 4 before slot 3 is chosen. Slot 4 is chosen out of order, and applied in order.
+/// Lamport 2001, section 3: the leader may propose in slot 4 before slot 3 is chosen. Slot 4 is
+/// chosen out of order, and applied in order.
 #[test]
 fn slot_chosen_out_of_order_is_applied_in_order() {
     let mut cluster = Cluster::led(3);
@@ -42,7 +43,8 @@ fn slot_chosen_out_of_order_is_applied_in_order() {
     );
 }
 
-/// oxia #1239, iggy #4073: the acknowledgement of the second message was also counted for the first message.
+/// oxia #1239, iggy #4073: the acknowledgement of the second message was also counted for the first
+/// message.
 #[test]
 fn acknowledgement_does_not_cover_slots_below_gap() {
     let mut cluster = Cluster::led(3);
@@ -61,7 +63,8 @@ fn acknowledgement_does_not_cover_slots_below_gap() {
     assert_eq!(cluster.commit(1), 3, "the lost entry is retransmitted");
 }
 
-/// The leader's own vote is part of the quorum, and like every vote it counts only once it is durable.
+/// The leader's own vote is part of the quorum, and like every vote it counts only once it is
+/// durable.
 #[test]
 fn leader_vote_counts_only_once_durable() {
     let mut cluster = Cluster::led(3);
@@ -125,7 +128,8 @@ fn duplicate_and_stale_acknowledgements_do_not_count() {
     );
 }
 
-/// A bug that trex fixed: a follower holds the old leader's value in a slot in which the new leader's value was chosen.
+/// A bug that trex fixed: a follower holds the old leader's value in a slot in which the new
+/// leader's value was chosen.
 #[test]
 fn follower_does_not_commit_value_of_earlier_ballot() {
     let mut cluster = Cluster::led(3);
@@ -135,7 +139,8 @@ fn follower_does_not_commit_value_of_earlier_ballot() {
     cluster.complete_writes(3);
     cluster.drop_all();
     cluster.crash(1);
-    // Node 1 restarts without slot 2 and promises node 2's ballot, so a different value is chosen in that slot.
+    // Node 1 restarts without slot 2 and promises node 2's ballot, so a different value is chosen
+    // in that slot.
     cluster.restart(1);
     assert_eq!(cluster.last(1), 1);
     cluster.elect_without(2, &[3]);
@@ -167,7 +172,8 @@ fn accept_for_chosen_slot_returns_commit_index() {
     assert_eq!(cluster.held(2, 2), held.as_ref());
 }
 
-/// The frames and bytes in flight to an unresponsive member stay within their limits, and a lost frame delays no member for long.
+/// The frames and bytes in flight to an unresponsive member stay within their limits, and a lost
+/// frame delays no member for long.
 #[test]
 fn in_flight_frames_are_bounded_and_lost_frames_retransmitted() {
     let mut cluster = Cluster::new(3);
@@ -188,7 +194,8 @@ fn in_flight_frames_are_bounded_and_lost_frames_retransmitted() {
     assert_eq!(cluster.shape(2), cluster.shape(1));
 }
 
-/// An earlier leader's proposals may or may not be chosen. Once the new barrier is chosen, both leaders report their outcome as unknown.
+/// An earlier leader's proposals may or may not be chosen. Once the new barrier is chosen, both
+/// leaders report their outcome as unknown.
 #[test]
 fn earlier_proposals_become_unknown_once_barrier_is_chosen() {
     let mut cluster = Cluster::led(3);

@@ -1,5 +1,6 @@
-//! Settings that must be equal on all members: the window, which determines the voters of a slot, and the quorum sizes, which must intersect.
-//! A member with different settings cannot vote, and reports the reason.
+//! Settings that must be equal on all members: the window, which determines the voters of a slot,
+//! and the quorum sizes, which must intersect. A member with different settings cannot vote, and
+//! reports the reason.
 
 use consensus_api::{Engine, Generation, Index, LogSummary, Setup};
 use quorate_paxos::{Body, MultiPaxos, MultiPaxosConfig};
@@ -31,7 +32,8 @@ fn restart_error(cluster: &Cluster, id: u64, options: MultiPaxosConfig) -> Strin
     started.expect_err("recovery fails").to_string()
 }
 
-/// A member with a different window or different quorums grants no pre-vote and no promise, and stops on a leader's heartbeat.
+/// A member with a different window or different quorums grants no pre-vote and no promise, and
+/// stops on a leader's heartbeat.
 #[test]
 fn member_with_different_config_does_not_vote() {
     let mut other_quorums = sizes(16);
@@ -73,8 +75,9 @@ fn member_with_different_config_does_not_vote() {
     }
 }
 
-/// 2 of 5 members have accepted a write, with a phase 1 quorum of 4. A phase 1 quorum of 2 after a restart could miss both members. Each
-/// pair of sizes intersects, but the old phase 2 quorum and the new phase 1 quorum do not.
+/// 2 of 5 members have accepted a write, with a phase 1 quorum of 4. A phase 1 quorum of 2 after a
+/// restart could miss both members. Each pair of sizes intersects, but the old phase 2 quorum and
+/// the new phase 1 quorum do not.
 #[test]
 fn restart_with_different_quorums_fails() {
     let mut cluster = cluster_of_five(flexible(4, 2));
@@ -136,8 +139,8 @@ fn restart_with_persisted_window_above_limit_succeeds() {
     );
 }
 
-/// 2 of 5 members were started with a phase 1 quorum of 2. They start no ballot and stop, while the other members continue. After a restart
-/// with the correct quorums, they vote again.
+/// 2 of 5 members were started with a phase 1 quorum of 2. They start no ballot and stop, while the
+/// other members continue. After a restart with the correct quorums, they vote again.
 #[test]
 fn minority_with_different_quorums_stops_and_majority_continues() {
     let mut cluster = cluster_of_five(default_config());
@@ -166,7 +169,8 @@ fn minority_with_different_quorums_stops_and_majority_continues() {
     assert!([4, 5].into_iter().all(|id| cluster.commit(id) > 0));
 }
 
-/// If no majority has the same settings, there is no leader, and the nodes have to report the cause.
+/// If no majority has the same settings, there is no leader, and the nodes have to report the
+/// cause.
 #[test]
 fn config_without_majority_stops_member_with_error() {
     let mut cluster = Cluster::new(2);

@@ -9,7 +9,8 @@ use crate::multi::{
     ACCEPT, Cluster, ClusterExt, PREPARE, Packet, ballot, is_ask, is_take_over, timing, voters,
 };
 
-/// TigerBeetle PR #364. Raft truncates the entries after a conflicting snapshot; in Paxos those entries may be chosen.
+/// TigerBeetle PR #364. Raft truncates the entries after a conflicting snapshot; in Paxos those
+/// entries may be chosen.
 #[test]
 fn snapshot_keeps_promise_and_higher_slots() {
     let mut cluster = Cluster::new(3);
@@ -31,7 +32,8 @@ fn snapshot_keeps_promise_and_higher_slots() {
     assert_eq!(engine.accepted_at(Index(9)), Some(ballot(1, 2)));
 }
 
-/// A member that lacks entries that all others have compacted gets a snapshot, and continues from there.
+/// A member that lacks entries that all others have compacted gets a snapshot, and continues from
+/// there.
 #[test]
 fn member_lacking_compacted_entries_gets_snapshot() {
     let mut cluster = Cluster::led(3);
@@ -100,12 +102,14 @@ fn settle_except_take_over(cluster: &mut Cluster) -> Vec<Packet> {
     }
 }
 
-/// A leader that installs its successor's snapshot must step down. Otherwise it would announce the successor's slots as chosen at its own
-/// ballot, and a member that holds the old leader's proposals would apply different values than all other members.
+/// A leader that installs its successor's snapshot must step down. Otherwise it would announce the
+/// successor's slots as chosen at its own ballot, and a member that holds the old leader's
+/// proposals would apply different values than all other members.
 #[test]
 fn leader_installing_snapshot_of_higher_ballot_steps_down() {
     let mut cluster = Cluster::new(5);
-    // Node 1 lacks a few entries when it is elected, and asks node 4 for them. The network delivers that request twice.
+    // Node 1 lacks a few entries when it is elected, and asks node 4 for them. The network delivers
+    // that request twice.
     cluster.elect(3);
     cluster.write_without(3, 4, &[1]);
     cluster.run_without(timing().heartbeat * 2, &[1]);
@@ -124,7 +128,8 @@ fn leader_installing_snapshot_of_higher_ballot_steps_down() {
     assert_eq!((request.from, request.to), (1, 4));
     cluster.settle();
     cluster.run(timing().heartbeat * 3);
-    // An operator transfers leadership to node 3. The transfer requests are late, so node 1 continues to lead.
+    // An operator transfers leadership to node 3. The transfer requests are late, so node 1
+    // continues to lead.
     cluster.transfer(1, Some(3));
     let mut requests = settle_except_take_over(&mut cluster);
     for _ in 0..60 {
@@ -132,7 +137,8 @@ fn leader_installing_snapshot_of_higher_ballot_steps_down() {
         requests.extend(settle_except_take_over(&mut cluster));
     }
     assert_eq!(cluster.leader(), Some(1));
-    // Its next proposals reach node 2 only. Then a transfer request arrives, and 3, 4 and 5 choose other values there.
+    // Its next proposals reach node 2 only. Then a transfer request arrives, and 3, 4 and 5 choose
+    // other values there.
     let open = cluster.commit(1) + 1;
     cluster.propose_many(1, 4);
     cluster.settle_where(|from, to| from + to == 3);

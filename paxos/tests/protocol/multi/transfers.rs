@@ -6,8 +6,8 @@ use crate::multi::{
     Cluster, ClusterExt as _, Packet, is_accept, is_commit, is_prepare, is_take_over, timing,
 };
 
-/// The new leader knows that a slot is chosen, and does not propose it again. A member that lacks the slot, or holds it from the previous
-/// ballot, catches up without waiting for a heartbeat.
+/// The new leader knows that a slot is chosen, and does not propose it again. A member that lacks
+/// the slot, or holds it from the previous ballot, catches up without waiting for a heartbeat.
 #[test]
 fn follower_after_transfer_catches_up_without_heartbeat() {
     for rounds in 0..3 {
@@ -71,7 +71,8 @@ fn late_take_over_request_is_ignored() {
     assert_eq!((cluster.leader(), cluster.round(3)), (Some(2), 2));
 }
 
-/// The client learns which member finally leads, even if the old leader lost an election of its own meanwhile.
+/// The client learns which member finally leads, even if the old leader lost an election of its own
+/// meanwhile.
 #[test]
 fn transfer_request_gets_response_after_failed_ballot() {
     let mut cluster = Cluster::led(3);

@@ -12,7 +12,8 @@ use quorate_paxos::register::{
 
 use super::member::Member;
 
-/// A request in the history, with the logical time of its invocation (`at`), and the time and outcome of its completion (`ended`).
+/// A request in the history, with the logical time of its invocation (`at`), and the time and
+/// outcome of its completion (`ended`).
 #[derive(Clone, Debug)]
 pub(crate) struct Operation {
     pub(crate) key: Bytes,
@@ -239,7 +240,8 @@ impl Cluster {
         self.run_where(|_, _, _| true, is_over);
     }
 
-    /// Runs the cluster until `is_over`. Delivers only the packets that `gets_through` allows, given sender, receiver and body.
+    /// Runs the cluster until `is_over`. Delivers only the packets that `gets_through` allows,
+    /// given sender, receiver and body.
     pub(crate) fn run_where(
         &mut self,
         gets_through: impl Fn(u64, u64, &Body) -> bool,
@@ -250,7 +252,8 @@ impl Cluster {
         }
     }
 
-    /// Delivers the allowed packets and drops the rest. Then completes one write on each member, and advances the member's clock.
+    /// Delivers the allowed packets and drops the rest. Then completes one write on each member,
+    /// and advances the member's clock.
     pub(crate) fn run_round(
         &mut self,
         gets_through: impl Fn(u64, u64, &Body) -> bool,
@@ -277,7 +280,8 @@ impl Cluster {
         self.run_round(|from, to, _| from != gone && to != gone, time);
     }
 
-    /// Submits a request, runs the cluster until all requests have finished, and returns the response.
+    /// Submits a request, runs the cluster until all requests have finished, and returns the
+    /// response.
     pub(crate) fn execute(
         &mut self,
         node: usize,
@@ -297,7 +301,8 @@ impl Cluster {
         }
     }
 
-    /// Asserts that the responses are linearizable. The version numbers give the order of the changes.
+    /// Asserts that the responses are linearizable. The version numbers give the order of the
+    /// changes.
     pub(crate) fn check(&self) {
         let mut completed: BTreeMap<&Bytes, Vec<(&Operation, u64, &Answer)>> = BTreeMap::new();
         for operation in &self.history {

@@ -1,4 +1,5 @@
-//! Members that lose their disks: no acknowledged change is lost, and the members recover their state from the other members.
+//! Members that lose their disks: no acknowledged change is lost, and the members recover their
+//! state from the other members.
 
 use std::time::Duration;
 
@@ -10,8 +11,8 @@ use super::cluster::{Cluster, Packet};
 use super::member::Member;
 use super::partially_accepted;
 
-/// Nodes 1 and 2 hold a value, and node 2 loses its disk. Node 2 and node 3, which was partitioned, now form a majority without the value.
-/// They must neither serve a read nor write another value.
+/// Nodes 1 and 2 hold a value, and node 2 loses its disk. Node 2 and node 3, which was partitioned,
+/// now form a majority without the value. They must neither serve a read nor write another value.
 #[test]
 fn majority_with_wiped_member_does_not_lose_value() {
     let mut cluster = Cluster::new(3, 1);
@@ -32,7 +33,8 @@ fn majority_with_wiped_member_does_not_lose_value() {
     cluster.check();
 }
 
-/// If a majority could bootstrap without the third member, that would be indistinguishable from a lost disk plus an offline member.
+/// If a majority could bootstrap without the third member, that would be indistinguishable from a
+/// lost disk plus an offline member.
 #[test]
 fn request_before_bootstrap_waits_for_all_members() {
     let mut cluster = Cluster::not_bootstrapped(3, 1);
@@ -52,7 +54,8 @@ fn request_before_bootstrap_waits_for_all_members() {
     assert_eq!(cluster.response(early).version, 1);
 }
 
-/// The other members accept only a member's newest disk. The process on the older disk reports why it is ignored.
+/// The other members accept only a member's newest disk. The process on the older disk reports why
+/// it is ignored.
 #[test]
 fn member_on_replaced_disk_reports_reason() {
     let mut cluster = Cluster::new(3, 1);
@@ -100,8 +103,8 @@ fn member_on_replaced_disk_reports_reason() {
     assert!(reason.contains("its messages are rejected"), "{reason}");
 }
 
-/// Node 2 got a new disk, and accepted a value together with node 1. Then node 1 loses its disk, and node 2's old disk responds to the
-/// rejoin without knowing that it was replaced.
+/// Node 2 got a new disk, and accepted a value together with node 1. Then node 1 loses its disk,
+/// and node 2's old disk responds to the rejoin without knowing that it was replaced.
 #[test]
 fn state_transfer_from_replaced_disk_is_not_accepted() {
     let mut cluster = Cluster::new(3, 1);
@@ -130,7 +133,8 @@ fn state_transfer_from_replaced_disk_is_not_accepted() {
     assert_eq!(cluster.execute(0, "a", 2, Change::Read).version, 1);
 }
 
-/// Two processes run under one node id, each with an empty disk. The other members accept only one process as the replacement.
+/// Two processes run under one node id, each with an empty disk. The other members accept only one
+/// process as the replacement.
 #[test]
 fn two_disks_claiming_one_node_admit_only_one() {
     let mut cluster = Cluster::new(3, 1);
@@ -182,9 +186,10 @@ fn two_disks_claiming_one_node_admit_only_one() {
     );
 }
 
-/// Nodes 1 and 2 have accepted a change. Node 3, which has not seen the change, has promised node 4 a higher ballot. Then node 3 loses its
-/// disk and receives the change by state transfer, so the change looks chosen and is read. Node 4 must therefore not continue as if no value
-/// had been accepted.
+/// Nodes 1 and 2 have accepted a change. Node 3, which has not seen the change, has promised node 4
+/// a higher ballot. Then node 3 loses its disk and receives the change by state transfer, so the
+/// change looks chosen and is read. Node 4 must therefore not continue as if no value had been
+/// accepted.
 #[test]
 fn member_recording_new_disk_restarts_attempts() {
     let mut cluster = Cluster::new(5, 1);
@@ -236,8 +241,9 @@ fn member_recording_new_disk_restarts_attempts() {
     cluster.check();
 }
 
-/// Node 2 proposes a value that no other member accepts, and crashes. Node 3, which had promised that ballot, loses its disk. The state that
-/// node 3 restores looks chosen, and is read. So either that state includes node 2's proposal, or the proposal must never be accepted.
+/// Node 2 proposes a value that no other member accepts, and crashes. Node 3, which had promised
+/// that ballot, loses its disk. The state that node 3 restores looks chosen, and is read. So either
+/// that state includes node 2's proposal, or the proposal must never be accepted.
 #[test]
 fn proposed_state_survives_crash_of_proposer() {
     let mut cluster = partially_accepted();
@@ -310,7 +316,8 @@ fn state_transfer_is_sent_in_bounded_messages() {
     }));
 }
 
-/// Node 3 loses its disk during the bootstrap, and a response from the old disk arrives late. No member is excluded.
+/// Node 3 loses its disk during the bootstrap, and a response from the old disk arrives late. No
+/// member is excluded.
 #[test]
 fn disk_lost_during_bootstrap_excludes_no_member() {
     for late_to in [1, 2] {

@@ -1,5 +1,5 @@
-//! Registers under random and scripted schedules: message loss, duplication and reordering, lost disks, and crashes that lose pending writes.
-//! All responses must be linearizable.
+//! Registers under random and scripted schedules: message loss, duplication and reordering, lost
+//! disks, and crashes that lose pending writes. All responses must be linearizable.
 
 mod cluster;
 mod disks;
@@ -59,7 +59,8 @@ fn random_schedules_keep_registers_linearizable() {
                     let change = any_change(&mut cluster, Bytes::from(number.to_string()));
                     cluster.submit(node, key, number + 1, change);
                 }
-                // Lose a disk only after the previous loss is repaired. With two lost disks, no member may hold the value.
+                // Lose a disk only after the previous loss is repaired. With two lost disks, no
+                // member may hold the value.
                 _ if cluster.members.len() > 1
                     && cluster.roll(3) == 0
                     && cluster.can_all_vote() =>
@@ -157,7 +158,8 @@ fn partially_accepted() -> Cluster {
     cluster
 }
 
-/// CASSANDRA-12126; scylladb #6299: only one member has accepted a state. Once a read has seen the state, all later reads must see it.
+/// CASSANDRA-12126; scylladb #6299: only one member has accepted a state. Once a read has seen the
+/// state, all later reads must see it.
 #[test]
 fn read_of_partially_accepted_state_finishes_write() {
     let mut cluster = partially_accepted();
@@ -180,7 +182,8 @@ fn read_of_partially_accepted_state_finishes_write() {
     cluster.check();
 }
 
-/// scylladb #6299: a compare-and-set that fails because of an unfinished write must finish that write, whose proposer has crashed.
+/// scylladb #6299: a compare-and-set that fails because of an unfinished write must finish that
+/// write, whose proposer has crashed.
 #[test]
 fn failed_condition_on_partially_accepted_state_finishes_write() {
     let mut cluster = partially_accepted();
@@ -208,7 +211,8 @@ fn failed_condition_on_partially_accepted_state_finishes_write() {
     cluster.check();
 }
 
-/// The response was lost, and another client has written since. The retry gets the response of the first attempt.
+/// The response was lost, and another client has written since. The retry gets the response of the
+/// first attempt.
 #[test]
 fn retried_change_takes_effect_once() {
     let mut cluster = Cluster::new(3, 1);
@@ -262,7 +266,8 @@ fn journal_with_obsolete_entries_is_compacted() {
     assert_eq!(cluster.execute(0, "a", 9999, Change::Read).version, 6000);
 }
 
-/// Compaction rewrites a bounded amount at a time, so no write waits long and no batch exceeds the log's limit.
+/// Compaction rewrites a bounded amount at a time, so no write waits long and no batch exceeds the
+/// log's limit.
 #[test]
 fn journal_compaction_writes_bounded_batches() {
     let mut cluster = Cluster::new(3, 1);
@@ -331,8 +336,9 @@ fn accept_only_at(cluster: &mut Cluster, to: u64) {
     cluster.packets.clear();
 }
 
-/// A member's attempt is preempted, another member finishes the change, and more changes follow than are recorded. The client still learns
-/// of its success, as long as its member has made no other change. The change must not be applied twice.
+/// A member's attempt is preempted, another member finishes the change, and more changes follow
+/// than are recorded. The client still learns of its success, as long as its member has made no
+/// other change. The change must not be applied twice.
 #[test]
 fn change_finished_by_other_member_is_recognised_by_proposer() {
     let mut cluster = Cluster::new(3, 1);
@@ -360,7 +366,8 @@ fn change_finished_by_other_member_is_recognised_by_proposer() {
     cluster.check();
 }
 
-/// After many later changes, the other members no longer know the outcome of a retried change, and report that.
+/// After many later changes, the other members no longer know the outcome of a retried change, and
+/// report that.
 #[test]
 fn late_retry_returns_forgotten() {
     let mut cluster = Cluster::new(3, 1);
@@ -390,8 +397,9 @@ fn late_retry_returns_forgotten() {
     assert!(!other.changed, "a first attempt has a definite outcome");
 }
 
-/// All members change one register continuously. A backoff that grows with each defeat would starve all but one member with 5 ms writes.
-/// A packet takes 0.1 ms, and a write takes `hops` times as long.
+/// All members change one register continuously. A backoff that grows with each defeat would starve
+/// all but one member with 5 ms writes. A packet takes 0.1 ms, and a write takes `hops` times as
+/// long.
 #[test]
 fn competing_register_members_do_not_starve() {
     for (members, hops) in [(2, 3), (3, 3), (3, 50), (5, 50)] {

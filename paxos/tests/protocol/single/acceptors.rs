@@ -5,7 +5,8 @@ use quorate_paxos::single::Body;
 
 use super::{ACCEPT, Cluster, ClusterExt, PREPARE, ballot, is_promise};
 
-/// frankenpaxos stored the promised round as the accepted one; Sutra 2019 (arXiv 1906.10917) on EPaxos' single ballot.
+/// frankenpaxos stored the promised round as the accepted one; Sutra 2019 (arXiv 1906.10917) on
+/// EPaxos' single ballot.
 #[test]
 fn promise_carries_accepted_ballot_not_promised_ballot() {
     let mut cluster = Cluster::new(3);
@@ -37,7 +38,8 @@ fn promise_carries_accepted_ballot_not_promised_ballot() {
     assert_eq!(cluster.packets.remove(0).entries, [entry]);
 }
 
-/// A lagging proposer would only disrupt the other proposers, so the acceptor responds with its commit index instead of a promise.
+/// A lagging proposer would only disrupt the other proposers, so the acceptor responds with its
+/// commit index instead of a promise.
 #[test]
 fn prepare_for_chosen_slot_gets_no_promise() {
     let mut cluster = Cluster::connected(3);
@@ -56,7 +58,8 @@ fn prepare_for_chosen_slot_gets_no_promise() {
     );
 }
 
-/// An acceptor ignores messages whose ballot belongs to a node other than the sender, and entries that no log can hold.
+/// An acceptor ignores messages whose ballot belongs to a node other than the sender, and entries
+/// that no log can hold.
 #[test]
 fn message_with_foreign_ballot_or_invalid_entry_is_ignored() {
     let mut cluster = Cluster::new(3);

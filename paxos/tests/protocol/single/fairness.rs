@@ -8,8 +8,8 @@ use super::{Cluster, ClusterExt};
 /// The one-way network latency.
 const HOP: Duration = Duration::from_micros(100);
 
-/// Returns the number of values that each member gets chosen in 1 s, if each proposes its next value at once. A write takes `hops` times
-/// the network latency.
+/// Returns the number of values that each member gets chosen in 1 s, if each proposes its next
+/// value at once. A write takes `hops` times the network latency.
 fn commits_within_a_second(members: u64, hops: u32) -> BTreeMap<u64, u32> {
     let mut cluster = Cluster::connected(members);
     let mut pending: BTreeMap<_, _> = cluster
@@ -39,8 +39,9 @@ fn commits_within_a_second(members: u64, hops: u32) -> BTreeMap<u64, u32> {
     commits
 }
 
-/// A backoff that grows with each defeat would starve the loser: with 2 members and 5 ms writes, one member would get nothing chosen in 1 s.
-/// The engine does not know the write latency in advance.
+/// A backoff that grows with each defeat would starve the loser: with 2 members and 5 ms writes,
+/// one member would get nothing chosen in 1 s. The engine does not know the write latency in
+/// advance.
 #[test]
 #[ignore = "takes long"]
 fn competing_proposers_do_not_starve() {

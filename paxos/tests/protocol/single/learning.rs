@@ -5,7 +5,8 @@ use quorate_paxos::single::{Body, Won};
 
 use super::{Cluster, ClusterExt, ballot, is_accept, is_chosen, is_learn, timing};
 
-/// The proposer's announcement is lost. The lagging member gets the commit index from another member, and requests the entries.
+/// The proposer's announcement is lost. The lagging member gets the commit index from another
+/// member, and requests the entries.
 #[test]
 fn member_missing_announcement_catches_up_from_any_peer() {
     let mut cluster = Cluster::connected(3);
@@ -16,7 +17,8 @@ fn member_missing_announcement_catches_up_from_any_peer() {
     assert_eq!((cluster.commit(3), cluster.shape(3).as_str()), (1, "C"));
 }
 
-/// After a crash of all members, no member knows the commit index. One member recovers slot after slot, without a backoff between slots.
+/// After a crash of all members, no member knows the commit index. One member recovers slot after
+/// slot, without a backoff between slots.
 #[test]
 fn entries_after_full_restart_are_recovered_without_backoff() {
     let mut cluster = Cluster::connected(3);
@@ -41,7 +43,8 @@ fn restarted_member_catches_up_in_bounded_frames() {
     assert_eq!((cluster.commit(3), cluster.shape(3)), (20, "C".repeat(20)));
 }
 
-/// The value of an earlier ballot may differ from the value that a later ballot chose. Only the same or a higher ballot counts.
+/// The value of an earlier ballot may differ from the value that a later ballot chose. Only the
+/// same or a higher ballot counts.
 #[test]
 fn announcement_does_not_commit_value_of_earlier_ballot() {
     let mut cluster = Cluster::new(3);
@@ -72,7 +75,8 @@ fn announcement_does_not_commit_value_of_earlier_ballot() {
     assert_eq!(cluster.commit(1), 1);
 }
 
-/// An announcement covers all slots that its ballot has won, so the next announcement replaces a lost announcement.
+/// An announcement covers all slots that its ballot has won, so the next announcement replaces a
+/// lost announcement.
 #[test]
 fn lost_announcement_is_covered_by_next_accept() {
     let mut cluster = Cluster::connected(3);
@@ -101,7 +105,8 @@ fn lost_announcement_is_covered_by_next_accept() {
     assert!(!cluster.packets.iter().any(is_learn));
 }
 
-/// A member cannot know whether a snapshot contains its own value, so it does not propose the value again.
+/// A member cannot know whether a snapshot contains its own value, so it does not propose the value
+/// again.
 #[test]
 fn own_value_after_snapshot_is_not_proposed_again() {
     let mut cluster = Cluster::connected(3);
@@ -130,7 +135,8 @@ fn own_value_after_snapshot_is_not_proposed_again() {
     );
 }
 
-/// TigerBeetle PR #364 truncated a suffix that may have been chosen. A snapshot replaces only the slots that it covers.
+/// TigerBeetle PR #364 truncated a suffix that may have been chosen. A snapshot replaces only the
+/// slots that it covers.
 #[test]
 fn snapshot_keeps_values_accepted_above_its_index() {
     let mut cluster = Cluster::connected(3);

@@ -1,4 +1,5 @@
-//! Leaderless Paxos scenarios, grouped by topic. A test cites the bug report if another implementation shipped the bug.
+//! Leaderless Paxos scenarios, grouped by topic. A test cites the bug report if another
+//! implementation shipped the bug.
 
 mod acceptors;
 #[allow(clippy::duplicate_mod, reason = "both engines have it")]
@@ -32,7 +33,8 @@ pub(crate) const PREPARE: Body = Body::Prepare { slot: Index(1) };
 
 /// Extension methods of the test cluster for leaderless Paxos.
 pub(crate) trait ClusterExt {
-    /// Returns a cluster of `count` members that have exchanged their first messages and accept proposals.
+    /// Returns a cluster of `count` members that have exchanged their first messages and accept
+    /// proposals.
     fn connected(count: u64) -> Self;
     /// Makes all members exchange their first messages.
     fn exchange_status(&mut self);
@@ -74,7 +76,8 @@ impl ClusterExt for Cluster {
     }
 }
 
-/// Has node 1 propose a value that only node 1 and `others` accept. No member knows whether the value is chosen.
+/// Has node 1 propose a value that only node 1 and `others` accept. No member knows whether the
+/// value is chosen.
 pub(crate) fn partially_accepted(cluster: &mut Cluster, others: &[u64]) -> ProposalId {
     let proposal = cluster.propose(1);
     cluster.complete_writes(1);

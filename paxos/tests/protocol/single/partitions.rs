@@ -1,5 +1,6 @@
-//! Partial connectivity: the 3 scenarios of Ng, Haridi, Carbone 2023 ("Omni-Paxos", section 2), with 3 and 5 members. There are no elections,
-//! so the tests check that exactly the members that reach a quorum can write, and without a long delay.
+//! Partial connectivity: the 3 scenarios of Ng, Haridi, Carbone 2023 ("Omni-Paxos", section 2),
+//! with 3 and 5 members. There are no elections, so the tests check that exactly the members that
+//! reach a quorum can write, and without a long delay.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,8 +9,8 @@ use testkit::protocol::Links;
 
 use super::{Cluster, ClusterExt, timing};
 
-/// Has each member propose in turn over `links`, starting with the best connected. Returns for each member whether its write succeeded,
-/// and the highest latency of the successful writes.
+/// Has each member propose in turn over `links`, starting with the best connected. Returns for each
+/// member whether its write succeeded, and the highest latency of the successful writes.
 fn try_writes(cluster: &mut Cluster, links: &Links) -> (Vec<bool>, Duration) {
     let mut slowest = Duration::ZERO;
     let mut members = cluster.ids();
@@ -68,7 +69,8 @@ fn hub_after_quorum_loss_keeps_writing() {
     }
 }
 
-/// Constrained election: the hub missed the newest entries, and the members that hold them no longer reach a quorum.
+/// Constrained election: the hub missed the newest entries, and the members that hold them no
+/// longer reach a quorum.
 #[test]
 fn lagging_hub_catches_up_and_writes() {
     for count in [3, 5] {
@@ -87,7 +89,8 @@ fn lagging_hub_catches_up_and_writes() {
     }
 }
 
-/// Chained: every member reaches only its neighbours. A member that reaches a quorum can write, and there is no leader to depose.
+/// Chained: every member reaches only its neighbours. A member that reaches a quorum can write, and
+/// there is no leader to depose.
 #[test]
 fn chained_member_reaching_quorum_writes() {
     for count in [3, 5] {

@@ -19,7 +19,8 @@ fn slots_of(cluster: &Cluster, proposal: ProposalId) -> Vec<u64> {
     chosen.map(|(slot, _)| slot.0).collect()
 }
 
-/// A promise covers all slots. Until another member starts a ballot, each further value takes 1 round trip.
+/// A promise covers all slots. Until another member starts a ballot, each further value takes 1
+/// round trip.
 #[test]
 fn winning_proposer_skips_phase_one_until_preempted() {
     let mut cluster = Cluster::connected(3);
@@ -64,7 +65,8 @@ fn winning_proposer_skips_phase_one_until_preempted() {
     );
 }
 
-/// A member proposes one value at a time. It rejects further values, which the node proposes again later.
+/// A member proposes one value at a time. It rejects further values, which the node proposes again
+/// later.
 #[test]
 fn second_concurrent_proposal_is_rejected() {
     let mut cluster = Cluster::connected(3);
@@ -81,7 +83,8 @@ fn second_concurrent_proposal_is_rejected() {
     assert!(slots_of(&cluster, second).is_empty());
 }
 
-/// frankenpaxos' CASPaxos leader takes the value of the *lowest* round, under a comment that says the largest.
+/// frankenpaxos' CASPaxos leader takes the value of the *lowest* round, under a comment that says
+/// the largest.
 #[test]
 fn value_of_higher_ballot_is_adopted_in_either_report_order() {
     for order in [[2, 3], [3, 2]] {
@@ -117,7 +120,8 @@ fn value_of_higher_ballot_is_adopted_in_either_report_order() {
     }
 }
 
-/// A competing proposer may have adopted this member's value. Proposing the value again in the next slot would get it chosen twice.
+/// A competing proposer may have adopted this member's value. Proposing the value again in the next
+/// slot would get it chosen twice.
 #[test]
 fn value_adopted_by_other_proposer_is_not_proposed_again() {
     let mut cluster = Cluster::connected(3);
@@ -139,7 +143,8 @@ fn value_adopted_by_other_proposer_is_not_proposed_again() {
     );
 }
 
-/// A lost attempt reveals nothing about the slot. The value moves to the next slot only once the first slot is known to hold another value.
+/// A lost attempt reveals nothing about the slot. The value moves to the next slot only once the
+/// first slot is known to hold another value.
 #[test]
 fn preempted_proposer_learns_slot_before_using_next_slot() {
     let mut cluster = Cluster::connected(3);
@@ -170,8 +175,9 @@ fn preempted_proposer_learns_slot_before_using_next_slot() {
     );
 }
 
-/// phxpaxos #145; libpaxos always gives every proposer the same first ballot. A ballot is not sent before its owner's promise is durable,
-/// so a crash cannot make a member start the same ballot twice.
+/// phxpaxos #145; libpaxos always gives every proposer the same first ballot. A ballot is not sent
+/// before its owner's promise is durable, so a crash cannot make a member start the same ballot
+/// twice.
 #[test]
 fn ballot_after_restart_is_not_reused() {
     let mut cluster = Cluster::connected(3);
@@ -228,7 +234,8 @@ fn duplicate_responses_do_not_form_quorum() {
     assert_eq!(cluster.commit(1), 1, "two of five have accepted");
 }
 
-/// A proposer crashes during phase 2. The other members finish its proposal, although they have nothing to propose themselves.
+/// A proposer crashes during phase 2. The other members finish its proposal, although they have
+/// nothing to propose themselves.
 #[test]
 fn value_of_crashed_proposer_is_finished_by_other_members() {
     let mut cluster = Cluster::connected(3);
@@ -239,7 +246,8 @@ fn value_of_crashed_proposer_is_finished_by_other_members() {
     assert_eq!(slots_of(&cluster, proposal), [1]);
 }
 
-/// The only holder of a value crashes after its promise. The other members may then choose another value at a higher ballot.
+/// The only holder of a value crashes after its promise. The other members may then choose another
+/// value at a higher ballot.
 #[test]
 fn fetch_from_crashed_holder_is_abandoned() {
     let mut cluster = Cluster::new(3);
@@ -271,7 +279,8 @@ fn fetch_from_crashed_holder_is_abandoned() {
     assert_eq!((cluster.commit(3), cluster.shape(3).as_str()), (1, "C"));
 }
 
-/// Lamport 2001, section 2.4: two proposers could preempt each other for ever. The round-robin backoff prevents that.
+/// Lamport 2001, section 2.4: two proposers could preempt each other for ever. The round-robin
+/// backoff prevents that.
 #[test]
 fn duelling_proposers_all_commit() {
     let mut slowest = Duration::ZERO;

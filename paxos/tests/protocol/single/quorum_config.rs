@@ -1,5 +1,5 @@
-//! Quorum sizes, which must be equal on all members. In leaderless Paxos every message carries them, and a member with different sizes is
-//! treated as unreachable.
+//! Quorum sizes, which must be equal on all members. In leaderless Paxos every message carries
+//! them, and a member with different sizes is treated as unreachable.
 
 use consensus_api::{Generation, Index, Setup};
 use quorate_paxos::Quorums;
@@ -69,7 +69,8 @@ fn message_with_different_quorums_is_ignored() {
     }
 }
 
-/// The minority's phase 1 quorum of 2 would suffice for its own promises and reads, but it must not miss what the majority decides.
+/// The minority's phase 1 quorum of 2 would suffice for its own promises and reads, but it must not
+/// miss what the majority decides.
 #[test]
 fn minority_with_different_quorums_cannot_read_or_write() {
     let mut cluster = two_that_differ();
@@ -84,7 +85,8 @@ fn minority_with_different_quorums_cannot_read_or_write() {
     assert_eq!((cluster.answer(4, 1), cluster.last(4)), (None, 0));
 }
 
-/// The minority stops and reports the cause once it receives the majority's messages. With the correct quorums, it votes again.
+/// The minority stops and reports the cause once it receives the majority's messages. With the
+/// correct quorums, it votes again.
 #[test]
 fn minority_with_different_quorums_stops_and_majority_continues() {
     let mut cluster = two_that_differ();
@@ -102,7 +104,8 @@ fn minority_with_different_quorums_stops_and_majority_continues() {
     assert_eq!((cluster.commit(4), cluster.commit(5)), (1, 1));
 }
 
-/// 2 of 5 members may have accepted a write, with a phase 1 quorum of 4. A phase 1 quorum of 2 after a restart could miss both members.
+/// 2 of 5 members may have accepted a write, with a phase 1 quorum of 4. A phase 1 quorum of 2
+/// after a restart could miss both members.
 #[test]
 fn restart_with_different_quorums_fails() {
     let mut cluster = Cluster::with_options(voters(1..=5), options(4, 2), 1);

@@ -36,7 +36,8 @@ fn read_ignores_responses_to_earlier_poll() {
     assert_eq!(cluster.answer(2, 2), Some(Ok(0)));
 }
 
-/// tsoracle #224: request ids that restart with the process let responses to an earlier incarnation through.
+/// tsoracle #224: request ids that restart with the process let responses to an earlier incarnation
+/// through.
 #[test]
 fn read_ignores_responses_to_earlier_incarnation() {
     let mut cluster = Cluster::connected(3);
@@ -53,8 +54,8 @@ fn read_ignores_responses_to_earlier_incarnation() {
     assert_eq!(cluster.answer(2, 2), Some(Ok(1)));
 }
 
-/// CASSANDRA-12126; scylladb #6299: one read saw a value, and a later read did not. The second read must agree with the first, whichever
-/// quorum the first read used.
+/// CASSANDRA-12126; scylladb #6299: one read saw a value, and a later read did not. The second read
+/// must agree with the first, whichever quorum the first read used.
 #[test]
 fn read_of_partially_accepted_slot_finishes_write() {
     let mut cluster = Cluster::connected(3);
@@ -63,7 +64,8 @@ fn read_of_partially_accepted_slot_finishes_write() {
     cluster.read(2, 1);
     cluster.settle_without(&[1]);
     assert_eq!(cluster.answer(2, 1), Some(Ok(0)));
-    // A read at the quorum {1, 2} sees the value, and completes once the value is chosen. From then on, all members see the value.
+    // A read at the quorum {1, 2} sees the value, and completes once the value is chosen. From then
+    // on, all members see the value.
     cluster.read(2, 2);
     cluster.settle_without(&[3]);
     cluster.run_without(timing().election_timeout_max, &[3]);
@@ -74,7 +76,8 @@ fn read_of_partially_accepted_slot_finishes_write() {
     assert_eq!(cluster.answer(3, 3), Some(Ok(1)));
 }
 
-/// A reader finishes the write of a crashed proposer. The value stays visible after the other acceptor crashes too.
+/// A reader finishes the write of a crashed proposer. The value stays visible after the other
+/// acceptor crashes too.
 #[test]
 fn read_finishes_write_of_crashed_proposer() {
     let mut cluster = Cluster::connected(3);

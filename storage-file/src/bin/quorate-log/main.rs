@@ -10,15 +10,16 @@
 //! quorate-log truncate DIR         UNSAFE: cuts a damaged log off before the damage
 //! ```
 //!
-//! In the data directory of a host, `verify` checks all groups. `inspect` and `export` show the group named by `--group`.
+//! In the data directory of a host, `verify` checks all groups. `inspect` and `export` show the
+//! group named by `--group`.
 
 use std::process::ExitCode;
 
 use clap::Parser;
 use quorate_storage_file::tool::Action;
 
-/// Examines or repairs the log of a stopped node. Exits with 0 on success, 1 if a node would reject the log, and 2 if it
-/// cannot be examined.
+/// Examines or repairs the log of a stopped node. Exits with 0 on success, 1 if a node would reject
+/// the log, and 2 if it cannot be examined.
 #[derive(Parser)]
 #[command(name = "quorate-log", version)]
 struct Arguments {

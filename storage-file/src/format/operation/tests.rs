@@ -159,7 +159,8 @@ fn entry_encoding_matches_wire_format() {
     );
 }
 
-/// A sector that was not written still holds old data, possibly an entry with a valid checksum of its own.
+/// A sector that was not written still holds old data, possibly an entry with a valid checksum of
+/// its own.
 #[test]
 fn stale_entry_in_run_fails_joint_checksum() {
     for bytes in [20, 300] {
@@ -207,8 +208,8 @@ fn membership_entry_gets_own_operation() {
     assert_eq!(operations(&[membership(1), membership(2)]), 2);
 }
 
-/// The search in a damaged batch tries every offset, also in bytes that a client has chosen. The search must not hash as many bytes as a
-/// forged header claims.
+/// The search in a damaged batch tries every offset, also in bytes that a client has chosen. The
+/// search must not hash as many bytes as a forged header claims.
 #[test]
 fn decode_indices_verifies_only_headers() {
     let mut bytes = Vec::new();

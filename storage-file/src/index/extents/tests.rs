@@ -22,7 +22,8 @@ pub(crate) fn segment(seq: u64) -> Arc<Segment> {
     Arc::new(Segment::new(header, 0, "segment".into(), file))
 }
 
-/// Indexes `entries` entries of `bytes` bytes each, `batch` entries per batch. Returns the number of extents and the log size in bytes.
+/// Indexes `entries` entries of `bytes` bytes each, `batch` entries per batch. Returns the number
+/// of extents and the log size in bytes.
 fn extent_count(entries: u64, bytes: u64, batch: u64) -> (usize, u64) {
     let mut extents = Extents::default();
     let mut offset = 4096;

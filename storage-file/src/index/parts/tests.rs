@@ -1,4 +1,5 @@
-//! Tests that applying a batch as merged parts gives the same log summary and reads as applying its operations one by one.
+//! Tests that applying a batch as merged parts gives the same log summary and reads as applying its
+//! operations one by one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -49,8 +50,8 @@ fn entry(index: u64, prng: &mut Prng, generation: Generation) -> Entry {
     entry
 }
 
-/// Returns a batch that no engine would write: entries with rising, falling, repeated, skipped or compacted indices, mixed with other
-/// operations.
+/// Returns a batch that no engine would write: entries with rising, falling, repeated, skipped or
+/// compacted indices, mixed with other operations.
 fn ops(prng: &mut Prng, last: &mut u64) -> Vec<Op> {
     let mut ops = Vec::new();
     for _ in 0..prng.below(6) {

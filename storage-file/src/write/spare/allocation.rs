@@ -1,4 +1,5 @@
-//! Preallocation of one spare (an unused segment file): creation, zero-filling and the final rename.
+//! Preallocation of one spare (an unused segment file): creation, zero-filling and the final
+//! rename.
 
 use std::io;
 use std::sync::Arc;
@@ -10,9 +11,11 @@ use crate::disk::{File, Folder};
 use crate::format::segment::{self, UNFINISHED};
 use crate::write::recycled::Recycled;
 
-/// Granularity of zero-filling in bytes. Each chunk is synced before the next, so a sync of the log waits for at most one chunk.
+/// Granularity of zero-filling in bytes. Each chunk is synced before the next, so a sync of the log
+/// waits for at most one chunk.
 pub(super) const CHUNK_BYTES: u64 = 256 << 10;
-/// Maximum chunk size in bytes. Larger chunks take less disk time, and are used when the log itself writes a lot.
+/// Maximum chunk size in bytes. Larger chunks take less disk time, and are used when the log itself
+/// writes a lot.
 const CHUNK_BYTES_MAX: u64 = 1 << 20;
 static ZEROS: [u8; CHUNK_BYTES_MAX as usize] = [0; CHUNK_BYTES_MAX as usize];
 
@@ -36,8 +39,8 @@ pub(crate) fn prepare(
         .finish(directory)
 }
 
-/// Opens the spare for the segment `seq` that an earlier process preallocated. Returns `None` unless the file is a spare of `bytes`
-/// bytes.
+/// Opens the spare for the segment `seq` that an earlier process preallocated. Returns `None`
+/// unless the file is a spare of `bytes` bytes.
 pub(crate) fn adopt(
     directory: &dyn Folder,
     seq: u64,
@@ -79,7 +82,8 @@ fn attempt<T>(
 }
 
 impl Allocation {
-    /// Starts a spare of `bytes` bytes. Reuses a file from `recycled` if possible, because its blocks are already allocated.
+    /// Starts a spare of `bytes` bytes. Reuses a file from `recycled` if possible, because its
+    /// blocks are already allocated.
     pub(crate) fn begin(
         directory: &dyn Folder,
         seq: u64,
@@ -147,7 +151,8 @@ impl Allocation {
     /// Syncs the file and durably renames it to its segment name.
     pub(crate) fn finish(self, directory: &dyn Folder) -> Result<Arc<dyn File>, StorageError> {
         attempt(directory, self.seq, || {
-            // The content must be durable before the rename, because recovery tells a segment from a spare by the content.
+            // The content must be durable before the rename, because recovery tells a segment from
+            // a spare by the content.
             self.file.sync()?;
             directory.rename(&unfinished_name(self.seq), &segment::file_name(self.seq))?;
             if !mutated("file/segment-name-not-synced") {

@@ -1,10 +1,12 @@
-//! The spare: the next segment file, preallocated in the background so that rotation adds no latency. The spare is also the space
-//! reserve: the log reports a full disk as soon as no spare can be allocated, while the current segment still has space.
+//! The spare: the next segment file, preallocated in the background so that rotation adds no
+//! latency. The spare is also the space reserve: the log reports a full disk as soon as no spare
+//! can be allocated, while the current segment still has space.
 //!
-//! A new file is filled with zeros, so that later syncs write only data and do not change the file's length or extents. Zero-filling
-//! takes as much disk time as the log itself, so it follows the log's write rate in small chunks. A recycled file already has its blocks
-//! and only gets the spare's magic. Its old bytes stay, and the new salt invalidates their checksums. In both cases the file gets its
-//! final name last.
+//! A new file is filled with zeros, so that later syncs write only data and do not change the
+//! file's length or extents. Zero-filling takes as much disk time as the log itself, so it follows
+//! the log's write rate in small chunks. A recycled file already has its blocks and only gets the
+//! spare's magic. Its old bytes stay, and the new salt invalidates their checksums. In both cases
+//! the file gets its final name last.
 
 mod allocation;
 
@@ -33,7 +35,8 @@ struct Preallocator {
     shared: Arc<Shared>,
     recycled: Arc<Recycled>,
     state: Mutex<State>,
-    /// Number of bytes of the spare that should be filled by now. `u64::MAX` once the spare is complete, so that no more jobs are posted.
+    /// Number of bytes of the spare that should be filled by now. `u64::MAX` once the spare is
+    /// complete, so that no more jobs are posted.
     wanted_bytes: AtomicU64,
 }
 
@@ -82,8 +85,8 @@ impl Spare {
         }
     }
 
-    /// Starts preallocating the segment `seq`, unless that is in progress or done, and fills its first `wanted_bytes`. Also deletes a
-    /// recycled file if the current segment lacks space.
+    /// Starts preallocating the segment `seq`, unless that is in progress or done, and fills its
+    /// first `wanted_bytes`. Also deletes a recycled file if the current segment lacks space.
     pub(crate) fn request(&self, seq: u64, wanted_bytes: u64) {
         let preallocator = &self.preallocator;
         if lock(&preallocator.state).segment_lacks_space {
@@ -103,7 +106,8 @@ impl Spare {
         }
     }
 
-    /// Fills the first `wanted_bytes` of the spare in progress. Posts no job unless the target grows by at least one chunk.
+    /// Fills the first `wanted_bytes` of the spare in progress. Posts no job unless the target
+    /// grows by at least one chunk.
     pub(crate) fn fill(&self, wanted_bytes: u64) {
         let wanted_bytes = round_up_to_chunk(wanted_bytes);
         if self.preallocator.wanted_bytes.load(Ordering::Relaxed) < wanted_bytes {
@@ -180,7 +184,8 @@ impl Preallocator {
         }
     }
 
-    /// Fills the spare up to `wanted_bytes`. Publishes the result if the spare is complete or has failed.
+    /// Fills the spare up to `wanted_bytes`. Publishes the result if the spare is complete or has
+    /// failed.
     fn fill_and_publish(&self, partial: Result<Allocation, StorageError>) {
         let wanted = || self.wanted_bytes.load(Ordering::Relaxed);
         let filled = partial.and_then(|allocation| allocation.fill(&*self.directory, wanted));

@@ -1,4 +1,5 @@
-//! Tests that a batch in a write group gets the same bytes as a batch encoded directly for its final position.
+//! Tests that a batch in a write group gets the same bytes as a batch encoded directly for its
+//! final position.
 
 use bytes::{Bytes, BytesMut};
 use consensus_api::{
@@ -25,8 +26,8 @@ fn position(seed: Seed, offset: u64) -> BatchPosition {
     }
 }
 
-/// Returns batches with every kind of operation. Entry bodies come with and without padding, and some exceed what the operation checksum
-/// covers.
+/// Returns batches with every kind of operation. Entry bodies come with and without padding, and
+/// some exceed what the operation checksum covers.
 fn batches() -> Vec<Batch> {
     let entry = |index: u64, kind: EntryKind, body: Bytes| {
         let mut entry = Entry::new(kind, 1, ProposalId::default(), LogTime(index), body);
@@ -78,7 +79,8 @@ fn batch_reseeded_for_new_segment_matches_direct_encoding() {
         for (number, batch) in (0..).zip(&batches()) {
             group.push(WriteSeq(number), None, batch, encoded_for);
         }
-        // Switch seeds back and forth: a header may have been written for a segment into which the batch then did not fit.
+        // Switch seeds back and forth: a header may have been written for a segment into which the
+        // batch then did not fit.
         for (seed, offset) in [(first, 4096), (second, 8192), (first, 12_288)] {
             for (number, batch) in batches()
                 .iter()

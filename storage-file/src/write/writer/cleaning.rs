@@ -1,7 +1,9 @@
-//! Log cleaning for a log that several groups share. Without it, one idle group would pin a segment, and all later segments, forever.
+//! Log cleaning for a log that several groups share. Without it, one idle group would pin a
+//! segment, and all later segments, forever.
 //!
-//! A group with few entries has them *copied forward*: appended again to the same log, with the same indices. There is no second log
-//! whose order relative to the first could be lost in a crash. A group with more entries is asked to take a snapshot.
+//! A group with few entries has them *copied forward*: appended again to the same log, with the
+//! same indices. There is no second log whose order relative to the first could be lost in a crash.
+//! A group with more entries is asked to take a snapshot.
 
 use consensus_api::mutation::mutated;
 use consensus_api::{Batch, Index, Op, StorageError};
@@ -12,9 +14,11 @@ use crate::reader::read_extent;
 
 /// Maximum size in bytes of a small log, whose entries are copied forward.
 const SMALL_BYTES_MAX: u64 = 64 << 10;
-/// All small logs together take at most `1 / SMALL_DIVISOR` of the allowed segments, which bounds write amplification.
+/// All small logs together take at most `1 / SMALL_DIVISOR` of the allowed segments, which bounds
+/// write amplification.
 const SMALL_DIVISOR: u64 = 16;
-/// Maximum bytes copied in one step, except for a single large entry. Bounds the delay of submitted batches.
+/// Maximum bytes copied in one step, except for a single large entry. Bounds the delay of submitted
+/// batches.
 const STEP_BYTES_MAX: u64 = 1 << 20;
 /// One step copies at most `1 / STEP_DIVISOR` of a small segment.
 const STEP_DIVISOR: u64 = 8;
@@ -28,7 +32,8 @@ pub(super) struct Cleaning {
     planned_when_full: Option<u64>,
     /// Segments before this number are to be freed.
     free_before: u64,
-    /// Logs whose entries in those segments still have to be copied, each with the last index copied so far.
+    /// Logs whose entries in those segments still have to be copied, each with the last index
+    /// copied so far.
     logs: Vec<(LogId, Index)>,
     /// True if the write group holds copied entries.
     is_copying: bool,
@@ -37,22 +42,24 @@ pub(super) struct Cleaning {
 }
 
 impl Writer {
-    /// Makes the next step replan if the disk is full. Normally a new segment triggers planning, but a full disk gets no new segment.
+    /// Makes the next step replan if the disk is full. Normally a new segment triggers planning,
+    /// but a full disk gets no new segment.
     pub(crate) fn plan_again_if_full(&mut self) {
         if self.is_full() && self.cleaning.logs.is_empty() {
             self.cleaning.planned_when_full = None;
         }
     }
 
-    /// Fills the write group with the next entries to copy forward. The group must be completely written. Returns whether there is
-    /// anything to write.
+    /// Fills the write group with the next entries to copy forward. The group must be completely
+    /// written. Returns whether there is anything to write.
     pub(crate) fn copy_forward(&mut self) -> Result<bool, StorageError> {
         let when_full = self.is_full().then(|| self.oldest_needed());
         if !self.cleaning.is_planned || when_full != self.cleaning.planned_when_full {
             (self.cleaning.is_planned, self.cleaning.planned_when_full) = (true, when_full);
             self.plan_cleaning(when_full.is_some());
         }
-        // Reading a damaged entry would fail the log. The groups compact their entries in the damaged segments instead.
+        // Reading a damaged entry would fail the log. The groups compact their entries in the
+        // damaged segments instead.
         if self.shared.damage.newest_segment().is_some() {
             self.cleaning.logs.clear();
         }
@@ -98,7 +105,8 @@ impl Writer {
             return;
         }
         self.has_compacted = true;
-        // A segment that copies have started must not trigger more copies, or copying might never end.
+        // A segment that copies have started must not trigger more copies, or copying might never
+        // end.
         let has_started_segment = !std::mem::replace(&mut self.cleaning.is_planned, true);
         self.cleaning.segments_of_copies += u64::from(has_started_segment);
         if mutated("file/copy-waits-for-space") {
@@ -112,8 +120,9 @@ impl Writer {
         }
     }
 
-    /// Decides for each log with entries in an excess segment whether to copy the entries or to request a snapshot. On a full disk the
-    /// oldest segment is excess, because its file can be recycled as the next segment.
+    /// Decides for each log with entries in an excess segment whether to copy the entries or to
+    /// request a snapshot. On a full disk the oldest segment is excess, because its file can be
+    /// recycled as the next segment.
     fn plan_cleaning(&mut self, is_full: bool) {
         let oldest = self.oldest_needed();
         let newest = self.segment.header.seq;
@@ -144,11 +153,13 @@ impl Writer {
             old.extend((bytes > 0).then_some((id, log.extents.bytes())));
         }
         drop(logs);
-        // A group may be unable to take a snapshot, or may not be running. Copying large logs pays off while most of the log is dead.
+        // A group may be unable to take a snapshot, or may not be running. Copying large logs pays
+        // off while most of the log is dead.
         let copies_all = if is_full {
             old_bytes <= (self.capacity - self.end) / 2
         } else {
-            // Live entries may pack badly into segments. Wait until at least as much was submitted as the last copies took.
+            // Live entries may pack badly into segments. Wait until at least as much was submitted
+            // as the last copies took.
             let count_max = segments_max + segments_max / 2 + 2 * self.cleaning.segments_of_copies;
             count > count_max && live_bytes <= count * self.segment_bytes / 2
         };

@@ -1,5 +1,6 @@
-//! End markers: empty batches that prove to recovery that everything before them is durable, which distinguishes damage from a torn
-//! write. A marker must survive damage to the data that it covers, so it extends into another sector or page.
+//! End markers: empty batches that prove to recovery that everything before them is durable, which
+//! distinguishes damage from a torn write. A marker must survive damage to the data that it covers,
+//! so it extends into another sector or page.
 
 use std::time::Duration;
 
@@ -13,15 +14,18 @@ const SECTOR_BYTES: u64 = 512;
 /// Kind of end marker. Each marker consists of 2 empty batches.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum EndMarker {
-    /// The log is idle. The first batch pads the current sector, so that the second batch is in the next sector.
+    /// The log is idle. The first batch pads the current sector, so that the second batch is in the
+    /// next sector.
     Idle,
-    /// The log is closed. The second batch begins a page, at least one page after the end of the data.
+    /// The log is closed. The second batch begins a page, at least one page after the end of the
+    /// data.
     Closed,
 }
 
 impl Writer {
-    /// Pads the last sector of the write group with an empty batch. The next batch will record the group as durable, and one damaged
-    /// sector must not destroy both. Skipped if hard state and compactions need the space.
+    /// Pads the last sector of the write group with an empty batch. The next batch will record the
+    /// group as durable, and one damaged sector must not destroy both. Skipped if hard state and
+    /// compactions need the space.
     pub(super) fn fill_sector(&mut self) {
         let filled = (self.end + EMPTY_BATCH_BYTES).next_multiple_of(SECTOR_BYTES);
         let ends_mid_sector =
@@ -44,10 +48,11 @@ impl Writer {
         self.unmarked_since.map(|since| since.elapsed())
     }
 
-    /// Writes an end marker without syncing. Until the marker is written, damage to the last write group looks like a torn write.
+    /// Writes an end marker without syncing. Until the marker is written, damage to the last write
+    /// group looks like a torn write.
     ///
-    /// The 2 batches of the marker are in different blocks, so that damage to the end of the log leaves one of them. On a full disk the
-    /// marker may be omitted.
+    /// The 2 batches of the marker are in different blocks, so that damage to the end of the log
+    /// leaves one of them. On a full disk the marker may be omitted.
     pub(crate) fn write_end_marker(&mut self, marker: EndMarker) -> Result<(), StorageError> {
         self.unmarked_since = None;
         if !self.retry_pending_write()? {

@@ -5,8 +5,8 @@ use consensus_api::StorageError;
 use super::Writer;
 
 impl Writer {
-    /// Rotates if the current segment is damaged, and removes the damaged segments once they have no live entries. The new segment's
-    /// checkpoint repeats the hard state from memory.
+    /// Rotates if the current segment is damaged, and removes the damaged segments once they have
+    /// no live entries. The new segment's checkpoint repeats the hard state from memory.
     pub(crate) fn evict_damaged(&mut self) -> Result<(), StorageError> {
         let Some(damaged) = self.shared.damage.newest_segment() else {
             return Ok(());

@@ -32,20 +32,23 @@ use rotation::Seal;
 pub(crate) use rotation::create_first;
 pub(crate) use start::{RecoveredSegments, Resources};
 
-/// Bytes reserved at the end of a segment for one empty batch, which records an extension of the segment.
+/// Bytes reserved at the end of a segment for one empty batch, which records an extension of the
+/// segment.
 const EMPTY_BATCH_BYTES: u64 = batch::HEADER_BYTES as u64;
 /// Bytes by which a segment is extended when the next segment is not ready.
 const EXTENSION_BYTES: u64 = 1 << 20;
-/// Bytes reserved in a segment for hard state and compactions. Capped at an eighth of a small segment.
+/// Bytes reserved in a segment for hard state and compactions. Capped at an eighth of a small
+/// segment.
 const RESERVED_BYTES: u64 = 64 << 10;
-/// Minimum segment size in bytes for preallocating the next segment gradually. A write group takes at most a quarter of this size.
+/// Minimum segment size in bytes for preallocating the next segment gradually. A write group takes
+/// at most a quarter of this size.
 const GRADUAL_FILL_BYTES_MIN: u64 = 16 << 20;
-/// A segment is nearly full when less than `1 / NEARLY_FULL_DIVISOR` of it is free. That space is for the writes in flight when the log
-/// reports the condition.
+/// A segment is nearly full when less than `1 / NEARLY_FULL_DIVISOR` of it is free. That space is
+/// for the writes in flight when the log reports the condition.
 const NEARLY_FULL_DIVISOR: u64 = 4;
 
-/// Interval for renewing the copy guard: the file `PLACE`, which detects a restored copy of the directory. After a kill, a copy that is
-/// younger than this interval may go undetected.
+/// Interval for renewing the copy guard: the file `PLACE`, which detects a restored copy of the
+/// directory. After a kill, a copy that is younger than this interval may go undetected.
 const COPY_GUARD_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The segments on disk, oldest first.
@@ -60,8 +63,8 @@ pub(crate) struct Writer {
     recycled: Arc<Recycled>,
     /// The next segment file, which is preallocated in the background.
     spare: Spare,
-    /// End of the startup phase, during which the spare is filled only at the log's write rate. Zero-filling would delay the syncs of
-    /// startup and the first election.
+    /// End of the startup phase, during which the spare is filled only at the log's write rate.
+    /// Zero-filling would delay the syncs of startup and the first election.
     startup_ends_at: Option<Instant>,
     segment_bytes: u64,
     shared_segments_max: u64,
@@ -72,24 +75,28 @@ pub(crate) struct Writer {
     segments: Segments,
     segment: Arc<Segment>,
     file: Arc<dyn File>,
-    /// Durable length of the current segment's file in bytes. Nothing is written beyond this length.
+    /// Durable length of the current segment's file in bytes. Nothing is written beyond this
+    /// length.
     capacity: u64,
-    /// True if the current segment holds only its checkpoint: the first batch, which repeats all state except entries.
+    /// True if the current segment holds only its checkpoint: the first batch, which repeats all
+    /// state except entries.
     is_fresh: bool,
     /// Offset of the next batch in the current segment.
     end: u64,
     /// Batches of the current group commit.
     group: WriteGroup,
-    /// Range of `group`'s bytes that is staged (has a position) but not yet written. In the segment, the range ends at `end`.
+    /// Range of `group`'s bytes that is staged (has a position) but not yet written. In the
+    /// segment, the range ends at `end`.
     staged_bytes: Range<usize>,
-    /// Unwritten bytes that the writer generated itself, such as checkpoints and end markers. They precede `staged_bytes` in the segment.
+    /// Unwritten bytes that the writer generated itself, such as checkpoints and end markers. They
+    /// precede `staged_bytes` in the segment.
     buffer: Vec<u8>,
     /// Body offset and segment of each staged batch of `group` that has operations.
     staged_positions: Vec<(u64, Arc<Segment>)>,
     /// Number of batches of `group` that have a position, or 0 if no write is in progress.
     staged_count: usize,
-    /// True if writing staged batches failed on a full disk: some file systems need new space even to overwrite. The write is retried
-    /// before any other write.
+    /// True if writing staged batches failed on a full disk: some file systems need new space even
+    /// to overwrite. The write is retried before any other write.
     write_lacked_space: bool,
     next_batch: u64,
     durable_batch: u64,
@@ -102,9 +109,11 @@ pub(crate) struct Writer {
     group_began_in: u64,
     /// Oldest segment that new batch headers record as needed.
     oldest_recorded: u64,
-    /// Segments before this number can be removed after the next sync, which makes the header that records the number durable.
+    /// Segments before this number can be removed after the next sync, which makes the header that
+    /// records the number durable.
     removable_before: Option<u64>,
-    /// Marker to write at the end of the previous segment after the next sync. It lets recovery detect a missing next segment.
+    /// Marker to write at the end of the previous segment after the next sync. It lets recovery
+    /// detect a missing next segment.
     pending_seal: Option<Seal>,
     copy_guard_renewed_at: Instant,
 }
@@ -115,8 +124,9 @@ impl Writer {
         &mut self.group
     }
 
-    /// Writes the write group with one write and one sync, or more if the log rotates. On a full disk, the batches that do not fit stay
-    /// in the group. Returns the highest durable sequence number if it has advanced.
+    /// Writes the write group with one write and one sync, or more if the log rotates. On a full
+    /// disk, the batches that do not fit stay in the group. Returns the highest durable sequence
+    /// number if it has advanced.
     pub(crate) fn write(&mut self) -> Result<Option<WriteSeq>, StorageError> {
         let first = self.group.written();
         if self.staged_count == 0 {
@@ -187,7 +197,8 @@ impl Writer {
         }
     }
 
-    /// Assigns a position to the batch `number` of the write group. Returns `false` if the disk is full.
+    /// Assigns a position to the batch `number` of the write group. Returns `false` if the disk is
+    /// full.
     fn stage(&mut self, number: usize, batch: &EncodedBatch) -> Result<bool, StorageError> {
         let bytes = (batch.end - batch.start) as u64;
         let holds_entries = self.group.parts(batch).iter().any(Part::has_entries);
@@ -221,8 +232,8 @@ impl Writer {
         Ok(true)
     }
 
-    /// Ensures space for `bytes` more bytes: in the current segment, by rotating if the spare is ready, or by extending the segment.
-    /// Returns `false` if the disk is full.
+    /// Ensures space for `bytes` more bytes: in the current segment, by rotating if the spare is
+    /// ready, or by extending the segment. Returns `false` if the disk is full.
     fn ensure_space(&mut self, bytes: u64) -> Result<bool, StorageError> {
         if self.fits(bytes) {
             return Ok(true);
@@ -233,7 +244,8 @@ impl Writer {
         Ok(self.fits(bytes) || self.extend(bytes)?)
     }
 
-    /// Syncs the current segment, and continues in the spare if it is ready. Returns `false` if the disk is full.
+    /// Syncs the current segment, and continues in the spare if it is ready. Returns `false` if the
+    /// disk is full.
     fn rotate_to_spare(&mut self) -> Result<bool, StorageError> {
         if !self.sync()? {
             return Ok(false);
@@ -253,8 +265,8 @@ impl Writer {
         self.end + bytes + EMPTY_BATCH_BYTES <= self.capacity
     }
 
-    /// Extends the segment durably, and records the new length in an empty batch, so that recovery detects a truncated file. Returns
-    /// `false` if the disk is full.
+    /// Extends the segment durably, and records the new length in an empty batch, so that recovery
+    /// detects a truncated file. Returns `false` if the disk is full.
     fn extend(&mut self, bytes: u64) -> Result<bool, StorageError> {
         if !self.flush()? {
             return Ok(false);
@@ -272,7 +284,8 @@ impl Writer {
             let bytes = (zeros.len() as u64).min(capacity - filled);
             match file.fill_at(&zeros[..bytes as usize], filled) {
                 Err(error) if is_full(&error) => {
-                    // The extension holds no data yet. If shrinking fails, the file is only longer than necessary.
+                    // The extension holds no data yet. If shrinking fails, the file is only longer
+                    // than necessary.
                     drop(file.set_size(self.capacity));
                     self.spare.set_segment_lacks_space(true);
                     return Ok(false);
@@ -319,7 +332,8 @@ impl Writer {
         }
     }
 
-    /// Advances the end of the log past a staged batch of `bytes` bytes with the header checksum `checksum`.
+    /// Advances the end of the log past a staged batch of `bytes` bytes with the header checksum
+    /// `checksum`.
     fn advance(&mut self, bytes: u64, checksum: u32) {
         self.prev_checksum = checksum;
         self.end += bytes;
@@ -330,8 +344,9 @@ impl Writer {
         );
     }
 
-    /// Writes all staged batches. Returns `false` if the disk is full; the caller must then retry before writing anything else. The retry
-    /// is safe, because it writes the same bytes to the same offset.
+    /// Writes all staged batches. Returns `false` if the disk is full; the caller must then retry
+    /// before writing anything else. The retry is safe, because it writes the same bytes to the
+    /// same offset.
     fn flush(&mut self) -> Result<bool, StorageError> {
         let offset = self.end - (self.buffer.len() + self.staged_bytes.len()) as u64;
         let buffer_len = self.buffer.len();
@@ -367,13 +382,15 @@ impl Writer {
         Ok(())
     }
 
-    /// Retries a write that failed on a full disk. Returns whether no such write is pending any more.
+    /// Retries a write that failed on a full disk. Returns whether no such write is pending any
+    /// more.
     pub(crate) fn retry_pending_write(&mut self) -> Result<bool, StorageError> {
         Ok(!self.write_lacked_space || self.flush()?)
     }
 
-    /// Pads the write that begins at `start` with zeros to the end of a page that was not written before. Otherwise the kernel would have
-    /// to read the page first, because a recycled file is seldom in the page cache.
+    /// Pads the write that begins at `start` with zeros to the end of a page that was not written
+    /// before. Otherwise the kernel would have to read the page first, because a recycled file is
+    /// seldom in the page cache.
     fn fill_page(&mut self, start: u64) {
         let filled = self.end.next_multiple_of(PAGE_BYTES).min(self.capacity);
         if start < self.end && start + PAGE_BYTES <= filled {
@@ -436,15 +453,16 @@ impl Writer {
         self.spare.is_full()
     }
 
-    /// Requests the whole next segment at once, because the current segment is full or an earlier request found no space.
+    /// Requests the whole next segment at once, because the current segment is full or an earlier
+    /// request found no space.
     pub(crate) fn request_whole_spare(&self) {
         self.spare
             .request(self.segment.header.seq + 1, self.segment_bytes);
     }
 
-    /// Returns how many bytes of the spare should be filled by now, so that the spare is ready when the current segment is 3/4 full.
-    /// Outside the startup phase, returns the whole size if a few writes could fill the current segment, as with the short first segment
-    /// after a start.
+    /// Returns how many bytes of the spare should be filled by now, so that the spare is ready when
+    /// the current segment is 3/4 full. Outside the startup phase, returns the whole size if a few
+    /// writes could fill the current segment, as with the short first segment after a start.
     fn spare_target_bytes(&self) -> u64 {
         let is_gradual = self.capacity.min(self.segment_bytes) >= GRADUAL_FILL_BYTES_MIN
             || self.startup_remaining().is_some_and(|rest| !rest.is_zero());

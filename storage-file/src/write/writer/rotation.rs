@@ -1,4 +1,5 @@
-//! Segment rotation, sealing (marking the end of a finished segment), and the removal of old segments.
+//! Segment rotation, sealing (marking the end of a finished segment), and the removal of old
+//! segments.
 
 use std::io;
 use std::sync::Arc;
@@ -17,8 +18,8 @@ use crate::recovery;
 use crate::write::recycled::RECYCLED_MAX;
 use crate::write::spare;
 
-/// Creates a [`Segment`] in the preallocated `file`. `header` receives a random salt and the file's length. Nothing is written yet: the
-/// caller must write the returned header page first.
+/// Creates a [`Segment`] in the preallocated `file`. `header` receives a random salt and the file's
+/// length. Nothing is written yet: the caller must write the returned header page first.
 pub(super) fn begin_segment(
     directory: &dyn Folder,
     file: Arc<dyn File>,
@@ -55,7 +56,8 @@ pub(crate) fn create_first(directory: &dyn Folder, store: StoreId) -> Result<(),
     ))
 }
 
-/// A seal to write after the end of a finished segment. The seal lets recovery detect that the next segment is missing.
+/// A seal to write after the end of a finished segment. The seal lets recovery detect that the next
+/// segment is missing.
 pub(super) struct Seal {
     segment: Arc<Segment>,
     /// End of the segment's batches, where the seal is written.
@@ -66,8 +68,9 @@ pub(super) struct Seal {
 }
 
 impl Seal {
-    /// Encodes the seal: a batch header with a number that cannot follow, which records the skipped batch as durable. If the next segment
-    /// exists, recovery ignores the seal. Otherwise the seal proves that a segment is missing.
+    /// Encodes the seal: a batch header with a number that cannot follow, which records the skipped
+    /// batch as durable. If the next segment exists, recovery ignores the seal. Otherwise the seal
+    /// proves that a segment is missing.
     pub(super) fn new(
         segment: &Arc<Segment>,
         end: u64,
@@ -89,7 +92,8 @@ impl Seal {
         }
     }
 
-    /// Rebuilds the seal of `segment` from the header of the next segment. The previous process may have exited before writing the seal.
+    /// Rebuilds the seal of `segment` from the header of the next segment. The previous process may
+    /// have exited before writing the seal.
     pub(super) fn rebuild(segment: &Arc<Segment>, next: &SegmentHeader) -> Self {
         Self::new(
             segment,
@@ -110,8 +114,8 @@ impl Seal {
 }
 
 impl Writer {
-    /// Starts the next segment in `file`, with a checkpoint of all state that must survive the removal of older segments. All earlier
-    /// batches must be synced.
+    /// Starts the next segment in `file`, with a checkpoint of all state that must survive the
+    /// removal of older segments. All earlier batches must be synced.
     pub(super) fn rotate(
         &mut self,
         file: Arc<dyn File>,
@@ -167,7 +171,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Returns the format version for a new segment. A directory that only ever had group 0 stays readable for versions without groups.
+    /// Returns the format version for a new segment. A directory that only ever had group 0 stays
+    /// readable for versions without groups.
     pub(super) fn format_version(&self) -> u16 {
         if self.shared.logs().is_shared() {
             segment::FORMAT_VERSION_WITH_GROUPS
@@ -176,7 +181,8 @@ impl Writer {
         }
     }
 
-    /// Starts the background work that had to wait for a sync: sealing the previous segment and removing old segments.
+    /// Starts the background work that had to wait for a sync: sealing the previous segment and
+    /// removing old segments.
     pub(super) fn after_sync(&mut self) {
         if let Some(seal) = self.pending_seal.take() {
             let directory = self.directory.clone();
@@ -197,7 +203,8 @@ impl Writer {
         }
     }
 
-    /// Replaces the copy guard (the file `PLACE`) in the background, so that all existing copies of the directory are rejected. See [`copy_guard`].
+    /// Replaces the copy guard (the file `PLACE`) in the background, so that all existing copies of
+    /// the directory are rejected. See [`copy_guard`].
     pub(super) fn renew_copy_guard(&mut self) {
         self.copy_guard_renewed_at = Instant::now();
         let directory = self.directory.clone();
@@ -209,8 +216,8 @@ impl Writer {
         });
     }
 
-    /// Returns the oldest segment that may hold a live entry. The current write group is not indexed yet, so its first segment counts as
-    /// needed.
+    /// Returns the oldest segment that may hold a live entry. The current write group is not
+    /// indexed yet, so its first segment counts as needed.
     pub(super) fn oldest_needed(&self) -> u64 {
         let segments = lock(&self.segments);
         let oldest = segments
@@ -222,8 +229,8 @@ impl Writer {
         })
     }
 
-    /// Removes the segments without live entries after a compaction. First records the oldest needed segment durably, so that recovery
-    /// detects a missing segment.
+    /// Removes the segments without live entries after a compaction. First records the oldest
+    /// needed segment durably, so that recovery detects a missing segment.
     pub(crate) fn free_compacted(&mut self) -> Result<(), StorageError> {
         if !self.has_compacted || !self.retry_pending_write()? {
             return Ok(());
@@ -247,13 +254,15 @@ impl Writer {
         Ok(())
     }
 
-    /// Removes the segments before `oldest_needed` in the background, strictly oldest first. A newer segment may hold the truncation or
-    /// overwrite that keeps an older segment's entries from reappearing.
+    /// Removes the segments before `oldest_needed` in the background, strictly oldest first. A
+    /// newer segment may hold the truncation or overwrite that keeps an older segment's entries
+    /// from reappearing.
     fn remove_before(&self, oldest_needed: u64) {
         let directory = self.directory.clone();
         let segments = self.segments.clone();
         let recycled = self.recycled.clone();
-        // Busy groups compact together, which frees all segments at once. Every file that is not recycled has to be zero-filled again.
+        // Busy groups compact together, which frees all segments at once. Every file that is not
+        // recycled has to be zero-filled again.
         let pool_files_max = RECYCLED_MAX.max(if self.shared.logs().is_shared() {
             self.shared_segments_max
         } else {
@@ -270,7 +279,8 @@ impl Writer {
             let front = || lock(&segments).front().filter(|oldest| oldest.header.seq < oldest_needed).cloned();
             while let Some(segment) = front() {
                 let seq = segment.header.seq;
-                // The segment has no live entries, so no new reader can appear. An existing reader holds a reference to the segment.
+                // The segment has no live entries, so no new reader can appear. An existing reader
+                // holds a reference to the segment.
                 let has_no_reader = Arc::strong_count(&segment) == 2;
                 let file = match segment.file(&*directory) {
                     // An interrupted attempt has already unlinked the file.
@@ -281,7 +291,8 @@ impl Writer {
                     if let Some(file) = file.clone().filter(|_| !has_no_reader) {
                         segment.keep_open(file);
                     }
-                    // Each removal is durable before the next, so that a crash cannot restore an older segment without the newer segment.
+                    // Each removal is durable before the next, so that a crash cannot restore an
+                    // older segment without the newer segment.
                     recycled.dispose(seq, file.as_deref().filter(|_| has_no_reader), pool_files_max)
                 });
                 match removed {

@@ -1,8 +1,9 @@
 //! Chooses the file in which the log continues after a start.
 //!
-//! A torn tail is never overwritten. A new file either follows the last segment, or replaces a small last segment with a copy of its
-//! content. If the file system cannot replace files safely, the log continues in the last segment unless the tail is torn. Frequent
-//! restarts therefore do not accumulate files.
+//! A torn tail is never overwritten. A new file either follows the last segment, or replaces a
+//! small last segment with a copy of its content. If the file system cannot replace files safely,
+//! the log continues in the last segment unless the tail is torn. Frequent restarts therefore do
+//! not accumulate files.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -28,9 +29,11 @@ use crate::write::recycled::Recycled;
 use crate::write::spare::{self, Allocation, Spare};
 use crate::write::write_group::WriteGroup;
 
-/// Size in bytes of the first segment after a start. The segment is small so that startup need not wait for a full preallocation.
+/// Size in bytes of the first segment after a start. The segment is small so that startup need not
+/// wait for a full preallocation.
 const FIRST_BYTES: u64 = 1 << 20;
-/// Length of the startup phase, during which the spare (the preallocated next segment file) is not filled completely.
+/// Length of the startup phase, during which the spare (the preallocated next segment file) is not
+/// filled completely.
 const STARTUP_PHASE: Duration = Duration::from_millis(500);
 
 /// Directory, threads and settings that the writer shares with the rest of the log.
@@ -40,7 +43,8 @@ pub(crate) struct Resources {
     pub(crate) shared: Arc<Shared>,
     /// Thread for snapshot I/O and segment removal.
     pub(crate) background: IoThread,
-    /// Thread for preallocating segments. Preallocation can take seconds, and must not delay snapshots.
+    /// Thread for preallocating segments. Preallocation can take seconds, and must not delay
+    /// snapshots.
     pub(crate) spares: IoThread,
     /// Segment files kept for reuse until another write needs their space.
     pub(crate) recycled: Arc<Recycled>,
@@ -57,7 +61,8 @@ pub(crate) struct RecoveredSegments {
     pub(crate) spare: Option<Arc<dyn File>>,
 }
 
-/// Calls `attempt` with the size `bytes`. While the disk is full, retries with half the size, down to `bytes_min`.
+/// Calls `attempt` with the size `bytes`. While the disk is full, retries with half the size, down
+/// to `bytes_min`.
 fn retry_smaller<T>(
     mut bytes: u64,
     bytes_min: u64,
@@ -152,7 +157,8 @@ impl Writer {
             directory,
         };
         writer.continue_after(&last)?;
-        // The copy guard is the file that detects a restored copy of the directory. The seal marks the previous segment's end.
+        // The copy guard is the file that detects a restored copy of the directory. The seal marks
+        // the previous segment's end.
         if writer.pending_seal.is_none() {
             writer.renew_copy_guard(); // otherwise the guard is renewed together with the seal
         }
@@ -164,8 +170,8 @@ impl Writer {
         Ok(writer)
     }
 
-    /// Returns the remaining time of the startup phase, or `None` once [`end_startup_if_due`](Self::end_startup_if_due) has ended the
-    /// phase.
+    /// Returns the remaining time of the startup phase, or `None` once
+    /// [`end_startup_if_due`](Self::end_startup_if_due) has ended the phase.
     pub(crate) fn startup_remaining(&self) -> Option<Duration> {
         self.startup_ends_at
             .map(|until| until.saturating_duration_since(Instant::now()))
@@ -188,10 +194,11 @@ impl Writer {
         let oldest = lock(&self.segments)
             .front()
             .map_or(0, |oldest| oldest.header.seq);
-        // If a snapshot has replaced missing segments, only the checkpoint of a new segment records that.
+        // If a snapshot has replaced missing segments, only the checkpoint of a new segment records
+        // that.
         let mut is_complete = oldest <= last.oldest_needed;
-        // A crash may have torn off the last segment's checkpoint. Then only older segments have the votes, and a new checkpoint must
-        // repeat them.
+        // A crash may have torn off the last segment's checkpoint. Then only older segments have
+        // the votes, and a new checkpoint must repeat them.
         let mut has_checkpoint = last.has_operations || self.shared.logs().checkpoint().is_empty();
         has_checkpoint |= mutated("file/segment-without-its-head");
         is_complete &= has_checkpoint;
@@ -208,7 +215,8 @@ impl Writer {
         self.start_next_segment(last, first_bytes)
     }
 
-    /// Returns whether the last segment has a checkpoint, the current format version, no torn tail, and free space.
+    /// Returns whether the last segment has a checkpoint, the current format version, no torn tail,
+    /// and free space.
     fn is_resumable(&self, last: &LastSegment) -> bool {
         let is_current = last.segment.header.version >= segment::FORMAT_VERSION;
         let has_space =
@@ -222,7 +230,8 @@ impl Writer {
         self.prev_checksum = last.last_checksum;
         self.oldest_recorded = last.oldest_needed;
         self.removable_before = Some(last.oldest_needed);
-        // The previous process may have exited before it recorded that segments are no longer needed.
+        // The previous process may have exited before it recorded that segments are no longer
+        // needed.
         self.has_compacted = true;
         let header = self.segment.header;
         let segments = lock(&self.segments);
@@ -235,8 +244,8 @@ impl Writer {
         self.shared.set_seed(self.segment.seed);
         self.spare
             .request(header.seq + 1, self.spare_target_bytes());
-        // Write a new end marker: directly after the marker of a closed log, a damaged batch would look like stale data of a recycled
-        // file.
+        // Write a new end marker: directly after the marker of a closed log, a damaged batch would
+        // look like stale data of a recycled file.
         self.write_end_marker(EndMarker::Idle)
     }
 
@@ -251,7 +260,8 @@ impl Writer {
         } else {
             let directory = &*self.directory;
             let seq = last.segment.header.seq + 1;
-            // Allocate at least the checkpoint's size. A smaller segment would stay on disk, and every further start would leave another.
+            // Allocate at least the checkpoint's size. A smaller segment would stay on disk, and
+            // every further start would leave another.
             let checkpoint_bytes = batch::encoded_len(&self.shared.logs().checkpoint()) as u64
                 + super::EMPTY_BATCH_BYTES;
             let bytes_min =
@@ -267,9 +277,9 @@ impl Writer {
         Ok(())
     }
 
-    /// Copies the last segment's content into a new file of up to `bytes` bytes. Returns `None` if there is no space for both files, or
-    /// if the content would fill more than half of the file. The limit ensures that at least as much is written again before the next
-    /// segment starts.
+    /// Copies the last segment's content into a new file of up to `bytes` bytes. Returns `None` if
+    /// there is no space for both files, or if the content would fill more than half of the file.
+    /// The limit ensures that at least as much is written again before the next segment starts.
     fn prepare_replacement(
         &self,
         last: &LastSegment,
@@ -296,8 +306,9 @@ impl Writer {
         }
     }
 
-    /// Returns whether a rename replaces a file atomically. On FAT a power failure may lose both files. On an SMB share, if another
-    /// program has the old file open, Linux deletes that file and then cannot reuse its name.
+    /// Returns whether a rename replaces a file atomically. On FAT a power failure may lose both
+    /// files. On an SMB share, if another program has the old file open, Linux deletes that file
+    /// and then cannot reuse its name.
     fn replaces_safely(&self) -> Result<bool, StorageError> {
         let volume = self
             .directory
@@ -306,7 +317,8 @@ impl Writer {
         Ok(!volume.renumbers)
     }
 
-    /// Copies the operations of the last segment, whose bytes are `old`, into one batch of a new file with the same segment number.
+    /// Copies the operations of the last segment, whose bytes are `old`, into one batch of a new
+    /// file with the same segment number.
     fn copy(
         &self,
         last: &LastSegment,
@@ -416,8 +428,8 @@ impl Writer {
     }
 }
 
-/// Appends one batch with all operations of the segment bytes `old`, whose checksums use `seed`, to `out`. Returns the header's checksum,
-/// or `None` if the operations have changed since recovery.
+/// Appends one batch with all operations of the segment bytes `old`, whose checksums use `seed`, to
+/// `out`. Returns the header's checksum, or `None` if the operations have changed since recovery.
 fn copy_operations(
     old: &[u8],
     seed: Seed,

@@ -1,4 +1,5 @@
-//! Tests log cleaning: old segments of a shared log are freed even if groups are idle or never compact.
+//! Tests log cleaning: old segments of a shared log are freed even if groups are idle or never
+//! compact.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -13,7 +14,8 @@ use crate::harness::*;
 /// Group that writes and compacts continuously.
 const BUSY: u32 = 100;
 
-/// Lets the busy group write `kibibytes` KiB. Returns the peak number of segments, including the spare (the preallocated next segment).
+/// Lets the busy group write `kibibytes` KiB. Returns the peak number of segments, including the
+/// spare (the preallocated next segment).
 fn peak_segments(host: &mut Host, disk: &SimulatedDisk, kibibytes: u64) -> usize {
     let counts = (0..kibibytes / 4).map(|_| {
         host.churn(BUSY, 4);
@@ -253,7 +255,8 @@ fn small_groups_on_full_disk_are_copied_only_if_all_fit() {
     assert_eq!(host.entries(6).unwrap(), [entry(1, 1, 1_200)]);
 }
 
-/// Each start begins a new segment, because the checkpoint of the groups fills more than half of a segment.
+/// Each start begins a new segment, because the checkpoint of the groups fills more than half of a
+/// segment.
 #[test]
 fn restarts_do_not_accumulate_shared_segments() {
     let disk = SimulatedDisk::new(8);

@@ -1,4 +1,5 @@
-//! Runs the `LogStorage` and `SnapshotStorage` conformance suites on one group's log, while another group writes between its batches.
+//! Runs the `LogStorage` and `SnapshotStorage` conformance suites on one group's log, while another
+//! group writes between its batches.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -15,7 +16,8 @@ use testkit::conformance;
 use super::host::small_config;
 use crate::harness::*;
 
-/// A group's log with its shared storage, and a neighbour group that writes other entries at the same indices.
+/// A group's log with its shared storage, and a neighbour group that writes other entries at the
+/// same indices.
 struct GroupWithNeighbour {
     group: GroupId,
     /// Logs of the group under test and of the neighbour.
@@ -75,7 +77,8 @@ impl LogStorage for GroupWithNeighbour {
     }
 }
 
-/// Creates a disk, and returns a function that opens the log of `group` on it with background threads.
+/// Creates a disk, and returns a function that opens the log of `group` on it with background
+/// threads.
 fn fresh(group: u32) -> impl FnMut() -> GroupWithNeighbour {
     let disk = SimulatedDisk::new(1);
     move || {

@@ -1,4 +1,5 @@
-//! Tests which data directories `FileLog` and `SharedFileLog` accept, and the recovery modes on a shared log.
+//! Tests which data directories `FileLog` and `SharedFileLog` accept, and the recovery modes on a
+//! shared log.
 
 use std::collections::BTreeSet;
 
@@ -62,7 +63,8 @@ fn file_log_rejects_shared_directory_without_changes() {
     };
     Host::on(&disk).write(7, vote(1));
     is_refused();
-    // The directory stays rejected after the group is removed, because a single node would lose the removal counter.
+    // The directory stays rejected after the group is removed, because a single node would lose the
+    // removal counter.
     let mut host = Host::on(&disk);
     host.remove(7);
     host.churn(0, 80);
@@ -71,7 +73,8 @@ fn file_log_rejects_shared_directory_without_changes() {
     is_refused();
 }
 
-/// Writes entries and a snapshot for the groups 0 to 2. Returns the offset in segment 2 of a byte in an entry of group 2.
+/// Writes entries and a snapshot for the groups 0 to 2. Returns the offset in segment 2 of a byte
+/// in an entry of group 2.
 fn three_groups(disk: &SimulatedDisk) -> usize {
     let mut host = Host::on(disk);
     for group in 0..3 {

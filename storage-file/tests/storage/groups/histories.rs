@@ -1,5 +1,6 @@
-//! Model test: random histories of several groups, with a fault at every disk operation. After recovery the directory must match the
-//! model after some prefix of the steps, and the prefix must include all acknowledged steps.
+//! Model test: random histories of several groups, with a fault at every disk operation. After
+//! recovery the directory must match the model after some prefix of the steps, and the prefix must
+//! include all acknowledged steps.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::ErrorKind;
@@ -16,7 +17,8 @@ use testkit::conformance::Model;
 use super::host::{Host, small_config, snapshot_directories};
 use crate::harness::*;
 
-/// Group that writes only at the beginning, so its entries outlive their segment only by being copied forward.
+/// Group that writes only at the beginning, so its entries outlive their segment only by being
+/// copied forward.
 const IDLE: u32 = 9;
 const BUSY: [u32; 4] = [0, 1, 2, u32::MAX - 1];
 /// Number of polls that outlasts every full-disk period in these tests.
@@ -126,8 +128,8 @@ impl<'a> HistoryRun<'a> {
         }
     }
 
-    /// Runs one incarnation: checks the recovered state, then executes up to `count` steps or until the disk fails. Panics if the log is
-    /// rejected as damaged.
+    /// Runs one incarnation: checks the recovered state, then executes up to `count` steps or until
+    /// the disk fails. Panics if the log is rejected as damaged.
     fn run_incarnation(
         &mut self,
         directory: Arc<dyn Folder>,
@@ -154,7 +156,8 @@ impl<'a> HistoryRun<'a> {
         result
     }
 
-    /// Finds the prefix of steps that matches the recovered state, and returns its model. Those steps count as acknowledged from now on.
+    /// Finds the prefix of steps that matches the recovered state, and returns its model. Those
+    /// steps count as acknowledged from now on.
     fn check(&mut self, host: &mut Host) -> Result<GroupsModel, StorageError> {
         let mut found = BTreeMap::new();
         for group in host.groups().into_iter().chain([0]) {
@@ -371,7 +374,8 @@ fn generated_history_covers_all_step_kinds() {
     );
 }
 
-/// Cuts the power at every `stride`-th operation, applies `interrupt`, and then interrupts the recovery twice.
+/// Cuts the power at every `stride`-th operation, applies `interrupt`, and then interrupts the
+/// recovery twice.
 fn interrupt_everywhere(seed: u64, stride: usize, volume: Volume, interrupt: fn(&SimulatedDisk)) {
     let steps = history(seed, STEPS);
     for operation in (1..).step_by(stride) {
@@ -415,7 +419,8 @@ fn groups_recovered_after_kill_survive_power_loss() {
     (10..13).for_each(|seed| interrupt_everywhere(seed, 1, Volume::default(), SimulatedDisk::kill));
 }
 
-/// Fails the n-th `operation`, for every `stride`-th n. Returns the number of runs in which the log failed.
+/// Fails the n-th `operation`, for every `stride`-th n. Returns the number of runs in which the log
+/// failed.
 fn fail_everywhere(seed: u64, stride: usize, operation: Operation, failure: Failure) -> u64 {
     let steps = history(seed, STEPS);
     let mut failed_runs = 0;

@@ -17,7 +17,8 @@ use quorate_storage_file::{FileLogConfig, GroupLog, SharedFileLog};
 
 use crate::harness::*;
 
-/// Returns a configuration with few small segments, so that short tests free many segments, and inline I/O for determinism.
+/// Returns a configuration with few small segments, so that short tests free many segments, and
+/// inline I/O for determinism.
 pub(crate) fn small_config() -> FileLogConfig {
     FileLogConfig::default()
         .segment_bytes(16 << 10)
@@ -207,8 +208,8 @@ pub(crate) fn snapshot_directories(disk: &SimulatedDisk) -> Vec<String> {
         .unwrap()
 }
 
-/// Writes a shared log in 2 incarnations that use all features of the format. Group 9 is idle, group 3 is removed, and group 2 is removed
-/// and recreated.
+/// Writes a shared log in 2 incarnations that use all features of the format. Group 9 is idle,
+/// group 3 is removed, and group 2 is removed and recreated.
 pub(crate) fn write_groups(open: impl Fn() -> Host) {
     for process in 0..2 {
         let mut host = open();

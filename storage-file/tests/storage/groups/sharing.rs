@@ -117,7 +117,8 @@ fn failed_sync_fails_every_group_with_original_error() {
     assert!(removal.now_or_never().unwrap().is_err());
 }
 
-/// The groups and the storage run on different threads and poll only when woken, so a lost wake-up hangs the test.
+/// The groups and the storage run on different threads and poll only when woken, so a lost wake-up
+/// hangs the test.
 #[test]
 fn groups_on_separate_threads_are_woken_and_lose_nothing() {
     let disk = SimulatedDisk::new(5);

@@ -1,4 +1,5 @@
-//! Tests with child processes on the real file system: kills under load, injected I/O errors, and the tool `quorate-log`.
+//! Tests with child processes on the real file system: kills under load, injected I/O errors, and
+//! the tool `quorate-log`.
 
 mod killed;
 #[cfg(feature = "tool")]

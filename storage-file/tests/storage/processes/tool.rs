@@ -208,14 +208,16 @@ fn exit_message_like_start(directory: &Path) -> String {
     )
 }
 
-/// Asserts that the tool rejects the log with the same message as a starting node, and that the message contains `words`.
+/// Asserts that the tool rejects the log with the same message as a starting node, and that the
+/// message contains `words`.
 fn assert_rejected_like_start(directory: &Path, words: &str) {
     let message = refusal(&["verify"], directory);
     assert!(message.contains(words), "{message}");
     assert_eq!(message, exit_message_like_start(directory));
 }
 
-/// Applies `change` to the version field of each header at the offsets `headers`, and fixes the checksum over its first `covered` bytes.
+/// Applies `change` to the version field of each header at the offsets `headers`, and fixes the
+/// checksum over its first `covered` bytes.
 fn change_version(path: &Path, headers: &[usize], covered: usize, change: impl Fn(&mut [u8])) {
     let mut bytes = std::fs::read(path).unwrap();
     for at in headers {
@@ -333,8 +335,8 @@ fn inspect_damaged_log_shows_offset_and_cause() {
     assert!(shown[damage_at..].contains("segment 3: "), "{shown}");
 }
 
-/// An entry that was corrupted in memory is written under a valid joint checksum, and recovery checks only that checksum for small
-/// entries.
+/// An entry that was corrupted in memory is written under a valid joint checksum, and recovery
+/// checks only that checksum for small entries.
 #[test]
 fn verify_detects_entry_corrupted_before_write() {
     let directory = tempfile::tempdir().unwrap();

@@ -1,4 +1,5 @@
-//! A child process that writes to a log and prints what was acknowledged. The child is this test binary.
+//! A child process that writes to a log and prints what was acknowledged. The child is this test
+//! binary.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -65,7 +66,8 @@ pub(crate) fn kill(child: &mut Child) {
     child.wait().unwrap();
 }
 
-/// Reads up to `lines_max` lines of the child's output. Returns the last acknowledged index, and the failure line if there is one.
+/// Reads up to `lines_max` lines of the child's output. Returns the last acknowledged index, and
+/// the failure line if there is one.
 pub(crate) fn read_acks(output: &mut impl BufRead, lines_max: usize) -> (u64, Option<String>) {
     let mut acked = 0;
     for line in output
@@ -83,7 +85,8 @@ pub(crate) fn read_acks(output: &mut impl BufRead, lines_max: usize) -> (u64, Op
     (acked, None)
 }
 
-/// Opens the log, asserts that it holds the expected entries from index 1 on, and returns their number.
+/// Opens the log, asserts that it holds the expected entries from index 1 on, and returns their
+/// number.
 pub(crate) fn entries_in(directory: &Path) -> u64 {
     let (log, recovered) = open_at(directory, log_config()).unwrap();
     let last = recovered.outline.last();
@@ -112,7 +115,8 @@ fn child_process_writes_until_killed_or_failed() {
             .strip_prefix(kind)
             .map(|number| number.parse::<u64>().unwrap())
     };
-    // Fail the following operations too: a single failure may only hit the preallocation of the next segment.
+    // Fail the following operations too: a single failure may only hit the preallocation of the
+    // next segment.
     let fail = |operation, at| {
         (at..at + 1000)
             .for_each(|nth| plan.fail(operation, nth, Failure::Error(std::io::ErrorKind::Other)));

@@ -7,7 +7,8 @@ use consensus_api::{Engine, Index, Membership, NodeId, Outcome, Refusal, StoreId
 use super::{Members, Subject};
 use crate::protocol::{timing, voters};
 
-/// Returns clusters of the voters `1..=count`, with node 1 as the leader, one for each of the subject's options.
+/// Returns clusters of the voters `1..=count`, with node 1 as the leader, one for each of the
+/// subject's options.
 fn led<S: Subject>(count: u64) -> impl Iterator<Item = Members<S>> {
     S::options_for_changes().into_iter().map(move |options| {
         let mut cluster = Members::<S>::with_options(voters(1..=count), options, 1);
@@ -16,7 +17,8 @@ fn led<S: Subject>(count: u64) -> impl Iterator<Item = Members<S>> {
     })
 }
 
-/// Checks that the leader resets a member's match index when the membership records another disk for that member.
+/// Checks that the leader resets a member's match index when the membership records another disk
+/// for that member.
 pub fn member_with_new_disk_has_its_progress_reset<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     cluster.propose(1);
@@ -38,7 +40,8 @@ pub fn member_with_new_disk_has_its_progress_reset<S: Subject>() {
     assert_eq!(cluster.progress(1, 3).matched, Index::ZERO);
 }
 
-/// Checks that a new voter that cannot catch up delays no commit, and that the change is undone on all members (Raft thesis, section 4.2.1).
+/// Checks that a new voter that cannot catch up delays no commit, and that the change is undone on
+/// all members (Raft thesis, section 4.2.1).
 pub fn new_member_never_catching_up_is_not_promoted<S: Subject>() {
     let long = Duration::from_secs(3);
     for mut cluster in led::<S>(1).chain(led::<S>(3)) {
@@ -90,10 +93,12 @@ pub fn new_member_never_catching_up_is_not_promoted<S: Subject>() {
     }
 }
 
-/// Checks that the removal of the leader completes only after another member has started an election. An operator may then shut the
-/// removed leader down immediately, and no member waits for a timeout (Raft thesis, section 4.2.2).
+/// Checks that the removal of the leader completes only after another member has started an
+/// election. An operator may then shut the removed leader down immediately, and no member waits for
+/// a timeout (Raft thesis, section 4.2.2).
 pub fn leader_removal_completes_after_successor_campaigns<S: Subject>() {
-    // With holes, the new voters report their durable chosen prefix in heartbeat responses, so time must pass.
+    // With holes, the new voters report their durable chosen prefix in heartbeat responses, so time
+    // must pass.
     let between_rounds = Duration::from_millis(if S::Engine::CAPABILITIES.holes { 5 } else { 0 });
     for mut cluster in led::<S>(3) {
         cluster.write(1);

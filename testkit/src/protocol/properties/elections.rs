@@ -5,7 +5,8 @@ use std::time::Duration;
 use super::{Members, Subject};
 use crate::protocol::timing;
 
-/// Checks that a cluster elects a leader within one heartbeat interval after all members start, because there is no leader to wait for.
+/// Checks that a cluster elects a leader within one heartbeat interval after all members start,
+/// because there is no leader to wait for.
 pub fn cluster_after_start_elects_within_a_heartbeat<S: Subject>() {
     let mut cluster = Members::<S>::new(3);
     for round in 1..=2 {
@@ -15,7 +16,8 @@ pub fn cluster_after_start_elects_within_a_heartbeat<S: Subject>() {
     }
 }
 
-/// Checks that a leader whose disk hangs is replaced, although it still sends heartbeats (hashicorp/raft#503, #683).
+/// Checks that a leader whose disk hangs is replaced, although it still sends heartbeats
+/// (hashicorp/raft#503, #683).
 pub fn leader_with_hung_disk_is_replaced<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     cluster.hung.insert(1);
@@ -35,7 +37,8 @@ pub fn leader_with_hung_disk_is_replaced<S: Subject>() {
     );
 }
 
-/// Checks that a restarted majority does not depose a live leader whose heartbeats have not reached it yet.
+/// Checks that a restarted majority does not depose a live leader whose heartbeats have not reached
+/// it yet.
 pub fn restarted_majority_keeps_live_leader<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     cluster.write(1);

@@ -12,10 +12,12 @@ pub fn encode(message: &impl Message) -> Bytes {
     out.freeze()
 }
 
-/// Asserts that `messages`, one of each kind, encode to the hexadecimal `golden` bytes of protocol version 1. An encoding consists of the
-/// kind, the subject of the message, and the fields in order, little-endian.
+/// Asserts that `messages`, one of each kind, encode to the hexadecimal `golden` bytes of protocol
+/// version 1. An encoding consists of the kind, the subject of the message, and the fields in
+/// order, little-endian.
 ///
-/// A failure means that old and new builds can no longer communicate. Raise `PROTOCOL_VERSION`, and add the new bytes beside the old bytes.
+/// A failure means that old and new builds can no longer communicate. Raise `PROTOCOL_VERSION`, and
+/// add the new bytes beside the old bytes.
 pub fn assert_golden_bytes<M: Message + PartialEq + Debug>(messages: &[M], golden: &[&str]) {
     assert_eq!(PROTOCOL_VERSION, 1, "these bytes are those of version 1");
     let bytes: Vec<_> = messages
@@ -41,8 +43,9 @@ pub fn assert_golden_bytes<M: Message + PartialEq + Debug>(messages: &[M], golde
     }
 }
 
-/// Asserts that each message round-trips, and that truncated input and trailing bytes are rejected. Input with a single changed byte must be
-/// rejected, or decode to a message that encodes to the same input.
+/// Asserts that each message round-trips, and that truncated input and trailing bytes are rejected.
+/// Input with a single changed byte must be rejected, or decode to a message that encodes to the
+/// same input.
 pub fn assert_strict_decoding<M: Message + PartialEq + Debug>(messages: &[M]) {
     for message in messages {
         let bytes = encode(message);

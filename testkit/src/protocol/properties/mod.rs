@@ -1,5 +1,6 @@
-//! Tests that all engines share. Most need an engine with a leader: each of these functions is a test, and
-//! [`leader_tests`](crate::leader_tests) declares them all. [`messages`] works with any message type, and [`schedules`] with any engine.
+//! Tests that all engines share. Most need an engine with a leader: each of these functions is a
+//! test, and [`leader_tests`](crate::leader_tests) declares them all. [`messages`] works with any
+//! message type, and [`schedules`] with any engine.
 
 pub mod changes;
 pub mod elections;
@@ -19,10 +20,12 @@ pub trait Subject {
     /// The engine under test.
     type Engine: Engine;
 
-    /// Returns options that enable leases, for clocks that drift apart by at most `drift_ppm_max` parts per million.
+    /// Returns options that enable leases, for clocks that drift apart by at most `drift_ppm_max`
+    /// parts per million.
     fn with_leases(drift_ppm_max: u32) -> <Self::Engine as Engine>::Options;
 
-    /// Returns the variants of options that affect membership changes. The tests of membership changes run with each variant.
+    /// Returns the variants of options that affect membership changes. The tests of membership
+    /// changes run with each variant.
     fn options_for_changes() -> Vec<<Self::Engine as Engine>::Options> {
         vec![<Self::Engine as Engine>::Options::default()]
     }
@@ -54,7 +57,8 @@ fn is<S: Subject>(kind: Kind) -> impl Fn(&Packet<<S::Engine as Engine>::Message>
     move |packet| S::kind(&packet.message) == kind
 }
 
-/// Declares a `#[test]` for every shared test of engines with a leader, for one [`Subject`](crate::protocol::properties::Subject).
+/// Declares a `#[test]` for every shared test of engines with a leader, for one
+/// [`Subject`](crate::protocol::properties::Subject).
 #[macro_export]
 macro_rules! leader_tests {
     ($subject:ty) => {

@@ -5,7 +5,8 @@ use consensus_api::{Refusal, Role};
 use super::{Kind, Members, Subject, is};
 use crate::protocol::timing;
 
-/// Checks that the leader serves a read only after a quorum has responded to a heartbeat sent after the read began. A follower refuses the read.
+/// Checks that the leader serves a read only after a quorum has responded to a heartbeat sent after
+/// the read began. A follower refuses the read.
 pub fn read_waits_for_quorum_contacted_after_it_began<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     cluster.write(1);
@@ -38,7 +39,8 @@ pub fn lease_read_without_leases_asks_a_quorum<S: Subject>() {
     assert_eq!(cluster.lease_read(2, 2), Some(Err(Refusal::NotLeader)));
 }
 
-/// Checks that a heartbeat round confirms all reads that began before the round, also if their own rounds are lost, and no later read.
+/// Checks that a heartbeat round confirms all reads that began before the round, also if their own
+/// rounds are lost, and no later read.
 pub fn reads_share_rounds<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     (1..50).for_each(|read| cluster.read(1, read));
@@ -53,8 +55,9 @@ pub fn reads_share_rounds<S: Subject>() {
     assert_eq!(cluster.answer(1, 50), Some(Ok(1)));
 }
 
-/// Checks that a read on a new leader waits until the leader's first entry is committed. Until then the leader does not know the commit
-/// index (etcd#7331; tsoracle #209, #224; Raft thesis, section 6.4).
+/// Checks that a read on a new leader waits until the leader's first entry is committed. Until then
+/// the leader does not know the commit index (etcd#7331; tsoracle #209, #224; Raft thesis, section
+/// 6.4).
 pub fn read_on_new_leader_waits_for_first_commit<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     cluster.write(1);
@@ -78,7 +81,8 @@ pub fn read_on_new_leader_waits_for_first_commit<S: Subject>() {
     assert_eq!(cluster.answer(2, 1), Some(Ok(3)));
 }
 
-/// Checks that a partitioned leader serves no read from its local state (a bug in omnipaxos before 0.2.4).
+/// Checks that a partitioned leader serves no read from its local state (a bug in omnipaxos before
+/// 0.2.4).
 pub fn read_on_partitioned_leader_is_refused<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     cluster.write(1);

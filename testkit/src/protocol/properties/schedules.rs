@@ -1,5 +1,6 @@
-//! Randomized tests of an engine, with loss, duplication, reordering, partitions, crashes, slow disks, slow reads, snapshots, membership
-//! changes and leadership transfers. All invariants are checked after every step. At the end the faults stop, and the logs must converge.
+//! Randomized tests of an engine, with loss, duplication, reordering, partitions, crashes, slow
+//! disks, slow reads, snapshots, membership changes and leadership transfers. All invariants are
+//! checked after every step. At the end the faults stop, and the logs must converge.
 
 mod moves;
 
@@ -56,12 +57,14 @@ struct Schedule<E: Engine> {
     /// Packet loss, in parts per thousand.
     loss: u64,
     reads: u64,
-    /// For each open read, by member and read id: the highest commit index in the cluster when the read began.
+    /// For each open read, by member and read id: the highest commit index in the cluster when the
+    /// read began.
     read_index_bounds: BTreeMap<(u64, u64), Index>,
     /// The accepted proposals, each with the generation that accepted it.
     accepted: BTreeMap<ProposalId, Generation>,
     refused: BTreeSet<ProposalId>,
-    /// Proposals of a leaderless engine whose member has since crashed or installed a snapshot. Their outcome is unknown.
+    /// Proposals of a leaderless engine whose member has since crashed or installed a snapshot.
+    /// Their outcome is unknown.
     forgotten: BTreeSet<ProposalId>,
     /// The membership changes and leadership transfers, and whether each has ended.
     admin_requests: BTreeMap<ProposalId, bool>,
@@ -320,7 +323,8 @@ fn is_joint(entry: &Entry) -> bool {
         && Membership::decode(&entry.body).is_ok_and(|membership| membership.is_joint())
 }
 
-/// Runs all random schedules, and panics if a check fails. `draw_options` returns the engine options for each schedule.
+/// Runs all random schedules, and panics if a check fails. `draw_options` returns the engine
+/// options for each schedule.
 pub fn check_all_properties<E: Engine>(odds: Odds, draw_options: impl Fn(Plan) -> E::Options) {
     let mut total = Stats::default();
     let seeds = requested_seeds().unwrap_or(SEEDS);

@@ -7,8 +7,9 @@ use consensus_api::{Engine, NodeId, Outcome, Refusal, Role};
 use super::{Kind, Members, Subject, is};
 use crate::protocol::timing;
 
-/// Checks that a transfer takes one election and no timeout: the target skips pre-vote, and voters grant their votes although they have
-/// a leader (dragonboat 1c7ebd3; etcd 36d7d43; Raft thesis, section 3.10).
+/// Checks that a transfer takes one election and no timeout: the target skips pre-vote, and voters
+/// grant their votes although they have a leader (dragonboat 1c7ebd3; etcd 36d7d43; Raft thesis,
+/// section 3.10).
 pub fn transfer_takes_one_election_and_no_timeout<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     cluster.propose(1);
@@ -19,7 +20,8 @@ pub fn transfer_takes_one_election_and_no_timeout<S: Subject>() {
     assert_eq!(cluster.engine(2).standing().leader, Some(NodeId(3)));
 }
 
-/// Checks that the leader refuses proposals during a transfer, and resumes if the target does not take over (hashicorp/raft#493, #581).
+/// Checks that the leader refuses proposals during a transfer, and resumes if the target does not
+/// take over (hashicorp/raft#493, #581).
 pub fn transfer_to_dead_target_ends_within_election_timeout<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     cluster.crash(3);
@@ -48,7 +50,8 @@ pub fn transfer_to_dead_target_ends_within_election_timeout<S: Subject>() {
     );
 }
 
-/// Checks that 100 transfers with writes in between lose no accepted write (hashicorp/raft#487, RATIS-1796).
+/// Checks that 100 transfers with writes in between lose no accepted write (hashicorp/raft#487,
+/// RATIS-1796).
 pub fn transfers_under_load_lose_no_write<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     let mut accepted = Vec::new();
@@ -80,7 +83,8 @@ pub fn transfers_under_load_lose_no_write<S: Subject>() {
     }
 }
 
-/// Checks that a transfer is refused with its own reason on a follower, to a non-member, and during another transfer.
+/// Checks that a transfer is refused with its own reason on a follower, to a non-member, and during
+/// another transfer.
 pub fn invalid_transfer_is_refused_with_reason<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     let refused = cluster.transfer(2, None);

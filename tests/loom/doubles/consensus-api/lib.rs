@@ -1,5 +1,5 @@
-//! `consensus-api`, with its module `poison` compiled against the double of `std`. All other items are
-//! those of the real crate.
+//! `consensus-api`, with its module `poison` compiled against the double of `std`. All other items
+//! are those of the real crate.
 
 pub use consensus_api::*;
 

@@ -1,4 +1,5 @@
-//! `futures`, with an `AtomicWaker` that loom observes. All other items are those of the real crate.
+//! `futures`, with an `AtomicWaker` that loom observes. All other items are those of the real
+//! crate.
 
 pub use futures::*;
 

@@ -1,7 +1,8 @@
 //! Blocks and wakes threads, and advances the virtual clock.
 //!
-//! The clock advances only while all threads are blocked and one of them is in [`sleep`](crate::thread::sleep). So no timeout hides a lost
-//! wake-up: loom reports it as a deadlock.
+//! The clock advances only while all threads are blocked and one of them is in
+//! [`sleep`](crate::thread::sleep). So no timeout hides a lost wake-up: loom reports it as a
+//! deadlock.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -9,7 +10,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 std::thread_local! {
-    /// The state of the current execution. All of loom's threads run on a single thread of the operating system.
+    /// The state of the current execution. All of loom's threads run on a single thread of the
+    /// operating system.
     static CLOCK: RefCell<Clock> = RefCell::default();
 }
 
@@ -42,7 +44,8 @@ impl Waiter {
         })
     }
 
-    /// Blocks the current thread until [`wake`](Self::wake) or the deadline. Returns whether the deadline has passed.
+    /// Blocks the current thread until [`wake`](Self::wake) or the deadline. Returns whether the
+    /// deadline has passed.
     pub(crate) fn block(self: &Arc<Self>) -> bool {
         CLOCK.with_borrow_mut(|clock| clock.timed.extend(self.deadline.map(|_| self.clone())));
         count_stopped_thread();
@@ -80,7 +83,8 @@ pub(crate) fn count_started_thread() {
     CLOCK.with_borrow_mut(|clock| clock.running += 1);
 }
 
-/// Records that the current thread blocks or ends. If no other thread runs and a thread sleeps, advances to the next deadline.
+/// Records that the current thread blocks or ends. If no other thread runs and a thread sleeps,
+/// advances to the next deadline.
 pub(crate) fn count_stopped_thread() {
     let due: Vec<_> = CLOCK.with_borrow_mut(|clock| {
         clock.running -= 1;
@@ -103,7 +107,8 @@ pub(crate) fn count_stopped_thread() {
     due.iter().for_each(|waiter| _ = waiter.wake());
 }
 
-/// A step at which loom may switch threads. Loom explores both orders of any 2 steps on the same value. A step synchronises no memory.
+/// A step at which loom may switch threads. Loom explores both orders of any 2 steps on the same
+/// value. A step synchronises no memory.
 #[derive(Default, Debug)]
 pub(crate) struct SwitchPoint(loom::sync::Condvar);
 

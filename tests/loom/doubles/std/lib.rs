@@ -1,4 +1,5 @@
-//! The standard library, with loom's synchronisation and a virtual clock. All other items are those of the real library.
+//! The standard library, with loom's synchronisation and a virtual clock. All other items are those
+//! of the real library.
 
 pub use std::*;
 

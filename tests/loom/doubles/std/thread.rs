@@ -17,8 +17,8 @@ loom::thread_local! {
     static OMITTED: RefCell<&'static [&'static str]> = RefCell::default();
 }
 
-/// Makes the current thread's later spawns of the threads `names` start nothing. Loom runs at most 5 threads. The standard library has no
-/// such function.
+/// Makes the current thread's later spawns of the threads `names` start nothing. Loom runs at most
+/// 5 threads. The standard library has no such function.
 pub fn omit(names: &'static [&'static str]) {
     OMITTED.with(|omitted| omitted.replace(names));
 }
@@ -77,7 +77,8 @@ pub fn spawn<T: Send + 'static>(run: impl FnOnce() -> T + Send + 'static) -> Joi
     Builder::new().spawn(run).expect("loom starts the thread")
 }
 
-/// Blocks the thread until the virtual clock has advanced by `duration`. Meanwhile the timeouts of other threads expire.
+/// Blocks the thread until the virtual clock has advanced by `duration`. Meanwhile the timeouts of
+/// other threads expire.
 pub fn sleep(duration: Duration) {
     Waiter::new(Some(duration), true).block();
 }

@@ -3,7 +3,8 @@
 pub use tokio::task;
 
 pub mod runtime {
-    /// A handle of no runtime. The real handle keeps its context in a thread-local, which all of loom's threads would share.
+    /// A handle of no runtime. The real handle keeps its context in a thread-local, which all of
+    /// loom's threads would share.
     #[derive(Clone)]
     pub struct Handle;
 
@@ -29,7 +30,8 @@ pub mod sync {
 
     pub mod mpsc;
 
-    /// The real `Notify`. Each operation first takes a lock of loom, so that loom can switch threads there.
+    /// The real `Notify`. Each operation first takes a lock of loom, so that loom can switch
+    /// threads there.
     #[derive(Default, Debug)]
     pub struct Notify(tokio::sync::Notify, Mutex<()>);
 

@@ -129,7 +129,8 @@ fn host_budget_of_2_groups_stays_within_limit() {
         .for_each(Client::assert_unused);
 }
 
-/// `try_take` holds the group's bytes until the host refuses. Another request of the group may start to wait for those bytes meanwhile.
+/// `try_take` holds the group's bytes until the host refuses. Another request of the group may
+/// start to wait for those bytes meanwhile.
 fn host_budget_refusal_does_not_strand_request_of_group() {
     let host = Arc::new(HostBudget::new(BYTES_MAX));
     let [(holder, _), (client, mut node)] = [(); 2].map(|()| Client::new(Some(&host)));

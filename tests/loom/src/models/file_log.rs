@@ -1,4 +1,5 @@
-//! Models of `quorate-storage-file` on its simulated disk, through its public interface, and of the scrub's `Stop`.
+//! Models of `quorate-storage-file` on its simulated disk, through its public interface, and of the
+//! scrub's `Stop`.
 
 use std::future::poll_fn;
 use std::io::ErrorKind;
@@ -94,7 +95,8 @@ fn wait_for(log: &mut impl LogStorage, seq: u64) -> Result<(), StorageError> {
     Ok(())
 }
 
-/// Returns the last index of `group` after a power failure at this moment. Loom explores only 1 schedule of the remaining execution.
+/// Returns the last index of `group` after a power failure at this moment. Loom explores only 1
+/// schedule of the remaining execution.
 fn last_index_after_crash(disk: &SimulatedDisk, group: GroupId) -> u64 {
     let image = disk.fork(1);
     loom::skip_branch();
@@ -132,7 +134,8 @@ fn file_log_drop_writes_queued_batches() {
     assert_eq!(last_index_after_crash(&disk, GroupId::ZERO), 2);
 }
 
-/// Each batch fills a segment. The writer rotates if the spare is ready, and otherwise extends its segment.
+/// Each batch fills a segment. The writer rotates if the spare is ready, and otherwise extends its
+/// segment.
 fn file_log_rotation_during_preallocation_keeps_batches() {
     let (disk, mut log) = new_log(config(), &IO_THREADS[..1]);
     for seq in 1..=2 {
@@ -169,7 +172,8 @@ fn file_log_write_on_caller_gets_end_marker() {
         log.submit_and_wait(WriteSeq(1), batch(1, 1)).unwrap();
         wait_until_idle();
     });
-    // The writer thread wakes at the same time, writes an end marker, and goes to sleep without a deadline.
+    // The writer thread wakes at the same time, writes an end marker, and goes to sleep without a
+    // deadline.
     thread::sleep(IDLE_AFTER);
     assert_end_marker_follows_write(&disk, &mut log, 2);
 }
@@ -181,7 +185,8 @@ fn file_log_write_on_caller_during_startup_gets_end_marker() {
     assert_end_marker_follows_write(&disk, &mut log, 1);
 }
 
-/// Creates the logs of the groups 1 and 2, and polls their storage on a thread, like a host's task. Dropping the sender ends the thread.
+/// Creates the logs of the groups 1 and 2, and polls their storage on a thread, like a host's task.
+/// Dropping the sender ends the thread.
 fn new_group_logs() -> (SimulatedDisk, [GroupLog; 2], oneshot::Sender<()>) {
     thread::omit(&IO_THREADS);
     without_exploring(|| {

@@ -1,4 +1,5 @@
-//! The models. Besides its assertions, each model checks that no thread stays blocked: loom reports that as a deadlock.
+//! The models. Besides its assertions, each model checks that no thread stays blocked: loom reports
+//! that as a deadlock.
 
 /// Defines `MODELS`, from the functions and their [`Model::preemptions_max`].
 macro_rules! models {

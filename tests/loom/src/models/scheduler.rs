@@ -43,7 +43,8 @@ pub(super) fn spawn(
     scheduler.spawn(group, Box::pin(job), Region::default());
 }
 
-/// Closes the scheduler. Loom explores only 1 schedule of the shutdown, which has a model of its own.
+/// Closes the scheduler. Loom explores only 1 schedule of the shutdown, which has a model of its
+/// own.
 fn finish(scheduler: &Scheduler) {
     loom::skip_branch();
     scheduler.close();
@@ -92,7 +93,8 @@ fn scheduler_job_beside_blocked_job_runs() {
     finish(&scheduler);
 }
 
-/// A job that is woken during its poll is queued again without a wake-up of a worker. Its worker may block in another job next.
+/// A job that is woken during its poll is queued again without a wake-up of a worker. Its worker
+/// may block in another job next.
 fn scheduler_requeued_job_beside_blocked_job_runs() {
     let scheduler = Scheduler::new(2);
     let (unblock, blocked) = mpsc::channel();

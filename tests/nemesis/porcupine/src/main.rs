@@ -1,6 +1,8 @@
-//! `nemesis-porcupine FILE`: checks the nemesis's `registers.edn` with `porcupine-rs`. The program shares no code with quorate.
+//! `nemesis-porcupine FILE`: checks the nemesis's `registers.edn` with `porcupine-rs`. The program
+//! shares no code with quorate.
 //!
-//! The exit status is 0 for a linearizable history, 1 for an illegal history, and 2 if there is no verdict.
+//! The exit status is 0 for a linearizable history, 1 for an illegal history, and 2 if there is no
+//! verdict.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -46,7 +48,8 @@ fn fields(line: &str) -> Option<[&str; 5]> {
     values.collect::<Option<Vec<_>>>()?.try_into().ok()
 }
 
-/// Returns the operations of each key. The number of a line is its time. A put without a response may take effect at any later time.
+/// Returns the operations of each key. The number of a line is its time. A put without a response
+/// may take effect at any later time.
 fn parse(history: &str) -> Result<BTreeMap<&str, Vec<Operation<Register>>>, String> {
     let mut keys = BTreeMap::<_, Vec<_>>::new();
     let mut add = |key, call_time, return_time, op| {

@@ -13,7 +13,8 @@ use crate::options::Options;
 use crate::workloads::random_prefix;
 use crate::workloads::store::{Action, Failure, Step, Store, is_read_only};
 
-/// The data is small. With these sizes the databases still flush often, a lagging replica needs a copy, and a split has several pages.
+/// The data is small. With these sizes the databases still flush often, a lagging replica needs a
+/// copy, and a split has several pages.
 const SIZES: &str = "--log-bytes 2Ki --page-bytes 64";
 
 const SERVICE: Service = Service {

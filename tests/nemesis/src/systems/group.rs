@@ -9,7 +9,8 @@ use super::{
 use crate::cluster::{Cluster, CommandLine, PEER_PORT, address};
 use crate::options::Engine;
 
-/// Returns the command line of a member, given its engine, its ID, whether it joins a running cluster, and all current members.
+/// Returns the command line of a member, given its engine, its ID, whether it joins a running
+/// cluster, and all current members.
 pub(super) type Program = fn(Engine, u64, bool, &[u64]) -> String;
 
 pub(super) struct Group<'a> {
@@ -52,8 +53,8 @@ impl<'a> Group<'a> {
         self.change_member(id, &format!("remove {id}"), "there is nothing to remove")
     }
 
-    /// Repeats a change of the member `id` until it succeeds. An error that contains `is_done` shows that an earlier attempt with an unknown
-    /// outcome has made the change.
+    /// Repeats a change of the member `id` until it succeeds. An error that contains `is_done`
+    /// shows that an earlier attempt with an unknown outcome has made the change.
     fn change_member(&self, id: u64, arguments: &str, is_done: &str) -> Result<()> {
         let mut via = self.cluster.others(id);
         self.cluster.retry(arguments, || {

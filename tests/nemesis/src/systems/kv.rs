@@ -79,7 +79,8 @@ fn connect(member: u64) -> Result<Connection> {
     Ok(connection)
 }
 
-/// A client that reads key by key with `READONLY`, at a member that the run isolates. `READONLY` allows a state that is 1 s old.
+/// A client that reads key by key with `READONLY`, at a member that the run isolates. `READONLY`
+/// allows a state that is 1 s old.
 struct StaleReads {
     reader: Connection,
     writer: Connection,

@@ -1,4 +1,5 @@
-//! [`System`] and [`Operator`]: what the nemesis needs to know about a system under test. Each system is a module.
+//! [`System`] and [`Operator`]: what the nemesis needs to know about a system under test. Each
+//! system is a module.
 
 mod bank;
 mod disk_partitions;
@@ -50,7 +51,8 @@ pub(crate) enum Change {
 
 /// A running system under test.
 pub(crate) trait System: Sync {
-    /// Returns a client that sends its requests to `member`. A client of the library also uses the other members.
+    /// Returns a client that sends its requests to `member`. A client of the library also uses the
+    /// other members.
     fn connect(&self, member: u64) -> Result<Box<dyn Store + '_>>;
 
     /// Returns the guarantee for transactions.
@@ -74,7 +76,8 @@ pub(crate) trait Operator: Sync {
     /// Returns the changes that the system supports on its engine.
     fn changes(&self) -> &'static [Change];
 
-    /// Makes a change, and repeats its steps until they succeed. Returns false if the change was not possible at this time.
+    /// Makes a change, and repeats its steps until they succeed. Returns false if the change was
+    /// not possible at this time.
     fn change(&self, change: Change, random: &mut Random) -> Result<bool>;
 
     /// Waits until every member serves and has its vote.
@@ -85,14 +88,14 @@ pub(crate) trait Operator: Sync {
         true
     }
 
-    /// Destroys the majority of some groups, rebuilds these groups, and replaces the lost members. No client writes meanwhile, and the
-    /// survivors have all entries, so nothing may be lost.
+    /// Destroys the majority of some groups, rebuilds these groups, and replaces the lost members.
+    /// No client writes meanwhile, and the survivors have all entries, so nothing may be lost.
     fn recover_from_lost_majority(&self) -> Result<()> {
         bail!("this system does not support --recover")
     }
 
-    /// Replaces the cluster with a new cluster that has the last backup. Returns the start and the end of that backup, or `None` if no
-    /// backup was taken.
+    /// Replaces the cluster with a new cluster that has the last backup. Returns the start and the
+    /// end of that backup, or `None` if no backup was taken.
     fn restore_backup(&self) -> Result<Option<Range<Instant>>> {
         Ok(None)
     }
@@ -126,7 +129,8 @@ fn random_member(cluster: &Cluster, random: &mut Random) -> Result<u64> {
         .context("the cluster has no members")
 }
 
-/// Returns the ID of the oldest member, and the ID for its successor. The IDs stay consecutive, so no 2 members share a machine.
+/// Returns the ID of the oldest member, and the ID for its successor. The IDs stay consecutive, so
+/// no 2 members share a machine.
 fn oldest_and_successor(cluster: &Cluster) -> Result<(u64, u64)> {
     let members = cluster.members();
     let (oldest, newest) = members

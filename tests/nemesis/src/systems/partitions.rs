@@ -24,19 +24,24 @@ use crate::options::{Engine, Options};
 const HOSTS: [u64; 4] = [1, 2, 3, 4];
 /// The number of hosts onto which the backup is restored.
 const RESTORED_HOSTS: u64 = 3;
-/// The number of hosts that are lost before a recovery. Each group keeps a survivor, and some group loses its majority.
+/// The number of hosts that are lost before a recovery. Each group keeps a survivor, and some group
+/// loses its majority.
 const LOST_HOSTS: usize = 2;
 /// The number of zones of a run with `--planner`. Any 4 consecutive hosts cover all zones.
 const ZONES: u64 = 3;
-/// The options of a host in a run with `--planner`. The ranges of the workloads soon exceed this size.
+/// The options of a host in a run with `--planner`. The ranges of the workloads soon exceed this
+/// size.
 const PLANNER: &str = "--split-bytes 512 --balance-replicas";
 const BACKUP_FILE: &str = "backup";
-/// The time for which faults continue after a disk was lost. Then they pause until the cluster is healthy.
+/// The time for which faults continue after a disk was lost. Then they pause until the cluster is
+/// healthy.
 const FAULTS_AFTER_LOSS: Duration = Duration::from_secs(4);
-/// The time in which a host of the earlier cluster accepts the new hosts, and exchanges frames with them.
+/// The time in which a host of the earlier cluster accepts the new hosts, and exchanges frames with
+/// them.
 const CONTACT_WITH_FORMER_HOST: Duration = Duration::from_secs(3);
 
-/// A program that runs hosts. All such programs have the same options for the ID, the directory, the addresses and the engine.
+/// A program that runs hosts. All such programs have the same options for the ID, the directory,
+/// the addresses and the engine.
 #[derive(Clone, Copy)]
 pub(super) struct Service {
     /// The name of the cluster.
@@ -90,7 +95,8 @@ impl<'a, S: Partition> Hosts<'a, S> {
             .collect()
     }
 
-    /// Returns the command line of a host. It stays the same at each restart, so the host must find new peers by itself.
+    /// Returns the command line of a host. It stays the same at each restart, so the host must find
+    /// new peers by itself.
     fn command_line(&self, id: u64, peers: &[u64], extra: &str) -> CommandLine {
         let program = (self.service.program)();
         let engine = self.engine;
@@ -145,7 +151,8 @@ impl<'a, S: Partition> Hosts<'a, S> {
         Ok(self.runtime.block_on(report)?)
     }
 
-    /// Repeats `quorate partitions` until it succeeds, or until it fails although the map shows that it `is_done`.
+    /// Repeats `quorate partitions` until it succeeds, or until it fails although the map shows
+    /// that it `is_done`.
     fn run_until(&self, arguments: &str, is_done: impl Fn(&Map) -> bool) -> Result<()> {
         let mut via = self.cluster.members();
         self.cluster.retry(arguments, || {
@@ -164,7 +171,8 @@ impl<'a, S: Partition> Hosts<'a, S> {
         self.run_until(arguments, |_| false)
     }
 
-    /// Waits for a map that shows the current hosts and no change in progress, and that `is_wanted`.
+    /// Waits for a map that shows the current hosts and no change in progress, and that
+    /// `is_wanted`.
     fn wait_for_map(&self, goal: &str, is_wanted: impl Fn(&Map) -> bool) -> Result<Arc<Map>> {
         self.cluster.retry(goal, || {
             let map = self.map()?;
@@ -229,7 +237,8 @@ impl<'a, S: Partition> Hosts<'a, S> {
             .install([host], |id| self.command_line(id, &peers, "--join"))
     }
 
-    /// Waits until the planner has moved all partitions off `host`. Each move restarts the timeout, because splits keep adding partitions.
+    /// Waits until the planner has moved all partitions off `host`. Each move restarts the timeout,
+    /// because splits keep adding partitions.
     fn wait_until_drained(&self, host: NodeId) -> Result<()> {
         let mut remaining = usize::MAX;
         while remaining > 0 {

@@ -60,7 +60,8 @@ impl Workload for Counters {
 
     fn run_client(&self, mut client: Client<'_>) -> Result<()> {
         let increments = &self.increments[client.number as usize];
-        // The program takes its members from its command line, so it is restarted after a change of the members.
+        // The program takes its members from its command line, so it is restarted after a change of
+        // the members.
         while client.pace() {
             let members = client.cluster.members();
             let mut session = Session::open(client.cluster, &members)?;

@@ -17,7 +17,8 @@ use crate::systems::System;
 
 /// The number of keys that are in use at a time.
 pub(super) const ACTIVE_KEYS: u64 = 4;
-/// The number of successful writes after which a new key replaces the oldest active key. Short histories of each key are quick to check.
+/// The number of successful writes after which a new key replaces the oldest active key. Short
+/// histories of each key are quick to check.
 const WRITES_PER_KEY: u64 = 20;
 /// The mean number of operations after which a client connects to another member.
 const OPERATIONS_PER_CONNECTION: u64 = 25;
@@ -25,7 +26,8 @@ const OPERATIONS_PER_CONNECTION: u64 = 25;
 /// A transaction of a client. Times are nanoseconds since the start of the history.
 #[derive(Clone, Debug)]
 pub(super) struct Operation {
-    /// A process has at most 1 operation in flight. So a client becomes a new process after an unknown outcome.
+    /// A process has at most 1 operation in flight. So a client becomes a new process after an
+    /// unknown outcome.
     pub(super) process: u64,
     pub(super) invoked: u64,
     pub(super) completed: u64,
@@ -86,7 +88,8 @@ impl<'a> History<'a> {
         lock(&self.operations).clone()
     }
 
-    /// Executes the transactions that `generate` returns, through changing members, until the run stops the client.
+    /// Executes the transactions that `generate` returns, through changing members, until the run
+    /// stops the client.
     pub(super) fn run_client(
         &self,
         mut client: Client<'_>,
@@ -138,7 +141,8 @@ impl<'a> History<'a> {
             .collect()
     }
 
-    /// Executes reads on a restored cluster in as few transactions as possible, and records each transaction as a read during `time`.
+    /// Executes reads on a restored cluster in as few transactions as possible, and records each
+    /// transaction as a read during `time`.
     pub(super) fn read_backup(
         &self,
         cluster: &Cluster,
@@ -196,7 +200,8 @@ impl<'a> History<'a> {
         Ok(())
     }
 
-    /// Executes and records a transaction. The outer error means that the system has returned something that nobody has written.
+    /// Executes and records a transaction. The outer error means that the system has returned
+    /// something that nobody has written.
     fn execute(
         &self,
         store: &mut dyn Store,

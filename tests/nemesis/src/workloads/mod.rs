@@ -28,16 +28,19 @@ pub(crate) trait Workload: Sync {
 
     fn successes(&self) -> &Successes;
 
-    /// Reads everything that was written, after the cluster has recovered and the clients have stopped.
+    /// Reads everything that was written, after the cluster has recovered and the clients have
+    /// stopped.
     fn read_final_state(&self, cluster: &Cluster) -> Result<()>;
 
-    /// Reads everything from a restored cluster. The checkers treat the result as a read during `time`, in which the backup was taken.
+    /// Reads everything from a restored cluster. The checkers treat the result as a read during
+    /// `time`, in which the backup was taken.
     fn read_backup(&self, _cluster: &Cluster, _time: &Range<Instant>) -> Result<()> {
         bail!("the workload {} cannot check a backup", self.name())
     }
 
-    /// Writes the history to the directory of the run, and returns the verdict of each checker. An error means that there is no verdict.
-    /// The default is for a workload that checks each response at once.
+    /// Writes the history to the directory of the run, and returns the verdict of each checker. An
+    /// error means that there is no verdict. The default is for a workload that checks each
+    /// response at once.
     fn check(&self, cluster: &Cluster) -> Result<Vec<Verdict>> {
         let [reads, writes] = self.successes().get();
         cluster.announce(format_args!(
@@ -121,7 +124,8 @@ pub(crate) fn random_prefix(random: &mut Random) -> String {
     format!("{:02}", random.below(PREFIXES))
 }
 
-/// Returns the name of a key. Consecutive numbers get distant prefixes, so every range of keys has keys of every workload.
+/// Returns the name of a key. Consecutive numbers get distant prefixes, so every range of keys has
+/// keys of every workload.
 pub(crate) fn key_name(kind: &str, number: u64) -> String {
     format!("{:02}/{kind}/{number}", number * 37 % PREFIXES)
 }

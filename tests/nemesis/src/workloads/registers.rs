@@ -117,8 +117,9 @@ fn check(operations: &[Operation]) -> Result<(), String> {
     })
 }
 
-/// Returns the history in the format of Porcupine's key-value tests. That format has no failures: a refused operation and a failed read are
-/// omitted, and a write with an unknown outcome has no response.
+/// Returns the history in the format of Porcupine's key-value tests. That format has no failures: a
+/// refused operation and a failed read are omitted, and a write with an unknown outcome has no
+/// response.
 fn edn(operations: &[Operation]) -> String {
     let mut lines = Vec::new();
     for operation in operations

@@ -71,7 +71,8 @@ impl Failure {
 
 /// A client of the system under test.
 pub(crate) trait Store {
-    /// Executes steps on distinct keys as 1 transaction. Returns a text for each step. Only the texts of reads have a meaning.
+    /// Executes steps on distinct keys as 1 transaction. Returns a text for each step. Only the
+    /// texts of reads have a meaning.
     fn execute(&mut self, steps: &[Step]) -> Result<Vec<String>, Failure>;
 
     /// Divides steps into as few transactions as the system allows.

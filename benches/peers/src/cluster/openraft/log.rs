@@ -1,6 +1,7 @@
 //! [`Log`]: openraft's log. A thread writes all queued appends with one write and one `fdatasync`.
 //!
-//! The file is filled beforehand and written as a ring, so a sync changes no metadata. Reads come from memory.
+//! The file is filled beforehand and written as a ring, so a sync changes no metadata. Reads come
+//! from memory.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;

@@ -1,4 +1,5 @@
-//! A member of openraft, with a [synced log](log), [pipelined TCP](network) and [synced snapshots](machine).
+//! A member of openraft, with a [synced log](log), [pipelined TCP](network) and [synced
+//! snapshots](machine).
 //!
 //! The member never restarts, so it writes what a recovery would need, but reads none of it.
 

@@ -1,7 +1,8 @@
 //! openraft's network: postcard messages in length-delimited frames over TCP.
 //!
-//! A replication stream has a connection of its own, and sends each append without waiting for earlier responses. Messages that are ready
-//! together share a write. openraft sends each heartbeat as a short stream, which therefore opens a connection.
+//! A replication stream has a connection of its own, and sends each append without waiting for
+//! earlier responses. Messages that are ready together share a write. openraft sends each heartbeat
+//! as a short stream, which therefore opens a connection.
 
 use std::io;
 
@@ -122,7 +123,8 @@ impl RaftNetworkFactory<Types> for Dialer {
 /// The client of another member.
 pub(super) struct Peer {
     address: String,
-    /// A connection without a call in progress. A call that fails or is dropped closes its connection.
+    /// A connection without a call in progress. A call that fails or is dropped closes its
+    /// connection.
     idle: Option<Connection>,
 }
 

@@ -1,4 +1,5 @@
-//! Types with each serde attribute, and their random values. A field that is never written has its default value.
+//! Types with each serde attribute, and their random values. A field that is never written has its
+//! default value.
 
 use std::collections::BTreeMap;
 

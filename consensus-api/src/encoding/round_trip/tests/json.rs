@@ -1,11 +1,13 @@
-//! Tests of the JSON encoding, which supports self-describing types and rejects values that do not round-trip.
+//! Tests of the JSON encoding, which supports self-describing types and rejects values that do not
+//! round-trip.
 
 use serde_json::json;
 
 use super::*;
 use crate::{ApplyContext, Json, StateFormat, StateMachine};
 
-/// Asserts that `value` is accepted exactly if it round-trips in plain `serde_json`. Returns the error, if any.
+/// Asserts that `value` is accepted exactly if it round-trips in plain `serde_json`. Returns the
+/// error, if any.
 pub(super) fn json_refusal<T>(value: &T) -> Option<String>
 where
     T: Serialize + DeserializeOwned + Clone + PartialEq + Debug + Send + 'static,

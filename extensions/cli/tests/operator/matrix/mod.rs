@@ -1,4 +1,5 @@
-//! Every procedure of an operator, on every kind of state, in every place. `docs/guarantees.md` names the cells that are refused.
+//! Every procedure of an operator, on every kind of state, in every place. `docs/guarantees.md`
+//! names the cells that are refused.
 
 mod cluster;
 mod procedures;
@@ -26,7 +27,8 @@ const CELLS_MAX: usize = 4;
 #[derive(Clone, Copy, Debug)]
 enum Cell {
     Works,
-    /// The procedure fails with an error that contains this text. The remedy is to restore a backup.
+    /// The procedure fails with an error that contains this text. The remedy is to restore a
+    /// backup.
     Refused(&'static str),
     /// The procedure does not exist for this state.
     Skipped,

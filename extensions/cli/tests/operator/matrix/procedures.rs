@@ -1,4 +1,5 @@
-//! The procedures of the matrix, as `docs/recovery.md` and `docs/partitions-recovery.md` describe them.
+//! The procedures of the matrix, as `docs/recovery.md` and `docs/partitions-recovery.md` describe
+//! them.
 
 use std::fs;
 use std::io::Cursor;
@@ -138,7 +139,8 @@ async fn require_membership_changes<S: State>(cluster: &Cluster<S>) -> Result<()
     ))
 }
 
-/// Stops member `id`, and damages an entry that follows all commands of the workload. Asserts that the member refuses its log.
+/// Stops member `id`, and damages an entry that follows all commands of the workload. Asserts that
+/// the member refuses its log.
 async fn stop_and_damage<S: State>(cluster: &mut Cluster<S>, id: u64) {
     for text in ["the damaged entry", "a later entry"] {
         execute(cluster, || Operation::Mark(text.to_owned())).await;
@@ -182,7 +184,8 @@ async fn add<S: State>(cluster: &Cluster<S>, id: u64) {
     .await;
 }
 
-/// A host of partitions returns by itself. Any other member is removed, and added again with empty directories.
+/// A host of partitions returns by itself. Any other member is removed, and added again with empty
+/// directories.
 async fn lose_log<S: State>(cluster: &mut Cluster<S>) -> Result<(), Refusal> {
     require_membership_changes(cluster).await?;
     cluster.stop([3]).await;

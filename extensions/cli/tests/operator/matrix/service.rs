@@ -49,7 +49,8 @@ pub(super) trait State:
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Memory {
     jobs: Jobs,
-    /// Whether the program has version 0. A restore clears the flag, but only programs of version 1 recover or restore.
+    /// Whether the program has version 0. A restore clears the flag, but only programs of version 1
+    /// recover or restore.
     #[serde(skip)]
     is_old: bool,
 }
@@ -137,7 +138,8 @@ impl Partition for Memory {
     }
 }
 
-/// A database in a single file. Only a flush writes the file, so every stop acts as a power failure.
+/// A database in a single file. Only a flush writes the file, so every stop acts as a power
+/// failure.
 pub(super) struct Database {
     file: PathBuf,
     content: Mutex<(Memory, BTreeMap<u32, Vec<u8>>)>,

@@ -66,7 +66,8 @@ impl Workload {
         self.numbers.push(number);
     }
 
-    /// Checks that all running members have the same state, with each acknowledged command once, and that the cluster serves.
+    /// Checks that all running members have the same state, with each acknowledged command once,
+    /// and that the cluster serves.
     pub(super) async fn check<S: State>(&mut self, cluster: &Cluster<S>) {
         let first = cluster.ids()[0];
         eventually("the timer", async || {
@@ -177,7 +178,8 @@ pub(super) async fn read<S: State>(cluster: &Cluster<S>, id: u64) -> Jobs {
     }
 }
 
-/// Returns the state of the replica on member `id`. A stale read of partitions uses the local replica.
+/// Returns the state of the replica on member `id`. A stale read of partitions uses the local
+/// replica.
 async fn read_own<S: State>(cluster: &Cluster<S>, id: u64) -> Jobs {
     match &cluster.members[&id].partitions {
         Some(partitions) => eventually("a read", async || partitions.query_stale(()).await).await,

@@ -19,7 +19,8 @@ struct Leader {
     timer: LeaseTimer,
     now_ms: u64,
     latency_ms: u64,
-    /// The commands of the ticker and of the timer that are in flight, with the times at which they are applied.
+    /// The commands of the ticker and of the timer that are in flight, with the times at which they
+    /// are applied.
     in_flight: [Option<(u64, Command)>; 2],
 }
 

@@ -1,4 +1,5 @@
-//! Property test that compares the store with a naive model, which keeps a full copy of the keys for each revision.
+//! Property test that compares the store with a naive model, which keeps a full copy of the keys
+//! for each revision.
 
 use proptest::collection::vec;
 use proptest::prelude::*;

@@ -1,6 +1,8 @@
-//! Decodes the part of HPACK's Huffman code (RFC 7541, appendix B) that covers all characters of a valid authority.
+//! Decodes the part of HPACK's Huffman code (RFC 7541, appendix B) that covers all characters of a
+//! valid authority.
 
-/// The symbols whose codes have 1, 2, ... 13 bits. The code is canonical: it counts up through these symbols, and doubles with each bit.
+/// The symbols whose codes have 1, 2, ... 13 bits. The code is canonical: it counts up through
+/// these symbols, and doubles with each bit.
 pub(super) const SYMBOLS: [&[u8]; 13] = [
     b"",
     b"",
@@ -17,10 +19,12 @@ pub(super) const SYMBOLS: [&[u8]; 13] = [
     b"\0$@[]~",
 ];
 
-/// Decodes a string, without checking its padding. Returns `None` if a symbol has a longer code than those in [`SYMBOLS`].
+/// Decodes a string, without checking its padding. Returns `None` if a symbol has a longer code
+/// than those in [`SYMBOLS`].
 pub(super) fn decode(bytes: &[u8]) -> Option<Vec<u8>> {
     let mut text = Vec::new();
-    // The bits that belong to no symbol yet: their number, and their value minus the first code of that length.
+    // The bits that belong to no symbol yet: their number, and their value minus the first code of
+    // that length.
     let mut length = 0;
     let mut offset = 0;
     for bit in bytes.iter().flat_map(|byte| {

@@ -16,17 +16,20 @@ pub struct TlsConfig {
     pub certificate: PathBuf,
     /// The file with the private key of `certificate`.
     pub key: PathBuf,
-    /// The file with the authorities that sign the certificates of callers. If `None`, callers need no certificate.
+    /// The file with the authorities that sign the certificates of callers. If `None`, callers need
+    /// no certificate.
     pub authority: Option<PathBuf>,
     /// If not empty, the other side's certificate must have one of these common names.
     pub allowed_common_names: Vec<String>,
-    /// If not empty, the other side's certificate must be valid for one of these host names or IP addresses.
+    /// If not empty, the other side's certificate must be valid for one of these host names or IP
+    /// addresses.
     pub allowed_hosts: Vec<String>,
     /// Whether clients may use TLS 1.2. Members never do.
     pub allows_tls12: bool,
     /// Whether clients may use TLS 1.3. Members always do.
     pub allows_tls13: bool,
-    /// If not empty, the only cipher suites of TLS 1.2, by their IANA names. Unknown names match no suite.
+    /// If not empty, the only cipher suites of TLS 1.2, by their IANA names. Unknown names match no
+    /// suite.
     pub cipher_suites: Vec<String>,
 }
 
@@ -45,7 +48,8 @@ impl TlsConfig {
         }
     }
 
-    /// Returns true if TLS 1.2 is allowed, and has a cipher suite. Only suites with ECDHE and AES-GCM or ChaCha20-Poly1305 are available.
+    /// Returns true if TLS 1.2 is allowed, and has a cipher suite. Only suites with ECDHE and
+    /// AES-GCM or ChaCha20-Poly1305 are available.
     pub fn offers_tls12(&self) -> bool {
         self.allows_tls12
             && self

@@ -16,7 +16,8 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use super::verifier::{self, Verifier};
 use super::{HANDSHAKE, TlsConfig, read_certificate};
 
-/// The ALPN protocol of the transport's own TLS, so that members with either implementation connect.
+/// The ALPN protocol of the transport's own TLS, so that members with either implementation
+/// connect.
 const PROTOCOL: &[u8] = b"quorate";
 
 /// The certificates and the policy of the connections between members.
@@ -25,14 +26,17 @@ const PROTOCOL: &[u8] = b"quorate";
 pub struct PeerTlsConfig {
     /// The configuration of the peer port. Its allowed names also apply to dialled members.
     pub port: TlsConfig,
-    /// The certificate and the key that this member presents when it dials, if they differ from those of `port`.
+    /// The certificate and the key that this member presents when it dials, if they differ from
+    /// those of `port`.
     pub client_identity: Option<(PathBuf, PathBuf)>,
-    /// The file with the authorities that sign the certificates of dialled members. If `None`, these are not verified.
+    /// The file with the authorities that sign the certificates of dialled members. If `None`,
+    /// these are not verified.
     pub dialled_authority: Option<PathBuf>,
 }
 
 impl PeerTlsConfig {
-    /// Creates a configuration that uses the certificate and the authority of `port` in both directions.
+    /// Creates a configuration that uses the certificate and the authority of `port` in both
+    /// directions.
     pub fn new(port: TlsConfig) -> Self {
         Self {
             dialled_authority: port.authority.clone(),
@@ -75,7 +79,8 @@ impl PeerTls {
         })))
     }
 
-    /// Returns the transport's own TLS if it implements the configuration. Its refusals appear in the health of both members.
+    /// Returns the transport's own TLS if it implements the configuration. Its refusals appear in
+    /// the health of both members.
     ///
     /// # Errors
     /// If a file cannot be read or has invalid content.
@@ -120,7 +125,8 @@ impl PeerTls {
         lock(&self.0.loaded).audit.report(findings);
     }
 
-    /// Runs the handshake on an accepted connection. With `is_optional`, a connection without TLS is returned unchanged.
+    /// Runs the handshake on an accepted connection. With `is_optional`, a connection without TLS
+    /// is returned unchanged.
     ///
     /// # Errors
     /// If the handshake fails. The cause is logged.

@@ -28,7 +28,8 @@ use super::TlsConfig;
 pub(super) const VERSION_1: &str = "has X.509 version 1, which is not supported; sign the same request again with an extension, as in \
     `openssl x509 -req ... -extfile <(echo basicConstraints=CA:FALSE)`";
 
-/// Accepts a certificate that an authority has signed or that is itself an authority, if it has an allowed name.
+/// Accepts a certificate that an authority has signed or that is itself an authority, if it has an
+/// allowed name.
 #[derive(Debug)]
 pub(super) struct Verifier {
     /// If `None`, every certificate is accepted.
@@ -46,7 +47,8 @@ struct Trust {
 }
 
 impl Verifier {
-    /// Creates a verifier for the allowed names of `config`, and the authorities in `content`. Without `content`, nothing is verified.
+    /// Creates a verifier for the allowed names of `config`, and the authorities in `content`.
+    /// Without `content`, nothing is verified.
     pub(super) fn new(
         config: &TlsConfig,
         content: Option<&[u8]>,
@@ -80,8 +82,9 @@ impl Verifier {
         }))
     }
 
-    /// Returns true if `certificate` is one of the authorities, and is valid now. rustls rejects an authority as an end entity. Accepting
-    /// it grants nothing new, because the holder of its key can sign any certificate.
+    /// Returns true if `certificate` is one of the authorities, and is valid now. rustls rejects an
+    /// authority as an end entity. Accepting it grants nothing new, because the holder of its key
+    /// can sign any certificate.
     pub(super) fn is_authority(&self, certificate: &CertificateDer<'_>) -> bool {
         self.trust
             .as_ref()
@@ -196,7 +199,8 @@ impl ServerCertVerifier for Verifier {
     handshake_signatures!();
 }
 
-/// Returns true if `error` says that a certificate has X.509 version 1. rustls has no variant for that, and passes on the error of webpki.
+/// Returns true if `error` says that a certificate has X.509 version 1. rustls has no variant for
+/// that, and passes on the error of webpki.
 pub(super) fn is_version_1(error: &Error) -> bool {
     let Error::InvalidCertificate(CertificateError::Other(cause)) = error else {
         return false;
@@ -207,7 +211,8 @@ pub(super) fn is_version_1(error: &Error) -> bool {
     )
 }
 
-/// Returns the category and the description of a failed handshake, if the failure has a remedy that is specific to this server.
+/// Returns the category and the description of a failed handshake, if the failure has a remedy that
+/// is specific to this server.
 pub(super) fn explain(error: &io::Error) -> Option<(&'static str, String)> {
     Some(match error.get_ref()?.downcast_ref::<Error>()? {
         error if is_version_1(error) => ("certificate version", format!("its certificate {VERSION_1}")),

@@ -1,7 +1,8 @@
 //! The field `hashedPassword` of the requests `UserAdd` and `UserChangePassword`.
 //!
-//! The generated requests are public structs, so a new field would break programs that construct them. These calls are therefore decoded
-//! here, and the field is passed as a [`HashedPassword`] in the extensions of the generated request.
+//! The generated requests are public structs, so a new field would break programs that construct
+//! them. These calls are therefore decoded here, and the field is passed as a [`HashedPassword`] in
+//! the extensions of the generated request.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -27,7 +28,8 @@ use crate::wire::{
 pub(super) struct HashedPassword(String);
 
 impl HashedPassword {
-    /// Returns the decoded hash. Rejects anything but a bcrypt hash, because the user could never log in with it.
+    /// Returns the decoded hash. Rejects anything but a bcrypt hash, because the user could never
+    /// log in with it.
     pub(super) fn decode(self) -> Result<Hidden<String>, Status> {
         let hash = STANDARD
             .decode(self.0)

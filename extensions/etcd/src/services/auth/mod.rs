@@ -317,8 +317,9 @@ impl Member {
         Ok((accounts, self.header(revision)))
     }
 
-    /// Returns the hash to store for a new password, if the caller may set passwords. The permission is checked again when the change is
-    /// applied. As in etcd, a plain password takes precedence over a hashed password.
+    /// Returns the hash to store for a new password, if the caller may set passwords. The
+    /// permission is checked again when the change is applied. As in etcd, a plain password takes
+    /// precedence over a hashed password.
     async fn hash(
         &self,
         password: String,
@@ -370,13 +371,15 @@ impl Member {
             revision: accounts.revision(),
             ends_ms,
         };
-        // If authentication was disabled and enabled again meanwhile, the key differs. The token is then rejected, and the client logs in again.
+        // If authentication was disabled and enabled again meanwhile, the key differs. The token is
+        // then rejected, and the client logs in again.
         claims
             .sign(self.node().cluster().as_str(), &accounts)
             .ok_or_else(|| from_account_refusal(AccountRefusal::InvalidToken))
     }
 
-    /// Returns the caller that a request's token identifies or, without a token, the user named in the client certificate.
+    /// Returns the caller that a request's token identifies or, without a token, the user named in
+    /// the client certificate.
     pub(crate) async fn identify(&self, token: Option<&[u8]>, certificate: Option<&str>) -> Caller {
         let Some(token) = token else {
             return certificate.map_or(Caller::Nobody, |user| Caller::Certificate {
@@ -388,7 +391,8 @@ impl Member {
             .as_ref()
             .is_some_and(|token| token.revision() > self.accounts().revision())
         {
-            // Another member issued the token, and this member lags. If it cannot catch up, the token is verified against the local state.
+            // Another member issued the token, and this member lags. If it cannot catch up, the
+            // token is verified against the local state.
             let _ = self.read(ReadLevel::Linearizable, |_| ()).await;
         }
         let Ok(Some(accounts)) = self.accounts_for_tokens().await else {
@@ -401,7 +405,8 @@ impl Member {
         }
     }
 
-    /// Returns the caller that `token` identifies. Keeps the token from expiring, unless it is invalid or revoked.
+    /// Returns the caller that `token` identifies. Keeps the token from expiring, unless it is
+    /// invalid or revoked.
     fn use_token(&self, mut token: Token, accounts: &Accounts) -> Caller {
         let id = token.id();
         let now = self.feeds().log_time();

@@ -1,10 +1,12 @@
 //! The key that signs tokens, and its replacement after a restore.
 //!
-//! All copies that are restored from 1 file begin with the same key, so that key must not sign or verify any token. A key that a member
-//! generates is random, and ends with a tag over the cluster's name. A restored cluster has a new name, so its key has no valid tag and is
+//! All copies that are restored from 1 file begin with the same key, so that key must not sign or
+//! verify any token. A key that a member generates is random, and ends with a tag over the
+//! cluster's name. A restored cluster has a new name, so its key has no valid tag and is
 //! *inherited*. An inherited key verifies no token, and the first login replaces it.
 //!
-//! The exception is a cluster with a member that cannot apply [`AccountChange::ReplaceKey`]. It uses its key until the upgrade is complete.
+//! The exception is a cluster with a member that cannot apply [`AccountChange::ReplaceKey`]. It
+//! uses its key until the upgrade is complete.
 
 use std::sync::Arc;
 
@@ -45,7 +47,8 @@ fn inherited_key(accounts: &Accounts, cluster: &str) -> Option<[u8; 32]> {
 }
 
 impl Member {
-    /// Returns the accounts whose key verifies tokens, or `None` if no token is valid because the key must be replaced first.
+    /// Returns the accounts whose key verifies tokens, or `None` if no token is valid because the
+    /// key must be replaced first.
     pub(super) async fn accounts_for_tokens(&self) -> Result<Option<Arc<Accounts>>, Status> {
         let accounts = self.accounts();
         let cluster = self.node().cluster();

@@ -28,7 +28,8 @@ pub(crate) struct Claims {
     pub(crate) user: String,
     /// The revision of the accounts at which the user's password was set.
     pub(crate) since: u64,
-    /// The revision of the accounts when the token was issued. A member with an older revision catches up before it verifies the token.
+    /// The revision of the accounts when the token was issued. A member with an older revision
+    /// catches up before it verifies the token.
     pub(crate) revision: u64,
     /// The log time after which the token has expired, unless it was extended.
     pub(crate) ends_ms: u64,
@@ -87,7 +88,8 @@ impl Token {
         self.claims.ends_ms
     }
 
-    /// Verifies the signature and the expiry, and returns the caller. Each request later checks that the user and its password are unchanged.
+    /// Verifies the signature and the expiry, and returns the caller. Each request later checks
+    /// that the user and its password are unchanged.
     pub(crate) fn caller(self, cluster: &str, accounts: &Accounts, now: LogTime) -> Caller {
         let Some(key) = accounts.key() else {
             return Caller::Nobody;
@@ -105,7 +107,8 @@ impl Token {
     }
 }
 
-/// Computes the HMAC of `claims`. It covers the cluster name, so a cluster with another name rejects the token even if it has the same key.
+/// Computes the HMAC of `claims`. It covers the cluster name, so a cluster with another name
+/// rejects the token even if it has the same key.
 fn signature(cluster: &str, key: &[u8; 32], claims: &[u8]) -> Hmac<Sha256> {
     let mut signature = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");
     signature.update(&(cluster.len() as u64).to_le_bytes());

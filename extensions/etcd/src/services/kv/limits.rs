@@ -1,4 +1,5 @@
-//! The limits of requests. Each member checks the requests of its own clients, so members may have different limits.
+//! The limits of requests. Each member checks the requests of its own clients, so members may have
+//! different limits.
 
 use coordination::Transaction;
 use tonic::Status;

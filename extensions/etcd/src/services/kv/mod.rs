@@ -28,7 +28,8 @@ use crate::wire::{
 pub(crate) use request::key_range;
 pub(crate) use response::to_wire_pair;
 
-/// Maximum number of keys that a query scans inline. Larger queries run on a blocking thread, so that they do not delay other requests.
+/// Maximum number of keys that a query scans inline. Larger queries run on a blocking thread, so
+/// that they do not delay other requests.
 const INLINE_KEYS_MAX: u64 = 256;
 
 #[async_trait]

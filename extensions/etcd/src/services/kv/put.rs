@@ -1,4 +1,5 @@
-//! The method `KV.Put`. A generated method would wait for the end of the request stream, which some clients send in a separate packet.
+//! The method `KV.Put`. A generated method would wait for the end of the request stream, which some
+//! clients send in a separate packet.
 
 use bytes::Bytes;
 use coordination::Transaction;

@@ -1,5 +1,6 @@
-//! The method `KV.Range`. Its response is 1 message, which is encoded in chunks as the client reads it. A large response therefore
-//! neither doubles the memory use nor blocks other requests during encoding.
+//! The method `KV.Range`. Its response is 1 message, which is encoded in chunks as the client reads
+//! it. A large response therefore neither doubles the memory use nor blocks other requests during
+//! encoding.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -50,7 +51,8 @@ async fn execute(member: &Member, request: RangeRequest) -> Result<RangeBody, St
     let is_single = request.range_end.is_empty();
     let range = key_range(request.key, request.range_end)?;
     if is_single {
-        // Look the key up without cloning the contents: while a clone exists, each write copies the tree nodes that it changes.
+        // Look the key up without cloning the contents: while a clone exists, each write copies the
+        // tree nodes that it changes.
         let caller = member.caller().clone();
         let read = member.read(level, move |state| {
             state
@@ -175,7 +177,8 @@ impl hyper::body::Body for RangeBody {
 }
 
 impl Drop for RangeBody {
-    /// If the client disconnected during a large response, frees the remaining pairs on a blocking thread, because that touches every pair.
+    /// If the client disconnected during a large response, frees the remaining pairs on a blocking
+    /// thread, because that touches every pair.
     fn drop(&mut self) {
         if let Some(permit) = self.permit.take()
             && self.pairs.len() > 0

@@ -1,4 +1,5 @@
-//! The method `KV.RangeStream`: sends a range in pages, so that the whole result is never in memory.
+//! The method `KV.RangeStream`: sends a range in pages, so that the whole result is never in
+//! memory.
 
 use coordination::{Contents, Detail};
 use futures::{Stream, stream};
@@ -43,7 +44,8 @@ pub(super) fn check(request: &RangeRequest) -> Result<(), Status> {
     Ok(())
 }
 
-/// The unsent rest of a range. All pages are read from the same `contents`, regardless of later writes.
+/// The unsent rest of a range. All pages are read from the same `contents`, regardless of later
+/// writes.
 pub(super) struct RangeStream {
     member: Member,
     contents: Contents,

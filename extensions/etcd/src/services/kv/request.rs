@@ -15,7 +15,8 @@ use crate::wire::range_request::{SortOrder, SortTarget};
 use crate::wire::request_op::Request;
 use crate::wire::{Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
 
-/// Converts `key` and `range_end` into a range. An empty `range_end` means the single `key`, and the single byte 0 means no upper bound.
+/// Converts `key` and `range_end` into a range. An empty `range_end` means the single `key`, and
+/// the single byte 0 means no upper bound.
 pub(crate) fn key_range(key: Bytes, range_end: Bytes) -> Result<KeyRange, Status> {
     Ok(match &*range_end {
         _ if key.is_empty() => return Err(Status::invalid_argument(NO_KEY)),
@@ -64,7 +65,8 @@ fn positive(number: i64) -> Option<u64> {
     u64::try_from(number).ok().filter(|number| *number > 0)
 }
 
-/// Converts a revision filter into inclusive bounds. 0 means unbounded, and a negative `max` matches nothing.
+/// Converts a revision filter into inclusive bounds. 0 means unbounded, and a negative `max`
+/// matches nothing.
 fn revisions(min: i64, max: i64) -> (Revision, Revision) {
     let last = if max == 0 {
         u64::MAX
@@ -110,7 +112,8 @@ pub(super) fn delete(request: DeleteRangeRequest) -> Result<Delete, Status> {
     })
 }
 
-/// Converts a transaction. The recursion is bounded, because decoded messages nest at most 100 levels deep.
+/// Converts a transaction. The recursion is bounded, because decoded messages nest at most 100
+/// levels deep.
 pub(super) fn transaction(request: TxnRequest) -> Result<Transaction, Status> {
     let mut transaction = Transaction::new();
     for compare in request.compare {
@@ -137,7 +140,8 @@ pub(super) fn transaction(request: TxnRequest) -> Result<Transaction, Status> {
     Ok(transaction)
 }
 
-/// Returns the read level of a read-only transaction: local if all its reads are serializable. Returns `None` if the transaction writes.
+/// Returns the read level of a read-only transaction: local if all its reads are serializable.
+/// Returns `None` if the transaction writes.
 pub(super) fn read_level(request: &TxnRequest) -> Option<ReadLevel> {
     let mut transactions = vec![request];
     let mut reads = Vec::new();

@@ -92,7 +92,8 @@ fn is_change(result: &OperationAnswer) -> bool {
     }
 }
 
-/// Converts the flat list of a transaction's results into nested responses, each with the revision that its operation saw.
+/// Converts the flat list of a transaction's results into nested responses, each with the revision
+/// that its operation saw.
 struct ResponseBuilder {
     results: std::vec::IntoIter<OperationAnswer>,
     current_revision: Revision,
@@ -101,8 +102,8 @@ struct ResponseBuilder {
 }
 
 impl ResponseBuilder {
-    /// Converts the next `count` results, which belong to the same transaction. A nested transaction's result is followed by
-    /// those of its operations.
+    /// Converts the next `count` results, which belong to the same transaction. A nested
+    /// transaction's result is followed by those of its operations.
     fn take(&mut self, count: usize) -> Vec<ResponseOp> {
         let mut responses = Vec::new();
         let end = self.results.len().saturating_sub(count);

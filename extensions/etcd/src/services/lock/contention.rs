@@ -1,8 +1,8 @@
-//! A member's part in the wait queues behind locks and elections: it joins a [`Queue`] for a client,
-//! and deletes the keys of cancelled requests.
+//! A member's part in the wait queues behind locks and elections: it joins a [`Queue`] for a
+//! client, and deletes the keys of cancelled requests.
 //!
-//! Each contender puts the key `NAME/LEASE`. Client libraries that implement locks themselves use the
-//! same keys, so they interoperate with these services.
+//! Each contender puts the key `NAME/LEASE`. Client libraries that implement locks themselves use
+//! the same keys, so they interoperate with these services.
 
 use std::collections::hash_map::Entry;
 use std::time::Duration;
@@ -34,7 +34,8 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// A contender that has acquired the lock or won the election.
 pub(crate) struct Holder {
     pub(crate) key: Bytes,
-    /// The fencing token, which grows from holder to holder. A resource that rejects lower tokens than it has seen is safe from paused holders.
+    /// The fencing token, which grows from holder to holder. A resource that rejects lower tokens
+    /// than it has seen is safe from paused holders.
     pub(crate) created: Revision,
     pub(crate) lease: LeaseId,
     /// The store's revisions when the contender joined the queue, and when it reached the front.
@@ -42,8 +43,8 @@ pub(crate) struct Holder {
     pub(crate) revision: Revision,
 }
 
-/// Guard for a pending request. If the last request for a key is dropped before it acquires the lock, the key is deleted, provided that
-/// a pending request created the key.
+/// Guard for a pending request. If the last request for a key is dropped before it acquires the
+/// lock, the key is deleted, provided that a pending request created the key.
 struct QueueGuard {
     member: Member,
     key: Bytes,
@@ -104,7 +105,8 @@ impl Drop for QueueGuard {
             created,
         }
         .deletion();
-        // Proposed while `contenders` is locked, so the deletion is applied before the next request for this key.
+        // Proposed while `contenders` is locked, so the deletion is applied before the next request
+        // for this key.
         let deletion = member
             .node()
             .propose(member.command(Command::Transaction(leave)));
@@ -117,7 +119,8 @@ impl Drop for QueueGuard {
             };
             if has_failed {
                 sleep(RETRY_BACKOFF).await;
-                // Dropping the new guard proposes the deletion again. If there are new requests for the key, they take it over.
+                // Dropping the new guard proposes the deletion again. If there are new requests for
+                // the key, they take it over.
                 QueueGuard::new(member, key)
                     .update(|contender| contender.created = contender.created.max(created));
             }
@@ -150,7 +153,8 @@ impl QueueReader for Member {
 }
 
 impl Member {
-    /// Joins the queue `name` and waits until this contender is first. A retry with the same lease keeps its position.
+    /// Joins the queue `name` and waits until this contender is first. A retry with the same lease
+    /// keeps its position.
     pub(crate) async fn contend(
         &self,
         name: &[u8],
@@ -165,7 +169,8 @@ impl Member {
         let queue = Queue::new(name);
         let key = queue.key(lease, KeyFormat::PerLease);
         let guard = QueueGuard::new(self.clone(), key.clone());
-        // Spawned, so that it survives a cancelled request and finds out whether there is a key to delete.
+        // Spawned, so that it survives a cancelled request and finds out whether there is a key to
+        // delete.
         let joining =
             tokio::spawn(QueueGuard::new(self.clone(), key.clone()).join(lease, value.clone()));
         let joined = joining.await.map_err(|error| {
@@ -209,7 +214,8 @@ impl Member {
         }
     }
 
-    /// Replaces the value of the holder's key. Returns the revision, or `None` if that key no longer exists.
+    /// Replaces the value of the holder's key. Returns the revision, or `None` if that key no
+    /// longer exists.
     pub(crate) async fn replace(
         &self,
         own: &QueueKey,
@@ -249,7 +255,8 @@ impl Member {
             .watch(Queue::new(name).range(), Some(after.next()));
         tokio::select! {
             status = self.interrupted() => Err(status),
-            // An error means that changes were compacted, and the caller reads the queue again anyway.
+            // An error means that changes were compacted, and the caller reads the queue again
+            // anyway.
             _ = watch.next() => Ok(()),
         }
     }

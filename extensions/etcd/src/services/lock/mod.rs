@@ -1,4 +1,5 @@
-//! etcd's Lock and Election services. Both are wait queues of keys, in which the oldest key holds the lock or leads.
+//! etcd's Lock and Election services. Both are wait queues of keys, in which the oldest key holds
+//! the lock or leads.
 
 mod contention;
 
@@ -52,7 +53,8 @@ impl Lock for Member {
     }
 }
 
-/// Adds the holder's fencing token to a response. The token is metadata, so clients can read it without changing etcd's messages.
+/// Adds the holder's fencing token to a response. The token is metadata, so clients can read it
+/// without changing etcd's messages.
 fn with_fencing_token<A>(response: A, created: Revision) -> Response<A> {
     let mut response = Response::new(response);
     response
@@ -61,8 +63,8 @@ fn with_fencing_token<A>(response: A, created: Revision) -> Response<A> {
     response
 }
 
-/// Replaces the status code by `Unknown`, as in etcd, where these services are clients of the other services and forward only the text.
-/// Keeps `Unavailable`, so that clients retry.
+/// Replaces the status code by `Unknown`, as in etcd, where these services are clients of the other
+/// services and forward only the text. Keeps `Unavailable`, so that clients retry.
 fn without_code(status: Status) -> Status {
     if status.code() == Code::Unavailable {
         status
@@ -159,7 +161,8 @@ impl Election for Member {
             let name = name.clone();
             async move {
                 loop {
-                    // The first read is linearizable, so that the stream never starts with a deposed leader. Later reads follow the local state.
+                    // The first read is linearizable, so that the stream never starts with a
+                    // deposed leader. Later reads follow the local state.
                     let level = if after.is_none() {
                         ReadLevel::Linearizable
                     } else {

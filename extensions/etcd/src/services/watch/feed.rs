@@ -61,7 +61,8 @@ impl WatchOptions {
     }
 }
 
-/// A stream of updates for the watchers that share the same options and position. It ends when its [`FeedHandle`] is dropped.
+/// A stream of updates for the watchers that share the same options and position. It ends when its
+/// [`FeedHandle`] is dropped.
 pub(super) struct Feed {
     id: FeedId,
     options: WatchOptions,
@@ -77,9 +78,11 @@ pub(super) struct FeedHandle {
 
 /// An item of a [`Feed`].
 pub(super) enum FeedUpdate {
-    /// Responses with all changes up to this revision. Their headers and watcher IDs are not set yet.
+    /// Responses with all changes up to this revision. Their headers and watcher IDs are not set
+    /// yet.
     Changes(Revision, Vec<ResponseBatch>),
-    /// The next changes are lost, because the store was compacted up to this revision. The feed's watchers must be cancelled.
+    /// The next changes are lost, because the store was compacted up to this revision. The feed's
+    /// watchers must be cancelled.
     Compacted(Revision),
 }
 
@@ -100,7 +103,8 @@ impl Feed {
 }
 
 impl FeedHandle {
-    /// Returns the revision up to which the feed has delivered all events, or `None` while events are pending.
+    /// Returns the revision up to which the feed has delivered all events, or `None` while events
+    /// are pending.
     pub(super) fn progress(&self) -> Option<Revision> {
         lock(&self.watch).progress()
     }
@@ -123,7 +127,8 @@ impl Stream for Feed {
         let mut watch = lock(&this.watch);
         let update = match ready!(watch.poll_next(cx)) {
             Ok(changes) => {
-                // Report the store's revision only if no changes are pending: a client may resume after the last revision that it received.
+                // Report the store's revision only if no changes are pending: a client may resume
+                // after the last revision that it received.
                 let revision = watch.progress().unwrap_or(changes.revision);
                 let events = this.options.filter(changes.events);
                 if events.is_empty() {
@@ -143,7 +148,8 @@ impl Stream for Feed {
     }
 }
 
-/// Splits events into responses of bounded size. The events of a revision stay together, unless the client accepts fragments.
+/// Splits events into responses of bounded size. The events of a revision stay together, unless the
+/// client accepts fragments.
 fn split_into_responses(events: Vec<Event>, accepts_fragments: bool) -> Vec<ResponseBatch> {
     let mut last = ResponseBatch {
         events: Vec::with_capacity(events.len()),

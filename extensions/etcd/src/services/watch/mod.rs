@@ -14,7 +14,8 @@ use crate::member::Member;
 use crate::services::watch::body::WatchBody;
 use crate::services::watch::stream::WatchStream;
 
-/// Handles a `Watch` call. If `needs_leader` is true, the stream ends when the member becomes leaderless.
+/// Handles a `Watch` call. If `needs_leader` is true, the stream ends when the member becomes
+/// leaderless.
 pub(crate) fn handle(member: Member, call: Request<Body>, needs_leader: bool) -> Response<Body> {
     let requests = framing::requests(call, member.config().message_bytes_max());
     let stream = WatchStream::new(member, requests, needs_leader);

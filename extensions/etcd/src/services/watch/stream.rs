@@ -29,7 +29,8 @@ use crate::services::watch::watchers::Watchers;
 use crate::wire::watch_request::RequestUnion;
 use crate::wire::{ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse};
 
-/// Interval of progress notifications for idle watchers that requested them. Kubernetes expects this value.
+/// Interval of progress notifications for idle watchers that requested them. Kubernetes expects
+/// this value.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// The watcher ID in a response that concerns no watcher or all watchers.
 const NO_WATCHER: i64 = -1;
@@ -38,8 +39,8 @@ const WATCHER_BYTES: usize = 1 << 10;
 /// The start of the range of a watcher with an empty key.
 const SMALLEST_KEY: Bytes = Bytes::from_static(b"\0");
 
-/// The responses of a watch stream. The stream is polled only when the client can receive more, so a slow client holds nothing but its
-/// position in the history.
+/// The responses of a watch stream. The stream is polled only when the client can receive more, so
+/// a slow client holds nothing but its position in the history.
 pub(super) struct WatchStream {
     member: Member,
     requests: Option<Streaming<WatchRequest>>,
@@ -160,7 +161,8 @@ impl WatchStream {
     /// # Errors
     /// The `cancel_reason` for the client.
     fn create(&mut self, request: &WatchCreateRequest, now: i64) -> Result<i64, String> {
-        // Copy the keys: they are slices of the receive buffer, which would otherwise live as long as the watcher.
+        // Copy the keys: they are slices of the receive buffer, which would otherwise live as long
+        // as the watcher.
         let [key, end] = [&request.key, &request.range_end].map(|key| Bytes::copy_from_slice(key));
         let permit = self
             .member
@@ -202,7 +204,8 @@ impl WatchStream {
         Ok(id)
     }
 
-    /// Queues the responses for the watchers `ids`, which share the feed (a watch on the store) that yielded `update`.
+    /// Queues the responses for the watchers `ids`, which share the feed (a watch on the store)
+    /// that yielded `update`.
     fn queue_update(&mut self, ids: &[i64], update: FeedUpdate) {
         match update {
             FeedUpdate::Changes(revision, responses) => {
@@ -228,7 +231,8 @@ impl WatchStream {
         }
     }
 
-    /// Responds to a progress request once no events are pending, so that the reported revision is never ahead of an event.
+    /// Responds to a progress request once no events are pending, so that the reported revision is
+    /// never ahead of an event.
     fn respond_to_progress_request(&mut self) {
         if let Some(revision) = self.watchers.progress() {
             self.queue_progress(NO_WATCHER, revision);
@@ -273,7 +277,8 @@ impl Stream for WatchStream {
             }
             // Without yielding, an always-ready stream would starve the node and all other clients.
             ready!(pin!(consume_budget()).poll(cx));
-            // Requests have priority: clients wait for each response before they send the next request.
+            // Requests have priority: clients wait for each response before they send the next
+            // request.
             if let Some(requests) = &mut this.requests {
                 match requests.poll_next_unpin(cx) {
                     Poll::Ready(Some(Ok(request))) => {
@@ -292,7 +297,8 @@ impl Stream for WatchStream {
             let update = this
                 .watchers
                 .poll_next(&mut this.waker.context(cx, this.watchers.len()));
-            // Check permissions after polling the feeds, so that a client never sees an event that follows a revocation.
+            // Check permissions after polling the feeds, so that a client never sees an event that
+            // follows a revocation.
             while let Poll::Ready(Some(accounts)) = this.accounts.poll_next_unpin(cx) {
                 this.cancel_forbidden(&accounts);
             }

@@ -1,7 +1,7 @@
 //! [`Watchers`]: the watchers of a stream, by ID.
 //!
-//! Watchers with the same options and start revision are coalesced, unless they accept fragments: they share 1 [`Feed`], whose events are
-//! encoded once.
+//! Watchers with the same options and start revision are coalesced, unless they accept fragments:
+//! they share 1 [`Feed`], whose events are encoded once.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::task::{Context, Poll, ready};
@@ -23,7 +23,8 @@ pub(super) struct Watchers {
     /// The feed of each active watcher, and its share of the member's memory budget.
     by_id: BTreeMap<i64, (FeedId, OwnedSemaphorePermit)>,
     next_feed: FeedId,
-    /// The next automatic watcher ID. It never decreases, because a client may still receive events of an earlier watcher.
+    /// The next automatic watcher ID. It never decreases, because a client may still receive events
+    /// of an earlier watcher.
     next_id: i64,
 }
 
@@ -86,7 +87,8 @@ impl Watchers {
             watches.watch(options.range.clone(), Some(first)),
         );
         self.feeds.push(feed);
-        // Fragmenting watchers are not coalesced, because clients expect the fragments for a watcher consecutively.
+        // Fragmenting watchers are not coalesced, because clients expect the fragments for a
+        // watcher consecutively.
         if !options.accepts_fragments {
             self.joinable.insert(options.clone(), id);
         }
@@ -147,7 +149,8 @@ impl Watchers {
             .unwrap_or_default()
     }
 
-    /// Returns the revision up to which all watchers have received all events. `None` without watchers, or while events are pending.
+    /// Returns the revision up to which all watchers have received all events. `None` without
+    /// watchers, or while events are pending.
     pub(super) fn progress(&self) -> Option<Revision> {
         self.groups
             .values()
@@ -156,7 +159,8 @@ impl Watchers {
             .flatten()
     }
 
-    /// Returns the ID and progress of each watcher that requested progress notifications and had no events since the last call.
+    /// Returns the ID and progress of each watcher that requested progress notifications and had no
+    /// events since the last call.
     pub(super) fn take_idle(&mut self) -> Vec<(i64, Revision)> {
         let mut idle = Vec::new();
         for group in self
@@ -248,7 +252,8 @@ mod tests {
             },
         );
         stream.put();
-        // The feed of watchers 1 and 2 has not delivered revision 2 yet, so watcher 4 cannot join it.
+        // The feed of watchers 1 and 2 has not delivered revision 2 yet, so watcher 4 cannot join
+        // it.
         stream.watch(4, 3, &plain);
         stream.put();
         assert_eq!(

@@ -7,8 +7,9 @@
 //! leaf:    ( flags  offset  key length  value length: u32 )*      keys, each followed by its value
 //! bucket:  root u64  sequence u64  an inline leaf, if the root is 0
 //! ```
-//! Integers are little-endian, and an offset is relative to its element. Pages 0 and 1 are meta pages, and the page with the later
-//! transaction is current. Its root is a tree whose values are buckets.
+//! Integers are little-endian, and an offset is relative to its element. Pages 0 and 1 are meta
+//! pages, and the page with the later transaction is current. Its root is a tree whose values are
+//! buckets.
 
 mod reader;
 #[cfg(test)]

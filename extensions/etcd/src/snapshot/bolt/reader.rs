@@ -1,6 +1,7 @@
 //! [`Reader`]: reads the buckets of an untrusted bbolt file.
 //!
-//! Each page is read at most once, and yields no more bytes than it contains. Time and memory are therefore bounded by the file's length.
+//! Each page is read at most once, and yields no more bytes than it contains. Time and memory are
+//! therefore bounded by the file's length.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -49,7 +50,8 @@ impl<F: Read + Seek> Reader<F> {
     /// Opens the database in the first `file_bytes` of the file, and reads its list of buckets.
     pub(in crate::snapshot) fn open(mut file: F, file_bytes: u64) -> io::Result<Self> {
         let first = Meta::read(&mut file, 0, file_bytes)?;
-        // bbolt accepts a file with a single valid meta page. That page may be the older, which would roll revisions back unnoticed.
+        // bbolt accepts a file with a single valid meta page. That page may be the older, which
+        // would roll revisions back unnoticed.
         let second = Meta::read(&mut file, first.page_bytes, file_bytes)?;
         let meta = if second.transaction > first.transaction {
             second
@@ -80,7 +82,8 @@ impl<F: Read + Seek> Reader<F> {
         self.buckets.contains_key(name.as_bytes())
     }
 
-    /// Calls `each` with every key and value of a bucket, in order. A missing or already read bucket counts as empty.
+    /// Calls `each` with every key and value of a bucket, in order. A missing or already read
+    /// bucket counts as empty.
     pub(in crate::snapshot) fn read(
         &mut self,
         name: &str,
@@ -99,7 +102,8 @@ impl<F: Read + Seek> Reader<F> {
         self.walk(root, 0, each)
     }
 
-    /// Traverses a tree whose entries must have the flags `expected`. Iterative, because the file controls the depth.
+    /// Traverses a tree whose entries must have the flags `expected`. Iterative, because the file
+    /// controls the depth.
     fn walk(
         &mut self,
         mut page: Vec<u8>,
@@ -155,7 +159,8 @@ impl<F: Read + Seek> Reader<F> {
         Ok(page)
     }
 
-    /// Marks a page as read. Rejects a page that is outside the file or was already read, which prevents cycles.
+    /// Marks a page as read. Rejects a page that is outside the file or was already read, which
+    /// prevents cycles.
     fn mark_read(&mut self, id: u64) -> io::Result<()> {
         let is_read = usize::try_from(id)
             .ok()
@@ -200,7 +205,8 @@ impl Meta {
     }
 }
 
-/// Parses the elements of a branch or leaf. Returns `None` for another kind of page, or if the elements exceed the page.
+/// Parses the elements of a branch or leaf. Returns `None` for another kind of page, or if the
+/// elements exceed the page.
 fn elements(page: &[u8]) -> Option<Vec<Element<'_>>> {
     let mut header = page.get(8..HEADER_BYTES)?;
     let kind = header.get_u16_le();

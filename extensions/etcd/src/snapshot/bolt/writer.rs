@@ -1,7 +1,8 @@
 //! [`Writer`]: produces a bbolt file sequentially, in chunks.
 //!
-//! Each tree is built bottom-up, and a page is written before its parent, so the writer holds only a single unfinished page per level. The meta
-//! pages come first but refer to the last page. A first pass, which only counts pages, determines its ID.
+//! Each tree is built bottom-up, and a page is written before its parent, so the writer holds only
+//! a single unfinished page per level. The meta pages come first but refer to the last page. A
+//! first pass, which only counts pages, determines its ID.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -49,7 +50,8 @@ pub(in crate::snapshot) struct Writer {
 }
 
 impl Writer {
-    /// Creates a writer, after a first pass that counts the pages. `buckets` is called twice and must return the same entries.
+    /// Creates a writer, after a first pass that counts the pages. `buckets` is called twice and
+    /// must return the same entries.
     pub(in crate::snapshot) fn new(buckets: impl Fn() -> Vec<Bucket>) -> Self {
         let mut counting = Self::with_output(buckets(), None);
         while counting.step() {}
@@ -167,7 +169,8 @@ struct Level {
 }
 
 impl Tree {
-    /// Adds an element at `height`. A full page is written only once there are enough elements for the next page.
+    /// Adds an element at `height`. A full page is written only once there are enough elements for
+    /// the next page.
     fn add(&mut self, height: usize, element: Element, pages: &mut Pages) {
         if height == self.levels.len() {
             self.levels.push(Level::default());

@@ -38,7 +38,8 @@ fn query(line: &str) -> TimedQuery {
     TimedQuery::AtWallTime(query)
 }
 
-/// Returns a store with more than `INLINE_VISITS_MAX` keys, which are set with `options` at log time 0.
+/// Returns a store with more than `INLINE_VISITS_MAX` keys, which are set with `options` at log
+/// time 0.
 fn large_store(options: &str) -> Store {
     let mut store = Store::default();
     let at = ApplyContext {
@@ -90,7 +91,8 @@ fn view_is_taken_only_for_queries_that_visit_many_keys() {
     );
 }
 
-/// Blocked queries occupy all threads for views, so the KEYS of the pipeline cannot complete before the test lets it.
+/// Blocked queries occupy all threads for views, so the KEYS of the pipeline cannot complete before
+/// the test lets it.
 #[tokio::test]
 async fn write_during_keys_completes_and_is_not_seen() {
     let [node] = local::cluster(|| large_store("")).unwrap();

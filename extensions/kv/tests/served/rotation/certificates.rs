@@ -1,4 +1,5 @@
-//! Renewal of certificates in running members, their expiry as a health problem, and the log of refused TLS handshakes.
+//! Renewal of certificates in running members, their expiry as a health problem, and the log of
+//! refused TLS handshakes.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -47,7 +48,8 @@ fn issue(files: &Files, name: &str, authority: &Authority, adjust: Adjust) {
     files.write(&format!("{name}-key.pem"), key);
 }
 
-/// Starts `count` machines with TLS on all ports, and waits until they accept writes. Machine 0 also gets `options`.
+/// Starts `count` machines with TLS on all ports, and waits until they accept writes. Machine 0
+/// also gets `options`.
 fn start_encrypted(count: u64, authority: &Authority, options: &[&str]) -> Machines {
     let mut machines = Machines::new(count);
     for at in 0..count {
@@ -69,7 +71,8 @@ fn start_encrypted(count: u64, authority: &Authority, options: &[&str]) -> Machi
     machines
 }
 
-/// Waits until the page, the metrics and `quorate status` of machine 0 all show the problem `words`, or all show no expiry.
+/// Waits until the page, the metrics and `quorate status` of machine 0 all show the problem
+/// `words`, or all show no expiry.
 fn wait_for_expiry_problem(machines: &Machines, words: &str, expected: bool) {
     let password = secret("page", "old");
     let authority = machines.files(0).path("ca.pem");
@@ -114,7 +117,8 @@ fn expiring_certificate_is_problem_until_renewed() {
     }
 }
 
-/// Follows the 3 steps of docs/rotation.md. In each step, a machine restarts while its peers are a step behind.
+/// Follows the 3 steps of docs/rotation.md. In each step, a machine restarts while its peers are a
+/// step behind.
 #[test]
 fn rotation_of_authority_with_seeds_refuses_no_member() {
     let old = Authority::named("old");

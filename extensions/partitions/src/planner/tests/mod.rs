@@ -1,4 +1,5 @@
-//! Tests of the pure planner on a model of a cluster: single situations here, and random situations in `properties`.
+//! Tests of the pure planner on a model of a cluster: single situations here, and random situations
+//! in `properties`.
 
 mod model;
 pub(crate) mod properties;

@@ -137,7 +137,8 @@ impl Model {
         self.map.hosts().map(count).collect()
     }
 
-    /// Completes the splits and moves that can complete, each if `is_due` returns true. Then elects the missing leaders.
+    /// Completes the splits and moves that can complete, each if `is_due` returns true. Then elects
+    /// the missing leaders.
     pub(super) fn complete_changes(&mut self, mut is_due: impl FnMut() -> bool) {
         let map = self.map.clone();
         for (group, placement) in map.groups() {

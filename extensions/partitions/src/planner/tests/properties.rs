@@ -1,4 +1,5 @@
-//! Seeded property tests: random clusters under random disturbances. The checks use the model's state, and no code of the planner.
+//! Seeded property tests: random clusters under random disturbances. The checks use the model's
+//! state, and no code of the planner.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
@@ -89,7 +90,8 @@ impl Model {
             .filter(|host| self.is_up(*host) && !self.map.is_draining(*host))
     }
 
-    /// Returns the number of pairs of replicas that share a zone after `step`. A step with equal hosts gives the present number.
+    /// Returns the number of pairs of replicas that share a zone after `step`. A step with equal
+    /// hosts gives the present number.
     fn pairs_after(&self, Move { group, from, to }: Move) -> usize {
         let hosts = self
             .hosts_of(group)
@@ -220,7 +222,8 @@ impl Model {
         require(is_limited && transfers <= *transfers_max, LIMITS).map(|()| actions)
     }
 
-    /// Checks by exhaustive search that no replica is left to drain, and that no single move is a gain.
+    /// Checks by exhaustive search that no replica is left to drain, and that no single move is a
+    /// gain.
     fn check_replicas_at_goal(&self) -> Result<(), Property> {
         let weight = |group| {
             if group == GroupId::ZERO {
@@ -291,7 +294,8 @@ impl Model {
     }
 }
 
-/// Runs 40 rounds with disturbances and slow changes, and then rounds without them until the planner stops. Returns all actions.
+/// Runs 40 rounds with disturbances and slow changes, and then rounds without them until the
+/// planner stops. Returns all actions.
 fn random_run(seed: u64) -> Result<Vec<Action>, Property> {
     let mut prng = Prng(seed);
     let mut model = random_model(&mut prng);

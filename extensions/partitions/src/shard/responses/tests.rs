@@ -107,7 +107,8 @@ fn forget_all_rejects_earlier_requests_and_admits_restamped_requests() {
     );
 }
 
-/// Clients with skewed clocks overflow the table, and retry old requests. A copy is kept as a database would store it.
+/// Clients with skewed clocks overflow the table, and retry old requests. A copy is kept as a
+/// database would store it.
 #[test]
 fn random_requests_are_admitted_once_within_limits() {
     let response = vec![7; 400 << 10];

@@ -21,7 +21,8 @@ use crate::tests::table::{Append, Lookup, Rows, Table};
 use crate::tests::world::{SECOND, Violations, World, short_logs};
 use crate::{Error, Key, Partition, Partitions, PartitionsBuilder, PartitionsConfig, export};
 
-/// The limit of a command. It leaves 96 bytes for a chunk, so that a page with a long row needs several commands.
+/// The limit of a command. It leaves 96 bytes for a chunk, so that a page with a long row needs
+/// several commands.
 const COMMAND_BYTES_MAX: usize = 2400;
 
 /// The test table on one kind of storage.
@@ -252,7 +253,8 @@ impl<S: Storage> Cluster<S> {
         Self { world, directory }
     }
 
-    /// Returns a cluster without clients, with a value at each key. Also returns the requests that wrote the values.
+    /// Returns a cluster without clients, with a value at each key. Also returns the requests that
+    /// wrote the values.
     pub(crate) fn filled(seed: u64, hosts: u64) -> (Self, Vec<Request>) {
         let mut cluster = Self::new(seed, hosts, false);
         let requests = cluster.world.run_ok_on(1, async |actor| {
@@ -292,7 +294,8 @@ impl<S: Storage> Cluster<S> {
         self.world.check_history(1)
     }
 
-    /// Describes a host that does not run exactly the replicas of a settled map, or that has other databases.
+    /// Describes a host that does not run exactly the replicas of a settled map, or that has other
+    /// databases.
     fn divergence(world: &World<S>, root: &Path) -> Option<String> {
         let map = world.map(1);
         world.sim.nodes().into_iter().find_map(|host| {

@@ -193,7 +193,8 @@ impl DiskPartition for DiskTable {
     }
 }
 
-/// A file whose operations fail once it is `None`. It does not sync, because the test's machine keeps running.
+/// A file whose operations fail once it is `None`. It does not sync, because the test's machine
+/// keeps running.
 #[derive(Clone, Debug)]
 struct KillableFile(Arc<Mutex<Option<File>>>);
 

@@ -1,5 +1,5 @@
-//! Simulations of exactly-once commands, splits, exports and imports, with the table in memory and in redb. Each script returns the violated
-//! properties, so that `bugs` can run it too.
+//! Simulations of exactly-once commands, splits, exports and imports, with the table in memory and
+//! in redb. Each script returns the violated properties, so that `bugs` can run it too.
 
 mod abandoned_splits;
 mod cluster;
@@ -71,8 +71,8 @@ fn retry_all<S: Storage>(
     })
 }
 
-/// Retries requests after a restart from snapshots, after a split that separates the keys of a request, and on a replica that has
-/// received its state by a snapshot.
+/// Retries requests after a restart from snapshots, after a split that separates the keys of a
+/// request, and on a replica that has received its state by a snapshot.
 pub(super) fn retries<S: Storage>() -> Violations {
     let (mut cluster, requests) = Cluster::<S>::filled(1, 4);
     for host in 1..=3 {
@@ -235,7 +235,8 @@ fn assert_refused<T: std::fmt::Debug>(outcome: Result<T, Error>, words: &str) {
     );
 }
 
-/// A command is applied after the importer has found the partition empty. An abort must not delete its value.
+/// A command is applied after the importer has found the partition empty. An abort must not delete
+/// its value.
 pub(super) fn write_before_fence<S: Storage>() -> Violations {
     let mut cluster = Cluster::<S>::new(6, 1, false);
     let fenced = cluster.world.run_ok_on(1, async |actor| {
@@ -309,8 +310,8 @@ fn damaged_image<S: Storage>() -> Violations {
     target.finish()
 }
 
-/// The old group's leader reaches the new group only by RPCs, which the network loses and reorders. On disk, the last page also
-/// arrives first, and a key's row exceeds a chunk.
+/// The old group's leader reaches the new group only by RPCs, which the network loses and reorders.
+/// On disk, the last page also arrives first, and a key's row exceeds a chunk.
 pub(super) fn split_with_lost_chunks<S: Storage>() -> Violations {
     let (mut cluster, _) = Cluster::<S>::filled(8, 3);
     cluster.world.run_ok_on(1, async |actor| {
@@ -402,7 +403,8 @@ fn sizes<S: Storage>() -> Violations {
     cluster.finish()
 }
 
-/// Cuts the power of all hosts, or kills 1 host, at a random point after the seal. Returns true if the split was in progress then.
+/// Cuts the power of all hosts, or kills 1 host, at a random point after the seal. Returns true if
+/// the split was in progress then.
 fn interrupt_split_on_disk(seed: u64) -> bool {
     let (mut cluster, requests) = Cluster::<Disk>::filled(seed, 3);
     until_sealed(&mut cluster);

@@ -1,7 +1,8 @@
 //! Traces of simulated runs, which TLC validates against the specification in `spec/splits`.
 //!
-//! The tests write each trace as a TLA+ module into the directory `QUORATE_TRACES`. TLC must accept the files `correct-*.tla`, and must
-//! reject the files `bug-*.tla`. `cargo xtask full traces` runs the tests and TLC.
+//! The tests write each trace as a TLA+ module into the directory `QUORATE_TRACES`. TLC must accept
+//! the files `correct-*.tla`, and must reject the files `bug-*.tla`. `cargo xtask full traces` runs
+//! the tests and TLC.
 
 pub(crate) mod recorder;
 mod tla;
@@ -18,7 +19,8 @@ use super::{more_seeds, scenario};
 use crate::mutation;
 use crate::protocol::Leftovers;
 
-/// Waits until a tablet has unfinished work at a key other than its first, and splits the tablet at that key.
+/// Waits until a tablet has unfinished work at a key other than its first, and splits the tablet at
+/// that key.
 fn split_model_at(world: &mut World, keys: fn(Leftovers) -> Vec<Bytes>) {
     let limit = world.scenario.time_unit() * 20;
     world

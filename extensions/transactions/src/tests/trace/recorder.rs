@@ -1,8 +1,9 @@
 //! [`Recorder`]: records what the tablets of this thread apply and respond.
 //!
-//! All replicas of a partition apply the same commands, and a tablet does not know its group. So the recorder keeps a copy of each
-//! partition's newest state. A replica in that state is the first to apply its next command. The recorder applies that command to the
-//! copy, and records the response. Any other replica must repeat a recorded command.
+//! All replicas of a partition apply the same commands, and a tablet does not know its group. So
+//! the recorder keeps a copy of each partition's newest state. A replica in that state is the first
+//! to apply its next command. The recorder applies that command to the copy, and records the
+//! response. Any other replica must repeat a recorded command.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +23,8 @@ thread_local! {
     static RECORDER: RefCell<Option<Recorder>> = const { RefCell::new(None) };
 }
 
-/// An event in a partition. Groups are numbered from 1: first the initial partitions by key, then the new groups of splits.
+/// An event in a partition. Groups are numbered from 1: first the initial partitions by key, then
+/// the new groups of splits.
 pub(super) enum Event {
     /// The initial partitions begin at these keys.
     Start {
@@ -131,7 +133,8 @@ pub(crate) fn on_split(replica: &Tablet, at: &[u8]) {
     with_recorder(|recorder| recorder.split(replica, Bytes::copy_from_slice(at)));
 }
 
-/// Returns a key that `keys` finds in the unfinished work of a partition, and that is not the first key of a partition.
+/// Returns a key that `keys` finds in the unfinished work of a partition, and that is not the first
+/// key of a partition.
 pub(super) fn find_inner_key(keys: fn(Leftovers) -> Vec<Bytes>) -> Option<Bytes> {
     let leftovers = |group: &Group| match group.tablet.query(Query::Leftovers(Bytes::new())) {
         Answer::Leftovers(leftovers) => leftovers,
@@ -193,7 +196,8 @@ fn closed(tablet: &Tablet) -> HybridTime {
     }
 }
 
-/// Returns the [`Event::Contents`] of a tablet. `names` includes all names that the tablet has decided.
+/// Returns the [`Event::Contents`] of a tablet. `names` includes all names that the tablet has
+/// decided.
 fn contents(group: usize, tablet: &Tablet, names: &BTreeSet<TransactionName>) -> Event {
     let holders = match tablet.query(Query::Locks(Keys::new())) {
         Answer::Locks(locks) => locks.into_iter().map(|lock| lock.held_key.holder).collect(),
@@ -241,7 +245,8 @@ impl Recorder {
         events
     }
 
-    /// Returns the first key of the partition that has all `keys`, if `replica` has the newest state of that partition.
+    /// Returns the first key of the partition that has all `keys`, if `replica` has the newest
+    /// state of that partition.
     fn find<'a>(
         &self,
         replica: &Tablet,
@@ -253,7 +258,8 @@ impl Recorder {
         (has_all_keys && group.tablet == *replica).then(|| start.clone())
     }
 
-    /// Records the end of the splits of which `is_complete` is true. A tablet sees no step of a split after the seal.
+    /// Records the end of the splits of which `is_complete` is true. A tablet sees no step of a
+    /// split after the seal.
     fn open(&mut self, is_complete: impl Fn(&Bytes, usize) -> bool) {
         for (
             start,

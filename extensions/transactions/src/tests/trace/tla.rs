@@ -1,6 +1,8 @@
-//! Prints recorded events as the TLA+ module `Recording`, which `spec/splits/trace/Trace.tla` reads.
+//! Prints recorded events as the TLA+ module `Recording`, which `spec/splits/trace/Trace.tla`
+//! reads.
 //!
-//! TLC has 32-bit integers. Each key, timestamp, name and value is therefore replaced by its rank within the trace, which keeps their order.
+//! TLC has 32-bit integers. Each key, timestamp, name and value is therefore replaced by its rank
+//! within the trace, which keeps their order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +19,8 @@ const NONE: i64 = -1;
 /// `Absent` of the specification.
 const ABSENT: i64 = 0;
 
-/// The ranks of a set of items, from 1. A first pass over the events collects the items, and a second pass uses their ranks.
+/// The ranks of a set of items, from 1. A first pass over the events collects the items, and a
+/// second pass uses their ranks.
 struct Ranks<T>(BTreeMap<T, i64>);
 
 impl<T> Default for Ranks<T> {
@@ -154,7 +157,8 @@ impl Printer {
             .collect()
     }
 
-    /// Returns the accesses of a step. A scanned range becomes a read of each key of the trace in that range.
+    /// Returns the accesses of a step. A scanned range becomes a read of each key of the trace in
+    /// that range.
     fn touches(&mut self, accesses: &[Access], conditions: &Conditions) -> BTreeMap<Bytes, Touch> {
         let blind = Touch {
             time: NONE,
@@ -357,7 +361,8 @@ impl Printer {
         self.line(op, *group, &fields);
     }
 
-    /// Prints a step of two-phase commit. The specification has no queues, holds, alarms or bulk loads.
+    /// Prints a step of two-phase commit. The specification has no queues, holds, alarms or bulk
+    /// loads.
     fn step(&mut self, group: usize, step: &Step, reply: &Reply, is_decided: bool) {
         let none = Conditions::default();
         let no_ranges = &Vec::new();
@@ -408,7 +413,8 @@ impl Printer {
                 Step::Prepare { attempt, .. } | Step::PrepareIf { attempt, .. },
                 Reply::Decided(verdict),
             ) => ("Verdict", self.verdict(attempt, verdict)),
-            // A tablet rejects a name from the future without a record. The commit then counts as never sent.
+            // A tablet rejects a name from the future without a record. The commit then counts as
+            // never sent.
             (Step::Commit { .. } | Step::CommitIf { .. }, Reply::ClockAhead(_)) if !is_decided => {
                 return;
             }

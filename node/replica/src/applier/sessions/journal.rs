@@ -1,6 +1,8 @@
-//! The journal of the session table. A state on disk stores the changes of each transaction, because the whole table may be large.
+//! The journal of the session table. A state on disk stores the changes of each transaction,
+//! because the whole table may be large.
 //!
-//! The journal records the calls of [`Sessions`]. The table is deterministic, so replaying the calls reproduces it, including evictions.
+//! The journal records the calls of [`Sessions`]. The table is deterministic, so replaying the
+//! calls reproduces it, including evictions.
 //!
 //! ```text
 //!  1  session  u64 log time  u64 idle_max_ms                       open

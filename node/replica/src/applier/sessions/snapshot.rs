@@ -61,8 +61,8 @@ impl Sessions {
 }
 
 impl SessionsSnapshot {
-    /// Writes the sessions in the format that the module describes. Omits sessions that have expired by `time`, because a restored replica
-    /// would remove them at once.
+    /// Writes the sessions in the format that the module describes. Omits sessions that have
+    /// expired by `time`, because a restored replica would remove them at once.
     ///
     /// # Errors
     /// The error of `out`.

@@ -9,7 +9,8 @@ use consensus_api::{Incarnation, LogTime, Time};
 /// A clock query or its response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ClockMessage {
-    /// Requests the receiver's clock readings. `asked` is the sender's monotonic time in this incarnation.
+    /// Requests the receiver's clock readings. `asked` is the sender's monotonic time in this
+    /// incarnation.
     Query {
         incarnation: Incarnation,
         asked: Time,

@@ -169,7 +169,8 @@ fn placement_messages() -> [(PeerMessage<TestMessage>, &'static str); 3] {
     .map(|(message, bytes)| (PeerMessage::Placement(message), bytes))
 }
 
-/// Returns placement messages with the reasons and optional fields that [`placement_messages`] lacks.
+/// Returns placement messages with the reasons and optional fields that [`placement_messages`]
+/// lacks.
 fn placement_reasons() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
     let generation = Generation::new(7, NodeId(2));
     let status = |reason| PlacementMessage::Status {
@@ -387,10 +388,12 @@ fn other_messages() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
     ]
 }
 
-/// The prefix of every admin request: the kind, the generation, the incarnation and the sequence number.
+/// The prefix of every admin request: the kind, the generation, the incarnation and the sequence
+/// number.
 const ADMIN: &str = "08 0700000000000000 0200000000000000 0800000000000000 0400000000000000";
 
-/// A failure means that old and new builds are incompatible. Raise `PROTOCOL_VERSION`, and add the new bytes beside the old bytes.
+/// A failure means that old and new builds are incompatible. Raise `PROTOCOL_VERSION`, and add the
+/// new bytes beside the old bytes.
 #[test]
 fn encoding_protocol_version_1_matches_golden_bytes() {
     assert_eq!(

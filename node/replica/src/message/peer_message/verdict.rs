@@ -10,13 +10,17 @@ use consensus_api::{Index, MessageError, StoreId, Wire, wire};
 pub(crate) enum StoreVerdict {
     /// The sender is also bootstrapping the cluster, and the receiver is among its initial members.
     Bootstrapping,
-    /// The sender is a member, and has recorded this store for the receiver. Zero accepts any store.
+    /// The sender is a member, and has recorded this store for the receiver. Zero accepts any
+    /// store.
     KnownBy(StoreId),
-    /// The sender is a member. The receiver was added to the cluster, and its store is not recorded yet.
+    /// The sender is a member. The receiver was added to the cluster, and its store is not recorded
+    /// yet.
     Awaited,
-    /// The receiver lags behind: the membership records the sender's store as of the committed entry `as_of`.
+    /// The receiver lags behind: the membership records the sender's store as of the committed
+    /// entry `as_of`.
     KnownSince { as_of: Index },
-    /// The receiver is not a member as of `as_of`, the last committed entry that the sender has reached.
+    /// The receiver is not a member as of `as_of`, the last committed entry that the sender has
+    /// reached.
     Unknown { as_of: Index },
 }
 

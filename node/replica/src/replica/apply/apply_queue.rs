@@ -48,8 +48,9 @@ pub(crate) struct ApplyQueue {
     bytes_total: u64,
 }
 
-/// The state of the snapshot that replaces entry 1. A cluster that was bootstrapped before version 0.1.2 may have an initial state that no
-/// entry contains. A new member that received only the log would lack that state.
+/// The state of the snapshot that replaces entry 1. A cluster that was bootstrapped before version
+/// 0.1.2 may have an initial state that no entry contains. A new member that received only the log
+/// would lack that state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum FirstSnapshot {
     /// A snapshot has replaced entry 1, or the cluster has no initial state.
@@ -62,7 +63,8 @@ enum FirstSnapshot {
     Begun,
 }
 
-/// The lowest index that the log retains behind the first snapshot. A member with an empty log then gets the snapshot.
+/// The lowest index that the log retains behind the first snapshot. A member with an empty log then
+/// gets the snapshot.
 const SECOND_ENTRY: Index = Index(2);
 
 /// The state of a compaction that a host requests.
@@ -72,7 +74,8 @@ enum Compaction {
     ByPolicy,
     /// The shared log needs the space of this group's entries, so a snapshot is due.
     Wanted,
-    /// The requested snapshot is being taken. Only the entries that lagging members need are retained behind it.
+    /// The requested snapshot is being taken. Only the entries that lagging members need are
+    /// retained behind it.
     Begun,
 }
 
@@ -139,7 +142,8 @@ impl ApplyQueue {
         self.config = config;
     }
 
-    /// Extends the snapshot interval for a snapshot of `bytes` bytes, so that snapshots write about as much as the log at any state size.
+    /// Extends the snapshot interval for a snapshot of `bytes` bytes, so that snapshots write about
+    /// as much as the log at any state size.
     pub(crate) fn set_snapshot_bytes(&mut self, bytes: u64) {
         let NodeConfig {
             snapshot_every_bytes,
@@ -155,7 +159,8 @@ impl ApplyQueue {
         self.bytes_max = bytes_max;
     }
 
-    /// Schedules a snapshot with minimal retention, if automatic snapshots are enabled and no snapshot is in progress.
+    /// Schedules a snapshot with minimal retention, if automatic snapshots are enabled and no
+    /// snapshot is in progress.
     pub(crate) fn want_compaction(&mut self) {
         if self.takes_snapshots() && !self.snapshotting && self.applied.0 > 0 {
             self.compaction = Compaction::Wanted;
@@ -170,7 +175,8 @@ impl ApplyQueue {
         self.applied
     }
 
-    /// Requests a read of the next entries, up to `upto`, from disk. `epoch` is the log's truncation count.
+    /// Requests a read of the next entries, up to `upto`, from disk. `epoch` is the log's
+    /// truncation count.
     pub(crate) fn read_upto(&mut self, upto: Index, epoch: u64, cx: &mut Context) {
         if !std::mem::replace(&mut self.loading, true) {
             let range = self.next..upto.next();
@@ -199,8 +205,8 @@ impl ApplyQueue {
             .filter(|entry| entry.index == self.next)
     }
 
-    /// Returns whether more entries can be dispatched. None are dispatched during a restore, because the state alone may need all available
-    /// memory. The entries wait on disk.
+    /// Returns whether more entries can be dispatched. None are dispatched during a restore,
+    /// because the state alone may need all available memory. The entries wait on disk.
     pub(crate) const fn has_capacity(&self) -> bool {
         self.bytes_in_flight < self.bytes_max && !self.is_restoring()
     }
@@ -209,8 +215,8 @@ impl ApplyQueue {
         self.restoring.is_some()
     }
 
-    /// Returns whether entry `next` may be dispatched before it is durable on this node. While a snapshot is due, entries wait for the
-    /// disk.
+    /// Returns whether entry `next` may be dispatched before it is durable on this node. While a
+    /// snapshot is due, entries wait for the disk.
     pub(crate) fn may_run_ahead(&self) -> bool {
         self.bytes_ahead < self.ahead_bytes_max && !self.is_snapshot_due()
     }
@@ -226,7 +232,8 @@ impl ApplyQueue {
         }
     }
 
-    /// Records the dispatch of entry `next`, which has `bytes` bytes. `durable` is this node's durable commit index.
+    /// Records the dispatch of entry `next`, which has `bytes` bytes. `durable` is this node's
+    /// durable commit index.
     pub(crate) fn dispatch(&mut self, bytes: usize, durable: Index) {
         if self.next > durable {
             self.ahead.push_back((self.next, bytes));
@@ -255,8 +262,8 @@ impl ApplyQueue {
         self.restoring = self.restoring.filter(|upto| *upto > index);
     }
 
-    /// Dispatches nothing until a snapshot at `least` or later is restored, because the state machine lacks the state of the newest
-    /// snapshot.
+    /// Dispatches nothing until a snapshot at `least` or later is restored, because the state
+    /// machine lacks the state of the newest snapshot.
     pub(crate) const fn await_restore(&mut self, least: Index) {
         (self.applied, self.restoring) = (Index::ZERO, Some(least));
     }
@@ -271,7 +278,8 @@ impl ApplyQueue {
         self.entries_since_snapshot = 0;
     }
 
-    /// Returns whether the options, a request, a new member or a compaction require a snapshot, and no snapshot is in progress.
+    /// Returns whether the options, a request, a new member or a compaction require a snapshot, and
+    /// no snapshot is in progress.
     pub(crate) fn is_snapshot_due(&self) -> bool {
         let snapshot_every_bytes = self
             .config
@@ -294,7 +302,8 @@ impl ApplyQueue {
                 || self.compaction == Compaction::Wanted)
     }
 
-    /// Sets whether a request waits for a snapshot. If so, a snapshot is due regardless of the options.
+    /// Sets whether a request waits for a snapshot. If so, a snapshot is due regardless of the
+    /// options.
     pub(crate) const fn want_snapshot(&mut self, wanted: bool) {
         self.is_snapshot_requested = wanted;
     }
@@ -304,12 +313,14 @@ impl ApplyQueue {
         self.config.snapshot_every_bytes > 0
     }
 
-    /// Returns whether the log still begins at entry 1 although the state may hold data that no entry contains.
+    /// Returns whether the log still begins at entry 1 although the state may hold data that no
+    /// entry contains.
     pub(crate) fn lacks_first_snapshot(&self) -> bool {
         self.first_snapshot != FirstSnapshot::Unneeded
     }
 
-    /// Records that the state may hold data that no entry contains. A snapshot is possible once entry `after` is dispatched.
+    /// Records that the state may hold data that no entry contains. A snapshot is possible once
+    /// entry `after` is dispatched.
     pub(crate) fn guard_first_entry(&mut self, after: Index) {
         self.first_snapshot = FirstSnapshot::Deferred(after.max(Index(1)));
     }
@@ -345,8 +356,8 @@ impl ApplyQueue {
         self.snapshotting = false;
     }
 
-    /// Returns the first index to retain behind a snapshot at `index`. Other members need the log from `needed` on. Later calls must not
-    /// pass a lower `index`.
+    /// Returns the first index to retain behind a snapshot at `index`. Other members need the log
+    /// from `needed` on. Later calls must not pass a lower `index`.
     pub(crate) fn keep_from(&mut self, index: Index, needed: Index) -> Index {
         let tail = self.tail_from(index, needed);
         match std::mem::replace(&mut self.first_snapshot, FirstSnapshot::Unneeded) {
@@ -357,7 +368,8 @@ impl ApplyQueue {
         }
     }
 
-    /// Returns the first index to retain according to `keep_bytes`, and to `keep_bytes_max` for members that need the log from `needed` on.
+    /// Returns the first index to retain according to `keep_bytes`, and to `keep_bytes_max` for
+    /// members that need the log from `needed` on.
     fn tail_from(&mut self, index: Index, needed: Index) -> Index {
         let NodeConfig {
             keep_bytes,

@@ -1,4 +1,5 @@
-//! The methods of [`Replica`] that dispatch committed entries to the state machine, and compact the log after a snapshot.
+//! The methods of [`Replica`] that dispatch committed entries to the state machine, and compact the
+//! log after a snapshot.
 
 use std::ops::Range;
 
@@ -25,8 +26,8 @@ pub enum AppliedEntries {
 }
 
 impl<E: Engine, P, R> Replica<E, P, R> {
-    /// Dispatches committed entries to the state machine, within the byte budgets. An entry must be durable on this node, unless
-    /// `apply_ahead_bytes_max` allows running ahead.
+    /// Dispatches committed entries to the state machine, within the byte budgets. An entry must be
+    /// durable on this node, unless `apply_ahead_bytes_max` allows running ahead.
     pub(crate) fn apply_committed(&mut self) {
         if self.apply.repairs.has_work() {
             self.advance_repairs();
@@ -103,7 +104,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Returns the applied entries from `first` on, for a change stream. Cached entries are returned up to about `bytes_max` bytes.
+    /// Returns the applied entries from `first` on, for a change stream. Cached entries are
+    /// returned up to about `bytes_max` bytes.
     #[doc(hidden)]
     pub fn applied_entries(&self, first: Index, bytes_max: usize) -> AppliedEntries {
         if first <= self.log.compacted {
@@ -131,7 +133,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.log.compacted
     }
 
-    /// Reports the size in bytes of the newest snapshot, which [`NodeConfig::snapshot_interval_grows`](crate::NodeConfig) depends on.
+    /// Reports the size in bytes of the newest snapshot, which
+    /// [`NodeConfig::snapshot_interval_grows`](crate::NodeConfig) depends on.
     pub fn set_snapshot_bytes(&mut self, bytes: u64) {
         self.apply.queue.set_snapshot_bytes(bytes);
     }
@@ -165,7 +168,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.apply.queue.mark_applied_upto(index);
     }
 
-    /// Reports the agreed version in the snapshot that the state machine was restored from. Agreement entries need no report.
+    /// Reports the agreed version in the snapshot that the state machine was restored from.
+    /// Agreement entries need no report.
     pub fn version_agreed(&mut self, version: ClusterVersion) {
         self.members.versions.agree(version);
         self.store_origin();
@@ -176,7 +180,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.log_clock.observe(now, time);
     }
 
-    /// Requests a snapshot of all entries dispatched so far. An existing snapshot is enough if it covers them. `ticket` is returned in
+    /// Requests a snapshot of all entries dispatched so far. An existing snapshot is enough if it
+    /// covers them. `ticket` is returned in
     /// [`Action::AnswerSnapshot`](crate::Action::AnswerSnapshot).
     pub fn take_snapshot(&mut self, ticket: u64) {
         let is_member =
@@ -213,8 +218,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Compacts the log behind the snapshot `new`, but retains the entries that other members need. With `None`, compacts behind the
-    /// previous snapshot once no member needs its entries.
+    /// Compacts the log behind the snapshot `new`, but retains the entries that other members need.
+    /// With `None`, compacts behind the previous snapshot once no member needs its entries.
     #[cold]
     pub(crate) fn trim_log(&mut self, new: Option<SnapshotMark>) {
         let Apply {

@@ -1,8 +1,9 @@
 //! [`Repairs`]: takes the snapshots that replace damaged data, and retries failed snapshots.
 //!
-//! A damaged snapshot is replaced by a snapshot with a higher index. Transfers identify a snapshot by its mark, store and length, but 2
-//! snapshots of the same state may differ in their bytes. With the same index, a peer could resume a transfer and join parts of both. So
-//! if the damaged snapshot has the latest state, the node first commits an entry without effect.
+//! A damaged snapshot is replaced by a snapshot with a higher index. Transfers identify a snapshot
+//! by its mark, store and length, but 2 snapshots of the same state may differ in their bytes. With
+//! the same index, a peer could resume a transfer and join parts of both. So if the damaged
+//! snapshot has the latest state, the node first commits an entry without effect.
 
 use std::time::Duration;
 
@@ -29,7 +30,8 @@ pub(crate) struct Repairs {
     failures: u32,
     /// The earliest time of the next snapshot or proposal.
     retry_at: Time,
-    /// The reads for peers that have met damaged entries. They end once those entries are compacted, and the peers then get a snapshot.
+    /// The reads for peers that have met damaged entries. They end once those entries are
+    /// compacted, and the peers then get a snapshot.
     failed_loads: Vec<Load>,
 }
 
@@ -45,7 +47,8 @@ impl Repairs {
         self.failures > 0 || self.is_pending() || !self.failed_loads.is_empty()
     }
 
-    /// Returns whether the storage has reported the snapshot at `index`, or a newer snapshot, as damaged.
+    /// Returns whether the storage has reported the snapshot at `index`, or a newer snapshot, as
+    /// damaged.
     pub(crate) fn is_damaged(&self, index: Index) -> bool {
         self.needed.damaged_snapshot >= Some(index)
     }
@@ -73,7 +76,8 @@ impl Repairs {
 }
 
 impl<E: Engine, P, R> Replica<E, P, R> {
-    /// Reports the work that the storage needs. See [`LogStorage::needed_repair`](consensus_api::LogStorage::needed_repair).
+    /// Reports the work that the storage needs. See
+    /// [`LogStorage::needed_repair`](consensus_api::LogStorage::needed_repair).
     #[inline]
     pub fn set_needed_repair(&mut self, repair: Repair) {
         if repair != self.apply.repairs.needed {
@@ -90,7 +94,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Handles a failed read of the log. Stops the node, unless the read is for a peer and a compaction removes the damaged entries.
+    /// Handles a failed read of the log. Stops the node, unless the read is for a peer and a
+    /// compaction removes the damaged entries.
     #[cold]
     pub(super) fn load_failed(&mut self, load: &Load, error: &StorageError) {
         let repairs = &mut self.apply.repairs;
@@ -106,7 +111,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Makes a snapshot due if a repair, a peer or an earlier failure needs it. Proposes an entry if a repair needs a higher index.
+    /// Makes a snapshot due if a repair, a peer or an earlier failure needs it. Proposes an entry
+    /// if a repair needs a higher index.
     #[cold]
     pub(super) fn advance_repairs(&mut self) {
         let now = self.cx.now;

@@ -22,7 +22,8 @@ impl SnapshotWaiters {
 }
 
 impl Apply {
-    /// Queues a request for a snapshot of all entries dispatched so far. Rejects the request if the node is not a member.
+    /// Queues a request for a snapshot of all entries dispatched so far. Rejects the request if the
+    /// node is not a member.
     pub(crate) fn take_snapshot(&mut self, ticket: u64, is_member: bool, cx: &mut Context) {
         let upto = self.queue.next().prev();
         let reason = if !is_member || upto == Index::ZERO {
@@ -42,7 +43,8 @@ impl Apply {
         ));
     }
 
-    /// Completes the requests that the newest snapshot covers, and schedules a snapshot for the other requests.
+    /// Completes the requests that the newest snapshot covers, and schedules a snapshot for the
+    /// other requests.
     #[inline]
     pub(crate) fn complete_snapshot_waiters(&mut self, cx: &mut Context) {
         if !self.waiters.0.is_empty() {

@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 
 use consensus_api::{Entry, Index};
 
-/// Recent entries by index, within a budget in bytes. An entry that is not durable yet is never evicted, because the cache has its only
-/// copy.
+/// Recent entries by index, within a budget in bytes. An entry that is not durable yet is never
+/// evicted, because the cache has its only copy.
 #[derive(Debug)]
 pub(crate) struct Cache {
     /// The entry at `base + i` is `slots[i]`; `None` is a hole.
@@ -39,7 +39,8 @@ impl Cache {
             self.base = entry.index;
         }
         if entry.index < self.base {
-            // This fills a hole below `base`, or rewrites an evicted entry. Until the entry is durable, the cache has its only copy.
+            // This fills a hole below `base`, or rewrites an evicted entry. Until the entry is
+            // durable, the cache has its only copy.
             if self.base.since(entry.index) as usize > HOLE_MAX {
                 return;
             }
@@ -75,7 +76,8 @@ impl Cache {
         }
     }
 
-    /// Evicts the oldest entries until the cache fits its budget. Keeps all entries from `keep_from` on.
+    /// Evicts the oldest entries until the cache fits its budget. Keeps all entries from
+    /// `keep_from` on.
     pub(crate) fn shrink(&mut self, keep_from: Index) {
         self.shrink_to(self.bytes_max, keep_from);
     }
@@ -122,7 +124,8 @@ impl Cache {
     }
 }
 
-/// Maximum length of a hole, in entries. After a longer hole, the cache is cleared and restarts at the new entry.
+/// Maximum length of a hole, in entries. After a longer hole, the cache is cleared and restarts at
+/// the new entry.
 const HOLE_MAX: usize = 4096;
 
 #[cfg(test)]

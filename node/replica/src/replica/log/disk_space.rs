@@ -1,8 +1,9 @@
 //! [`DiskSpaceMonitor`]: while the disk is full, a node makes no new proposals, and transfers leadership if the engine supports that.
 //!
-//! The node still writes entries that it accepted earlier and entries from other leaders, until only the log's reserve for hard state and
-//! compactions is left. From then on it drops messages with commands. The log is written in order, so a command that does not fit would
-//! block votes, and the compactions that free space.
+//! The node still writes entries that it accepted earlier and entries from other leaders, until
+//! only the log's reserve for hard state and compactions is left. From then on it drops messages
+//! with commands. The log is written in order, so a command that does not fit would block votes,
+//! and the compactions that free space.
 
 use consensus_api::mutation::mutated;
 use consensus_api::{DiskSpace, Entry, EntryKind, Time};
@@ -54,7 +55,8 @@ impl DiskSpaceMonitor {
         }
     }
 
-    /// Returns whether a leadership transfer is due now, and schedules the next attempt. A leader with a full disk tries periodically.
+    /// Returns whether a leadership transfer is due now, and schedules the next attempt. A leader
+    /// with a full disk tries periodically.
     pub(crate) fn is_transfer_due(&mut self, cx: &Context) -> bool {
         let is_due = cx.now >= self.next_transfer(cx);
         if is_due {
@@ -63,7 +65,8 @@ impl DiskSpaceMonitor {
         is_due
     }
 
-    /// Returns the time of the next attempt to transfer leadership, or [`Time::MAX`] if no attempt is needed or possible.
+    /// Returns the time of the next attempt to transfer leadership, or [`Time::MAX`] if no attempt
+    /// is needed or possible.
     pub(crate) fn next_transfer(&self, cx: &Context) -> Time {
         if self.is_full() && cx.leads() && cx.capabilities.leadership_transfer {
             self.transfer_at

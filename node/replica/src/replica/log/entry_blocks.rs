@@ -14,7 +14,8 @@ use crate::replica::outputs::{Load, LoadPurpose};
 /// The encoded entries and the disk reads for replication to peers.
 #[derive(Debug, Default)]
 pub(crate) struct EntryBlocks {
-    /// The last encoded block, with the range that was requested. The next peer usually needs the same range.
+    /// The last encoded block, with the range that was requested. The next peer usually needs the
+    /// same range.
     block: Option<(EntryRange, Block)>,
     /// Entries that were read from disk for a lagging peer, until the engine sends them.
     loaded: BTreeMap<NodeId, Vec<Entry>>,
@@ -38,8 +39,8 @@ impl EntryBlocks {
         self.loading.is_empty()
     }
 
-    /// Returns a block with a prefix of `range`. If the entries are only on disk, returns `Err` with the read to start, or `Err(None)` if
-    /// that read is in flight.
+    /// Returns a block with a prefix of `range`. If the entries are only on disk, returns `Err`
+    /// with the read to start, or `Err(None)` if that read is in flight.
     pub(crate) fn fill(
         &mut self,
         to: NodeId,

@@ -26,7 +26,8 @@ pub(crate) struct LogState<M> {
     pub(crate) writes: WritePipeline<M>,
     pub(crate) blocks: EntryBlocks,
     pub(crate) disk_space: DiskSpaceMonitor,
-    /// The time since which the disk has reported no progress. Meaningful only while a write is in flight.
+    /// The time since which the disk has reported no progress. Meaningful only while a write is in
+    /// flight.
     pub(crate) last_disk_progress: Time,
     pub(crate) slow_syncs: SlowSyncs,
 }
@@ -98,7 +99,8 @@ impl<M> LogState<M> {
         self.blocks.free_buffers();
     }
 
-    /// Evicts durable entries that exceed the cache's budget. During a snapshot restore, evicts all durable entries.
+    /// Evicts durable entries that exceed the cache's budget. During a snapshot restore, evicts all
+    /// durable entries.
     pub(crate) fn shrink_cache(&mut self, is_restoring: bool) {
         let undurable = self.writes.first_undurable();
         if is_restoring {

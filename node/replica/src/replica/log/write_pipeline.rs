@@ -1,8 +1,8 @@
 //! [`WritePipeline`]: log writes that are queued or in flight, and the messages that wait for them.
 //!
-//! The log receives the next write while it still syncs the previous write, so it is never idle between syncs. All writes that it has
-//! received by then share the next sync (group commit). Once a few writes are in flight, further writes are merged here until the log
-//! catches up.
+//! The log receives the next write while it still syncs the previous write, so it is never idle
+//! between syncs. All writes that it has received by then share the next sync (group commit). Once
+//! a few writes are in flight, further writes are merged here until the log catches up.
 
 use std::collections::VecDeque;
 
@@ -11,14 +11,16 @@ use consensus_api::{Batch, Index, Outgoing, WriteSeq};
 
 /// Maximum number of writes in flight.
 const IN_FLIGHT_MAX: usize = 8;
-/// Bytes of entries in flight at which no further write is submitted, because the log may hold a second copy of them.
+/// Bytes of entries in flight at which no further write is submitted, because the log may hold a
+/// second copy of them.
 const IN_FLIGHT_BYTES_MAX: usize = 1 << 20;
 /// Bytes of queued entries at which the log counts as behind.
 const QUEUED_BYTES_MAX: usize = 64 << 20;
 /// Number of held messages at which the log counts as behind.
 const HELD_MAX: usize = 1 << 14;
 
-/// The log writes of a node that are not durable yet, and the messages that are held until they are.
+/// The log writes of a node that are not durable yet, and the messages that are held until they
+/// are.
 #[derive(Debug)]
 pub struct WritePipeline<M> {
     queued: Batch,
@@ -30,8 +32,8 @@ pub struct WritePipeline<M> {
     /// Total bytes of the entries in flight.
     in_flight_bytes: usize,
     durable: WriteSeq,
-    /// Monotonic queue of (write, lowest index in the write). A write is dropped when a later write has a lower or equal index, so the
-    /// front has the lowest index.
+    /// Monotonic queue of (write, lowest index in the write). A write is dropped when a later write
+    /// has a lower or equal index, so the front has the lowest index.
     undurable: VecDeque<(WriteSeq, Index)>,
     held: VecDeque<(WriteSeq, Outgoing<M>)>,
 }
@@ -72,7 +74,8 @@ impl<M> WritePipeline<M> {
         self.queued_seq = seq;
     }
 
-    /// Takes the next batch to submit. Returns `None` if nothing is queued or too much is in flight.
+    /// Takes the next batch to submit. Returns `None` if nothing is queued or too much is in
+    /// flight.
     pub fn next_write(&mut self) -> Option<(WriteSeq, Batch)> {
         let is_saturated =
             self.in_flight.len() >= IN_FLIGHT_MAX || self.in_flight_bytes >= IN_FLIGHT_BYTES_MAX;
@@ -86,8 +89,9 @@ impl<M> WritePipeline<M> {
             self.in_flight.push_back((self.queued_seq, bytes));
             self.in_flight_bytes += bytes;
         } else if is_idle {
-            // The batch holds only hints, such as the commit watermark, which need no sync. A storage may defer hints, and report
-            // them only with the next write. So no message may wait for a hint.
+            // The batch holds only hints, such as the commit watermark, which need no sync. A
+            // storage may defer hints, and report them only with the next write. So no message may
+            // wait for a hint.
             self.durable = self.queued_seq;
         } else {
             return None;
@@ -95,7 +99,8 @@ impl<M> WritePipeline<M> {
         Some((self.queued_seq, std::mem::take(&mut self.queued)))
     }
 
-    /// Takes the queued writes however much is in flight, as the last batch of a node that stops. `unsubmitted` precedes them.
+    /// Takes the queued writes however much is in flight, as the last batch of a node that stops.
+    /// `unsubmitted` precedes them.
     pub(crate) fn last_write(
         &mut self,
         unsubmitted: Option<(WriteSeq, Batch)>,
@@ -145,7 +150,8 @@ impl<M> WritePipeline<M> {
         self.in_flight.is_empty() && self.queued.is_empty()
     }
 
-    /// Returns whether the backlog is so large that the node should accept no input until the log catches up.
+    /// Returns whether the backlog is so large that the node should accept no input until the log
+    /// catches up.
     pub fn is_behind(&self) -> bool {
         self.queued_bytes >= QUEUED_BYTES_MAX || self.held.len() >= HELD_MAX
     }

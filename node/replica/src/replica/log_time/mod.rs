@@ -18,15 +18,18 @@ use crate::replica::requests::proposals::InternalProposal;
 
 /// Interval between polls of the voters' clocks, in heartbeats.
 const POLL_HEARTBEATS: u32 = 20;
-/// Idle time in milliseconds before the leader writes the first time tick. Expired sessions are removed only when an entry is applied. The
-/// interval doubles with each tick, so no session is kept for more than twice its idle timeout.
+/// Idle time in milliseconds before the leader writes the first time tick. Expired sessions are
+/// removed only when an entry is applied. The interval doubles with each tick, so no session is
+/// kept for more than twice its idle timeout.
 const FIRST_TICK_MS: u64 = 60_000;
-/// Interval in milliseconds at which time ticks stop. All sessions have expired by then, because the longest idle timeout is 1 week.
+/// Interval in milliseconds at which time ticks stop. All sessions have expired by then, because
+/// the longest idle timeout is 1 week.
 const TICK_INTERVAL_MAX_MS: u64 = 14 * 24 * 3_600_000;
 /// Backoff between leadership transfers of a leader with a skewed clock, in multiples of
 /// `election_timeout_max`.
 const TRANSFER_BACKOFF: Backoff<u32> = Backoff::new(10, 10_240);
-/// Maximum difference in milliseconds from the leader's log time at which a forwarded entry keeps its proposer's time.
+/// Maximum difference in milliseconds from the leader's log time at which a forwarded entry keeps
+/// its proposer's time.
 const ENTRY_TIME_TOLERANCE_MS: u64 = 1_000;
 
 /// This member's source of log time, with the timers for clock polls and time ticks.
@@ -52,8 +55,8 @@ struct IdlePeriod {
     has_sessions: bool,
 }
 
-/// The leadership transfers of a member with a skewed wall clock. The member transfers leadership once. If it is elected again it stays the
-/// leader, because log time does not follow its clock.
+/// The leadership transfers of a member with a skewed wall clock. The member transfers leadership
+/// once. If it is elected again it stays the leader, because log time does not follow its clock.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 struct Skew {
     /// Number of transfer attempts. Writes stall during an attempt, so the backoff grows.
@@ -63,8 +66,8 @@ struct Skew {
 }
 
 impl LogClock {
-    /// Returns the log time, based on a majority of clocks. Returns `None` after startup, while responses that could change it are
-    /// outstanding.
+    /// Returns the log time, based on a majority of clocks. Returns `None` after startup, while
+    /// responses that could change it are outstanding.
     pub(crate) fn log_time(&self, now: Time) -> Option<LogTime> {
         self.timekeeper
             .time(now)
@@ -81,8 +84,8 @@ impl LogClock {
         self.timekeeper.observe(now, time);
     }
 
-    /// Advances log time, and polls the other voters' clocks when due. Log time settles `timeout` after a majority has responded. Returns
-    /// whether this node should propose a time tick.
+    /// Advances log time, and polls the other voters' clocks when due. Log time settles `timeout`
+    /// after a majority has responded. Returns whether this node should propose a time tick.
     #[inline]
     pub(crate) fn exchange(
         &mut self,
@@ -141,8 +144,9 @@ impl LogClock {
         }
     }
 
-    /// Returns whether this node should propose a time tick. Sessions expire by log time, which only entries advance. So without client
-    /// writes, the leader or the first voter proposes ticks at growing intervals.
+    /// Returns whether this node should propose a time tick. Sessions expire by log time, which
+    /// only entries advance. So without client writes, the leader or the first voter proposes ticks
+    /// at growing intervals.
     #[cold]
     fn is_time_tick_due(
         &mut self,
@@ -171,8 +175,9 @@ impl LogClock {
         is_due
     }
 
-    /// Handles a clock query or reading. Returns whether leadership should be transferred to the sender, because the sender's clock is
-    /// correct and this node's clock is skewed. Returns `false` unless `can_transfer` is set.
+    /// Handles a clock query or reading. Returns whether leadership should be transferred to the
+    /// sender, because the sender's clock is correct and this node's clock is skewed. Returns
+    /// `false` unless `can_transfer` is set.
     pub(crate) fn handle_message(
         &mut self,
         from: NodeId,
@@ -207,8 +212,9 @@ impl LogClock {
         }
     }
 
-    /// Warns when this member's wall clock becomes skewed or correct again. `skews` are the offsets in milliseconds of this member's clock
-    /// and of a peer's clock from the median. Returns whether the peer's clock is correct.
+    /// Warns when this member's wall clock becomes skewed or correct again. `skews` are the offsets
+    /// in milliseconds of this member's clock and of a peer's clock from the median. Returns
+    /// whether the peer's clock is correct.
     fn check_own_skew(&mut self, skews: Option<(i64, i64)>, cx: &mut Context) -> bool {
         let Some((ahead_ms, other_ahead_ms)) = skews else {
             return false;
@@ -237,7 +243,8 @@ impl LogClock {
         Duration::from_millis(other_ahead_ms.unsigned_abs()) <= skew_max / 2
     }
 
-    /// Returns whether this node is a leader with a skewed clock whose transfer backoff has passed. If so, starts the next backoff.
+    /// Returns whether this node is a leader with a skewed clock whose transfer backoff has passed.
+    /// If so, starts the next backoff.
     fn is_transfer_due(&mut self, can_transfer: bool, cx: &Context) -> bool {
         let Some(skew) = self.skew.as_mut().filter(|skew| !skew.has_transferred) else {
             return false;
@@ -261,7 +268,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     #[inline]
     pub(crate) fn exchange_clocks(&mut self) {
         let timing = self.cx.config.timing();
-        // A leaderless engine has no election to wait for first, so the other voters get more time to respond.
+        // A leaderless engine has no election to wait for first, so the other voters get more time
+        // to respond.
         let timeout = if E::CAPABILITIES.leader {
             timing.election_timeout_min
         } else {
@@ -281,7 +289,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Handles a clock query or reading. If this node is the leader and its clock is skewed, transfers leadership to the sender.
+    /// Handles a clock query or reading. If this node is the leader and its clock is skewed,
+    /// transfers leadership to the sender.
     pub(crate) fn clocks_received(&mut self, from: NodeId, message: ClockMessage) {
         if !self.members.admin.checks.is_empty() {
             self.members.admin.checks.receive(from, message, &self.cx);

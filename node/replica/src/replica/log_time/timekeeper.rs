@@ -2,13 +2,15 @@
 //!
 //! No single clock is trusted, not even this member's own clock:
 //!
-//! * **The median clock counts.** Members exchange their wall-clock readings. A clock that is wrong, by an hour or by 10 years, has no
-//!   effect as long as a majority of clocks is correct.
-//! * **Time is slewed.** Between corrections, a member advances log time by its monotonic clock. If log time differs from the median, it
-//!   runs 10 % faster or slower until they agree. So a timeout of 10 minutes takes 9 to 11 minutes, whatever the wall clocks do.
-//! * **A starting member adopts the log time of the running members.** If none is running, as after a power failure, it uses the median.
-//! * **Time is stepped if it is a day behind.** This happens on machines whose clocks are set only after they have started. Log time never
-//!   goes back. It runs slower instead.
+//! * **The median clock counts.** Members exchange their wall-clock readings. A clock that is
+//!   wrong, by an hour or by 10 years, has no effect as long as a majority of clocks is correct.
+//! * **Time is slewed.** Between corrections, a member advances log time by its monotonic clock. If
+//!   log time differs from the median, it runs 10 % faster or slower until they agree. So a timeout
+//!   of 10 minutes takes 9 to 11 minutes, whatever the wall clocks do.
+//! * **A starting member adopts the log time of the running members.** If none is running, as after
+//!   a power failure, it uses the median.
+//! * **Time is stepped if it is a day behind.** This happens on machines whose clocks are set only
+//!   after they have started. Log time never goes back. It runs slower instead.
 //!
 //! The timekeeper reads no clock. Its callers pass the readings.
 
@@ -20,14 +22,16 @@ use consensus_api::{LogTime, Membership, NodeId, Time};
 
 use crate::message::peer_message::ClockReading;
 
-/// Slew rate: during a correction, log time runs faster or slower than the monotonic clock by 1 part in this number.
+/// Slew rate: during a correction, log time runs faster or slower than the monotonic clock by 1
+/// part in this number.
 const SLEW_DIVISOR: i64 = 10;
 /// Interval between corrections. Comparing all clocks for every entry would be too slow.
 const CORRECTION_INTERVAL: Duration = Duration::from_millis(100);
-/// Maximum difference in microseconds at which log time counts as synchronized with the wall clocks.
+/// Maximum difference in microseconds at which log time counts as synchronized with the wall
+/// clocks.
 const SYNCED_MICROS: i64 = 1_000_000;
-/// Difference in microseconds from the majority's log time above which a member adopts the majority's time. A smaller difference may only
-/// mean that the reports predate a correction.
+/// Difference in microseconds from the majority's log time above which a member adopts the
+/// majority's time. A smaller difference may only mean that the reports predate a correction.
 const RESYNC_MICROS: i64 = 30 * 1_000_000;
 /// Maximum round-trip time whose midpoint is a good estimate of when the peer read its clock.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
@@ -35,10 +39,12 @@ const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
 const AGREEMENT_MICROS: i64 = 10 * 1_000_000;
 /// Lag in microseconds from which log time is stepped instead of slewed.
 const STEP_MICROS: i64 = 24 * 3600 * 1_000_000;
-/// The start of 2020, in milliseconds. A clock that shows an earlier time has not been set since its machine started.
+/// The start of 2020, in milliseconds. A clock that shows an earlier time has not been set since
+/// its machine started.
 const EARLIEST_VALID_MS: u64 = 1_577_836_800_000;
 
-/// A clock, represented by its offset in microseconds from this member's monotonic clock. The offset is constant while both clocks run.
+/// A clock, represented by its offset in microseconds from this member's monotonic clock. The
+/// offset is constant while both clocks run.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 struct Offset(i64);
 
@@ -88,7 +94,8 @@ struct ClockOffsets {
 #[derive(Default, Debug)]
 pub(crate) struct Timekeeper {
     node: NodeId,
-    /// The time at which log time settles, some time after a majority has reported. Until then, every report sets log time again.
+    /// The time at which log time settles, some time after a majority has reported. Until then,
+    /// every report sets log time again.
     settles_at: Option<Time>,
     wall: Offset,
     others: BTreeMap<NodeId, ClockOffsets>,
@@ -141,7 +148,8 @@ impl Timekeeper {
         let round_trip = now.since(asked);
         let read_at = match known {
             _ if round_trip <= ROUND_TRIP_MAX => asked + round_trip / 2,
-            // One of the 2 processes was paused. The peer's wall clock, compared with its earlier report, shows when it responded.
+            // One of the 2 processes was paused. The peer's wall clock, compared with its earlier
+            // report, shows when it responded.
             Some((before, wall)) => before.monotonic_time_of(wall).max(asked).min(now),
             None => now,
         };
@@ -167,8 +175,9 @@ impl Timekeeper {
         }
     }
 
-    /// Advances log time, and corrects it towards the voters' wall clocks. `node` is this member. Log time settles `timeout` after a
-    /// majority has reported, which should be before any member becomes the leader.
+    /// Advances log time, and corrects it towards the voters' wall clocks. `node` is this member.
+    /// Log time settles `timeout` after a majority has reported, which should be before any member
+    /// becomes the leader.
     pub(crate) fn advance(
         &mut self,
         now: Time,
@@ -186,7 +195,8 @@ impl Timekeeper {
         }
     }
 
-    /// Sets log time from the reports until it has settled. Afterwards, slews or steps it towards the median.
+    /// Sets log time from the reports until it has settled. Afterwards, slews or steps it towards
+    /// the median.
     #[cold]
     fn correct(&mut self, now: Time, wall: LogTime, members: &Membership, timeout: Duration) {
         let elapsed = now.since(self.corrected_at);
@@ -211,7 +221,8 @@ impl Timekeeper {
             return;
         };
         let behind = median.ahead_of(log);
-        // Either this member's monotonic clock stood still, as on a suspended machine, or it set its log time from too few reports.
+        // Either this member's monotonic clock stood still, as on a suspended machine, or it set
+        // its log time from too few reports.
         let is_far_off = |majority_log_time: &Offset| {
             majority_log_time.ahead_of(log).saturating_abs() > RESYNC_MICROS
         };
@@ -230,8 +241,9 @@ impl Timekeeper {
         self.is_majority_based |= is_majority && behind.saturating_abs() < SYNCED_MICROS;
     }
 
-    /// Returns whether the missing reports cannot change the result, because all voters have reported or a majority of clocks agrees.
-    /// Release 0.1.0 reports no clocks, so there is also nothing to wait for if a voter runs it.
+    /// Returns whether the missing reports cannot change the result, because all voters have
+    /// reported or a majority of clocks agrees. Release 0.1.0 reports no clocks, so there is also
+    /// nothing to wait for if a voter runs it.
     fn can_ignore_missing_reports(&self, members: &Membership) -> bool {
         self.others.values().any(|reported| reported.wall.is_none())
             || members
@@ -241,12 +253,14 @@ impl Timekeeper {
             || agreed(members, |voter| self.wall_of(voter)).is_some()
     }
 
-    /// Returns whether log time is known, because enough voters have reported or the time for responses has passed.
+    /// Returns whether log time is known, because enough voters have reported or the time for
+    /// responses has passed.
     pub(crate) fn is_known(&self, now: Time) -> bool {
         self.has_enough_reports || self.is_settled(now)
     }
 
-    /// Returns whether each of `voters` has responded with a short round trip, so that another poll would add nothing yet.
+    /// Returns whether each of `voters` has responded with a short round trip, so that another poll
+    /// would add nothing yet.
     pub(crate) fn has_accurate_reports(&self, mut voters: impl Iterator<Item = NodeId>) -> bool {
         voters.all(|voter| {
             self.others
@@ -260,8 +274,9 @@ impl Timekeeper {
         self.settles_at.is_some_and(|settles_at| now >= settles_at)
     }
 
-    /// Returns the offsets in milliseconds of this member's wall clock and of `other`'s wall clock from the median. Positive means ahead.
-    /// Returns `None` while too few voters have reported to determine which clock is wrong.
+    /// Returns the offsets in milliseconds of this member's wall clock and of `other`'s wall clock
+    /// from the median. Positive means ahead. Returns `None` while too few voters have reported to
+    /// determine which clock is wrong.
     pub(crate) fn skews(
         &mut self,
         now: Time,
@@ -297,7 +312,8 @@ impl Timekeeper {
     fn median_wall(&self, now: Time, members: &Membership) -> (Offset, bool) {
         let is_set = |wall: &Offset| wall.time_at(now).0 >= EARLIEST_VALID_MS;
         let offset_of = |voter| self.wall_of(voter).filter(is_set);
-        // A time that a majority agrees on is correct, whichever voter is missing. As a last resort, use the local clock.
+        // A time that a majority agrees on is correct, whichever voter is missing. As a last
+        // resort, use the local clock.
         let is_missing = members
             .voters()
             .iter()
@@ -313,7 +329,8 @@ impl Timekeeper {
             .unwrap_or((self.wall, false))
     }
 
-    /// Returns the median log time of the voters whose log time is based on a majority, and whether those voters are a majority.
+    /// Returns the median log time of the voters whose log time is based on a majority, and whether
+    /// those voters are a majority.
     fn majority_log_time(&self, now: Time, members: &Membership) -> (Option<Offset>, bool) {
         let own = self
             .log
@@ -331,7 +348,8 @@ impl Timekeeper {
     }
 }
 
-/// Returns the offset that a majority of the voters reports within [`AGREEMENT_MICROS`], if there is one.
+/// Returns the offset that a majority of the voters reports within [`AGREEMENT_MICROS`], if there
+/// is one.
 fn agreed(members: &Membership, offset_of: impl Fn(NodeId) -> Option<Offset>) -> Option<Offset> {
     let mut reported: Vec<Offset> = members
         .voters()
@@ -350,8 +368,9 @@ fn agreed(members: &Membership, offset_of: impl Fn(NodeId) -> Option<Offset>) ->
     reported.get((reported.len() - 1) / 2).copied()
 }
 
-/// Returns the median of the voters' reports, and whether a majority has reported. If reports are missing, a lower value is chosen. So the
-/// result is never ahead of all correct clocks, as long as a majority of all clocks is correct.
+/// Returns the median of the voters' reports, and whether a majority has reported. If reports are
+/// missing, a lower value is chosen. So the result is never ahead of all correct clocks, as long as
+/// a majority of all clocks is correct.
 fn median(
     members: &Membership,
     offset_of: impl Fn(NodeId) -> Option<Offset>,

@@ -1,7 +1,8 @@
 //! [`AdminDedup`]: deduplicates the admin requests that other nodes forward to this node, and caches their outcomes.
 //!
-//! A frame may be duplicated, delayed or lost. So a node resends its admin request, unchanged, until it gets the outcome. The leader caches
-//! the outcome and sends it again (*Patterns of Distributed Systems*, "Idempotent Receiver").
+//! A frame may be duplicated, delayed or lost. So a node resends its admin request, unchanged,
+//! until it gets the outcome. The leader caches the outcome and sends it again (*Patterns of
+//! Distributed Systems*, "Idempotent Receiver").
 
 use consensus_api::internal::{DedupTable, RecentRequests, RequestState};
 use consensus_api::{Membership, ProposalId};
@@ -9,7 +10,8 @@ use consensus_api::{Membership, ProposalId};
 use crate::legacy::admin_sequence::AdminSequence;
 use crate::message::admin_request::AdminOutcome;
 
-/// Number of admin requests cached per incarnation of a node. It is twice the number that may be pending on that node.
+/// Number of admin requests cached per incarnation of a node. It is twice the number that may be
+/// pending on that node.
 const CACHED_MAX: usize = 128;
 
 /// The recent admin requests, by the node and the incarnation that forwarded them.
@@ -39,15 +41,16 @@ impl AdminDedup {
             .0
             .get_or_default(request.node, request.incarnation, members);
         let number = number_of(request);
-        // A request that has an outcome must never be accepted later, even if it was not registered.
+        // A request that has an outcome must never be accepted later, even if it was not
+        // registered.
         recent.admit(number);
         // Outcomes are small, so only their number is limited.
         recent.end(number, outcome, 0);
     }
 }
 
-/// Returns the number of a request among those of its sender. Forced and unforced requests share one
-/// counter.
+/// Returns the number of a request among those of its sender. Forced and unforced requests share
+/// one counter.
 const fn number_of(request: ProposalId) -> u64 {
     AdminSequence::sort_key(request.sequence)
 }

@@ -1,10 +1,12 @@
 //! [`AdminRequests`]: forwards this node's admin requests to the leader, and tracks them until their outcome arrives.
 //!
-//! An admin request has a `ProposalId` with an [`AdminSequence`]. The engine puts that ID into the entries that it writes for the request. So a
-//! later leader that completes the change knows which node to respond to.
+//! An admin request has a `ProposalId` with an [`AdminSequence`]. The engine puts that ID into the
+//! entries that it writes for the request. So a later leader that completes the change knows which
+//! node to respond to.
 //!
-//! A change may take as long as a new member needs to catch up, so a missing response is not a failure. The node periodically resends the
-//! request under the same ID, and the leader deduplicates it.
+//! A change may take as long as a new member needs to catch up, so a missing response is not a
+//! failure. The node periodically resends the request under the same ID, and the leader
+//! deduplicates it.
 
 pub(crate) mod leader_side;
 pub(crate) mod quorum_check;
@@ -31,7 +33,8 @@ use crate::replica::retry_timer::RetryTimer;
 /// Maximum number of pending admin requests on a node.
 const PENDING_MAX: usize = 64;
 
-/// The admin requests of this node that wait for their outcome, and the leader's state for the requests of all nodes.
+/// The admin requests of this node that wait for their outcome, and the leader's state for the
+/// requests of all nodes.
 #[derive(Debug)]
 pub(crate) struct AdminRequests {
     sequence: u64,
@@ -42,11 +45,13 @@ pub(crate) struct AdminRequests {
     pub(crate) checks: QuorumChecks,
     /// Backoff after a temporary rejection.
     backoff: RetryTimer,
-    /// While this node has no leader: the time at which forwarded requests fail with an unknown outcome. Otherwise [`Time::MAX`].
+    /// While this node has no leader: the time at which forwarded requests fail with an unknown
+    /// outcome. Otherwise [`Time::MAX`].
     leaderless_deadline: Time,
     /// Whether this leader is transferring leadership before it stops.
     pub(crate) is_transferring: bool,
-    /// The end of the last leadership transfer's timeout. A new leader before this time is attributed to the transfer.
+    /// The end of the last leadership transfer's timeout. A new leader before this time is
+    /// attributed to the transfer.
     pub(crate) transfer_deadline: Time,
 }
 
@@ -57,9 +62,11 @@ struct PendingRequest {
     request: AdminRequest,
     /// Whether the quorum check is skipped.
     is_forced: bool,
-    /// The generation whose leader the request was forwarded to. Only that leader can report the outcome.
+    /// The generation whose leader the request was forwarded to. Only that leader can report the
+    /// outcome.
     forwarded_to: Option<Generation>,
-    /// Whether the leader has changed since. The new leader completes the change if it is in its log. Otherwise no response arrives.
+    /// Whether the leader has changed since. The new leader completes the change if it is in its
+    /// log. Otherwise no response arrives.
     orphaned: bool,
     /// The time at which to resend the request, in case the request or the response was lost.
     resend_at: Time,
@@ -85,7 +92,8 @@ impl AdminRequests {
         }
     }
 
-    /// Returns whether an admin request of this node is in progress, or this leader is checking the quorum for a request.
+    /// Returns whether an admin request of this node is in progress, or this leader is checking the
+    /// quorum for a request.
     pub(crate) fn is_busy(&self) -> bool {
         self.is_transferring || !self.pending.is_empty() || !self.checks.is_empty()
     }
@@ -124,7 +132,8 @@ impl AdminRequests {
         deadlines.fold(self.checks.next_deadline(), Time::min)
     }
 
-    /// Schedules a retry under a new ID, after a backoff. Call it only for a request that certainly did not take effect.
+    /// Schedules a retry under a new ID, after a backoff. Call it only for a request that certainly
+    /// did not take effect.
     fn retry(&mut self, sequence: u64, not_before: Time) {
         if let Some(pending) = self.pending.remove(&sequence) {
             let sequence = self.next_sequence(pending.is_forced);
@@ -142,7 +151,8 @@ impl AdminRequests {
 }
 
 impl AdminRequests {
-    /// Accepts an admin request, unless the engine does not support it or too many are pending. `ticket` is returned with the outcome.
+    /// Accepts an admin request, unless the engine does not support it or too many are pending.
+    /// `ticket` is returned with the outcome.
     pub(crate) fn submit(
         &mut self,
         request: AdminRequest,
@@ -206,8 +216,9 @@ impl AdminRequests {
         self.pending.insert(sequence, pending);
     }
 
-    /// Fails the requests that have timed out, and resends those without a response. `removed` is the index of the entry that removed this
-    /// node, if any. Returns the sequence numbers of the requests that still have to be forwarded to the leader.
+    /// Fails the requests that have timed out, and resends those without a response. `removed` is
+    /// the index of the entry that removed this node, if any. Returns the sequence numbers of the
+    /// requests that still have to be forwarded to the leader.
     pub(crate) fn advance(
         &mut self,
         effective: &Membership,
@@ -257,7 +268,8 @@ impl AdminRequests {
         });
     }
 
-    /// Resends the requests that the current leader has not responded to. The request or the response may have been lost.
+    /// Resends the requests that the current leader has not responded to. The request or the
+    /// response may have been lost.
     fn resend(&mut self, cx: &mut Context) {
         let EngineStatus {
             generation, leader, ..
@@ -273,8 +285,9 @@ impl AdminRequests {
         }
     }
 
-    /// Shortens the deadlines of requests whose leader was deposed. A deposed leader reports no outcome. The new leader reports it only if
-    /// the change reached the log, which shows as a joint membership. Once the membership is not joint, a request waits for another request
+    /// Shortens the deadlines of requests whose leader was deposed. A deposed leader reports no
+    /// outcome. The new leader reports it only if the change reached the log, which shows as a
+    /// joint membership. Once the membership is not joint, a request waits for another request
     /// timeout.
     fn update_deadlines(&mut self, effective: &Membership, cx: &Context) {
         let engine_status = cx.engine_status;
@@ -349,7 +362,8 @@ impl AdminRequests {
 }
 
 impl PendingRequest {
-    /// Returns the error for a request without an outcome: `OutcomeUnknown` with `reason` if it was forwarded, and `otherwise` if not.
+    /// Returns the error for a request without an outcome: `OutcomeUnknown` with `reason` if it was
+    /// forwarded, and `otherwise` if not.
     fn error(&self, reason: &'static str, otherwise: &Error) -> Error {
         if self.forwarded_to.is_some() {
             Error::OutcomeUnknown { reason }
@@ -375,7 +389,8 @@ impl PendingRequest {
 }
 
 impl<O> Members<O> {
-    /// Routes the outcome of a request of this incarnation to the leadership transfer, the address records or the pending request.
+    /// Routes the outcome of a request of this incarnation to the leadership transfer, the address
+    /// records or the pending request.
     pub(crate) fn admin_request_ended(
         &mut self,
         sequence: u64,
@@ -409,7 +424,8 @@ mod tests {
     use super::*;
     use crate::replica::context::tests::context;
 
-    /// Returns a node that has forwarded a request to the leader, with the request's sequence number.
+    /// Returns a node that has forwarded a request to the leader, with the request's sequence
+    /// number.
     fn forwarded() -> (AdminRequests, u64, Context) {
         let mut requests = AdminRequests::new();
         let mut cx = context(2);

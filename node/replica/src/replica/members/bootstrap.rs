@@ -1,18 +1,20 @@
 //! [`Bootstrap`]: the initial members of a cluster exchange their store IDs before anything is committed.
 //!
-//! A member is identified by its node ID and its store. A node that restarts with another store has lost its votes and acknowledgements, so
-//! it must not count. Therefore the first membership records the store of each initial member. Until a node knows all of them, it cannot
-//! vote, and its engine gets no events.
+//! A member is identified by its node ID and its store. A node that restarts with another store has
+//! lost its votes and acknowledgements, so it must not count. Therefore the first membership
+//! records the store of each initial member. Until a node knows all of them, it cannot vote, and
+//! its engine gets no events.
 //!
-//! **Invariant:** a new store can vote only after *every* other initial member has responded to *this store*, and none of them has recorded
-//! another store for the same node ID.
+//! **Invariant:** a new store can vote only after *every* other initial member has responded to
+//! *this store*, and none of them has recorded another store for the same node ID.
 //!
-//! This is sufficient. Suppose that a quorum acknowledges an entry, and its member A loses its store. Any other member B of that quorum can
-//! vote, so B has recorded A's old store. A's new store cannot vote without a response from B, sent after that store was created. B's
-//! response names the lost store.
+//! This is sufficient. Suppose that a quorum acknowledges an entry, and its member A loses its
+//! store. Any other member B of that quorum can vote, so B has recorded A's old store. A's new
+//! store cannot vote without a response from B, sent after that store was created. B's response
+//! names the lost store.
 //!
-//! A majority is not sufficient. A majority that bootstraps without the third member is indistinguishable from a node with a lost store
-//! plus a member that was offline all along.
+//! A majority is not sufficient. A majority that bootstraps without the third member is
+//! indistinguishable from a node with a lost store plus a member that was offline all along.
 
 pub(crate) mod decision;
 
@@ -55,7 +57,8 @@ pub(crate) struct Bootstrap<O> {
     pub(crate) saving: Option<BootstrapDecision>,
     /// A member that reports the cluster as already bootstrapped.
     bootstrapped_by: Option<NodeId>,
-    /// A node whose list of initial members differs: its list lacks this node, or this node's list lacks that node.
+    /// A node whose list of initial members differs: its list lacks this node, or this node's list
+    /// lacks that node.
     differs: Option<NodeId>,
     /// The time of the next round of queries.
     query_at: Time,
@@ -75,7 +78,8 @@ struct Response {
 }
 
 impl<O: Clone> Bootstrap<O> {
-    /// Returns `Some` if the node has to bootstrap: its log is empty, and it is an initial member that does not know all initial stores.
+    /// Returns `Some` if the node has to bootstrap: its log is empty, and it is an initial member
+    /// that does not know all initial stores.
     pub(crate) fn of(
         identity: &Identity,
         setup: &Setup<O>,
@@ -127,8 +131,8 @@ impl<O: Clone> Bootstrap<O> {
         &self.summary
     }
 
-    /// Returns the engine's setup and log summary for the membership `members`, and the writes that record the bootstrap. The log begins
-    /// after the snapshot at `index`.
+    /// Returns the engine's setup and log summary for the membership `members`, and the writes that
+    /// record the bootstrap. The log begins after the snapshot at `index`.
     pub(crate) fn into_setup(
         self,
         members: &Membership,
@@ -183,7 +187,8 @@ impl<O: Clone> Bootstrap<O> {
             .collect()
     }
 
-    /// Returns the members that have not responded or, once all have responded, the members that are not ready.
+    /// Returns the members that have not responded or, once all have responded, the members that
+    /// are not ready.
     fn waits_for(&self) -> Vec<NodeId> {
         if self.is_ready {
             self.unready().collect()
@@ -192,7 +197,8 @@ impl<O: Clone> Bootstrap<O> {
         }
     }
 
-    /// Returns the warning that explains why this node cannot vote yet, with the remedy. `mismatched` have a different initial state.
+    /// Returns the warning that explains why this node cannot vote yet, with the remedy.
+    /// `mismatched` have a different initial state.
     fn warning_text(&self, mismatched: &[NodeId]) -> String {
         let initial_ids = names(self.initial().voters());
         if let others @ [_, ..] = mismatched {
@@ -240,7 +246,8 @@ impl<O: Clone> Bootstrap<O> {
         }
     }
 
-    /// Records a response to this store. Only initial members count, not members that were added later.
+    /// Records a response to this store. Only initial members count, not members that were added
+    /// later.
     fn record_response(&mut self, member: NodeId, store: StoreId, hello: Option<Hello>) {
         if self.initial().is_voter(member) {
             self.differs = self.differs.filter(|other| *other != member); // the node was restarted
@@ -288,8 +295,9 @@ impl<O: Clone> Members<O> {
             .as_mut()
             .filter(|bootstrap| bootstrap.saving.is_none())?;
         let mismatched = bootstrap.with_other_state(self.before_log.checksum());
-        // A *substitute* store replaces a damaged store, and a host does not know which groups its damaged log contained.
-        // A substitute store does not respond, so all responders are new stores.
+        // A *substitute* store replaces a damaged store, and a host does not know which groups its
+        // damaged log contained. A substitute store does not respond, so all responders are new
+        // stores.
         let are_all_new = !bootstrap.responded.is_empty() && bootstrap.bootstrapped_by.is_none();
         if cx.is_hosted && are_all_new && bootstrap.missing().is_empty() {
             self.stores.clear_substitute();
@@ -324,7 +332,8 @@ impl<O: Clone> Members<O> {
         decision
     }
 
-    /// Queries the other initial members again, and warns the operator about the wait. `mismatched` have a different initial state.
+    /// Queries the other initial members again, and warns the operator about the wait. `mismatched`
+    /// have a different initial state.
     fn retry_bootstrap(&mut self, mismatched: &[NodeId], cx: &mut Context) {
         let (Some(bootstrap), is_substitute) = (&mut self.bootstrap, self.stores.is_substitute())
         else {
@@ -337,7 +346,8 @@ impl<O: Clone> Members<O> {
         }
         if bootstrap.warn_at <= cx.now {
             bootstrap.warn_at = cx.now + bootstrap.setup.timing.election_timeout_max;
-            // Members that have responded may have completed the bootstrap by now. They report that when queried.
+            // Members that have responded may have completed the bootstrap by now. They report that
+            // when queried.
             asked.extend(bootstrap.responded.keys());
             let warning = bootstrap.warning_text(mismatched);
             if bootstrap.last_warning != warning && self.stores.own_refusal().is_none() {
@@ -362,7 +372,8 @@ impl<O: Clone> Members<O> {
         self.send_hello(member, &PeerMessage::StoreQuery, cx);
     }
 
-    /// Responds to a store query from node `from`. `as_of` is the last entry that this node has reached.
+    /// Responds to a store query from node `from`. `as_of` is the last entry that this node has
+    /// reached.
     pub(crate) fn store_queried(
         &mut self,
         from: NodeId,
@@ -399,7 +410,8 @@ impl<O: Clone> Members<O> {
                 Some(known) => StoreVerdict::KnownBy(known),
                 None if effective.is_voter(from) => StoreVerdict::KnownBy(StoreId::default()),
                 None if effective.contains(from) => StoreVerdict::Awaited,
-                // The removal may never be committed, and this node must not guess the member's store.
+                // The removal may never be committed, and this node must not guess the member's
+                // store.
                 None if self.removal.knows(from) => {
                     return self.send_hello(from, &PeerMessage::Hello, cx);
                 }
@@ -407,8 +419,9 @@ impl<O: Clone> Members<O> {
             },
         };
         self.before_log.send_checksum(from, cx);
-        // Query before responding, so that the other node responds to this node before it can vote. Otherwise it could commit an entry with
-        // a third member and stop, and this node could never replace it in the quorum.
+        // Query before responding, so that the other node responds to this node before it can vote.
+        // Otherwise it could commit an entry with a third member and stop, and this node could
+        // never replace it in the quorum.
         if queries_back {
             self.send_hello(from, &PeerMessage::StoreQuery, cx);
         }
@@ -422,8 +435,8 @@ impl<O: Clone> Members<O> {
         );
     }
 
-    /// Handles a verdict on this node's store during the bootstrap. Returns `true` if the node should stop bootstrapping and wait to be
-    /// added.
+    /// Handles a verdict on this node's store during the bootstrap. Returns `true` if the node
+    /// should stop bootstrapping and wait to be added.
     pub(crate) fn verdict_in_bootstrap(
         &mut self,
         from: NodeId,
@@ -478,7 +491,8 @@ impl<O: Clone> Members<O> {
     }
 }
 
-/// Returns the warning for a node whose log was damaged. `missing` are the members that could supply the log but have not responded.
+/// Returns the warning for a node whose log was damaged. `missing` are the members that could
+/// supply the log but have not responded.
 fn damaged_log_warning(missing: &[NodeId]) -> String {
     if missing.is_empty() {
         "the log of this node was damaged, and there is no other member that could supply its entries; the \

@@ -1,4 +1,5 @@
-//! The methods of [`Replica`] for membership changes, version agreements, address upkeep and leadership transfers.
+//! The methods of [`Replica`] for membership changes, version agreements, address upkeep and
+//! leadership transfers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +34,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.members.versions.schemas.set_own(Arc::new(schema));
     }
 
-    /// Replaces the options and the command schema with equal values that the groups of a host share, to save memory.
+    /// Replaces the options and the command schema with equal values that the groups of a host
+    /// share, to save memory.
     #[doc(hidden)]
     pub fn share_config(&mut self, config: Arc<NodeConfig>, schema: Arc<PayloadSchema>) {
         self.apply.queue.share_config(config.clone());
@@ -70,7 +72,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.members.request_promotion(effective, &self.cx);
     }
 
-    /// Exchanges versions with the other members, and proposes a new version once all of them run it.
+    /// Exchanges versions with the other members, and proposes a new version once all of them run
+    /// it.
     #[cold]
     pub(crate) fn exchange_versions(&mut self) {
         let is_bootstrapping = self.members.is_bootstrapping();
@@ -87,7 +90,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Requests missing peer addresses. On the leader, also keeps the addresses in the log up to date.
+    /// Requests missing peer addresses. On the leader, also keeps the addresses in the log up to
+    /// date.
     #[cold]
     pub(crate) fn maintain_addresses(&mut self) {
         if !E::CAPABILITIES.membership_change {
@@ -132,7 +136,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.members.review(effective, &self.cx);
     }
 
-    /// Submits an admin request. `ticket` is returned with the outcome in [`Action::AnswerAdmin`](crate::Action::AnswerAdmin).
+    /// Submits an admin request. `ticket` is returned with the outcome in
+    /// [`Action::AnswerAdmin`](crate::Action::AnswerAdmin).
     pub fn administer(&mut self, now: Time, request: AdminRequest, ticket: u64) {
         self.cx.now = now;
         let (request, is_forced) = request.split_forced();
@@ -145,7 +150,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         );
     }
 
-    /// Submits an admin request like [`administer`](Self::administer), but skips the check that a quorum of the new voters is reachable.
+    /// Submits an admin request like [`administer`](Self::administer), but skips the check that a
+    /// quorum of the new voters is reachable.
     pub fn force(&mut self, now: Time, request: AdminRequest, ticket: u64) {
         self.cx.now = now;
         self.members.admin.submit(
@@ -157,7 +163,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         );
     }
 
-    /// Continues the quorum checks, forwards admin requests to the leader, and fails the requests that have timed out.
+    /// Continues the quorum checks, forwards admin requests to the leader, and fails the requests
+    /// that have timed out.
     #[cold]
     pub(crate) fn run_admin_requests(&mut self) {
         for check in self.members.admin.checks.take_all() {
@@ -191,7 +198,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if self.cx.leads_in(generation) {
             self.begin_admin_request(id, request);
         } else if self.cx.has_led(generation) {
-            // As for a forwarded proposal, report `NotTaken` only if this incarnation is certain that the request was never accepted.
+            // As for a forwarded proposal, report `NotTaken` only if this incarnation is certain
+            // that the request was never accepted.
             self.members
                 .end_request(id, AdminOutcome::NotTaken, effective, &mut self.cx);
         }
@@ -206,8 +214,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.continue_admin_request(check);
     }
 
-    /// Passes a request to the engine once its new quorum is confirmed. Each call applies the request to the current membership, which may
-    /// change during the wait.
+    /// Passes a request to the engine once its new quorum is confirmed. Each call applies the
+    /// request to the current membership, which may change during the wait.
     fn continue_admin_request(&mut self, check: QuorumCheck) {
         let id = check.id;
         let effective = self.engine.membership();
@@ -266,7 +274,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             .end_request(id, outcome, effective, &mut self.cx);
     }
 
-    /// Makes the engine wait for the state machines of the new voters in `next`. Only the members of a cluster with an ID send reports.
+    /// Makes the engine wait for the state machines of the new voters in `next`. Only the members
+    /// of a cluster with an ID send reports.
     fn await_applied_reports(&mut self, next: &Membership) {
         for &voter in next.voters() {
             if self.cx.origin.get().is_some() && !self.engine.membership().is_voter(voter) {
@@ -285,8 +294,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Sends the applied index to `peer`, if this node is a learner and `peer` is its leader. Each report follows a message of the leader,
-    /// so a lost report needs no timer, and a quiescent group sends no reports.
+    /// Sends the applied index to `peer`, if this node is a learner and `peer` is its leader. Each
+    /// report follows a message of the leader, so a lost report needs no timer, and a quiescent
+    /// group sends no reports.
     #[cold]
     pub(crate) fn report_applied(&mut self, peer: NodeId) {
         if self.cx.engine_status.leader != Some(peer) {
@@ -301,8 +311,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Starts a leadership transfer if this node is the leader. Call it before a graceful stop. [`is_quiet`](Self::is_quiet) returns
-    /// `false` during the transfer, for at most 1 election timeout.
+    /// Starts a leadership transfer if this node is the leader. Call it before a graceful stop.
+    /// [`is_quiet`](Self::is_quiet) returns `false` during the transfer, for at most 1 election
+    /// timeout.
     pub fn hand_over(&mut self, now: Time) {
         self.cx.now = now;
         let mut can = E::CAPABILITIES.leadership_transfer;
@@ -310,7 +321,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.placement
             .iter_mut()
             .for_each(|placement| placement.stop());
-        // The engine would refuse a second transfer, and that refusal would end the wait for the first.
+        // The engine would refuse a second transfer, and that refusal would end the wait for the
+        // first.
         if can && self.cx.leads() && !self.members.admin.is_transferring {
             self.members.admin.is_transferring = true;
             if !self.members.peers.records.defer_transfer() {

@@ -1,8 +1,9 @@
 //! [`Handshakes`]: checks that a peer belongs to this node's cluster, and not to another cluster of the same name.
 //!
-//! Store IDs are random, so a store that the membership records belongs to the cluster. With any other store, the node first exchanges a
-//! [`Hello`], and drops the store's messages until then. The hello is attached to store queries and verdicts. So the handshake works on
-//! every transport, for each group of a host, and with versions that have no cluster IDs.
+//! Store IDs are random, so a store that the membership records belongs to the cluster. With any
+//! other store, the node first exchanges a [`Hello`], and drops the store's messages until then.
+//! The hello is attached to store queries and verdicts. So the handshake works on every transport,
+//! for each group of a host, and with versions that have no cluster IDs.
 
 use std::collections::BTreeMap;
 
@@ -75,7 +76,8 @@ impl<O: Clone> Members<O> {
             || self.handshakes.get(&peer) == Some(&(store, Relation::SameCluster))
     }
 
-    /// Records the membership that entry `at` commits. Removed stores stay known, because their last messages need a response.
+    /// Records the membership that entry `at` commits. Removed stores stay known, because their
+    /// last messages need a response.
     pub(crate) fn record_membership(&mut self, now: Time, at: Index, members: Membership) {
         let before = self.removal.committed_membership().1;
         for member in before
@@ -90,7 +92,8 @@ impl<O: Clone> Members<O> {
         self.removal.record_membership(now, at, members);
     }
 
-    /// Returns the text of the problem, if the store that `status` lists as refused for `peer` belongs to another cluster.
+    /// Returns the text of the problem, if the store that `status` lists as refused for `peer`
+    /// belongs to another cluster.
     pub(crate) fn foreign_cluster_warning(&self, peer: NodeId, status: &Status) -> Option<String> {
         let refusal = status
             .refused_stores
@@ -104,7 +107,8 @@ impl<O: Clone> Members<O> {
         })
     }
 
-    /// Returns whether `member` must not get entries yet, because no store of it is recorded or has completed the handshake.
+    /// Returns whether `member` must not get entries yet, because no store of it is recorded or has
+    /// completed the handshake.
     pub(crate) fn lacks_handshake(
         &self,
         member: NodeId,
@@ -120,8 +124,8 @@ impl<O: Clone> Members<O> {
                 .is_none_or(|(_, relation)| *relation != Relation::SameCluster)
     }
 
-    /// Evaluates a peer's hello and its optional verdict on this node's store. An empty node that the peer's cluster has added adopts that
-    /// cluster's origin.
+    /// Evaluates a peer's hello and its optional verdict on this node's store. An empty node that
+    /// the peer's cluster has added adopts that cluster's origin.
     pub(crate) fn handshake(
         &mut self,
         peer: NodeId,
@@ -192,7 +196,8 @@ impl PeerRecord {
     }
 }
 
-/// Decides whether a peer belongs to the same cluster. `other` is `None` for a peer that runs a version before 0.1.2.
+/// Decides whether a peer belongs to the same cluster. `other` is `None` for a peer that runs a
+/// version before 0.1.2.
 fn relation(own: &Hello, other: Option<&Hello>, known: PeerRecord) -> Relation {
     use PeerRecord::{Listed, NoVerdict, Recorded};
     use Relation::{OtherCluster, SameCluster, Undecided};

@@ -1,4 +1,5 @@
-//! The methods of [`Replica`] that bootstrap or join a cluster, and establish its initial state and its ID.
+//! The methods of [`Replica`] that bootstrap or join a cluster, and establish its initial state and
+//! its ID.
 
 use consensus_api::{ClusterId, Engine, Event, Index, Lineage, Membership, NodeId, StoreId};
 
@@ -28,7 +29,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.members.before_log.set_initial(state, checksum);
     }
 
-    /// Makes the ID of the cluster that this node bootstraps begin with `lineage`. Call it before [`attach`](Self::attach).
+    /// Makes the ID of the cluster that this node bootstraps begin with `lineage`. Call it before
+    /// [`attach`](Self::attach).
     #[doc(hidden)]
     pub fn continue_lineage(&mut self, lineage: Option<Lineage>) {
         if let Some(bootstrap) = &mut self.members.bootstrap {
@@ -36,7 +38,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Starts the bootstrap with the initial state `state`. With `None`, the log's snapshot is not compared.
+    /// Starts the bootstrap with the initial state `state`. With `None`, the log's snapshot is not
+    /// compared.
     pub(crate) fn bootstrap_with(&mut self, state: Option<InitialState>) {
         if let Some(bootstrap) = &mut self.members.bootstrap {
             bootstrap.state = state.unwrap_or(bootstrap.state);
@@ -44,8 +47,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.continue_bootstrap();
     }
 
-    /// Returns the ID of the cluster. Returns `None` until the node has bootstrapped or joined a cluster, and while a member runs a version
-    /// before 0.1.2.
+    /// Returns the ID of the cluster. Returns `None` until the node has bootstrapped or joined a
+    /// cluster, and while a member runs a version before 0.1.2.
     pub fn cluster_id(&self) -> Option<ClusterId> {
         self.cx.origin.get().map(|origin| origin.id)
     }
@@ -56,8 +59,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.cx.origin.shared.clone()
     }
 
-    /// Withholds entry 1 from new members if the cluster was bootstrapped without an origin, and so may have an initial state. A snapshot
-    /// is possible once the entries up to `applied` are dispatched.
+    /// Withholds entry 1 from new members if the cluster was bootstrapped without an origin, and so
+    /// may have an initial state. A snapshot is possible once the entries up to `applied` are
+    /// dispatched.
     pub(crate) fn guard_first_entry(&mut self, applied: Index) {
         let has_initial_digest = self
             .cx
@@ -100,7 +104,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             .get_or_init(|| Origin { id, initial: None });
     }
 
-    /// Continues the bootstrap, if one is in progress. The node can vote only after the initial state is durable.
+    /// Continues the bootstrap, if one is in progress. The node can vote only after the initial
+    /// state is durable.
     #[cold]
     pub(crate) fn continue_bootstrap(&mut self) {
         let Some(decision) = self.members.continue_bootstrap(&mut self.cx) else {
@@ -131,7 +136,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             .is_some_and(|bootstrap| bootstrap.saving.is_some())
     }
 
-    /// Handles the result of writing the initial state: the index of the durable snapshot, or the cause of the failure.
+    /// Handles the result of writing the initial state: the index of the durable snapshot, or the
+    /// cause of the failure.
     pub(crate) fn initial_state_saved(&mut self, index: Result<Index, String>) {
         let saving = self
             .members
@@ -153,7 +159,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.guard_first_entry(Index::ZERO);
     }
 
-    /// Ends the bootstrap, and starts the engine with `members`. With an empty membership, the node waits to be added.
+    /// Ends the bootstrap, and starts the engine with `members`. With an empty membership, the node
+    /// waits to be added.
     pub(crate) fn become_member(&mut self, members: Membership) {
         let Some(bootstrap) = self.members.bootstrap.take() else {
             return;
@@ -211,7 +218,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if relation == Relation::Undecided
             && hello.is_some_and(|hello| hello.is_empty && hello.initial.is_none())
         {
-            // An empty node sends no other message, so only this check detects a member that has lost its data.
+            // An empty node sends no other message, so only this check detects a member that has
+            // lost its data.
             self.members.admits(peer, store, effective, &mut self.cx);
         }
         self.store_origin();

@@ -72,7 +72,8 @@ impl<O> Members<O> {
             && self.removal.next_deadline() == Time::MAX
     }
 
-    /// Handles a member's report of its version and its schema digest. With `asks`, responds with this node's version.
+    /// Handles a member's report of its version and its schema digest. With `asks`, responds with
+    /// this node's version.
     pub(crate) fn version_received(
         &mut self,
         from: NodeId,

@@ -1,18 +1,21 @@
 //! Automatic readmission of a *quarantined* member, whose new store replaces a damaged store.
 //!
-//! The damaged store's entries are lost. So are its votes and acknowledgements, which another member may still count. Entries can be
-//! replicated again, but votes cannot. So the new store's messages are rejected until its member is admitted again:
+//! The damaged store's entries are lost. So are its votes and acknowledgements, which another
+//! member may still count. Entries can be replicated again, but votes cannot. So the new store's
+//! messages are rejected until its member is admitted again:
 //!
-//! 1. The new store sends [`Readmit`](crate::message::peer_message::PeerMessage::Readmit) to each member that rejects it. Only the leader
-//!    acts on that message.
-//! 2. If the member is a voter, it becomes a learner that [returns](consensus_api::Membership::returns). It keeps the damaged store's ID
-//!    until that change is committed. From then on the other voters decide alone, and any quorum of them holds everything that the lost
-//!    votes helped to commit. So a member that still counts the lost votes gains nothing.
+//! 1. The new store sends [`Readmit`](crate::message::peer_message::PeerMessage::Readmit) to each
+//!    member that rejects it. Only the leader acts on that message.
+//! 2. If the member is a voter, it becomes a learner that
+//!    [returns](consensus_api::Membership::returns). It keeps the damaged store's ID until that
+//!    change is committed. From then on the other voters decide alone, and any quorum of them holds
+//!    everything that the lost votes helped to commit. So a member that still counts the lost votes
+//!    gains nothing.
 //! 3. The membership records the new store, and the learner receives the log.
 //! 4. The learner requests its promotion, which happens once it has caught up.
 //!
-//! Each step is an ordinary membership change, and the log determines the next step. So the leader may change, and any member may stop,
-//! between steps.
+//! Each step is an ordinary membership change, and the log determines the next step. So the leader
+//! may change, and any member may stop, between steps.
 
 use consensus_api::{Membership, NodeId, StoreId};
 
@@ -38,7 +41,8 @@ impl<O> Members<O> {
         }
     }
 
-    /// Requests this node's promotion if it is a returning learner. A rejected request is repeated periodically.
+    /// Requests this node's promotion if it is a returning learner. A rejected request is repeated
+    /// periodically.
     pub(crate) fn request_promotion(&mut self, effective: &Membership, cx: &Context) {
         let node = cx.identity.node;
         let interval = cx.config.election_timeout_max * 4;

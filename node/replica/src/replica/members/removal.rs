@@ -1,9 +1,10 @@
 //! [`RemovalDetector`]: detects that this node was removed from its cluster.
 //!
-//! There are 2 sources of evidence. The first is **the node's own log**: a committed membership without this node follows a membership with
-//! it. That does not count if a leader keeps sending, because then the node was added again. The second is **another member** that does not
-//! know this node, and has reached at least the entry that made this node a member. A lagging member or an uncommitted removal proves
-//! nothing.
+//! There are 2 sources of evidence. The first is **the node's own log**: a committed membership
+//! without this node follows a membership with it. That does not count if a leader keeps sending,
+//! because then the node was added again. The second is **another member** that does not know this
+//! node, and has reached at least the entry that made this node a member. A lagging member or an
+//! uncommitted removal proves nothing.
 
 use std::time::Duration;
 
@@ -31,14 +32,15 @@ pub(crate) struct RemovalDetector {
     removed: Option<(Removal, Time)>,
     /// Whether `removed` has held for long enough to be reported.
     is_confirmed: bool,
-    /// The time of the next query whether the other members know this node. Set while this node has no leader.
+    /// The time of the next query whether the other members know this node. Set while this node has
+    /// no leader.
     query_at: Option<Time>,
     deadline: Time,
 }
 
 impl RemovalDetector {
-    /// Returns a detector that starts from the membership `members` at index `at`. `is_initial` says whether this node is an initial
-    /// member.
+    /// Returns a detector that starts from the membership `members` at index `at`. `is_initial`
+    /// says whether this node is an initial member.
     fn new(me: NodeId, at: Index, members: Membership, is_initial: bool) -> Self {
         let was_member = is_initial || members.contains(me);
         let returns = members.returns(me);
@@ -83,7 +85,8 @@ impl RemovalDetector {
         self.deadline
     }
 
-    /// Returns whether there is no evidence of a removal, no timer and no pending change. That stays true while this node has a leader.
+    /// Returns whether there is no evidence of a removal, no timer and no pending change. That
+    /// stays true while this node has a leader.
     pub(crate) fn is_steady(&self) -> bool {
         self.removed.is_none()
             && !self.is_confirmed
@@ -92,7 +95,8 @@ impl RemovalDetector {
             && self.members.effective_from().is_none()
     }
 
-    /// Resets the detector after the bootstrap. With an empty membership, the node waits to be added, and does not count as removed.
+    /// Resets the detector after the bootstrap. With an empty membership, the node waits to be
+    /// added, and does not count as removed.
     pub(crate) fn begin(&mut self, members: Membership) {
         *self = Self::new(self.me, Index::ZERO, members, false);
     }
@@ -120,7 +124,8 @@ impl RemovalDetector {
         (self.members, self.at) = (members, at);
     }
 
-    /// Records that all entries up to `index` are committed. Outgoing members of a change with an effective index stay until that index.
+    /// Records that all entries up to `index` are committed. Outgoing members of a change with an
+    /// effective index stay until that index.
     pub(crate) fn record_committed(&mut self, now: Time, index: Index) {
         if self
             .members
@@ -148,12 +153,14 @@ impl RemovalDetector {
         }
     }
 
-    /// Returns the newest committed membership that was dispatched to the state machine, with its index.
+    /// Returns the newest committed membership that was dispatched to the state machine, with its
+    /// index.
     pub(crate) const fn committed_membership(&self) -> (Index, &Membership) {
         (self.at, &self.members)
     }
 
-    /// Returns whether this node should request its promotion now. A returning learner does so once per `interval`.
+    /// Returns whether this node should request its promotion now. A returning learner does so once
+    /// per `interval`.
     pub(crate) fn is_promotion_due(&mut self, now: Time, interval: Duration) -> bool {
         let is_due = self.returns && self.promotion_at <= now;
         if is_due {
@@ -178,14 +185,16 @@ impl RemovalDetector {
 }
 
 impl RemovalDetector {
-    /// Handles a report that node `by` does not know this node. The report is ignored while this node has a leader.
+    /// Handles a report that node `by` does not know this node. The report is ignored while this
+    /// node has a leader.
     pub(crate) fn reported_unknown(&mut self, by: NodeId, as_of: Index, cx: &Context) {
         if cx.engine_status.leader.is_none() {
             self.reported_by(cx.now, by, as_of);
         }
     }
 
-    /// Checks whether this node was removed. If so, returns the index of the removal, and requests should not wait for a leader.
+    /// Checks whether this node was removed. If so, returns the index of the removal, and requests
+    /// should not wait for a leader.
     #[inline]
     pub(crate) fn check(&mut self, effective: &Membership, cx: &mut Context) -> Option<Index> {
         if cx.engine_status.leader.is_some() && self.removed.is_none() && !self.is_confirmed {
@@ -195,15 +204,17 @@ impl RemovalDetector {
         self.check_evidence(effective, cx)
     }
 
-    /// The slow path of [`check`](Self::check), for a node that has no leader or has evidence of a removal.
+    /// The slow path of [`check`](Self::check), for a node that has no leader or has evidence of a
+    /// removal.
     #[cold]
     fn check_evidence(&mut self, effective: &Membership, cx: &mut Context) -> Option<Index> {
         let timeout = cx.config.election_timeout_max;
         let has_leader = cx.engine_status.leader.is_some();
         let is_listed = effective.contains(self.me);
         self.deadline = Time::MAX;
-        // Whether the evidence still holds, and the time from which it counts as confirmed. Evidence from the node's own log has to
-        // last for an election timeout, because the node may have been added again.
+        // Whether the evidence still holds, and the time from which it counts as confirmed.
+        // Evidence from the node's own log has to last for an election timeout, because the node
+        // may have been added again.
         let evidence = self
             .removed
             .as_ref()
@@ -226,12 +237,14 @@ impl RemovalDetector {
             );
         }
         self.ask_whether_known(has_leader, cx);
-        // Requests fail before the removal is confirmed. If this node is being added again, its clients merely retry on another member.
+        // Requests fail before the removal is confirmed. If this node is being added again, its
+        // clients merely retry on another member.
         evidence.filter(|(is_valid, _)| *is_valid)?;
         self.removed.as_ref().map(|(removal, _)| removal.at)
     }
 
-    /// Asks the other members whether they know this node, once it has had no leader for twice `election_timeout_max`.
+    /// Asks the other members whether they know this node, once it has had no leader for twice
+    /// `election_timeout_max`.
     fn ask_whether_known(&mut self, has_leader: bool, cx: &mut Context) {
         let timeout = cx.config.election_timeout_max;
         if has_leader || !self.members.contains(self.me) {

@@ -1,11 +1,13 @@
 //! [`StateBeforeLog`]: ensures that a replica applies entry 1 only to the cluster's initial state.
 //!
-//! A cluster with an initial state has no entry 1, because its log begins after a snapshot. Entry 1 exists in 2 cases:
+//! A cluster with an initial state has no entry 1, because its log begins after a snapshot. Entry 1
+//! exists in 2 cases:
 //!
-//! * The initial state was blank, or the storage keeps no snapshots. The origin has the digest of the state, and each replica compares its
-//!   own digest with it.
-//! * The cluster was bootstrapped with a member of a version before 0.1.2, and may have an initial state. A member sends entry 1 only to
-//!   initial members. When another member needs that entry, the sender takes a snapshot and compacts the entry away.
+//! * The initial state was blank, or the storage keeps no snapshots. The origin has the digest of
+//!   the state, and each replica compares its own digest with it.
+//! * The cluster was bootstrapped with a member of a version before 0.1.2, and may have an initial
+//!   state. A member sends entry 1 only to initial members. When another member needs that entry,
+//!   the sender takes a snapshot and compacts the entry away.
 
 use consensus_api::mutation::mutated;
 use consensus_api::{Index, LogSummary, Membership, NodeId, SnapshotMark};
@@ -19,7 +21,8 @@ use crate::replica::context::Context;
 /// This node's knowledge of the state that precedes entry 1.
 #[derive(Debug, Default)]
 pub(crate) struct StateBeforeLog {
-    /// The digest and the checksum of the state that was passed to the builder, unless a snapshot or persistent data has replaced it.
+    /// The digest and the checksum of the state that was passed to the builder, unless a snapshot
+    /// or persistent data has replaced it.
     local_state: Option<([u8; 16], Option<StateChecksum>)>,
     /// The initial members with their stores, if the log still contains them.
     initial_members: Membership,
@@ -85,7 +88,8 @@ impl StateBeforeLog {
             .to_owned())
     }
 
-    /// Sends the checksum that version 0.1.1 compares, unless all members are known to run a later version.
+    /// Sends the checksum that version 0.1.1 compares, unless all members are known to run a later
+    /// version.
     pub(crate) fn send_checksum(&self, to: NodeId, cx: &mut Context) {
         let is_wanted =
             cx.origin.get().is_none() && self.initial_members.contains(cx.identity.node);
@@ -94,7 +98,8 @@ impl StateBeforeLog {
         }
     }
 
-    /// Handles the checksum of another member's initial state, in a cluster without an ID. Warns if only this node has an initial state.
+    /// Handles the checksum of another member's initial state, in a cluster without an ID. Warns if
+    /// only this node has an initial state.
     pub(crate) fn checksum_received(&self, from: NodeId, other: StateChecksum, cx: &mut Context) {
         if !self.is_saved && other.is_blank() && self.checksum().is_some_and(|own| !own.is_blank())
         {

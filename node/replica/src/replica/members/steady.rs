@@ -7,8 +7,8 @@ use consensus_api::{EngineStatus, Generation, Membership, NodeId, Role};
 use crate::replica::context::Context;
 use crate::replica::members::Members;
 
-/// [`Members`], with a flag that says whether they are *steady*: they have no work and no timer. Any mutable borrow clears the flag, so no
-/// change goes unnoticed.
+/// [`Members`], with a flag that says whether they are *steady*: they have no work and no timer.
+/// Any mutable borrow clears the flag, so no change goes unnoticed.
 #[derive(Debug)]
 pub(crate) struct WatchedMembers<O> {
     members: Box<Members<O>>,
@@ -76,7 +76,8 @@ impl<O> WatchedMembers<O> {
 }
 
 impl<O> Members<O> {
-    /// Returns whether the members are steady. Of `cx`, the result depends only on the node's identity and on the leadership.
+    /// Returns whether the members are steady. Of `cx`, the result depends only on the node's
+    /// identity and on the leadership.
     pub(crate) fn has_no_work(&self, effective: &Membership, cx: &Context) -> bool {
         cx.engine_status.leader.is_some()
             && self.may_tick(effective, cx)

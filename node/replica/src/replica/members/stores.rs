@@ -1,9 +1,11 @@
 //! [`StoreGuard`]: checks that a member's messages come from the store that holds its votes and acknowledgements.
 //!
-//! The log records each member's store. A lagging node may still know the old store, and reject the new store. If the rejected member is
-//! the leader, the lagging node would never catch up. So a rejected member names the committed entry that records its store, and is
-//! accepted until the lagging node has reached that entry. A replaced store can do the same, but it can only name an entry before its
-//! replacement. So it is accepted only for the part of the log in which it still belonged to the member.
+//! The log records each member's store. A lagging node may still know the old store, and reject the
+//! new store. If the rejected member is the leader, the lagging node would never catch up. So a
+//! rejected member names the committed entry that records its store, and is accepted until the
+//! lagging node has reached that entry. A replaced store can do the same, but it can only name an
+//! entry before its replacement. So it is accepted only for the part of the log in which it still
+//! belonged to the member.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +26,8 @@ pub(crate) struct StoreGuard {
     refused: BTreeMap<NodeId, StoreRefusal>,
     /// The rejection of this node's own store, as other members report it.
     own: Option<StoreRefusal>,
-    /// For each member, a store that is recorded by a committed entry which this node has not reached, and the index of that entry.
+    /// For each member, a store that is recorded by a committed entry which this node has not
+    /// reached, and the index of that entry.
     ahead: BTreeMap<NodeId, (StoreId, Index)>,
     /// Whether this node's store replaces a damaged store.
     is_substitute: bool,
@@ -42,13 +45,14 @@ impl StoreGuard {
         self.is_substitute
     }
 
-    /// Clears the substitute flag. Call it if all other initial members are new too, because then the damaged store held nothing of this
-    /// group.
+    /// Clears the substitute flag. Call it if all other initial members are new too, because then
+    /// the damaged store held nothing of this group.
     pub(crate) const fn clear_substitute(&mut self) {
         self.is_substitute = false;
     }
 
-    /// Lists a store of another cluster as rejected, without a warning, if it sends as a member that has another store.
+    /// Lists a store of another cluster as rejected, without a warning, if it sends as a member
+    /// that has another store.
     pub(super) fn refuse_quietly(&mut self, node: NodeId, found: StoreId, effective: &Membership) {
         if let Some(known) = effective.store(node) {
             self.refused
@@ -76,7 +80,8 @@ impl<O: Clone> Members<O> {
         self.stores.refused.values().chain(own).copied().collect()
     }
 
-    /// Returns whether messages from `store` count as messages of the member `from`. If not, responds with the recorded store.
+    /// Returns whether messages from `store` count as messages of the member `from`. If not,
+    /// responds with the recorded store.
     pub(crate) fn admits(
         &mut self,
         from: NodeId,
@@ -143,7 +148,8 @@ impl<O: Clone> Members<O> {
         }
     }
 
-    /// Returns whether `store` is recorded for `member` by an entry that this node has not reached, and `known` is the previous store.
+    /// Returns whether `store` is recorded for `member` by an entry that this node has not reached,
+    /// and `known` is the previous store.
     fn is_ahead(&self, member: NodeId, store: StoreId, known: StoreId) -> bool {
         let claimed = self
             .stores
@@ -154,8 +160,8 @@ impl<O: Clone> Members<O> {
         claimed.is_some_and(|(_, as_of)| *as_of > upto) && members.store(member) == Some(known)
     }
 
-    /// Handles a member's report that the committed entry `as_of` records its store. The transport is given that store, so that a process
-    /// on the old store cannot block the connection.
+    /// Handles a member's report that the committed entry `as_of` records its store. The transport
+    /// is given that store, so that a process on the old store cannot block the connection.
     pub(crate) fn store_recorded_since(
         &mut self,
         member: NodeId,
@@ -180,7 +186,8 @@ impl<O: Clone> Members<O> {
         }
     }
 
-    /// Handles a report that node `by` has recorded the store `known` for this node. If `known` is zero, `by` does not know this node.
+    /// Handles a report that node `by` has recorded the store `known` for this node. If `known` is
+    /// zero, `by` does not know this node.
     pub(crate) fn own_store_refused(
         &mut self,
         by: NodeId,
@@ -194,7 +201,8 @@ impl<O: Clone> Members<O> {
             let verdict = StoreVerdict::KnownSince { as_of };
             return self.send_hello(by, &PeerMessage::StoreVerdict { asked, verdict }, cx);
         }
-        // The entry that records this store may never be committed. Then the current leader has to be asked to record the store.
+        // The entry that records this store may never be committed. Then the current leader has to
+        // be asked to record the store.
         let needs_readmission = self.stores.is_substitute
             && cx.capabilities.membership_change
             && known != StoreId::default();
@@ -221,8 +229,8 @@ impl<O: Clone> Members<O> {
 }
 
 impl<O> Members<O> {
-    /// Returns whether the engine may get ticks. While another store is recorded for this node, the node learns committed entries but does
-    /// not campaign.
+    /// Returns whether the engine may get ticks. While another store is recorded for this node, the
+    /// node learns committed entries but does not campaign.
     pub(crate) fn may_tick(&self, effective: &Membership, cx: &Context) -> bool {
         let known = effective.store(cx.identity.node);
         let has_other_store = known.map_or(self.stores.own.is_some(), |known| {

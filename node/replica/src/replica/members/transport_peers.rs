@@ -21,10 +21,12 @@ use crate::replica::outputs::Action;
 pub(crate) struct TransportPeers {
     /// The membership that was last passed to the transport.
     pub(crate) known: Membership,
-    /// The newest membership in the log at startup, with its index. Peers are dialled at its addresses until that index is committed.
-    /// Otherwise an engine that does not know the commit index yet could not reach them.
+    /// The newest membership in the log at startup, with its index. Peers are dialled at its
+    /// addresses until that index is committed. Otherwise an engine that does not know the commit
+    /// index yet could not reach them.
     logged: Option<(Index, Membership)>,
-    /// Removed members, with the time at which the transport forgets them. Until then it delivers the last messages to them.
+    /// Removed members, with the time at which the transport forgets them. Until then it delivers
+    /// the last messages to them.
     leaving: BTreeMap<NodeId, Time>,
     /// Time for which the transport keeps a removed member.
     timeout: Duration,
@@ -51,7 +53,8 @@ impl TransportPeers {
         self.leaving.is_empty()
     }
 
-    /// Returns whether the transport knows the `effective` membership, and no address has to be requested or recorded.
+    /// Returns whether the transport knows the `effective` membership, and no address has to be
+    /// requested or recorded.
     pub(crate) fn is_steady(&self, effective: &Membership, cx: &Context) -> bool {
         let are_addresses_kept =
             || self.discovery.is_steady(effective, cx) && self.records.is_steady(cx);
@@ -70,7 +73,8 @@ impl TransportPeers {
         self.leaving.values().copied().fold(due, Time::min)
     }
 
-    /// Passes membership changes to the transport, and removes peers whose time is over. `commit` is the commit index.
+    /// Passes membership changes to the transport, and removes peers whose time is over. `commit`
+    /// is the commit index.
     #[inline]
     pub(crate) fn update(
         &mut self,
@@ -84,7 +88,8 @@ impl TransportPeers {
         }
     }
 
-    /// Appends the transport actions for changed addresses and stores, and for removed members whose time is over.
+    /// Appends the transport actions for changed addresses and stores, and for removed members
+    /// whose time is over.
     #[cold]
     fn apply_changes(
         &mut self,
@@ -205,7 +210,8 @@ mod tests {
         assert_eq!(peers.next_deadline(), Time::MAX);
     }
 
-    /// A node with a wiped store was started with the initial members, and is added again. It keeps the peers that it was started with.
+    /// A node with a wiped store was started with the initial members, and is added again. It keeps
+    /// the peers that it was started with.
     #[test]
     fn update_empty_membership_removes_no_peer() {
         let mut peers = TransportPeers::new(Duration::from_secs(1), &LogSummary::default());
@@ -214,7 +220,8 @@ mod tests {
         assert_eq!(peers.next_deadline(), Time::MAX);
     }
 
-    /// A member that is added again has a new store. The old store ID must not block its connection.
+    /// A member that is added again has a new store. The old store ID must not block its
+    /// connection.
     #[test]
     fn update_changed_store_is_passed_to_transport() {
         let mut peers = TransportPeers::new(Duration::from_secs(1), &LogSummary::default());

@@ -1,8 +1,9 @@
 //! [`Versions`]: exchanges the members' versions, and proposes a new [`ClusterVersion`] once all members support it.
 //!
-//! A member that runs a version above the agreed version queries the others, and includes its own version. The leader, or the first voter
-//! of a leaderless engine, proposes the lowest version once it has a recent report from every member. If a member is downgraded at that
-//! moment, the agreement entry stops it.
+//! A member that runs a version above the agreed version queries the others, and includes its own
+//! version. The leader, or the first voter of a leaderless engine, proposes the lowest version once
+//! it has a recent report from every member. If a member is downgraded at that moment, the
+//! agreement entry stops it.
 
 mod command_schemas;
 
@@ -31,7 +32,8 @@ pub(crate) struct Versions {
     ahead_since: Option<Time>,
     /// The request timeout, once it has passed since `ahead_since`.
     waited: Option<Duration>,
-    /// Whether there are no members to agree with, because the cluster is not bootstrapped or this node is not a member.
+    /// Whether there are no members to agree with, because the cluster is not bootstrapped or this
+    /// node is not a member.
     has_no_peers: bool,
     /// Counts changes of [`upgrade`](Self::upgrade).
     changes: u64,
@@ -71,7 +73,8 @@ impl Versions {
         !self.agreed.covers(self.own)
     }
 
-    /// Returns whether this node runs a version above the agreed version, and no member is known to block an agreement.
+    /// Returns whether this node runs a version above the agreed version, and no member is known to
+    /// block an agreement.
     pub(crate) fn is_undecided(&self, members: &Membership) -> bool {
         let is_behind = |member| match self.reports.get(&member) {
             Some(Report::Runs(version, _)) => self.agreed.covers(version.lowest(self.own)),
@@ -94,7 +97,8 @@ impl Versions {
             && self.next_deadline() == Time::MAX
     }
 
-    /// Returns whether `node` has reported its version. If so, it can decode messages that release 0.1.0 cannot.
+    /// Returns whether `node` has reported its version. If so, it can decode messages that release
+    /// 0.1.0 cannot.
     pub(crate) fn has_sent_version(&self, node: NodeId) -> bool {
         matches!(self.reports.get(&node), Some(Report::Runs(..)))
     }
@@ -114,7 +118,8 @@ impl Versions {
         }
     }
 
-    /// Tracks the wait for an agreement. A request that needs the new version waits no longer than it would for a leader.
+    /// Tracks the wait for an agreement. A request that needs the new version waits no longer than
+    /// it would for a leader.
     fn track_agreement_wait(&mut self, now: Time, deadline: Duration) {
         let expires_at = *self.ahead_since.get_or_insert(now) + deadline;
         if self.waited.is_none() && now >= expires_at {
@@ -140,7 +145,8 @@ impl Versions {
         self.changes += u64::from(*report != before);
     }
 
-    /// Returns the lowest version of all members, if each has reported its version at or after `since`.
+    /// Returns the lowest version of all members, if each has reported its version at or after
+    /// `since`.
     fn lowest(&self, members: &Membership, me: NodeId, since: Time) -> Option<ClusterVersion> {
         members
             .members()
@@ -200,7 +206,8 @@ impl Versions {
         self.changes
     }
 
-    /// Records a member's version and schema digest. With `asks`, responds with this node's version. Returns whether the version is new.
+    /// Records a member's version and schema digest. With `asks`, responds with this node's
+    /// version. Returns whether the version is new.
     pub(crate) fn record_report(
         &mut self,
         from: NodeId,
@@ -209,7 +216,8 @@ impl Versions {
         asks: bool,
         cx: &mut Context,
     ) -> bool {
-        // Another version of the state machine may have other commands, so its schema is not compared.
+        // Another version of the state machine may have other commands, so its schema is not
+        // compared.
         let is_same_version = version.machine == self.own.machine;
         if self
             .schemas
@@ -250,8 +258,9 @@ impl Versions {
         );
     }
 
-    /// Requests the members' addresses from `node`. A node that has not reported its version may be unable to decode that request, so it is
-    /// asked for its version instead. Returns whether the addresses were requested.
+    /// Requests the members' addresses from `node`. A node that has not reported its version may be
+    /// unable to decode that request, so it is asked for its version instead. Returns whether the
+    /// addresses were requested.
     pub(crate) fn ask_for_members(&self, node: NodeId, cx: &mut Context) -> bool {
         let has_sent_version = self.has_sent_version(node);
         if has_sent_version {
@@ -269,7 +278,8 @@ impl Versions {
         }
     }
 
-    /// Sends the digest of this node's command schema to all members, unless that was done since the last new connection.
+    /// Sends the digest of this node's command schema to all members, unless that was done since
+    /// the last new connection.
     pub(crate) fn broadcast_schema_digest(&mut self, members: &Membership, cx: &mut Context) {
         let me = cx.identity.node;
         if !self.schemas.is_digest_sent {
@@ -280,7 +290,8 @@ impl Versions {
         }
     }
 
-    /// Queries the other members' versions. Returns the version to propose, if all members run a version above the agreed version.
+    /// Queries the other members' versions. Returns the version to propose, if all members run a
+    /// version above the agreed version.
     #[inline]
     pub(crate) fn exchange(
         &mut self,
@@ -295,7 +306,8 @@ impl Versions {
         self.seek_agreement(members, is_bootstrapping, cx)
     }
 
-    /// The slow path of [`exchange`](Self::exchange), for a node that runs a version above the agreed version.
+    /// The slow path of [`exchange`](Self::exchange), for a node that runs a version above the
+    /// agreed version.
     #[cold]
     fn seek_agreement(
         &mut self,
@@ -335,7 +347,8 @@ impl Versions {
         self.next_agreement(members, cx)
     }
 
-    /// Returns the version to propose, if this node is the proposer, no proposal is in flight, and all reports are recent.
+    /// Returns the version to propose, if this node is the proposer, no proposal is in flight, and
+    /// all reports are recent.
     fn next_agreement(&mut self, members: &Membership, cx: &Context) -> Option<ClusterVersion> {
         let me = cx.identity.node;
         let proposes = match cx.engine_status.role {

@@ -1,4 +1,5 @@
-//! The decisions of leader placement, as pure functions: the latency estimate, and the choice of a successor.
+//! The decisions of leader placement, as pure functions: the latency estimate, and the choice of a
+//! successor.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -10,7 +11,8 @@ use crate::placement_status::MoveReason;
 
 /// Number of consecutive reports in which a voter must be ready before it gets leadership.
 const READY_REPORTS_MIN: u32 = 2;
-/// Number of reports in which a voter must show a gain, without interruption, before it gets leadership. They span 3 election timeouts.
+/// Number of reports in which a voter must show a gain, without interruption, before it gets
+/// leadership. They span 3 election timeouts.
 const GAIN_REPORTS_MIN: u32 = 6;
 /// Minimum gain in latency, in percent of the leader's estimate.
 const GAIN_PERCENT_MIN: u32 = 20;
@@ -26,13 +28,15 @@ pub(super) struct Candidate {
     pub(super) latency: Option<Duration>,
     /// Number of consecutive reports at which the voter was ready to lead.
     pub(super) ready_reports: u32,
-    /// Number of reports that followed new writes, since the voter began to show a [gain](has_gain).
+    /// Number of reports that followed new writes, since the voter began to show a
+    /// [gain](has_gain).
     pub(super) gain_reports: u32,
 }
 
 /// Returns the voter that should succeed `leader` now, with the reason.
 ///
-/// While the best ready voter has too few reports, no other voter is chosen, because leadership would then move twice.
+/// While the best ready voter has too few reports, no other voter is chosen, because leadership
+/// would then move twice.
 pub(super) fn successor(leader: &Candidate, others: &[Candidate]) -> Option<(NodeId, MoveReason)> {
     let (best, reason) = preferred(
         leader,
@@ -43,7 +47,8 @@ pub(super) fn successor(leader: &Candidate, others: &[Candidate]) -> Option<(Nod
     (best.ready_reports >= READY_REPORTS_MIN && is_sustained).then_some((best.node, reason))
 }
 
-/// Returns the best of `others` with the reason, if it is preferred to `leader`. Latency decides only among equal ranks.
+/// Returns the best of `others` with the reason, if it is preferred to `leader`. Latency decides
+/// only among equal ranks.
 pub(super) fn preferred<'a>(
     leader: &Candidate,
     others: impl Iterator<Item = &'a Candidate>,
@@ -78,8 +83,9 @@ pub(super) fn has_gain(before: Duration, after: Duration) -> bool {
 
 /// Estimates the mean time that a write spends on the network if `candidate` leads.
 ///
-/// The estimate is the round trip to the candidate's nearest `quorum` of `voters`, plus the mean round trip to the `writers`, each with its
-/// weight. `round_trip` returns the candidate's round trip to another member. Returns `None` without writes, or if a round trip is missing.
+/// The estimate is the round trip to the candidate's nearest `quorum` of `voters`, plus the mean
+/// round trip to the `writers`, each with its weight. `round_trip` returns the candidate's round
+/// trip to another member. Returns `None` without writes, or if a round trip is missing.
 pub(super) fn write_latency(
     candidate: NodeId,
     (voters, quorum): (&[NodeId], usize),
@@ -115,7 +121,8 @@ mod tests {
         Duration::from_millis(millis)
     }
 
-    /// Returns a voter that has been ready for long. `rank` is the engine's priority, the zone and the priority.
+    /// Returns a voter that has been ready for long. `rank` is the engine's priority, the zone and
+    /// the priority.
     fn voter(node: u64, rank: (u8, bool, u8), latency_ms: u64) -> Candidate {
         let rank = Rank {
             engine_priority: rank.0,

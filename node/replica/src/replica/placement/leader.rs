@@ -12,9 +12,11 @@ use crate::replica::placement::{LeadershipBackoff, Placement, Transfer, log, rou
 
 /// Number of rounds for which a report counts.
 const REPORT_ROUNDS: u32 = 3;
-/// Time after a move in which latency causes no further move, in multiples of `election_timeout_min`.
+/// Time after a move in which latency causes no further move, in multiples of
+/// `election_timeout_min`.
 const HOLD_OFF_TIMEOUTS: u32 = 30;
-/// Time after an operator's transfer in which placement is suspended, in multiples of `election_timeout_min`.
+/// Time after an operator's transfer in which placement is suspended, in multiples of
+/// `election_timeout_min`.
 const OPERATOR_TIMEOUTS: u32 = 300;
 
 /// A member that has reported to this leader.
@@ -45,8 +47,8 @@ impl Reporter {
 impl Placement {
     /// Returns this leader and the voters with a current report, as candidates.
     ///
-    /// The leader's estimate uses its shortest round trips, and the other estimates use medians. So neither noise nor the queues of a loaded
-    /// leader appear as a gain.
+    /// The leader's estimate uses its shortest round trips, and the other estimates use medians. So
+    /// neither noise nor the queues of a loaded leader appear as a gain.
     fn candidates(
         &self,
         rank: Rank,
@@ -97,7 +99,8 @@ impl Placement {
         )
     }
 
-    /// Returns the reason for the move that began the current term, if that was less than `count` election timeouts ago.
+    /// Returns the reason for the move that began the current term, if that was less than `count`
+    /// election timeouts ago.
     fn moved_within(&self, count: u32, cx: &Context) -> Option<MoveReason> {
         let (term, moved) = self.term.zip(self.status.last_move)?;
         let is_recent =
@@ -127,7 +130,8 @@ impl Placement {
         });
     }
 
-    /// Returns whether `node` is a voter whose log has caught up, in a cluster without a membership change.
+    /// Returns whether `node` is a voter whose log has caught up, in a cluster without a membership
+    /// change.
     fn has_caught_up(&self, node: NodeId, engine: &impl Engine) -> bool {
         let members = engine.membership();
         let mut progress = Vec::new();
@@ -204,7 +208,8 @@ impl Placement {
             reason,
             deadline,
         });
-        // A report expires while the group is quiescent, so every member that has reported in this term is informed.
+        // A report expires while the group is quiescent, so every member that has reported in this
+        // term is informed.
         for (node, _) in self
             .reporters
             .iter()
@@ -223,7 +228,8 @@ impl Placement {
 }
 
 impl<E: Engine, P, R> Replica<E, P, R> {
-    /// Handles a report on the leader, and transfers leadership to the sender if it is the successor.
+    /// Handles a report on the leader, and transfers leadership to the sender if it is the
+    /// successor.
     pub(super) fn report_received(
         &mut self,
         from: NodeId,
@@ -271,7 +277,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     fn move_leadership(&mut self, to: NodeId, reason: MoveReason) {
         self.members.admin.is_transferring = true;
         self.transfer_leadership_to(Some(to));
-        // An engine that refuses the transfer does so at once, which clears the flag. The next report causes another attempt.
+        // An engine that refuses the transfer does so at once, which clears the flag. The next
+        // report causes another attempt.
         if let Self {
             placement: Some(placement),
             members,

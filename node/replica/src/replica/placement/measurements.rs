@@ -12,7 +12,8 @@ const SILENT_ROUNDS_MAX: usize = 4;
 /// Weight of a new write. Each round removes a quarter of a weight.
 const WRITE_WEIGHT: u64 = 256;
 
-/// The inputs of the latency estimate. They age by rounds, so they are kept while a group is quiescent.
+/// The inputs of the latency estimate. They age by rounds, so they are kept while a group is
+/// quiescent.
 #[derive(Default, Debug)]
 pub(super) struct Measurements {
     /// For each member, the shortest round trip in each recent round, with the newest first.
@@ -51,7 +52,8 @@ impl Measurements {
         self.writes = self.writes.wrapping_add(count.into());
     }
 
-    /// Returns the recent samples of `node` in ascending order. Returns none if `node` is unreachable.
+    /// Returns the recent samples of `node` in ascending order. Returns none if `node` is
+    /// unreachable.
     fn sorted_samples(&self, node: NodeId) -> Vec<Duration> {
         let is_reachable =
             |samples: &&VecDeque<_>| samples.iter().take(SILENT_ROUNDS_MAX).any(Option::is_some);

@@ -1,15 +1,20 @@
 //! [`Placement`]: moves leadership to the preferred voter, by zone, priority and write latency.
 //!
-//! A member with placement options reports to its leader in each *round*, twice per election timeout. The leader needs no options of its
-//! own. It decides when a report arrives, and transfers leadership only to the sender, which was therefore alive a moment ago.
+//! A member with placement options reports to its leader in each *round*, twice per election
+//! timeout. The leader needs no options of its own. It decides when a report arrives, and transfers
+//! leadership only to the sender, which was therefore alive a moment ago.
 //!
-//! Placement sets no timer. Its rounds run when heartbeats advance the replica, so a quiescent group has no rounds.
+//! Placement sets no timer. Its rounds run when heartbeats advance the replica, so a quiescent
+//! group has no rounds.
 //!
 //! 3 rules prevent loops:
 //!
-//! * All leaders see the same order of ranks, and the engine's own priority is the first part of a rank.
-//! * A member that would transfer leadership away, because of its disk, its clock or a shutdown, reports that it cannot lead.
-//! * A member that loses leadership for any other cause than placement or an operator reports that it cannot lead, for a growing backoff.
+//! * All leaders see the same order of ranks, and the engine's own priority is the first part of a
+//!   rank.
+//! * A member that would transfer leadership away, because of its disk, its clock or a shutdown,
+//!   reports that it cannot lead.
+//! * A member that loses leadership for any other cause than placement or an operator reports that
+//!   it cannot lead, for a growing backoff.
 
 mod decision;
 mod leader;
@@ -37,7 +42,8 @@ const BACKOFF: Backoff<u32> = Backoff::new(10, 640);
 /// Length of a leadership that resets the backoff, in multiples of `election_timeout_min`.
 const STABLE_TIMEOUTS: u32 = 60;
 
-/// The state of leader placement. It exists on a member with placement options, and on a leader that has received a report.
+/// The state of leader placement. It exists on a member with placement options, and on a leader
+/// that has received a report.
 #[derive(Default, Debug)]
 pub(crate) struct Placement {
     status: PlacementStatus,
@@ -48,7 +54,8 @@ pub(crate) struct Placement {
     /// The transfer that a leader has announced, until its outcome is known.
     transfer: Option<Transfer>,
     round_at: Time,
-    /// The commit indexes at the start of the previous and of the current round. A member that has reached the first has caught up.
+    /// The commit indexes at the start of the previous and of the current round. A member that has
+    /// reached the first has caught up.
     commits: [Index; 2],
     /// This member's newest log write at the start of the current round.
     newest_write: WriteSeq,
@@ -59,7 +66,8 @@ pub(crate) struct Placement {
     measurements: Option<Measurements>,
     /// The members that have reported to this node.
     reporters: BTreeMap<NodeId, Reporter>,
-    /// The time until which this leader must not quiesce, because a voter with a higher rank is ready.
+    /// The time until which this leader must not quiesce, because a voter with a higher rank is
+    /// ready.
     awake_until: Time,
 }
 
@@ -188,7 +196,8 @@ impl Placement {
         }
     }
 
-    /// Follows the engine's leadership: ends the previous term, and completes an announced transfer.
+    /// Follows the engine's leadership: ends the previous term, and completes an announced
+    /// transfer.
     fn observe_leader(&mut self, cx: &Context) {
         let generation = cx.engine_status.generation;
         let leader = cx.engine_status.leader;
@@ -243,7 +252,8 @@ impl Placement {
     }
 }
 
-/// Logs an event of placement. Groups log at debug level, because thousands of them may move at once.
+/// Logs an event of placement. Groups log at debug level, because thousands of them may move at
+/// once.
 fn log(cx: &Context, message: std::fmt::Arguments<'_>) {
     let node = log_field(cx.identity.node);
     if cx.is_hosted {
@@ -254,7 +264,8 @@ fn log(cx: &Context, message: std::fmt::Arguments<'_>) {
 }
 
 impl<E: Engine, P, R> Replica<E, P, R> {
-    /// Returns the state of leader placement. Returns `None` if this node has no placement options, unless it leads members that have them.
+    /// Returns the state of leader placement. Returns `None` if this node has no placement options,
+    /// unless it leads members that have them.
     pub fn leader_placement(&self) -> Option<PlacementStatus> {
         self.placement.as_ref().map(|placement| placement.status)
     }
@@ -443,7 +454,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Returns whether this member would keep leadership, and its disk and its state machine have completed the work of the last round.
+    /// Returns whether this member would keep leadership, and its disk and its state machine have
+    /// completed the work of the last round.
     fn can_lead(&self) -> bool {
         let Self {
             placement: Some(placement),
@@ -454,7 +466,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         else {
             return false;
         };
-        // A match index does not prove that the disk works: in Multi-Paxos it includes the chosen entries that a member holds in memory.
+        // A match index does not prove that the disk works: in Multi-Paxos it includes the chosen
+        // entries that a member holds in memory.
         let is_disk_stalled =
             log.writes.is_writing() && cx.now.since(log.last_disk_progress) >= rounds(1, cx) / 2;
         !placement.is_stopping

@@ -24,12 +24,14 @@ pub(crate) struct Forwarding {
     pub(crate) backoff: RetryTimer,
     /// The leader that the transport reports as unreachable, until a message from it arrives.
     unreachable_leader: Option<NodeId>,
-    /// The generation whose leader rejected an entry because of its time. Release 0.1.0 does that if its own clock is behind.
+    /// The generation whose leader rejected an entry because of its time. Release 0.1.0 does that
+    /// if its own clock is behind.
     omits_time_in: Option<Generation>,
 }
 
 impl Forwarding {
-    /// Marks `node` as reachable. Some transports report only lost connections, so any message from the node counts.
+    /// Marks `node` as reachable. Some transports report only lost connections, so any message from
+    /// the node counts.
     pub(crate) fn set_reachable(&mut self, node: NodeId) {
         self.unreachable_leader
             .take_if(|unreachable_leader| *unreachable_leader == node);
@@ -54,13 +56,14 @@ impl Forwarding {
         self.backoff = RetryTimer::until(cx.now + cx.config.heartbeat / 10);
     }
 
-    /// Omits the time from forwarded entries until the leader changes, because the leader rejected an entry for its time.
+    /// Omits the time from forwarded entries until the leader changes, because the leader rejected
+    /// an entry for its time.
     pub(crate) fn omit_time(&mut self, cx: &Context) {
         self.omits_time_in = Some(cx.engine_status.generation);
     }
 
-    /// Returns the time for new entries, given the current `log_time`. Only the leader needs to know log time, so it gets `None` until
-    /// then.
+    /// Returns the time for new entries, given the current `log_time`. Only the leader needs to
+    /// know log time, so it gets `None` until then.
     pub(crate) fn time_for_new_entries(
         &self,
         leader: NodeId,
@@ -74,7 +77,8 @@ impl Forwarding {
         Some(log_time.filter(|_| sends_time).unwrap_or_default())
     }
 
-    /// Records a forwarded proposal, and returns whether it is new. A frame may be duplicated, and each sequence number counts once.
+    /// Records a forwarded proposal, and returns whether it is new. A frame may be duplicated, and
+    /// each sequence number counts once.
     pub(crate) fn is_new(&mut self, proposal: ProposalId, members: &Membership) -> bool {
         let newest = self
             .newest

@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use consensus_api::{Index, Time};
 
-/// Tracks the staleness of the local state from completed read-index rounds. Each round confirms that the state at the read index contains
-/// every write that completed before the round began.
+/// Tracks the staleness of the local state from completed read-index rounds. Each round confirms
+/// that the state at the read index contains every write that completed before the round began.
 #[derive(Debug, Default)]
 pub(crate) struct Freshness {
     /// The latest time before which every completed write, on any node, is applied here.
     pub(super) fresh_as_of: Option<Time>,
-    /// Read index and start time of each round whose index is not applied yet. Both components ascend.
+    /// Read index and start time of each round whose index is not applied yet. Both components
+    /// ascend.
     ahead: VecDeque<(Index, Time)>,
 }
 

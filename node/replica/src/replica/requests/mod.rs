@@ -17,7 +17,8 @@ use crate::config::NodeConfig;
 use crate::message::peer_message::{ForwardRefusal, PeerMessage};
 use crate::replica::context::Context;
 
-/// The pending requests of this node's clients, and the state for requests that other members forward.
+/// The pending requests of this node's clients, and the state for requests that other members
+/// forward.
 #[derive(Debug)]
 pub(crate) struct Requests<P, R> {
     pub(crate) proposals: Proposals<P>,
@@ -33,7 +34,8 @@ pub(crate) struct Requests<P, R> {
 #[derive(Default, Debug)]
 struct Limit {
     generation: Generation,
-    /// The limit takes effect once all entries up to this index are dispatched to the state machine.
+    /// The limit takes effect once all entries up to this index are dispatched to the state
+    /// machine.
     valid_after: Option<Index>,
 }
 
@@ -47,7 +49,8 @@ impl Limit {
         }
     }
 
-    /// Returns the generation once, when `next`, the next entry to dispatch, has passed the limit's index.
+    /// Returns the generation once, when `next`, the next entry to dispatch, has passed the limit's
+    /// index.
     fn take_valid(&mut self, next: Index) -> Option<Generation> {
         self.valid_after
             .take_if(|upto| next > *upto)
@@ -77,7 +80,8 @@ impl<P, R> Requests<P, R> {
         self.proposals.is_idle() && self.reads.is_idle() && self.are_limits_taken()
     }
 
-    /// Records the generations below which the engine has aborted or forgotten proposals. `commit` is the commit index.
+    /// Records the generations below which the engine has aborted or forgotten proposals. `commit`
+    /// is the commit index.
     pub(crate) fn take_limits<M>(&mut self, effects: &Effects<M>, commit: Index) {
         let mut upto = commit;
         if mutated("node/settled-too-early") {
@@ -87,7 +91,8 @@ impl<P, R> Requests<P, R> {
         self.forgotten.raise(effects.forgotten_below(), commit);
     }
 
-    /// Records that all entries before `next` are dispatched. Retries or fails the settled proposals that were not among them.
+    /// Records that all entries before `next` are dispatched. Retries or fails the settled
+    /// proposals that were not among them.
     #[inline]
     pub(crate) fn mark_dispatched_before(&mut self, next: Index) {
         if !self.are_limits_taken() {
@@ -113,7 +118,8 @@ impl<P, R> Requests<P, R> {
     pub(crate) fn proposal_ended(&mut self, sequence: u64, outcome: Outcome, cx: &Context) {
         match outcome {
             Outcome::Accepted(generation) => self.proposals.mark_accepted(sequence, generation),
-            // A leader that is transferring leadership rejects proposals until its successor is elected.
+            // A leader that is transferring leadership rejects proposals until its successor is
+            // elected.
             Outcome::Refused(Refusal::NotLeader) => self.retry_later(sequence, cx),
             Outcome::Refused(refusal) => {
                 self.proposals.end(
@@ -130,7 +136,8 @@ impl<P, R> Requests<P, R> {
         }
     }
 
-    /// Handles the engine's result for a read round. If another node requested the round, sends the result to that node.
+    /// Handles the engine's result for a read round. If another node requested the round, sends the
+    /// result to that node.
     pub(crate) fn read_ended(
         &mut self,
         id: ReadId,

@@ -1,7 +1,8 @@
 //! [`Proposals`]: tracks this node's commands from the queue until their entry is applied.
 //!
-//! See *Patterns of Distributed Systems*, "Request Waiting List". A pending entry is keyed by the [`ProposalId`] that its node assigned. An
-//! index would not work as the key, because another node's entry may end up at that index.
+//! See *Patterns of Distributed Systems*, "Request Waiting List". A pending entry is keyed by the
+//! [`ProposalId`] that its node assigned. An index would not work as the key, because another
+//! node's entry may end up at that index.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +15,8 @@ use crate::replica::outputs::Tickets;
 use crate::replica::requests::queue::{ProposalBatch, Queue, QueuedCommand};
 use crate::replica::requests::waiting_list::WaitingList;
 
-/// The queued commands, and the batches that are in flight or wait for a retry. `P` is the ticket type.
+/// The queued commands, and the batches that are in flight or wait for a retry. `P` is the ticket
+/// type.
 #[derive(Debug)]
 pub(crate) struct Proposals<P> {
     identity: Identity,
@@ -22,17 +24,20 @@ pub(crate) struct Proposals<P> {
     entry_bytes_max: usize,
     sequence: u64,
     queue: Queue<P>,
-    /// The deadline and the body of each queued internal proposal. A newer proposal replaces an older proposal of the same kind.
+    /// The deadline and the body of each queued internal proposal. A newer proposal replaces an
+    /// older proposal of the same kind.
     internal: BTreeMap<InternalProposal, (Time, Bytes)>,
     /// The order number of the last batch. Batches must take effect in this order.
     order: u64,
     /// The order number of the newest batch that took effect.
     newest_applied: u64,
-    /// Batches that certainly did not take effect, by order number. They are retried before any queued command.
+    /// Batches that certainly did not take effect, by order number. They are retried before any
+    /// queued command.
     retries: WaitingList<u64, PendingBatch<P>>,
     /// Batches in flight, by the sequence number of their entry.
     in_flight: WaitingList<u64, PendingBatch<P>>,
-    /// A lower bound on the generations of the batches in flight. It is recomputed only when needed, because there may be thousands.
+    /// A lower bound on the generations of the batches in flight. It is recomputed only when
+    /// needed, because there may be thousands.
     oldest: Generation,
     /// A lower bound on all deadlines.
     next_expiry: Time,
@@ -137,8 +142,9 @@ impl<P> Proposals<P> {
         self.queue.is_empty() && self.retries.is_empty() && self.in_flight.is_empty()
     }
 
-    /// Returns whether something can be proposed now. A retry waits while a later batch is in flight, because it could be ordered after
-    /// that batch. It does not wait for earlier batches, which may have been lost.
+    /// Returns whether something can be proposed now. A retry waits while a later batch is in
+    /// flight, because it could be ordered after that batch. It does not wait for earlier batches,
+    /// which may have been lost.
     #[inline]
     pub(crate) fn may_propose(&self) -> bool {
         if self.retries.is_empty() {
@@ -151,7 +157,8 @@ impl<P> Proposals<P> {
             .is_none_or(|(last, first)| last.order < first.order)
     }
 
-    /// Returns whether a batch from an earlier generation is in flight. Until its outcome is known, a later proposal could overtake it.
+    /// Returns whether a batch from an earlier generation is in flight. Until its outcome is known,
+    /// a later proposal could overtake it.
     pub(crate) fn has_earlier_in_flight(&mut self, generation: Generation) -> bool {
         let generations = || self.in_flight.values().map(|pending| pending.generation);
         debug_assert!(
@@ -190,8 +197,9 @@ impl<P> Proposals<P> {
         Some(entry)
     }
 
-    /// Takes the next batch of client commands. A timer, labels and an agreement precede them, because an engine that takes one entry at
-    /// a time may never empty the queue. Another internal proposal is taken only if no client command is queued.
+    /// Takes the next batch of client commands. A timer, labels and an agreement precede them,
+    /// because an engine that takes one entry at a time may never empty the queue. Another internal
+    /// proposal is taken only if no client command is queued.
     fn next_batch(&mut self) -> Option<PendingBatch<P>> {
         let urgent = [
             InternalProposal::Timer,
@@ -227,7 +235,8 @@ impl<P> Proposals<P> {
         proposal.node == self.identity.node && proposal.incarnation == self.identity.incarnation
     }
 
-    /// Removes the batch of an entry that is about to be applied. Returns the tickets of its commands.
+    /// Removes the batch of an entry that is about to be applied. Returns the tickets of its
+    /// commands.
     pub(crate) fn take(&mut self, proposal: ProposalId) -> Tickets<P> {
         let own_batch = self
             .is_own_proposal(proposal)
@@ -255,7 +264,8 @@ impl<P> Proposals<P> {
         }
     }
 
-    /// Schedules the retry of all batches from generations below `generation`, which can no longer take effect.
+    /// Schedules the retry of all batches from generations below `generation`, which can no longer
+    /// take effect.
     pub(crate) fn retry_below(&mut self, generation: Generation) {
         for (_, pending) in self
             .in_flight
@@ -285,8 +295,8 @@ impl<P> Proposals<P> {
         }
     }
 
-    /// Schedules the retry of a batch that did not take effect. If a later batch took effect, a retry would reorder them, so the batch
-    /// fails.
+    /// Schedules the retry of a batch that did not take effect. If a later batch took effect, a
+    /// retry would reorder them, so the batch fails.
     fn retry(&mut self, pending: PendingBatch<P>) {
         if pending.order > self.newest_applied {
             self.retries.insert(pending.order, pending);
@@ -309,7 +319,8 @@ impl<P> Proposals<P> {
         );
     }
 
-    /// Fails all batches from generations up to `generation` with an unknown outcome, because a snapshot may contain them.
+    /// Fails all batches from generations up to `generation` with an unknown outcome, because a
+    /// snapshot may contain them.
     pub(crate) fn end_covered_by_snapshot(&mut self, generation: Generation) {
         let covered = self
             .in_flight
@@ -370,7 +381,8 @@ impl<P> Proposals<P> {
         self.next_expiry = deadlines.min().unwrap_or(Time::MAX);
     }
 
-    /// Fails the commands whose deadline has passed and that are not in flight. They certainly did not take effect.
+    /// Fails the commands whose deadline has passed and that are not in flight. They certainly did
+    /// not take effect.
     #[cold]
     pub(crate) fn expire_unproposed(&mut self, now: Time) {
         let waited = self.deadline;
@@ -408,7 +420,8 @@ impl<P> Proposals<P> {
         self.internal.clear();
     }
 
-    /// Fails the commands that `is_refused` selects, and the rest of their atomic batches. Commands in flight are not affected.
+    /// Fails the commands that `is_refused` selects, and the rest of their atomic batches. Commands
+    /// in flight are not affected.
     pub(crate) fn refuse_where(&mut self, is_refused: impl Fn(&[u8]) -> bool, error: &Error) {
         let mut refused = self.queue.take_where(&is_refused);
         self.retries

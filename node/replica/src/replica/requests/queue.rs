@@ -64,11 +64,13 @@ pub(crate) struct ProposalBatch<P> {
     pub(crate) tickets: Vec<P>,
     /// The earliest deadline among the tickets.
     pub(crate) deadline: Time,
-    /// The positions at which a later deadline begins, with that deadline. Empty unless the commands arrived at different times.
+    /// The positions at which a later deadline begins, with that deadline. Empty unless the
+    /// commands arrived at different times.
     later_deadlines: VecDeque<(Position, Time)>,
     /// The commands before this position have timed out.
     expired: Position,
-    /// Number of commands that had timed out, and so were omitted, when the batch was last proposed.
+    /// Number of commands that had timed out, and so were omitted, when the batch was last
+    /// proposed.
     omitted: u32,
 }
 
@@ -115,7 +117,8 @@ impl<P> ProposalBatch<P> {
         )
     }
 
-    /// Removes the tickets whose deadline has passed, except for those with the last deadline. When that passes, the whole batch times out.
+    /// Removes the tickets whose deadline has passed, except for those with the last deadline. When
+    /// that passes, the whole batch times out.
     pub(crate) fn take_expired(&mut self, now: Time) -> impl Iterator<Item = P> + '_ {
         let before = self.expired.tickets;
         while self.deadline <= now
@@ -126,8 +129,8 @@ impl<P> ProposalBatch<P> {
         self.tickets.drain(..self.expired.tickets - before)
     }
 
-    /// Removes the commands that `selects` matches, and returns their tickets. If any command matches in an entry with session requests or
-    /// atomic batches, all commands are removed.
+    /// Removes the commands that `selects` matches, and returns their tickets. If any command
+    /// matches in an entry with session requests or atomic batches, all commands are removed.
     pub(crate) fn take_where(&mut self, selects: impl Fn(&[u8]) -> bool) -> Vec<P> {
         if !self.commands().any(|command| selects(&command)) {
             return Vec::new();
@@ -261,7 +264,8 @@ impl<P> Queue<P> {
         self.queued.is_empty()
     }
 
-    /// Removes the commands for the next entry: as many as fit into `bytes_max`, and at least 1. An atomic batch is never split.
+    /// Removes the commands for the next entry: as many as fit into `bytes_max`, and at least 1. An
+    /// atomic batch is never split.
     pub(crate) fn next(&mut self, bytes_max: usize) -> Option<ProposalBatch<P>> {
         if let Some(alone) = self.lone_batch() {
             return Some(alone);
@@ -312,7 +316,8 @@ impl<P> Queue<P> {
         })
     }
 
-    /// Returns the number and the bytes of the queued commands that fit into an entry of `kind`. The bytes exclude session operations.
+    /// Returns the number and the bytes of the queued commands that fit into an entry of `kind`.
+    /// The bytes exclude session operations.
     fn fitting(&self, kind: EntryKind, bytes_max: usize) -> (usize, usize) {
         let mut commands = 0;
         let mut bytes = 0;
@@ -330,7 +335,8 @@ impl<P> Queue<P> {
         (commands, bytes)
     }
 
-    /// Turns an atomic batch into the body of an entry without copying it, if nothing else is queued.
+    /// Turns an atomic batch into the body of an entry without copying it, if nothing else is
+    /// queued.
     fn lone_batch(&mut self) -> Option<ProposalBatch<P>> {
         let (count, body) = match &self.queued.front()?.request {
             QueuedCommand::Batch(count, body) if self.queued.len() == 1 => (*count, body.clone()),
@@ -350,7 +356,8 @@ impl<P> Queue<P> {
         ))
     }
 
-    /// Removes the commands whose deadline has passed. All commands have the same timeout, so the queue is sorted by deadline.
+    /// Removes the commands whose deadline has passed. All commands have the same timeout, so the
+    /// queue is sorted by deadline.
     pub(crate) fn take_expired(&mut self, now: Time) -> impl Iterator<Item = P> + '_ {
         std::iter::from_fn(move || {
             self.deadline().filter(|deadline| *deadline <= now)?;
@@ -367,7 +374,8 @@ impl<P> Queue<P> {
         self.queued.front().map(|queued| queued.deadline)
     }
 
-    /// Removes the commands that `selects` matches, and returns their tickets. The other commands keep their order.
+    /// Removes the commands that `selects` matches, and returns their tickets. The other commands
+    /// keep their order.
     pub(crate) fn take_where(&mut self, selects: impl Fn(&[u8]) -> bool) -> Vec<P> {
         let mut taken = Vec::new();
         for _ in 0..self.queued.len() {

@@ -1,7 +1,8 @@
 //! [`Reads`]: reads that wait for their read index, and then for the state machine to reach that index.
 //!
-//! A linearizable read requests a read index from the leader. All queued reads share a *round*: 1 request to the leader, and 1 confirmation
-//! by a quorum (Ongaro's thesis, section 6.4). A read has no effect, so a lost round is retried.
+//! A linearizable read requests a read index from the leader. All queued reads share a *round*: 1
+//! request to the leader, and 1 confirmation by a quorum (Ongaro's thesis, section 6.4). A read has
+//! no effect, so a lost round is retried.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +15,8 @@ use crate::replica::requests::freshness::Freshness;
 use crate::replica::requests::waiting_list::WaitingList;
 use crate::replica::retry_timer::RetryTimer;
 
-/// The pending reads of this node's clients, and the rounds that other nodes have requested from this node.
+/// The pending reads of this node's clients, and the rounds that other nodes have requested from
+/// this node.
 #[derive(Debug)]
 pub(crate) struct Reads<R> {
     deadline: Duration,
@@ -51,7 +53,8 @@ struct QueuedRead<R> {
 /// A read-index request in flight.
 #[derive(Debug)]
 enum Round<R> {
-    /// A round of this node, sent to the leader of `generation`. A round without reads only refreshes `Freshness`.
+    /// A round of this node, sent to the leader of `generation`. A round without reads only
+    /// refreshes `Freshness`.
     Local {
         reads: Vec<QueuedRead<R>>,
         lease: bool,
@@ -135,8 +138,8 @@ impl<R> Reads<R> {
         self.is_empty() && self.rounds.is_empty() && !self.refresh
     }
 
-    /// Returns whether there is no read, round or timer. If so, only [`push`](Self::push) and [`begin_remote`](Self::begin_remote) have any
-    /// effect.
+    /// Returns whether there is no read, round or timer. If so, only [`push`](Self::push) and
+    /// [`begin_remote`](Self::begin_remote) have any effect.
     #[inline]
     pub(crate) fn has_no_work(&self) -> bool {
         let has_no_reads =
@@ -148,7 +151,8 @@ impl<R> Reads<R> {
             && self.next_expiry == Time::MAX
     }
 
-    /// Begins a round with the queued reads, if there are any and the backoff has passed. Returns its ID, and whether it is a lease read.
+    /// Begins a round with the queued reads, if there are any and the backoff has passed. Returns
+    /// its ID, and whether it is a lease read.
     pub(crate) fn begin(&mut self, now: Time, generation: Generation) -> Option<(ReadId, bool)> {
         let lease = self.queue.is_empty() && !self.refresh;
         if !self.backoff.is_over(now) || (lease && self.leased.is_empty()) {
@@ -191,8 +195,8 @@ impl<R> Reads<R> {
         id
     }
 
-    /// Handles the engine's result for a round. `index` is `None` for a rejection. For a remote round, returns the requester, which needs a
-    /// response.
+    /// Handles the engine's result for a round. `index` is `None` for a rejection. For a remote
+    /// round, returns the requester, which needs a response.
     pub(crate) fn end_round(
         &mut self,
         now: Time,
@@ -220,7 +224,8 @@ impl<R> Reads<R> {
         }
     }
 
-    /// Completes a local round, whose reads then wait for the state machine. After a rejection, queues the reads again with a backoff.
+    /// Completes a local round, whose reads then wait for the state machine. After a rejection,
+    /// queues the reads again with a backoff.
     fn end_local(&mut self, now: Time, round: Round<R>, index: Option<Index>) {
         let Round::Local {
             reads,

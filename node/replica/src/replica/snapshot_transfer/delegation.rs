@@ -1,8 +1,10 @@
 //! [`Delegations`]: snapshots that followers send on behalf of the leader, to save the leader's disk and network bandwidth.
 //!
-//! The leader delegates a transfer to a follower, and expects progress reports. The follower sends its own newest snapshot, if that reaches
-//! the start of the leader's log. The receiver accepts chunks from any sender, keeps the senders' chunks separate, and installs the first
-//! complete snapshot. So a failure of the follower costs only time: the leader then sends the snapshot itself.
+//! The leader delegates a transfer to a follower, and expects progress reports. The follower sends
+//! its own newest snapshot, if that reaches the start of the leader's log. The receiver accepts
+//! chunks from any sender, keeps the senders' chunks separate, and installs the first complete
+//! snapshot. So a failure of the follower costs only time: the leader then sends the snapshot
+//! itself.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -103,7 +105,8 @@ impl Delegations {
         }
     }
 
-    /// Ends the delegation of the transfer to `to`, if it is delegated to `by`. Returns whether it was.
+    /// Ends the delegation of the transfer to `to`, if it is delegated to `by`. Returns whether it
+    /// was.
     pub(crate) fn end(&mut self, to: NodeId, by: NodeId) -> bool {
         let mut is_its_part = self
             .delegated

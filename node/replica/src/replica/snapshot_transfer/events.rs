@@ -11,7 +11,8 @@ use crate::replica::Replica;
 use crate::replica::outputs::Chunk;
 
 impl<E: Engine, P, R> Replica<E, P, R> {
-    /// Starts a snapshot transfer to `to`. A leader delegates it to a follower if `snapshot_source` says so.
+    /// Starts a snapshot transfer to `to`. A leader delegates it to a follower if `snapshot_source`
+    /// says so.
     pub(crate) fn provide_snapshot(&mut self, to: NodeId) {
         if self.transfers.delegations.is_delegated(to) {
             return;
@@ -28,8 +29,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Returns the follower to delegate a transfer to. It must have all entries that the leader has compacted. Followers with fewer
-    /// delegated transfers are preferred, and then followers with a higher match index.
+    /// Returns the follower to delegate a transfer to. It must have all entries that the leader has
+    /// compacted. Followers with fewer delegated transfers are preferred, and then followers with a
+    /// higher match index.
     fn best_follower(&self, to: NodeId) -> Option<NodeId> {
         if self.cx.config.snapshot_source == SnapshotSource::Leader || !self.cx.leads() {
             return None;
@@ -47,8 +49,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         best.map(|peer| peer.peer)
     }
 
-    /// Handles a leader's request to send this node's newest snapshot to `to`, if the snapshot reaches index `least`. A peer that has
-    /// lost its state makes the same request for itself.
+    /// Handles a leader's request to send this node's newest snapshot to `to`, if the snapshot
+    /// reaches index `least`. A peer that has lost its state makes the same request for itself.
     pub(crate) fn snapshot_delegated(&mut self, leader: NodeId, to: NodeId, least: Index) {
         let snapshot = self.apply.snapshot;
         let is_up_to_date = snapshot >= least && snapshot > Index::ZERO;
@@ -114,10 +116,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Resends the chunks that have timed out, ends failed transfers, and checks the delegated transfers.
+    /// Resends the chunks that have timed out, ends failed transfers, and checks the delegated
+    /// transfers.
     #[cold]
     pub(crate) fn retry_transfers(&mut self) {
-        // If the log may have holes, any member sends to any other member, and the leader itself may lag the most.
+        // If the log may have holes, any member sends to any other member, and the leader itself
+        // may lag the most.
         let only_leaders_send = E::CAPABILITIES.leader && !E::CAPABILITIES.holes;
         if only_leaders_send && !self.cx.leads() {
             self.transfers.sending.clear();
@@ -128,14 +132,16 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.transfers.check_delegations(&mut self.cx);
     }
 
-    /// Ends this node's transfer to `to`. `upto` is the snapshot's index, or `None` after a failure.
+    /// Ends this node's transfer to `to`. `upto` is the snapshot's index, or `None` after a
+    /// failure.
     fn end_transfer(&mut self, to: NodeId, upto: Option<Index>) {
         if self.transfers.end(to, upto, &mut self.cx) {
             self.snapshot_sent(to, upto);
         }
     }
 
-    /// Reports the end of a transfer to this node's engine. `upto` is the snapshot's index, or `None` after a failure.
+    /// Reports the end of a transfer to this node's engine. `upto` is the snapshot's index, or
+    /// `None` after a failure.
     pub(crate) fn snapshot_sent(&mut self, to: NodeId, upto: Option<Index>) {
         if let Some(upto) = upto {
             self.apply

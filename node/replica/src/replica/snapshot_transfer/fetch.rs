@@ -1,8 +1,9 @@
 //! [`Fetch`]: gets the state from a peer, for a node that starts with a damaged snapshot, or with a database that does not fit its log.
 //!
-//! The log is intact, so the node keeps its votes and entries, and takes part in the consensus protocol as before. Only its state machine
-//! waits, as during a long restore. The node requests a snapshot with the message that delegates a transfer, and names itself as the
-//! receiver. A peer whose snapshot is too old takes a new snapshot, and responds to a later request.
+//! The log is intact, so the node keeps its votes and entries, and takes part in the consensus
+//! protocol as before. Only its state machine waits, as during a long restore. The node requests a
+//! snapshot with the message that delegates a transfer, and names itself as the receiver. A peer
+//! whose snapshot is too old takes a new snapshot, and responds to a later request.
 
 use consensus_api::health::{Condition, Findings, ProblemKind};
 use consensus_api::{Engine, Event, Index, NodeId, SnapshotMark, Time};
@@ -13,9 +14,11 @@ use crate::replica::Replica;
 use crate::replica::context::Context;
 use crate::replica::requests::proposals::InternalProposal;
 
-/// Number of consecutive requests that go to the same peer. The first request may only make the peer take a snapshot.
+/// Number of consecutive requests that go to the same peer. The first request may only make the
+/// peer take a snapshot.
 const REQUESTS_PER_PEER: usize = 4;
-/// Time without a chunk after which the node requests a snapshot again, as a multiple of the minimum election timeout.
+/// Time without a chunk after which the node requests a snapshot again, as a multiple of the
+/// minimum election timeout.
 const CHUNK_TIMEOUT_FACTOR: u32 = 8;
 
 /// The wait for a snapshot from a peer.
@@ -29,7 +32,8 @@ pub(crate) struct Fetch {
 }
 
 impl Fetch {
-    /// Returns whether a chunk of the snapshot at `index` is needed. If so, postpones the next request.
+    /// Returns whether a chunk of the snapshot at `index` is needed. If so, postpones the next
+    /// request.
     pub(super) fn accept_chunk(&mut self, index: Index, cx: &Context) -> bool {
         let is_needed = index >= self.least;
         if is_needed {
@@ -40,8 +44,9 @@ impl Fetch {
 }
 
 impl<E: Engine, P, R> Replica<E, P, R> {
-    /// Makes the state machine wait for a peer's snapshot, because this node's state at `damaged` cannot be used. Call it before
-    /// [`attach`](Self::attach). The replica must have been created with the snapshot mark that its log records.
+    /// Makes the state machine wait for a peer's snapshot, because this node's state at `damaged`
+    /// cannot be used. Call it before [`attach`](Self::attach). The replica must have been created
+    /// with the snapshot mark that its log records.
     #[doc(hidden)]
     pub fn fetch_state(&mut self, damaged: Index) {
         let least = damaged.max(self.apply.snapshot).next();
@@ -53,7 +58,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }));
     }
 
-    /// Adds the conditions of a node that waits for its state, and of peers whose disks were rolled back.
+    /// Adds the conditions of a node that waits for its state, and of peers whose disks were rolled
+    /// back.
     #[doc(hidden)]
     pub fn check_state(&self, findings: &mut Findings) {
         self.report_rollbacks(findings);
@@ -110,7 +116,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Ends the wait if the received snapshot `mark` can be restored. Call it after the engine has seen the snapshot.
+    /// Ends the wait if the received snapshot `mark` can be restored. Call it after the engine has
+    /// seen the snapshot.
     pub(super) fn end_fetch(&mut self, mark: SnapshotMark) {
         let index = mark.index;
         let commit = self.cx.engine_status.commit;

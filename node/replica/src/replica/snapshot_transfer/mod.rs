@@ -45,8 +45,9 @@ impl SnapshotTransfers {
         }
     }
 
-    /// Makes received snapshots wait for write `seq`, which stores the cluster ID. The snapshot of a backup has no cluster ID, so a node
-    /// that stored only that snapshot would be rejected after a crash.
+    /// Makes received snapshots wait for write `seq`, which stores the cluster ID. The snapshot of
+    /// a backup has no cluster ID, so a node that stored only that snapshot would be rejected after
+    /// a crash.
     pub(crate) fn await_origin(&mut self, seq: WriteSeq) {
         self.origin_write = Some(Box::new(OriginWrite { seq, waiting: None }));
     }
@@ -78,7 +79,8 @@ impl SnapshotTransfers {
             .as_mut()
             .map_or(index > commit, |fetch| fetch.accept_chunk(index, cx))
         {
-            // This node already has the entries, or needs a newer snapshot. The acknowledgement ends the transfer.
+            // This node already has the entries, or needs a newer snapshot. The acknowledgement
+            // ends the transfer.
             cx.send(
                 from,
                 PeerMessage::ChunkAck {
@@ -125,7 +127,8 @@ impl SnapshotTransfers {
         cx.send(by, PeerMessage::SnapshotDelegated { to, least });
     }
 
-    /// Starts a transfer that `leader` has delegated to this node. Reports a failure instead unless `can_send` is set.
+    /// Starts a transfer that `leader` has delegated to this node. Reports a failure instead unless
+    /// `can_send` is set.
     pub(crate) fn send_for(
         &mut self,
         leader: NodeId,
@@ -147,7 +150,8 @@ impl SnapshotTransfers {
         }
     }
 
-    /// Handles a progress report on a delegated transfer. Returns the snapshot's index if the transfer has completed.
+    /// Handles a progress report on a delegated transfer. Returns the snapshot's index if the
+    /// transfer has completed.
     pub(crate) fn handle_progress(
         &mut self,
         by: NodeId,
@@ -183,7 +187,8 @@ impl SnapshotTransfers {
         }
     }
 
-    /// Sends the progress reports that are due, and takes over the transfers whose followers have timed out.
+    /// Sends the progress reports that are due, and takes over the transfers whose followers have
+    /// timed out.
     pub(crate) fn check_delegations(&mut self, cx: &mut Context) {
         while let Some((leader, to)) = self.sending.progress_report_due(cx.now) {
             cx.send(
@@ -202,7 +207,8 @@ impl SnapshotTransfers {
         }
     }
 
-    /// Requests the chunks that have timed out again. Returns a peer whose transfer has failed. Call it until it returns `None`.
+    /// Requests the chunks that have timed out again. Returns a peer whose transfer has failed.
+    /// Call it until it returns `None`.
     pub(crate) fn retry(&mut self, cx: &mut Context) -> Option<NodeId> {
         loop {
             match self.sending.take_overdue(cx.now)? {
@@ -212,7 +218,8 @@ impl SnapshotTransfers {
         }
     }
 
-    /// Handles the acknowledgement of the snapshot at `index` up to `offset`. Returns whether the transfer is complete.
+    /// Handles the acknowledgement of the snapshot at `index` up to `offset`. Returns whether the
+    /// transfer is complete.
     pub(crate) fn handle_ack(
         &mut self,
         to: NodeId,
@@ -227,8 +234,9 @@ impl SnapshotTransfers {
         is_complete
     }
 
-    /// Ends the transfer to `to`. `upto` is the snapshot's index, or `None` after a failure. Reports a delegated transfer to its leader.
-    /// Returns whether this node's own engine had requested the transfer.
+    /// Ends the transfer to `to`. `upto` is the snapshot's index, or `None` after a failure.
+    /// Reports a delegated transfer to its leader. Returns whether this node's own engine had
+    /// requested the transfer.
     pub(crate) fn end(&mut self, to: NodeId, upto: Option<Index>, cx: &mut Context) -> bool {
         let Some(Ended { leader }) = self.sending.end(to, upto) else {
             return false;

@@ -1,8 +1,9 @@
 //! [`Transfers`]: the sending side of snapshot transfers.
 //!
-//! Each peer gets 1 chunk at a time: a chunk is read, sent and acknowledged before the next chunk is read. So a transfer needs the memory
-//! of a single chunk, and a receiver that restarts reports where to resume. The timeout adapts to the measured time per chunk, so a rate-limited
-//! lane causes no retransmissions.
+//! Each peer gets 1 chunk at a time: a chunk is read, sent and acknowledged before the next chunk
+//! is read. So a transfer needs the memory of a single chunk, and a receiver that restarts reports
+//! where to resume. The timeout adapts to the measured time per chunk, so a rate-limited lane
+//! causes no retransmissions.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -34,7 +35,8 @@ struct Sending {
     sent_at: Time,
     /// The current timeout for an acknowledgement.
     timeout: Duration,
-    /// The time at which to resend the chunk in flight. [`Time::MAX`] while the chunk is being read.
+    /// The time at which to resend the chunk in flight. [`Time::MAX`] while the chunk is being
+    /// read.
     retry_at: Time,
     /// The time since which the transport has reported the peer as unreachable.
     lost_since: Option<Time>,
@@ -56,14 +58,16 @@ pub(crate) struct Ended {
     pub(crate) leader: Option<NodeId>,
 }
 
-/// Number of consecutive unacknowledged attempts after which a transfer fails. The engine may request another transfer.
+/// Number of consecutive unacknowledged attempts after which a transfer fails. The engine may
+/// request another transfer.
 const ATTEMPTS_MAX: u32 = 10;
 /// Number of consecutive unacknowledged attempts after which progress reports to the leader stop.
 const UNACKNOWLEDGED_MAX: u32 = 2;
 /// Upper limit of the timeout, which doubles with each retry, as a multiple of the initial timeout.
 const TIMEOUT_FACTOR_MAX: u32 = 16;
-/// Time for which a peer may be unreachable before its transfer fails, as a multiple of the initial timeout. This closes the snapshot. If
-/// the peer returns, the engine requests another transfer, and the peer reports where to resume.
+/// Time for which a peer may be unreachable before its transfer fails, as a multiple of the initial
+/// timeout. This closes the snapshot. If the peer returns, the engine requests another transfer,
+/// and the peer reports where to resume.
 const ABSENCE_FACTOR_MAX: u32 = 8;
 
 impl Transfers {
@@ -74,8 +78,9 @@ impl Transfers {
         }
     }
 
-    /// Starts a transfer for this node's own engine, and returns the first chunk to read. If a transfer to `to` is in flight, returns
-    /// `None`, and that transfer no longer counts as delegated.
+    /// Starts a transfer for this node's own engine, and returns the first chunk to read. If a
+    /// transfer to `to` is in flight, returns `None`, and that transfer no longer counts as
+    /// delegated.
     pub(crate) fn begin(&mut self, to: NodeId) -> Option<ChunkRead> {
         if let Some(sending) = self.sending.get_mut(&to) {
             if !mutated("node/relay-not-made-ones-own") {
@@ -111,8 +116,9 @@ impl Transfers {
         })
     }
 
-    /// Starts a transfer that `leader` has delegated, and returns the first chunk to read. If a transfer to `to` is in flight, returns
-    /// `None`, and that transfer reports to `leader` from now on.
+    /// Starts a transfer that `leader` has delegated, and returns the first chunk to read. If a
+    /// transfer to `to` is in flight, returns `None`, and that transfer reports to `leader` from
+    /// now on.
     pub(crate) fn begin_for(&mut self, now: Time, to: NodeId, leader: NodeId) -> Option<ChunkRead> {
         let first = self.begin(to);
         if let Some(sending) = self.sending.get_mut(&to) {
@@ -124,8 +130,8 @@ impl Transfers {
         first
     }
 
-    /// Returns the leader and the receiver of a transfer whose progress report is due. No report is sent while the receiver does not
-    /// respond, because the leader may be able to reach it.
+    /// Returns the leader and the receiver of a transfer whose progress report is due. No report is
+    /// sent while the receiver does not respond, because the leader may be able to reach it.
     pub(crate) fn progress_report_due(&mut self, now: Time) -> Option<(NodeId, NodeId)> {
         let interval = self.retry_after / 2;
         self.sending.iter_mut().find_map(|(to, sending)| {
@@ -149,7 +155,8 @@ impl Transfers {
         self.sending.contains_key(&to)
     }
 
-    /// Records that a chunk was read and is being sent. Returns `false` if the chunk is no longer needed.
+    /// Records that a chunk was read and is being sent. Returns `false` if the chunk is no longer
+    /// needed.
     pub(crate) fn record_sent(&mut self, now: Time, to: NodeId, chunk: &Chunk) -> bool {
         let Some(sending) = self.sending.get_mut(&to) else {
             return false;
@@ -171,8 +178,9 @@ impl Transfers {
         sending.is_some_and(|sending| sending.index == Some(index) && sending.total == offset)
     }
 
-    /// Handles an acknowledgement up to `offset`, and returns the next chunk to read. Returns `None` if that chunk is already in flight.
-    /// The acknowledgement then belongs to a duplicate, and sending again would perpetuate the duplication.
+    /// Handles an acknowledgement up to `offset`, and returns the next chunk to read. Returns
+    /// `None` if that chunk is already in flight. The acknowledgement then belongs to a duplicate,
+    /// and sending again would perpetuate the duplication.
     pub(crate) fn handle_ack(
         &mut self,
         now: Time,
@@ -187,7 +195,8 @@ impl Transfers {
         if sending.retry_at == Time::MAX || offset == sending.offset {
             return None;
         }
-        // Measure only chunks that were sent once, because otherwise it is unknown which copy was acknowledged (Karn and Partridge 1987).
+        // Measure only chunks that were sent once, because otherwise it is unknown which copy was
+        // acknowledged (Karn and Partridge 1987).
         if sending.attempts == 0 {
             let measured = now.since(sending.sent_at) * 2;
             sending.timeout =
@@ -200,7 +209,8 @@ impl Transfers {
         };
         sending.offset = offset;
         sending.retry_at = Time::MAX;
-        // Some transports report only lost connections, so an acknowledgement marks the peer as reachable.
+        // Some transports report only lost connections, so an acknowledgement marks the peer as
+        // reachable.
         sending.lost_since = None;
         Some(ChunkRead {
             to,
@@ -233,7 +243,8 @@ impl Transfers {
             .retain(|_, sending| sending.on_behalf_of.is_some());
     }
 
-    /// Returns the lowest index that a peer will need after its snapshot. A transfer whose first chunk is not read yet needs index 1.
+    /// Returns the lowest index that a peer will need after its snapshot. A transfer whose first
+    /// chunk is not read yet needs index 1.
     pub(crate) fn needed(&self) -> Index {
         let after = self
             .sending
@@ -263,8 +274,8 @@ impl Transfers {
         })
     }
 
-    /// Returns `Ok` with a chunk that has timed out and must be read again. Returns `Err` with a peer whose transfer must fail, after too
-    /// many attempts or too long without a connection.
+    /// Returns `Ok` with a chunk that has timed out and must be read again. Returns `Err` with a
+    /// peer whose transfer must fail, after too many attempts or too long without a connection.
     pub(crate) fn take_overdue(&mut self, now: Time) -> Option<Result<ChunkRead, NodeId>> {
         if let Some((to, _)) = self
             .sending
@@ -327,7 +338,8 @@ mod tests {
         transfers
     }
 
-    /// Sends a snapshot of 8 chunks over a lane that takes `chunk_takes` per chunk. Returns the number of chunks sent, and the end time.
+    /// Sends a snapshot of 8 chunks over a lane that takes `chunk_takes` per chunk. Returns the
+    /// number of chunks sent, and the end time.
     fn send(chunk_takes: Duration) -> (u64, Time) {
         let mut transfers = Transfers::new(RETRY_AFTER);
         let mut now = Time::ZERO;
@@ -428,7 +440,8 @@ mod tests {
         );
     }
 
-    /// A follower with a delegated transfer is elected. Its own engine now waits for the end of the transfer.
+    /// A follower with a delegated transfer is elected. Its own engine now waits for the end of the
+    /// transfer.
     #[test]
     fn delegated_transfer_requested_by_own_engine_becomes_own() {
         let mut transfers = Transfers::new(RETRY_AFTER);

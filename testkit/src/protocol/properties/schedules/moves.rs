@@ -24,7 +24,8 @@ impl<E: Engine> Schedule<E> {
         self.cluster.is_up(id).then_some(id)
     }
 
-    /// Draws the receiver of a request. It is usually the leader, so that the cluster makes progress.
+    /// Draws the receiver of a request. It is usually the leader, so that the cluster makes
+    /// progress.
     fn draw_receiver(&mut self) -> Option<u64> {
         let any = self.any_up();
         if self.random.one_in(4) {
@@ -93,7 +94,8 @@ impl<E: Engine> Schedule<E> {
         if count == 0 {
             return;
         }
-        // Usually delivers the oldest packet, sometimes a random packet, and sometimes keeps a duplicate.
+        // Usually delivers the oldest packet, sometimes a random packet, and sometimes keeps a
+        // duplicate.
         let at = if self.random.one_in(3) {
             self.random.below(count)
         } else {
@@ -145,7 +147,8 @@ impl<E: Engine> Schedule<E> {
         }
     }
 
-    /// Lets the election timeout pass without messages, so that several members start elections at the same time.
+    /// Lets the election timeout pass without messages, so that several members start elections at
+    /// the same time.
     fn concurrent_elections(&mut self) {
         if self.plan.seed.is_multiple_of(3) {
             return; // 1 in 3 schedules has no such elections
@@ -180,7 +183,8 @@ impl<E: Engine> Schedule<E> {
         }
     }
 
-    /// Marks the member's accepted proposals as unknown. A leaderless engine completes them only while their member remembers them.
+    /// Marks the member's accepted proposals as unknown. A leaderless engine completes them only
+    /// while their member remembers them.
     fn mark_outcomes_unknown(&mut self, id: u64) {
         let member_proposals = self
             .accepted
@@ -218,7 +222,8 @@ impl<E: Engine> Schedule<E> {
             .unwrap_or_default()
     }
 
-    /// Heals the network, and then possibly partitions it into 2 sides or cuts random one-way links.
+    /// Heals the network, and then possibly partitions it into 2 sides or cuts random one-way
+    /// links.
     fn cut_links(&mut self) {
         self.cut.clear();
         let ids = self.cluster.ids();

@@ -1,9 +1,12 @@
-//! `std::sync::atomic` on loom's atomics, with 3 corrections. `src/models/controls.rs` has a model for each.
+//! `std::sync::atomic` on loom's atomics, with 3 corrections. `src/models/controls.rs` has a model
+//! for each.
 //!
-//! * Loom lets a `SeqCst` load return the initial value after a `SeqCst` store. So `new` stores the initial value again, with `SeqCst`.
-//! * Loom lets a store take effect between the read and the write of a read-modify-write operation. So `store` is a `swap`.
-//! * Loom remembers only the last access of an atomic, and so can miss the race between a load and a later store. So each access first
-//!   passes a [`SwitchPoint`].
+//! * Loom lets a `SeqCst` load return the initial value after a `SeqCst` store. So `new` stores the
+//!   initial value again, with `SeqCst`.
+//! * Loom lets a store take effect between the read and the write of a read-modify-write operation.
+//!   So `store` is a `swap`.
+//! * Loom remembers only the last access of an atomic, and so can miss the race between a load and
+//!   a later store. So each access first passes a [`SwitchPoint`].
 
 pub use std::sync::atomic::Ordering;
 

@@ -1,4 +1,5 @@
-//! `std::sync` on loom. Only the listed items of the real module are available, so code cannot use a primitive that loom does not see.
+//! `std::sync` on loom. Only the listed items of the real module are available, so code cannot use
+//! a primitive that loom does not see.
 
 pub mod atomic;
 mod locks;

@@ -1,5 +1,5 @@
-//! The real unbounded channel. Each operation first takes a lock of loom, so that loom can switch threads there, and knows that a send
-//! happens before its receipt.
+//! The real unbounded channel. Each operation first takes a lock of loom, so that loom can switch
+//! threads there, and knows that a send happens before its receipt.
 
 use std::future::poll_fn;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
 //! [`Ledger`]: the history of transfers and audits, and its checker.
 //!
-//! Each teller makes its transfers one after another, and each transfer also increments the teller's counter. So the counters in an audit
-//! say exactly which transfers the audit includes, and these transfers determine every balance.
+//! Each teller makes its transfers one after another, and each transfer also increments the
+//! teller's counter. So the counters in an audit say exactly which transfers the audit includes,
+//! and these transfers determine every balance.
 
 use std::ops::Range;
 use std::time::Instant;
@@ -17,7 +18,8 @@ pub(super) struct Transfer {
     pub(super) to: u64,
     pub(super) amount: u64,
     pub(super) invoked: Instant,
-    /// The time of the result, and whether the funds were sufficient. `None` while the transfer is in flight.
+    /// The time of the result, and whether the funds were sufficient. `None` while the transfer is
+    /// in flight.
     pub(super) result: Option<(Instant, bool)>,
 }
 
@@ -95,7 +97,8 @@ impl Ledger {
             let Some((_, is_covered)) = result else {
                 return Ok(());
             };
-            // The tellers' transfers are not in their serial order here, so a balance may be negative meanwhile.
+            // The tellers' transfers are not in their serial order here, so a balance may be
+            // negative meanwhile.
             let amount = if *is_covered { *amount } else { 0 };
             expected[*from as usize] = expected[*from as usize].wrapping_sub(amount);
             expected[*to as usize] = expected[*to as usize].wrapping_add(amount);
@@ -115,8 +118,8 @@ mod tests {
 
     use super::*;
 
-    /// Checks an audit from time 5 to 6. Teller 0 transfers 10 from account 0 to account 1 at time 1, has insufficient funds at time 3,
-    /// and transfers 10 again at time 6 and at time 8.
+    /// Checks an audit from time 5 to 6. Teller 0 transfers 10 from account 0 to account 1 at time
+    /// 1, has insufficient funds at time 3, and transfers 10 again at time 6 and at time 8.
     fn check(counter: u64, balances: [u64; 2]) -> Result<(), String> {
         let start = Instant::now();
         let at = |time| start + Duration::from_secs(time);

@@ -22,7 +22,8 @@ pub(super) struct Transfers<'a> {
     pub(super) hosts: Hosts<'a, Tablet>,
     ledger: Mutex<Ledger>,
     successes: Successes,
-    /// The first transfer with a result, with its client and its name. Every backup has that transfer.
+    /// The first transfer with a result, with its client and its name. Every backup has that
+    /// transfer.
     first: OnceLock<(Table, TransactionName, Transfer)>,
 }
 
@@ -43,7 +44,8 @@ fn counter(teller: u64) -> String {
     format!("account-counter/{teller}")
 }
 
-/// Makes a transfer at most once under `name`. Returns the teller's new counter, and whether the funds were sufficient.
+/// Makes a transfer at most once under `name`. Returns the teller's new counter, and whether the
+/// funds were sufficient.
 async fn execute(
     table: &Table,
     name: &TransactionName,
@@ -146,7 +148,8 @@ impl<'a> Transfers<'a> {
         Ok(())
     }
 
-    /// Repeats a transfer until it has a result. The transfer gets a new name only if its earlier name cannot have committed.
+    /// Repeats a transfer until it has a result. The transfer gets a new name only if its earlier
+    /// name cannot have committed.
     fn complete(
         &self,
         table: &Table,
@@ -172,7 +175,8 @@ impl<'a> Transfers<'a> {
         })
     }
 
-    /// Repeats the first transfer in the restored cluster. Neither its old client nor its old name may commit anything there.
+    /// Repeats the first transfer in the restored cluster. Neither its old client nor its old name
+    /// may commit anything there.
     fn repeat_first_transfer(&self) -> Result<()> {
         let (old_client, name, transfer) = self.first.get().context("no transfer has a result")?;
         let Hosts {

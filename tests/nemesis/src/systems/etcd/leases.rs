@@ -18,13 +18,15 @@ const TTL: Duration = Duration::from_secs(3);
 #[derive(Default)]
 pub(super) struct Leases(Successes);
 
-/// The leases of a client whose keys were not yet found missing. Each lease has the earliest time at which it may end: its TTL counts
-/// from the request of the grant or of the last acknowledged renewal.
+/// The leases of a client whose keys were not yet found missing. Each lease has the earliest time
+/// at which it may end: its TTL counts from the request of the grant or of the last acknowledged
+/// renewal.
 #[derive(Default)]
 struct Held(BTreeMap<u64, Instant>);
 
 impl Held {
-    /// Forgets the leases that a read has not `found`. Fails if such a lease could not have ended by `now`, the end of that read.
+    /// Forgets the leases that a read has not `found`. Fails if such a lease could not have ended
+    /// by `now`, the end of that read.
     fn forget_ended(&mut self, found: &BTreeSet<u64>, now: Instant) -> Result<()> {
         for (id, end) in self.0.iter().filter(|(id, _)| !found.contains(id)) {
             ensure!(

@@ -56,7 +56,8 @@ fn command_line(engine: Engine, id: u64, state: &'static str) -> CommandLine {
     })
 }
 
-/// Returns an integer of a response. The gateway writes 64-bit integers as text, and omits the value 0.
+/// Returns an integer of a response. The gateway writes 64-bit integers as text, and omits the
+/// value 0.
 fn number(value: &Value) -> Option<u64> {
     value.as_str()?.parse().ok()
 }
@@ -123,7 +124,8 @@ impl Gateway {
 }
 
 impl Store for Gateway {
-    /// etcd cannot append. So a transaction reads its keys, and then writes on the condition that no key has changed.
+    /// etcd cannot append. So a transaction reads its keys, and then writes on the condition that
+    /// no key has changed.
     fn execute(&mut self, steps: &[Step]) -> Result<Vec<String>, Failure> {
         let keys: Vec<_> = steps
             .iter()

@@ -37,8 +37,8 @@ struct Revisions {
 }
 
 impl Revisions {
-    /// Records the events of a response to a watcher that expects the revision `next`. Fails if they skip or repeat a revision, or
-    /// differ from the events of another watcher.
+    /// Records the events of a response to a watcher that expects the revision `next`. Fails if
+    /// they skip or repeat a revision, or differ from the events of another watcher.
     fn record(&mut self, next: &mut u64, events: &[Value]) -> Result<()> {
         let revision_of = |event: &Value| number(&event["kv"]["mod_revision"]);
         for events in events.chunk_by(|first, second| revision_of(first) == revision_of(second)) {
@@ -53,7 +53,8 @@ impl Revisions {
         Ok(())
     }
 
-    /// Checks that each acknowledged put is the event of its revision, as far as the watchers have come.
+    /// Checks that each acknowledged put is the event of its revision, as far as the watchers have
+    /// come.
     fn check_puts(&self) -> Result<(), String> {
         for (revision, value) in &self.puts {
             if let Some(events) = self
@@ -70,7 +71,8 @@ impl Revisions {
     }
 }
 
-/// Watches all keys from `revision` on. Returns the events of each response, until the connection fails or is silent for a timeout.
+/// Watches all keys from `revision` on. Returns the events of each response, until the connection
+/// fails or is silent for a timeout.
 fn watch(member: u64, revision: u64) -> impl Iterator<Item = Vec<Value>> {
     let all = BASE64_STANDARD.encode([0]);
     let request =
@@ -190,7 +192,8 @@ impl Workload for Watches {
 mod tests {
     use super::*;
 
-    /// Checks a watcher that has received these revisions and values, after another watcher has received "a" and "b".
+    /// Checks a watcher that has received these revisions and values, after another watcher has
+    /// received "a" and "b".
     fn is_accepted(second: &[(u64, &str)], put: (u64, &str)) -> bool {
         let event = |(revision, value): &(u64, &str)| json!({ "kv": { "mod_revision": revision.to_string(), "value": value } });
         let mut revisions = Revisions {

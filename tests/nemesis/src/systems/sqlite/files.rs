@@ -11,13 +11,15 @@ use rusqlite::{Connection, OpenFlags, Row};
 
 use crate::cluster::{Cluster, data};
 
-/// Selects the replicated tables. The other 2 tables depend on how a member has divided the log into batches.
+/// Selects the replicated tables. The other 2 tables depend on how a member has divided the log
+/// into batches.
 const TABLES: &str = "SELECT name FROM sqlite_schema WHERE type = 'table' AND name NOT IN ('quorate_records', 'quorate_feed')";
 
 /// The rows of each table.
 type Contents = BTreeMap<String, Vec<Vec<Value>>>;
 
-/// Waits until the files of all members are intact, and have the same rows. No client may write meanwhile.
+/// Waits until the files of all members are intact, and have the same rows. No client may write
+/// meanwhile.
 pub(super) fn check(cluster: &Cluster) -> Result<()> {
     let file = |id| current_file(&cluster.directory.join(data(id)).join("state"));
     cluster.retry("intact and equal databases", || {

@@ -85,7 +85,8 @@ impl<'a> Sqlite<'a> {
 }
 
 impl Connector<'_> {
-    /// Returns a client of all members, which tries the member `first` first. `timeout` replaces the default timeout of a request.
+    /// Returns a client of all members, which tries the member `first` first. `timeout` replaces
+    /// the default timeout of a request.
     fn session(&self, first: u64, timeout: Option<Duration>) -> Result<Session<'_>> {
         let ids = [first].into_iter().chain(self.cluster.others(first));
         let members: Vec<_> = ids

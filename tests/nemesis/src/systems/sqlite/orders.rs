@@ -20,7 +20,8 @@ const WRITERS: usize = 2;
 /// The difference between the numbers of the first orders of 2 writers.
 const NUMBERS_PER_WRITER: i64 = 1_000_000_000;
 
-/// An order has the time of its entry, which must be the same on all members. Its timer is due after 1 to 2 s.
+/// An order has the time of its entry, which must be the same on all members. Its timer is due
+/// after 1 to 2 s.
 pub(super) const SCHEMA: [&str; 3] = [
     "CREATE TABLE IF NOT EXISTS orders (id INTEGER PRIMARY KEY, number CHECK (number > 0), at DEFAULT (datetime('subsec')))",
     "CREATE TABLE IF NOT EXISTS reminders (number, at DEFAULT (datetime('subsec')))",
@@ -30,7 +31,8 @@ pub(super) const SCHEMA: [&str; 3] = [
         VALUES ((unixepoch() + 2) * 1000, 'INSERT INTO reminders (number) VALUES (' || NEW.number || ')');
     END",
 ];
-/// With `ROLLBACK`, an invalid number makes SQLite undo the whole batch, which includes the transactions of other clients.
+/// With `ROLLBACK`, an invalid number makes SQLite undo the whole batch, which includes the
+/// transactions of other clients.
 const INSERT: &str = "INSERT OR ROLLBACK INTO orders (number) VALUES (?)";
 
 pub(super) struct Orders<'a> {
@@ -156,7 +158,8 @@ impl<'a> Orders<'a> {
         })
     }
 
-    /// Places orders with consecutive numbers. The client must get a response to each request, and each order must exist once.
+    /// Places orders with consecutive numbers. The client must get a response to each request, and
+    /// each order must exist once.
     fn run_writer(&self, mut client: Client<'_>) -> Result<()> {
         let count = &self.counts[client.number as usize];
         let base = client.number.cast_signed() * NUMBERS_PER_WRITER;

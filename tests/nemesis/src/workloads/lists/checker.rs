@@ -1,7 +1,8 @@
 //! Checks a history of transactions on lists.
 //!
-//! Each value is appended once, so the longest read of a list shows the order of its appends. That order gives the dependencies between
-//! transactions (Adya 1999). The history is serializable if the dependencies have no cycle.
+//! Each value is appended once, so the longest read of a list shows the order of its appends. That
+//! order gives the dependencies between transactions (Adya 1999). The history is serializable if
+//! the dependencies have no cycle.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +13,8 @@ use crate::workloads::store::Action;
 /// The guarantee of a system.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Consistency {
-    /// Transactions are serializable. A transaction follows every append to its keys that was acknowledged or read before it began.
+    /// Transactions are serializable. A transaction follows every append to its keys that was
+    /// acknowledged or read before it began.
     Serializable,
     /// In addition, the serial order respects real time for transactions on unrelated keys.
     StrictlySerializable,
@@ -104,7 +106,8 @@ fn check_reads(list: &List<'_>) -> Result<(), String> {
     })
 }
 
-/// Returns for each transaction the earliest time at which a client knew of its commit, or `u64::MAX`.
+/// Returns for each transaction the earliest time at which a client knew of its commit, or
+/// `u64::MAX`.
 fn commit_times(operations: &[Operation], lists: &BTreeMap<&str, List<'_>>) -> Vec<u64> {
     let acknowledged = |it: &Operation| {
         if it.outcome.is_ok() {
@@ -124,7 +127,8 @@ fn commit_times(operations: &[Operation], lists: &BTreeMap<&str, List<'_>>) -> V
     times
 }
 
-/// Checks that each read and each append follows all appends that were known to be committed before it began.
+/// Checks that each read and each append follows all appends that were known to be committed before
+/// it began.
 fn check_freshness(
     operations: &[Operation],
     commit_times: &[u64],
@@ -150,7 +154,8 @@ fn check_freshness(
     Ok(())
 }
 
-/// Returns the write-write, write-read and read-write dependencies on a key, as pairs of an earlier and a later transaction.
+/// Returns the write-write, write-read and read-write dependencies on a key, as pairs of an earlier
+/// and a later transaction.
 fn dependencies(list: &List<'_>) -> Vec<(usize, usize)> {
     let writers: Vec<_> = list.order.iter().map(|value| list.appends[value]).collect();
     let mut edges: Vec<_> = writers.windows(2).map(|pair| (pair[0], pair[1])).collect();
@@ -165,8 +170,8 @@ fn dependencies(list: &List<'_>) -> Vec<(usize, usize)> {
     edges
 }
 
-/// Returns a path from each successful transaction to each transaction that began later. The paths lead through a chain of further nodes,
-/// 1 for each response, so the number of edges is linear.
+/// Returns a path from each successful transaction to each transaction that began later. The paths
+/// lead through a chain of further nodes, 1 for each response, so the number of edges is linear.
 fn real_time_order(operations: &[Operation]) -> Vec<(usize, usize)> {
     let successful = operations
         .iter()

@@ -88,7 +88,8 @@ impl Workload for Lists<'_> {
     }
 }
 
-/// Returns the steps of a transaction in Elle's notation, with the lists that were read if `reads` has them.
+/// Returns the steps of a transaction in Elle's notation, with the lists that were read if `reads`
+/// has them.
 fn describe(steps: &[Step], reads: Option<&Vec<Vec<u64>>>) -> String {
     let describe = |(index, Step { key, action }): (usize, &Step)| match (action, reads) {
         (Action::Append(value) | Action::Write(value), _) => format!("[:append \"{key}\" {value}]"),

@@ -6,7 +6,8 @@ use super::edn;
 use crate::workloads::history::Operation;
 use crate::workloads::store::{Action, Failure, Step};
 
-/// Parses transactions such as `0-9 ok x+1 y=2,3`: the times, the outcome, an append to x, and a read of y.
+/// Parses transactions such as `0-9 ok x+1 y=2,3`: the times, the outcome, an append to x, and a
+/// read of y.
 fn history(transactions: &[&str]) -> Vec<Operation> {
     let number = |text: &str| text.parse::<u64>().expect("a number");
     let step = |word: &&str| {

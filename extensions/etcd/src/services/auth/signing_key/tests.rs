@@ -1,4 +1,5 @@
-//! Tests of clusters that start with the same accounts and the same signing key, as restored copies do.
+//! Tests of clusters that start with the same accounts and the same signing key, as restored copies
+//! do.
 
 use std::io::Cursor;
 

@@ -7,7 +7,8 @@ const BEGIN: u64 = 1_793_491_200_000;
 const HOUR: i64 = 3_600_000;
 const TEN_YEARS: i64 = 87_660 * HOUR;
 
-/// The timekeeper of node 1 in a simulated cluster. Each clock is given as its offset from real time, in milliseconds.
+/// The timekeeper of node 1 in a simulated cluster. Each clock is given as its offset from real
+/// time, in milliseconds.
 struct Cluster {
     timekeeper: Timekeeper,
     members: Membership,
@@ -56,7 +57,8 @@ impl Cluster {
         Some(time.0.cast_signed() - self.real_time().0.cast_signed())
     }
 
-    /// Returns a cluster in which all members have reported `clocks`, and log time has settled. The first clock belongs to node 1.
+    /// Returns a cluster in which all members have reported `clocks`, and log time has settled. The
+    /// first clock belongs to node 1.
     fn settled(clocks: &[i64]) -> Self {
         let mut cluster = Self::new(clocks.len() as u64, clocks[0]);
         for (node, clock) in (1..).zip(clocks).skip(1) {
@@ -136,7 +138,8 @@ fn correction_before_settling_needs_report_or_interval() {
     assert_eq!(cluster.log_offset(), Some(0));
 }
 
-/// This process or its peers were paused, so the time of the response within the round trip is unknown.
+/// This process or its peers were paused, so the time of the response within the round trip is
+/// unknown.
 #[test]
 fn slow_round_trip_causes_no_skew() {
     const LONG: Duration = Duration::from_secs(600);

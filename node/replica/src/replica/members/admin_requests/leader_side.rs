@@ -8,8 +8,9 @@ use crate::message::peer_message::PeerMessage;
 use crate::replica::context::Context;
 use crate::replica::members::Members;
 
-/// Returns an error message if a membership change does not fit into a frame. A single entry holds the old and the new members with their
-/// addresses, and so does the header of every snapshot chunk.
+/// Returns an error message if a membership change does not fit into a frame. A single entry holds
+/// the old and the new members with their addresses, and so does the header of every snapshot
+/// chunk.
 pub(crate) fn too_long(current: &Membership, next: &Membership, cx: &Context) -> Option<String> {
     let bytes = current.encode().len() + next.encode().len();
     let bytes_max = cx.config.entry_bytes_max.max(cx.config.command_bytes_max);
@@ -21,7 +22,8 @@ pub(crate) fn too_long(current: &Membership, next: &Membership, cx: &Context) ->
 }
 
 impl<O> Members<O> {
-    /// Returns whether a forwarded admin request is new. For a duplicate that has an outcome, sends the outcome again.
+    /// Returns whether a forwarded admin request is new. For a duplicate that has an outcome, sends
+    /// the outcome again.
     pub(crate) fn is_new_request(
         &mut self,
         request: ProposalId,

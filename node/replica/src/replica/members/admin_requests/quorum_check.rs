@@ -1,10 +1,12 @@
 //! [`QuorumChecks`]: a leader confirms that a quorum of the new voters is reachable before it begins a membership change.
 //!
-//! With node 2 down, a cluster of 3 continues, but node 3 must not be removed: node 1 alone is no majority of nodes 1 and 2, so nothing
-//! could be committed any more. Recent contact is no proof, because node 2 may have failed since. So the leader probes the new voters, and
-//! counts only responses to probes that it sent after the request arrived.
+//! With node 2 down, a cluster of 3 continues, but node 3 must not be removed: node 1 alone is no
+//! majority of nodes 1 and 2, so nothing could be committed any more. Recent contact is no proof,
+//! because node 2 may have failed since. So the leader probes the new voters, and counts only
+//! responses to probes that it sent after the request arrived.
 //!
-//! The probe is a [`ClockMessage::Query`]. Members of every release respond to it, and the response repeats the time of the query.
+//! The probe is a [`ClockMessage::Query`]. Members of every release respond to it, and the response
+//! repeats the time of the query.
 
 use consensus_api::quorum::majority;
 use consensus_api::{Engine, Generation, Membership, NodeId, ProposalId, Refusal, Time};
@@ -17,15 +19,16 @@ use crate::replica::members::names;
 
 /// Maximum number of checks in progress. Further requests are retried by their senders.
 const CHECKS_MAX: usize = 64;
-/// Timeout for a learner's response, in multiples of `election_timeout_max`. The learner may still be starting, so it gets as much time as
-/// the engines give it during catch-up.
+/// Timeout for a learner's response, in multiples of `election_timeout_max`. The learner may still
+/// be starting, so it gets as much time as the engines give it during catch-up.
 const LEARNER_TIMEOUTS: u32 = 5;
 
 /// The admin requests that wait for responses from their new voters.
 #[derive(Default, Debug)]
 pub(crate) struct QuorumChecks {
     checks: Vec<QuorumCheck>,
-    /// The time in the latest probe. Each probe has a later time, even if the clock has not advanced.
+    /// The time in the latest probe. Each probe has a later time, even if the clock has not
+    /// advanced.
     last_probe: Time,
 }
 
@@ -85,7 +88,8 @@ impl QuorumChecks {
         std::mem::take(&mut self.checks)
     }
 
-    /// Keeps a pending check, and probes the new voters once per heartbeat. Returns `false` if too many checks are in progress.
+    /// Keeps a pending check, and probes the new voters once per heartbeat. Returns `false` if too
+    /// many checks are in progress.
     pub(crate) fn keep(
         &mut self,
         mut check: QuorumCheck,
@@ -111,7 +115,8 @@ impl QuorumChecks {
         true
     }
 
-    /// Counts a message about clocks, if it responds to a query that was sent after a request arrived.
+    /// Counts a message about clocks, if it responds to a query that was sent after a request
+    /// arrived.
     pub(crate) fn receive(&mut self, from: NodeId, message: ClockMessage, cx: &Context) {
         let ClockMessage::Reading {
             incarnation, asked, ..
@@ -129,8 +134,8 @@ impl QuorumChecks {
 }
 
 impl QuorumCheck {
-    /// Returns the new voters that have not responded. A node that is not a member yet needs no probe, because it votes only after it has
-    /// caught up.
+    /// Returns the new voters that have not responded. A node that is not a member yet needs no
+    /// probe, because it votes only after it has caught up.
     fn outstanding(&self, current: &Membership, next: &Membership, leader: NodeId) -> Vec<NodeId> {
         let is_outstanding = |voter: &NodeId| {
             *voter != leader && current.contains(*voter) && !self.responded.contains(voter)
@@ -142,7 +147,8 @@ impl QuorumCheck {
             .collect()
     }
 
-    /// Decides whether the change to `next` may begin. A voter counts if it has responded to a probe and the engine has contact with it.
+    /// Decides whether the change to `next` may begin. A voter counts if it has responded to a
+    /// probe and the engine has contact with it.
     pub(crate) fn verdict(&self, engine: &impl Engine, next: &Membership, cx: &Context) -> Verdict {
         let current = engine.membership();
         let voters = next.voters();
@@ -190,7 +196,8 @@ impl QuorumCheck {
     }
 }
 
-/// Returns the number of new voters that must be reachable. A configured commit quorum does not shrink with the cluster.
+/// Returns the number of new voters that must be reachable. A configured commit quorum does not
+/// shrink with the cluster.
 fn quorum_size(engine: &impl Engine, voters: usize) -> usize {
     let configured = engine.commit_quorum();
     let exceeds_majority = configured > majority(engine.membership().voters().len());

@@ -1,8 +1,9 @@
 //! [`BootstrapDecision`]: the initial members agree on the initial state and the ID of their cluster.
 //!
-//! Each response carries the sender's initial state. A member is *ready* once all others have responded with the same state. It derives the
-//! cluster's origin once all others are ready too. Without that second round, a member could start without an ID because of a stale
-//! response from a peer that has since been upgraded, while a third member starts with an ID.
+//! Each response carries the sender's initial state. A member is *ready* once all others have
+//! responded with the same state. It derives the cluster's origin once all others are ready too.
+//! Without that second round, a member could start without an ID because of a stale response from a
+//! peer that has since been upgraded, while a third member starts with an ID.
 
 use consensus_api::mutation::mutated;
 use consensus_api::{Identity, Membership, NodeId};
@@ -17,7 +18,8 @@ use crate::replica::members::bootstrap::Bootstrap;
 pub(crate) struct BootstrapDecision {
     /// The initial members with their stores.
     pub(crate) members: Membership,
-    /// `None` if an initial member runs a version before 0.1.2. The cluster gets its ID after the upgrade of that member.
+    /// `None` if an initial member runs a version before 0.1.2. The cluster gets its ID after the
+    /// upgrade of that member.
     pub(crate) origin: Option<Origin>,
 }
 
@@ -28,7 +30,8 @@ impl<O: Clone> Bootstrap<O> {
             .map(|response| response.hello.as_ref())
     }
 
-    /// Returns the initial members whose initial state differs from this node's state. `checksum` is the checksum of this node's state.
+    /// Returns the initial members whose initial state differs from this node's state. `checksum`
+    /// is the checksum of this node's state.
     pub(super) fn with_other_state(&self, checksum: Option<StateChecksum>) -> Vec<NodeId> {
         if mutated("node/any-initial-state") {
             return Vec::new();
@@ -50,7 +53,8 @@ impl<O: Clone> Bootstrap<O> {
             .collect()
     }
 
-    /// Returns whether all members that have responded are also bootstrapping, and support cluster IDs.
+    /// Returns whether all members that have responded are also bootstrapping, and support cluster
+    /// IDs.
     pub(super) fn all_know_cluster_ids(&self) -> bool {
         self.hellos()
             .all(|hello| hello.is_some_and(|hello| hello.initial.is_some()))
@@ -73,7 +77,8 @@ impl<O: Clone> Bootstrap<O> {
             .map(|(member, _)| *member)
     }
 
-    /// Returns the decision, if it can be made. All of `members` must have responded with the same state.
+    /// Returns the decision, if it can be made. All of `members` must have responded with the same
+    /// state.
     pub(super) fn decision(
         &self,
         identity: &Identity,

@@ -1,9 +1,11 @@
 //! [`AddressDiscovery`]: a node that lacks peer addresses requests them from the members that it can reach.
 //!
-//! The log lists the members' addresses, but a new node has no log yet. If it was given only a single member, it cannot dial the others, and
-//! rejects their connections. So it queries the members that it reaches. A member that has had no leader for a while does the same, because
-//! members may have been added or moved while it was offline. Release 0.1.0 cannot decode the query. So each peer is first asked for its
-//! version. An old peer drops that request, and is not queried further.
+//! The log lists the members' addresses, but a new node has no log yet. If it was given only a
+//! single member, it cannot dial the others, and rejects their connections. So it queries the
+//! members that it reaches. A member that has had no leader for a while does the same, because
+//! members may have been added or moved while it was offline. Release 0.1.0 cannot decode the
+//! query. So each peer is first asked for its version. An old peer drops that request, and is not
+//! queried further.
 
 use std::collections::BTreeMap;
 
@@ -168,7 +170,8 @@ impl TransportPeers {
         cx.send(to, PeerMessage::Members(members));
     }
 
-    /// Handles the addresses that `from` reports. The transport dials each reported node whose address was unknown.
+    /// Handles the addresses that `from` reports. The transport dials each reported node whose
+    /// address was unknown.
     pub(crate) fn addresses_received(
         &mut self,
         from: NodeId,

@@ -1,13 +1,16 @@
 //! [`AddressRecords`]: the leader records the addresses that members were started with in the log.
 //!
-//! An operator supplies the address of a member that is added or moved. The initial members' addresses come only from each node's startup
-//! configuration. After a move of all machines, the same holds for every member. An address in the log reaches all members, even those that
-//! are started without addresses. So the leader records an address if the member reports that address itself, and is currently connected
-//! there. The leader's own address must be confirmed by another member. Nothing is recorded while a voter runs release 0.1.0.
+//! An operator supplies the address of a member that is added or moved. The initial members'
+//! addresses come only from each node's startup configuration. After a move of all machines, the
+//! same holds for every member. An address in the log reaches all members, even those that are
+//! started without addresses. So the leader records an address if the member reports that address
+//! itself, and is currently connected there. The leader's own address must be confirmed by another
+//! member. Nothing is recorded while a voter runs release 0.1.0.
 //!
-//! An address that an operator announces takes precedence over a member's current address. A move may be announced first, and the member
-//! may restart several times before it moves. Until then the log also keeps the former address ([`Membership::moves_from`]), and a member
-//! that is still there causes no change.
+//! An address that an operator announces takes precedence over a member's current address. A move
+//! may be announced first, and the member may restart several times before it moves. Until then the
+//! log also keeps the former address ([`Membership::moves_from`]), and a member that is still there
+//! causes no change.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,7 +30,8 @@ pub(crate) struct AddressRecords {
     pub(crate) own: Option<String>,
     /// The report of each member since it last became reachable.
     reports: BTreeMap<NodeId, AddressReport>,
-    /// For each member, the time since which a version request has had no response. Release 0.1.0 never responds.
+    /// For each member, the time since which a version request has had no response. Release 0.1.0
+    /// never responds.
     no_response_since: BTreeMap<NodeId, Time>,
     /// Addresses that an operator has announced while the log cannot record moves.
     announced: BTreeMap<NodeId, String>,
@@ -89,7 +93,8 @@ impl AddressRecords {
         self.query_now(now);
     }
 
-    /// Discards the report of a member that became unreachable. It may have another address when it reconnects.
+    /// Discards the report of a member that became unreachable. It may have another address when it
+    /// reconnects.
     pub(crate) fn peer_unreachable(&mut self, peer: NodeId) {
         self.reports.remove(&peer);
     }
@@ -106,7 +111,8 @@ impl AddressRecords {
         }
     }
 
-    /// Defers a leadership transfer if an entry with addresses is in flight. Returns whether the transfer was deferred.
+    /// Defers a leadership transfer if an entry with addresses is in flight. Returns whether the
+    /// transfer was deferred.
     pub(crate) const fn defer_transfer(&mut self) -> bool {
         self.has_deferred_transfer = self.is_writing;
         self.has_deferred_transfer
@@ -129,7 +135,8 @@ impl AddressRecords {
 }
 
 impl AddressRecords {
-    /// Updates the leadership. `leads` is the generation that this node leads. Queries again if connections have changed.
+    /// Updates the leadership. `leads` is the generation that this node leads. Queries again if
+    /// connections have changed.
     pub(crate) fn set_leadership(
         &mut self,
         now: Time,
@@ -200,8 +207,8 @@ impl<O> Members<O> {
         Some(updated)
     }
 
-    /// Queries the members whose reports are missing. Returns whether to wait for the responses. The wait is short, because some members
-    /// never respond.
+    /// Queries the members whose reports are missing. Returns whether to wait for the responses.
+    /// The wait is short, because some members never respond.
     fn ask_for_addresses(&mut self, effective: &Membership, cx: &mut Context) -> bool {
         let me = cx.identity.node;
         let timeout = cx.config.election_timeout_max;
@@ -275,7 +282,8 @@ impl<O> Members<O> {
 }
 
 impl TransportPeers {
-    /// Returns the membership `target` that an operator requests, with the former address of each member that is about to move.
+    /// Returns the membership `target` that an operator requests, with the former address of each
+    /// member that is about to move.
     pub(crate) fn with_moves(
         &mut self,
         target: Membership,
@@ -319,7 +327,8 @@ impl TransportPeers {
         })
     }
 
-    /// Returns the current address of a member that is about to move, or an empty string if it is unknown.
+    /// Returns the current address of a member that is about to move, or an empty string if it is
+    /// unknown.
     fn current_address<'a>(
         &'a self,
         node: NodeId,
@@ -339,7 +348,8 @@ impl TransportPeers {
     }
 }
 
-/// Returns `members` with the `new` addresses, or `None` if nothing changes. Skips an address that another member has.
+/// Returns `members` with the `new` addresses, or `None` if nothing changes. Skips an address that
+/// another member has.
 fn with_new_addresses(members: &Membership, new: &[(NodeId, &str)]) -> Option<Membership> {
     let set = |to: &Membership, (node, address): &(NodeId, &str)| {
         to.clone().with_address(*node, address).ok()

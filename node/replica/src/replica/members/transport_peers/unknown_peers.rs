@@ -1,8 +1,9 @@
 //! [`UnknownPeers`]: a member that has lost contact with its cluster accepts connections from nodes that it does not know.
 //!
-//! All peers of a member may have been replaced while the member was offline. The member then dials only nodes that are gone, and its
-//! transport refuses the new members. So it adds a refused node as a peer once it has had neither a leader nor a quorum of connections for
-//! an election timeout. The cluster ID still protects it from the nodes of another cluster.
+//! All peers of a member may have been replaced while the member was offline. The member then dials
+//! only nodes that are gone, and its transport refuses the new members. So it adds a refused node
+//! as a peer once it has had neither a leader nor a quorum of connections for an election timeout.
+//! The cluster ID still protects it from the nodes of another cluster.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +29,8 @@ impl UnknownPeers {
         self.added.is_empty() && self.refusing_since.is_none()
     }
 
-    /// Removes the added peers that are not members, once this node follows a leader that its membership lists.
+    /// Removes the added peers that are not members, once this node follows a leader that its
+    /// membership lists.
     pub(crate) fn review(&mut self, members: &Membership, cx: &mut Context) {
         if cx
             .engine_status
@@ -46,7 +48,8 @@ impl UnknownPeers {
 }
 
 impl TransportPeers {
-    /// Handles a connection that the transport has refused only because `peer` is unknown. `peer` listens at `address`.
+    /// Handles a connection that the transport has refused only because `peer` is unknown. `peer`
+    /// listens at `address`.
     pub(crate) fn unknown_peer_refused(
         &mut self,
         peer: NodeId,

@@ -1,16 +1,21 @@
 //! [`CommandSchemas`]: checks that members can decode each other's commands, by comparing their command schemas.
 //!
-//! A state machine that declares a version is upgraded through [`ClusterVersion`](crate::ClusterVersion). Many declare none, and a
-//! committed command that a member cannot decode stops that member permanently. So members exchange their command schemas, and a node
-//! rejects its own clients' commands if other members cannot decode them. Only members with the same state machine version are compared.
+//! A state machine that declares a version is upgraded through
+//! [`ClusterVersion`](crate::ClusterVersion). Many declare none, and a committed command that a
+//! member cannot decode stops that member permanently. So members exchange their command schemas,
+//! and a node rejects its own clients' commands if other members cannot decode them. Only members
+//! with the same state machine version are compared.
 //!
-//! * A program with more enum **variants** than another member's program may use the variants that both know.
-//! * If the common parts differ, the larger side continues. If both sides are equal in size, neither continues, because the commands of
-//!   either side would break the quorum.
-//! * An unknown schema counts as able to decode everything. This covers release 0.1.0, and types whose schema cannot be determined.
+//! * A program with more enum **variants** than another member's program may use the variants that
+//!   both know.
+//! * If the common parts differ, the larger side continues. If both sides are equal in size,
+//!   neither continues, because the commands of either side would break the quorum.
+//! * An unknown schema counts as able to decode everything. This covers release 0.1.0, and types
+//!   whose schema cannot be determined.
 //!
-//! Members send a digest first, and the full schema only if the digests differ. Commands wait until the schema arrives. A command that is
-//! forwarded too early is rejected, and the sender knows the schema before it retries.
+//! Members send a digest first, and the full schema only if the digests differ. Commands wait until
+//! the schema arrives. A command that is forwarded too early is rejected, and the sender knows the
+//! schema before it retries.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -42,7 +47,8 @@ pub(crate) struct CommandSchemas {
 #[derive(Debug)]
 struct Peer {
     digest: u32,
-    /// The member's schema if it differs, and how much of this node's commands it can decode. `None` until the full schema arrives.
+    /// The member's schema if it differs, and how much of this node's commands it can decode.
+    /// `None` until the full schema arrives.
     other: Option<(PayloadSchema, Reads)>,
     /// Whether the member is unreachable. It may restart with another program.
     is_unreachable: bool,
@@ -71,7 +77,8 @@ impl CommandSchemas {
         self.mixed_since.is_some()
     }
 
-    /// Records the schema digest of a member, or 0 if it is not comparable. Returns whether it differs from this node's digest.
+    /// Records the schema digest of a member, or 0 if it is not comparable. Returns whether it
+    /// differs from this node's digest.
     pub(crate) fn record_digest(&mut self, now: Time, from: NodeId, digest: u32) -> bool {
         if digest == 0 || self.own_digest == 0 {
             self.peers.remove(&from);
@@ -150,7 +157,8 @@ impl CommandSchemas {
         behind.collect()
     }
 
-    /// Returns the number of voters that can decode this node's commands, including this node, and the voters that cannot.
+    /// Returns the number of voters that can decode this node's commands, including this node, and
+    /// the voters that cannot.
     fn split_voters(&self, me: NodeId, voters: &[NodeId]) -> (usize, Vec<NodeId>) {
         let known = voters
             .iter()
@@ -168,11 +176,13 @@ impl CommandSchemas {
             .any(|peer| !peer.is_unreachable && self.decodable_by(peer).is_none())
     }
 
-    /// Decides whether this node may propose commands. Once `has_waited` is set, only the voters with a known schema count.
+    /// Decides whether this node may propose commands. Once `has_waited` is set, only the voters
+    /// with a known schema count.
     fn verdict(&self, me: NodeId, voters: &[NodeId], has_waited: bool) -> Verdict {
         let (compatible, others) = self.split_voters(me, voters);
         let unknown = voters.len() - compatible - others.len();
-        // The larger side continues. Voters with an unknown schema may belong to either side, so wait if they could decide.
+        // The larger side continues. Voters with an unknown schema may belong to either side, so
+        // wait if they could decide.
         match others.len() {
             _ if self.is_awaited() && !has_waited => Verdict::Undecided,
             0 => Verdict::Accepted,
@@ -192,7 +202,8 @@ impl CommandSchemas {
         self.own = schema;
     }
 
-    /// Rejects the queued commands that other members could not decode. Returns `false` while that is undecided.
+    /// Rejects the queued commands that other members could not decode. Returns `false` while that
+    /// is undecided.
     pub(crate) fn refuse_unreadable<P>(
         &mut self,
         members: &Membership,
@@ -237,8 +248,8 @@ impl CommandSchemas {
         true
     }
 
-    /// Returns whether an entry that `from` forwards would stop this node and the members with the same schema. The sender may not know
-    /// this node's schema yet.
+    /// Returns whether an entry that `from` forwards would stop this node and the members with the
+    /// same schema. The sender may not know this node's schema yet.
     pub(crate) fn is_unreadable(
         &self,
         from: NodeId,
@@ -299,8 +310,8 @@ mod tests {
         }
     }
 
-    /// Returns the verdicts of member 1, before and after the wait. Its commands are numbers. `None` in `others` is a member without a
-    /// report.
+    /// Returns the verdicts of member 1, before and after the wait. Its commands are numbers.
+    /// `None` in `others` is a member without a report.
     fn verdict_among(others: &[Option<CommandSchemas>]) -> [Verdict; 2] {
         let mut schemas = schemas_of::<u64>();
         for (node, other) in (2..).map(NodeId).zip(others) {
