@@ -29,7 +29,7 @@ pub(crate) use presence_tracker::PresenceTracker;
     clippy::struct_excessive_bools,
     reason = "independent facts, from three sources"
 )]
-pub(crate) struct Member {
+pub(crate) struct ObservedMember {
     pub(crate) node: NodeId,
     pub(crate) is_voter: bool,
     /// True for the node that runs this autopilot.
@@ -48,7 +48,7 @@ pub(crate) struct Member {
 
 /// A membership change that the autopilot makes.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Step {
+pub(crate) enum MembershipStep {
     Add {
         node: NodeId,
         address: String,
@@ -75,7 +75,7 @@ pub(crate) enum Step {
     },
 }
 
-impl fmt::Display for Step {
+impl fmt::Display for MembershipStep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Add { node, address } => write!(f, "adds node {node} at {address} as a learner"),
@@ -94,7 +94,7 @@ pub(crate) enum Admission {
     /// The machine is a member with this node ID.
     Member(NodeId),
     /// The leader must execute the step, for the given reason, and then decide again.
-    After(Step, String),
+    After(MembershipStep, String),
     /// The machine must wait, for the given reason.
     Wait(String),
 }
@@ -112,13 +112,13 @@ const BACKOFF: Duration = Duration::from_secs(5);
 pub(crate) struct Autopilot {
     policy: Policy,
     now: Duration,
-    members: Vec<Member>,
+    members: Vec<ObservedMember>,
     machines: Vec<Machine>,
     /// For each disconnected member, the time since which the local node has had no connection to
     /// it.
     disconnected: BTreeMap<NodeId, Duration>,
     /// Recently failed steps, with the time of each failure.
-    failed: Vec<(Step, Duration)>,
+    failed: Vec<(MembershipStep, Duration)>,
 }
 
 impl Autopilot {
@@ -138,7 +138,12 @@ impl Autopilot {
 
     /// Records the current state of the members and of gossip. Followers also call this, so that a
     /// new leader need not restart its timers.
-    pub(crate) fn observe(&mut self, now: Duration, members: Vec<Member>, machines: Vec<Machine>) {
+    pub(crate) fn observe(
+        &mut self,
+        now: Duration,
+        members: Vec<ObservedMember>,
+        machines: Vec<Machine>,
+    ) {
         // After a gap, such as a process pause, the node cannot know which peers were connected, so
         // the timers restart.
         let is_continuous = now <= self.now + POLL_GAP_MAX;
@@ -157,12 +162,12 @@ impl Autopilot {
         (self.now, self.members, self.machines) = (now, members, machines);
     }
 
-    pub(crate) fn record_failure(&mut self, now: Duration, step: Step) {
+    pub(crate) fn record_failure(&mut self, now: Duration, step: MembershipStep) {
         self.failed.push((step, now));
     }
 
     /// Returns the next step for the leader, with its reason.
-    pub(crate) fn next_step(&self) -> Option<(Step, String)> {
+    pub(crate) fn next_step(&self) -> Option<(MembershipStep, String)> {
         let dead = || {
             self.members
                 .iter()
@@ -174,7 +179,7 @@ impl Autopilot {
                 let standbys = self.standbys(Some(dead)).into_iter();
                 standbys.map(move |by| {
                     (
-                        Step::Replace {
+                        MembershipStep::Replace {
                             dead: dead.node,
                             by: by.node,
                         },
@@ -196,7 +201,8 @@ impl Autopilot {
             )
         });
         let removals = dead().chain(left).filter(|(dead, _)| !dead.is_voter);
-        let removals = removals.map(|(dead, reason)| (Step::Remove { dead: dead.node }, reason));
+        let removals =
+            removals.map(|(dead, reason)| (MembershipStep::Remove { dead: dead.node }, reason));
         let mut steps = (self.promotions().into_iter())
             .chain(replacements)
             .chain(self.handovers())
@@ -208,7 +214,7 @@ impl Autopilot {
 
     /// Returns true if a member has announced that it leaves, and neither the local node nor gossip
     /// has heard from it since.
-    fn has_exited_for_good(&self, member: &Member) -> bool {
+    fn has_exited_for_good(&self, member: &ObservedMember) -> bool {
         !member.is_connected
             && self.departure(member) == Some(Departure::Leaving)
             && !self.machines_of(member.node).any(Machine::is_alive)
@@ -221,7 +227,7 @@ impl Autopilot {
         self.voters().filter(|voter| voter.is_connected).count() * 2 > self.voters().count()
     }
 
-    fn has_failed(&self, step: &Step) -> bool {
+    fn has_failed(&self, step: &MembershipStep) -> bool {
         self.failed.iter().any(|(failed, _)| failed == step)
     }
 
@@ -235,7 +241,8 @@ impl Autopilot {
     /// returns only the addresses of members that have no address yet. Used on every node, even
     /// without a leader.
     pub(crate) fn hints(&self) -> impl Iterator<Item = (NodeId, &str)> {
-        let is_new = |member: &Member| member.address.is_empty() && member.dialled.is_empty();
+        let is_new =
+            |member: &ObservedMember| member.address.is_empty() && member.dialled.is_empty();
         let followed = self
             .gossiped_addresses()
             .filter(move |(member, _)| self.policy.follows_moves || is_new(member));
@@ -244,8 +251,8 @@ impl Autopilot {
 
     /// Returns each disconnected member that gossip reports at another address, if moves are not
     /// followed. An operator must confirm the address.
-    pub(crate) fn unconfirmed(&self) -> impl Iterator<Item = (&Member, &str)> {
-        let has_moved = |(member, address): &(&Member, &str)| {
+    pub(crate) fn unconfirmed(&self) -> impl Iterator<Item = (&ObservedMember, &str)> {
+        let has_moved = |(member, address): &(&ObservedMember, &str)| {
             !member.dialled.is_empty() && member.dialled != *address
         };
         self.gossiped_addresses()
@@ -254,7 +261,7 @@ impl Autopilot {
     }
 
     /// Returns the address of each disconnected member that gossip reports as alive.
-    fn gossiped_addresses(&self) -> impl Iterator<Item = (&Member, &str)> {
+    fn gossiped_addresses(&self) -> impl Iterator<Item = (&ObservedMember, &str)> {
         self.members
             .iter()
             .filter(|member| !member.is_connected)
@@ -269,7 +276,7 @@ impl Autopilot {
     /// Returns the faults that show in a comparison of gossip with the local node's connections.
     pub(crate) fn conditions(&self) -> Vec<Condition> {
         let unconfirmed = self.unconfirmed().map(|(member, address)| {
-            let Member { node, dialled, .. } = member;
+            let ObservedMember { node, dialled, .. } = member;
             let cause = format!(
                 "node {node} does not answer at {dialled}, and a machine at {address} claims to be node {node}; discovery follows no moves"
             );
@@ -279,13 +286,14 @@ impl Autopilot {
             );
             Condition::warning(ProblemKind::Discovery, cause, remedy).subject(format!("move of node {node} to {address}"))
         });
-        let is_silent = |member: &&Member| {
+        let is_silent = |member: &&ObservedMember| {
             let mut machines = self.machines_of(member.node);
             member.is_connected
                 && !member.is_local
                 && machines.all(|it| it.suspected_for >= Some(GOSSIP_SILENCE_MIN))
         };
-        let describe = |member: &Member| format!("node {} at {}", member.node, member.dialled);
+        let describe =
+            |member: &ObservedMember| format!("node {} at {}", member.node, member.dialled);
         let silent: Vec<String> = self
             .members
             .iter()
@@ -343,22 +351,22 @@ impl Autopilot {
             (None, Some(added)) if !added.has_store && !added.is_voter => {
                 return Admission::Member(added.node);
             }
-            (_, Some(Member { node, .. })) => match self.removal_reason(*node) {
+            (_, Some(ObservedMember { node, .. })) => match self.removal_reason(*node) {
                 Some(reason) => (
-                    Step::Remove { dead: *node },
+                    MembershipStep::Remove { dead: *node },
                     format!("{reason}, and another machine has its address"),
                 ),
                 None => return Admission::Wait(self.address_taken_reason(*node, address)),
             },
             (Some(node), None) => (
-                Step::Add {
+                MembershipStep::Add {
                     node,
                     address: address.clone(),
                 },
                 "the machine has returned after its removal".to_owned(),
             ),
             (None, None) => (
-                Step::Add {
+                MembershipStep::Add {
                     node: self.unused_node_id(request.last_node),
                     address: address.clone(),
                 },

@@ -10,7 +10,7 @@ use node::{HealthCheckGuard, Node, Status};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use super::{Admission, Autopilot, Member, PresenceTracker, Step};
+use super::{Admission, Autopilot, MembershipStep, ObservedMember, PresenceTracker};
 use crate::datagram::{JoinOutcome, JoinRequest};
 use crate::diagnosis::Debounce;
 use crate::driver::{AssignmentState, Command};
@@ -158,7 +158,7 @@ impl<S: StateMachine> Task<S> {
             let matched = progress
                 .filter(|it| !it.needs_snapshot)
                 .map_or(Index::ZERO, |it| it.matched);
-            Member {
+            ObservedMember {
                 node,
                 is_voter: members.is_voter(node),
                 is_local: node == status.node,
@@ -258,7 +258,7 @@ impl<S: StateMachine> Task<S> {
         }
     }
 
-    async fn execute(&mut self, step: Step, reason: &str) -> Result<(), Error> {
+    async fn execute(&mut self, step: MembershipStep, reason: &str) -> Result<(), Error> {
         self.node.warn(format!("the autopilot {step}: {reason}"));
         let result = self.change(&step).await;
         if let Err(error) = &result {
@@ -269,14 +269,14 @@ impl<S: StateMachine> Task<S> {
         result
     }
 
-    async fn change(&self, step: &Step) -> Result<(), Error> {
+    async fn change(&self, step: &MembershipStep) -> Result<(), Error> {
         match step {
-            Step::Add { node, address } => self.node.add_learner(*node, address).await,
-            Step::Promote { node } => self.node.promote(*node).await,
-            Step::Remove { dead } => self.node.remove(*dead).await,
-            Step::Replace { dead, by } => self.reassign(&[*by], &[], &[*dead]).await,
-            Step::Swap { voter, by } => self.reassign(&[*by], &[*voter], &[]).await,
-            Step::Demote { node } => self.reassign(&[], &[*node], &[]).await,
+            MembershipStep::Add { node, address } => self.node.add_learner(*node, address).await,
+            MembershipStep::Promote { node } => self.node.promote(*node).await,
+            MembershipStep::Remove { dead } => self.node.remove(*dead).await,
+            MembershipStep::Replace { dead, by } => self.reassign(&[*by], &[], &[*dead]).await,
+            MembershipStep::Swap { voter, by } => self.reassign(&[*by], &[*voter], &[]).await,
+            MembershipStep::Demote { node } => self.reassign(&[], &[*node], &[]).await,
         }
     }
 

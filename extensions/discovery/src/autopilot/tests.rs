@@ -33,8 +33,8 @@ fn machine(node: u64, host: u64, suspected_for: Option<Duration>) -> Machine {
 }
 
 /// Returns voters 1 to 3 and learner 4. The nodes in `disconnected` have no connection.
-fn members(disconnected: &[u64]) -> Vec<Member> {
-    let member = |node| Member {
+fn members(disconnected: &[u64]) -> Vec<ObservedMember> {
+    let member = |node| ObservedMember {
         node: NodeId(node),
         is_voter: node <= 3,
         is_local: node == 1,
@@ -48,7 +48,12 @@ fn members(disconnected: &[u64]) -> Vec<Member> {
 }
 
 /// Returns an autopilot that has observed the same state every second for `time`.
-fn observed(time: Duration, policy: Policy, members: &[Member], machines: &[Machine]) -> Autopilot {
+fn observed(
+    time: Duration,
+    policy: Policy,
+    members: &[ObservedMember],
+    machines: &[Machine],
+) -> Autopilot {
     let mut autopilot = Autopilot::new(policy);
     for second in 0..=time.as_secs() {
         autopilot.observe(
@@ -60,7 +65,7 @@ fn observed(time: Duration, policy: Policy, members: &[Member], machines: &[Mach
     autopilot
 }
 
-fn step(members: &[Member], machines: &[Machine]) -> Option<Step> {
+fn step(members: &[ObservedMember], machines: &[Machine]) -> Option<MembershipStep> {
     observed(AFTER, POLICY, members, machines)
         .next_step()
         .map(|(step, _)| step)
@@ -102,7 +107,7 @@ fn connected_member_without_gossip_is_reported() {
 fn dead_voter_is_replaced_only_if_enabled_and_majority_connected() {
     let (dead, replaced) = (
         [machine(3, 3, Some(AFTER))],
-        Step::Replace {
+        MembershipStep::Replace {
             dead: NodeId(3),
             by: NodeId(4),
         },
@@ -150,7 +155,7 @@ fn dead_voter_is_replaced_only_if_enabled_and_majority_connected() {
     );
     assert_eq!(
         step(&members(&[4]), &[]),
-        Some(Step::Remove { dead: NodeId(4) })
+        Some(MembershipStep::Remove { dead: NodeId(4) })
     );
 }
 
@@ -166,7 +171,7 @@ fn failed_step_does_not_block_other_steps() {
     let mut members = members(&[]);
     members[2].is_voter = false;
     let mut autopilot = observed(Duration::ZERO, POLICY, &members, &[]);
-    let [first, second] = [3, 4].map(|node| Step::Promote { node: NodeId(node) });
+    let [first, second] = [3, 4].map(|node| MembershipStep::Promote { node: NodeId(node) });
     autopilot.record_failure(Duration::ZERO, first.clone());
     assert_eq!(autopilot.next_step().unwrap().0, second);
     autopilot.observe(BACKOFF, members, Vec::new());
@@ -181,9 +186,10 @@ fn admit_is_idempotent_and_displaces_no_live_member() {
         address: address(host),
         last_node: 5,
     };
-    let admit =
-        |members: &[Member], host| observed(AFTER, POLICY, members, &[]).admit(&request(host));
-    let added = Step::Add {
+    let admit = |members: &[ObservedMember], host| {
+        observed(AFTER, POLICY, members, &[]).admit(&request(host))
+    };
+    let added = MembershipStep::Add {
         node: NodeId(6),
         address: address(9),
     };
@@ -196,6 +202,6 @@ fn admit_is_idempotent_and_displaces_no_live_member() {
     );
     assert!(matches!(
         admit(&members(&[3]), 3),
-        Admission::After(Step::Remove { dead: NodeId(3) }, _)
+        Admission::After(MembershipStep::Remove { dead: NodeId(3) }, _)
     ));
 }

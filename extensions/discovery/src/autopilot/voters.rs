@@ -3,36 +3,36 @@
 
 use std::cmp::Reverse;
 
-use super::{Autopilot, Member, Step};
+use super::{Autopilot, MembershipStep, ObservedMember};
 use crate::profile::{Departure, Profile};
 use crate::zones::Zones;
 
 /// A step with its reason.
-type Planned = (Step, String);
+type Planned = (MembershipStep, String);
 
 impl Autopilot {
     /// Returns the profile of a member's machine. If several machines have had the node, a live
     /// machine takes precedence.
-    fn profile(&self, member: &Member) -> Option<&Profile> {
+    fn profile(&self, member: &ObservedMember) -> Option<&Profile> {
         self.machines_of(member.node)
             .max_by_key(|it| (it.is_alive(), it.started_at))?
             .profile
             .as_deref()
     }
 
-    fn zone(&self, member: &Member) -> Option<&str> {
+    fn zone(&self, member: &ObservedMember) -> Option<&str> {
         self.profile(member)?.zone.as_deref()
     }
 
-    pub(super) fn departure(&self, member: &Member) -> Option<Departure> {
+    pub(super) fn departure(&self, member: &ObservedMember) -> Option<Departure> {
         self.profile(member)?.departure
     }
 
-    pub(super) fn voters(&self) -> impl Iterator<Item = &Member> {
+    pub(super) fn voters(&self) -> impl Iterator<Item = &ObservedMember> {
         self.members.iter().filter(|member| member.is_voter)
     }
 
-    fn zones_without(&self, outgoing: Option<&Member>) -> Zones<'_> {
+    fn zones_without(&self, outgoing: Option<&ObservedMember>) -> Zones<'_> {
         Zones::of(
             self.voters()
                 .filter(|voter| Some(*voter) != outgoing)
@@ -42,11 +42,11 @@ impl Autopilot {
 
     /// Returns the learners that can take a vote, or the vote of `outgoing`. Learners in zones with
     /// few voters come first.
-    pub(super) fn standbys(&self, outgoing: Option<&Member>) -> Vec<&Member> {
-        let is_ready = |it: &&Member| {
+    pub(super) fn standbys(&self, outgoing: Option<&ObservedMember>) -> Vec<&ObservedMember> {
+        let is_ready = |it: &&ObservedMember| {
             !it.is_voter && it.is_connected && it.is_caught_up && self.departure(it).is_none()
         };
-        let mut standbys: Vec<&Member> = self.members.iter().filter(is_ready).collect();
+        let mut standbys: Vec<&ObservedMember> = self.members.iter().filter(is_ready).collect();
         let zones = self.zones_without(outgoing);
         standbys.sort_by_key(|standby| zones.count(self.zone(standby)));
         standbys
@@ -80,7 +80,7 @@ impl Autopilot {
             .into_iter()
             .map(|it| {
                 (
-                    Step::Promote { node: it.node },
+                    MembershipStep::Promote { node: it.node },
                     count_reason(voters, wanted),
                 )
             })
@@ -90,13 +90,13 @@ impl Autopilot {
     /// Returns the swaps that move the vote of a stopping machine to a standby. Machines that have
     /// already exited come first.
     pub(super) fn handovers(&self) -> Vec<Planned> {
-        let mut stopping: Vec<&Member> = self
+        let mut stopping: Vec<&ObservedMember> = self
             .voters()
             .filter(|voter| self.departure(voter).is_some())
             .collect();
         stopping.sort_by_key(|voter| voter.is_connected);
         let swaps = stopping.into_iter().flat_map(|voter| {
-            let swap = |by: &Member| Step::Swap {
+            let swap = |by: &ObservedMember| MembershipStep::Swap {
                 voter: voter.node,
                 by: by.node,
             };
@@ -120,7 +120,7 @@ impl Autopilot {
             return None;
         }
         let zones = self.zones_without(None);
-        let value = |it: &&Member| {
+        let value = |it: &&ObservedMember| {
             let is_fit = it.is_connected && it.is_caught_up && self.departure(it).is_none();
             (
                 is_fit || it.is_local,
@@ -130,7 +130,7 @@ impl Autopilot {
             )
         };
         Some((
-            Step::Demote {
+            MembershipStep::Demote {
                 node: self.voters().min_by_key(value)?.node,
             },
             count_reason(voters, wanted),
@@ -145,7 +145,7 @@ impl Autopilot {
         }
         let zones = self.zones_without(None);
         let voters = self.voters().count();
-        let count = |member: &Member| zones.count(self.zone(member));
+        let count = |member: &ObservedMember| zones.count(self.zone(member));
         let voter = self
             .voters()
             .filter(|voter| !voter.is_local)
@@ -160,7 +160,7 @@ impl Autopilot {
             count(voter)
         );
         (count(voter) * 2 >= voters && count(by) + 1 < count(voter)).then_some((
-            Step::Swap {
+            MembershipStep::Swap {
                 voter: voter.node,
                 by: by.node,
             },

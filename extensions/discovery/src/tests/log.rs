@@ -8,7 +8,7 @@ use consensus_api::{ClusterId, NodeId};
 use rand::RngExt as _;
 
 use crate::autopilot::task::POLL_INTERVAL;
-use crate::autopilot::{Admission, Member, Step};
+use crate::autopilot::{Admission, MembershipStep, ObservedMember};
 use crate::bootstrap::InitialMembers;
 use crate::datagram::{JoinOutcome, JoinRequest};
 use crate::machine::MachineId;
@@ -44,7 +44,7 @@ pub(super) struct Log {
     pub(super) false_gossip_rate: f64,
     /// The address indexes of machines whose node sees its removal at the next poll.
     pub(super) pending_removals: BTreeSet<usize>,
-    pub(super) steps: Vec<Step>,
+    pub(super) steps: Vec<MembershipStep>,
 }
 
 impl Log {
@@ -253,7 +253,7 @@ impl Network {
     fn observe(&mut self, at: usize) {
         let connected = self.connected(at);
         let process = &self.processes[&at];
-        let member = |(node, entry): (&u64, &Entry)| Member {
+        let member = |(node, entry): (&u64, &Entry)| ObservedMember {
             node: NodeId(*node),
             is_voter: entry.is_voter,
             is_local: process.node() == Some(*node),
@@ -315,7 +315,7 @@ impl Network {
     }
 
     /// Asserts the safety properties of an autopilot step.
-    fn check(&self, at: usize, step: &Step) {
+    fn check(&self, at: usize, step: &MembershipStep) {
         let connected = self.connected(at);
         let has_left = |node: NodeId| {
             let machines = self.processes[&at].agent.gossip().machines();
@@ -327,16 +327,16 @@ impl Network {
                 && !connected.contains(&node.0)
                 && !self.log.members[&node.0].is_voter
         };
-        if let Step::Demote { .. } = step {
+        if let MembershipStep::Demote { .. } = step {
             assert!(
                 self.log.voters().count() > self.policy.voters,
                 "{step}, and too few voters are left"
             );
         }
-        if let Step::Replace {
+        if let MembershipStep::Replace {
             dead: NodeId(dead), ..
         }
-        | Step::Remove { dead: NodeId(dead) } = step
+        | MembershipStep::Remove { dead: NodeId(dead) } = step
             && !has_left(NodeId(*dead))
         {
             let after = self
@@ -359,13 +359,13 @@ impl Network {
                 "{step} while the majority looks dead"
             );
         }
-        if let Step::Replace {
+        if let MembershipStep::Replace {
             by: NodeId(node), ..
         }
-        | Step::Swap {
+        | MembershipStep::Swap {
             by: NodeId(node), ..
         }
-        | Step::Promote { node: NodeId(node) } = step
+        | MembershipStep::Promote { node: NodeId(node) } = step
         {
             let (_, since) = self.log.members[node].store.unwrap();
             assert!(
@@ -375,10 +375,10 @@ impl Network {
         }
     }
 
-    fn execute(&mut self, step: Step) {
+    fn execute(&mut self, step: MembershipStep) {
         let members = &mut self.log.members;
         match &step {
-            Step::Add { node, address } => {
+            MembershipStep::Add { node, address } => {
                 let entry = Entry {
                     is_voter: false,
                     address: address.clone(),
@@ -389,17 +389,17 @@ impl Network {
                     "{step}, which is a member"
                 );
             }
-            Step::Promote { node }
-            | Step::Replace { by: node, .. }
-            | Step::Swap { by: node, .. } => {
+            MembershipStep::Promote { node }
+            | MembershipStep::Replace { by: node, .. }
+            | MembershipStep::Swap { by: node, .. } => {
                 members.get_mut(&node.0).unwrap().is_voter = true;
             }
-            Step::Remove { .. } | Step::Demote { .. } => {}
+            MembershipStep::Remove { .. } | MembershipStep::Demote { .. } => {}
         }
-        if let Step::Swap { voter: node, .. } | Step::Demote { node } = &step {
+        if let MembershipStep::Swap { voter: node, .. } | MembershipStep::Demote { node } = &step {
             members.get_mut(&node.0).unwrap().is_voter = false;
         }
-        if let Step::Replace { dead, .. } | Step::Remove { dead } = &step {
+        if let MembershipStep::Replace { dead, .. } | MembershipStep::Remove { dead } = &step {
             members.remove(&dead.0);
         }
         let addresses = || {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::autopilot::Step;
+use crate::autopilot::MembershipStep;
 use crate::profile::{Departure, Profile};
 use crate::state_file::State;
 use crate::tests::network::Network;
@@ -125,7 +125,7 @@ fn rolling_restart_keeps_members_and_ends_departure() {
         network.start(machines, None);
         network.run(10 * SECOND);
         assert!(
-            matches!(network.log.steps[steps..], [Step::Add { .. }]),
+            matches!(network.log.steps[steps..], [MembershipStep::Add { .. }]),
             "seed {seed}"
         );
     }
@@ -164,7 +164,7 @@ fn bootstrap_with_zones_takes_a_voter_from_each() {
                 .log
                 .steps
                 .iter()
-                .all(|step| matches!(step, Step::Add { .. })),
+                .all(|step| matches!(step, MembershipStep::Add { .. })),
             "seed {seed}"
         );
     }
@@ -185,7 +185,7 @@ fn zone_with_majority_gives_votes_to_standbys_and_then_rests() {
             .log
             .steps
             .iter()
-            .filter(|step| matches!(step, Step::Swap { .. }))
+            .filter(|step| matches!(step, MembershipStep::Swap { .. }))
             .count();
         assert!(
             swaps == 2 && network.is_converged(),

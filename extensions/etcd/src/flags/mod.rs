@@ -35,7 +35,7 @@ pub struct Flags {
 }
 
 /// A flag from the command line or from the environment.
-struct Given {
+struct GivenFlag {
     entry: &'static table::Entry,
     value: String,
     /// The flag or the variable as the operator wrote it, for messages.
@@ -104,7 +104,7 @@ impl Action {
                     .next()
                     .ok_or_else(|| format!("--{name} needs a value: --{name}=VALUE"))?,
             };
-            given.push(Given {
+            given.push(GivenFlag {
                 entry,
                 value,
                 spelling: format!("--{name}"),
@@ -142,7 +142,7 @@ impl Flags {
     /// configuration file replaces all flags and variables. With `extends_file`, as for `restore`,
     /// the flags take precedence over the file instead.
     fn merge(
-        mut given: Vec<Given>,
+        mut given: Vec<GivenFlag>,
         environment: impl IntoIterator<Item = (String, String)>,
         extends_file: bool,
     ) -> Result<Self, Explanation> {
@@ -155,7 +155,7 @@ impl Flags {
             };
             match table::find(&name.to_ascii_lowercase().replace('_', "-")) {
                 Some(entry) if given.iter().any(|given| given.entry.name == entry.name) => {}
-                Some(entry) => given.push(Given {
+                Some(entry) => given.push(GivenFlag {
                     entry,
                     value,
                     spelling: variable,
@@ -175,7 +175,7 @@ impl Flags {
         }
         for (
             position,
-            Given {
+            GivenFlag {
                 entry,
                 value,
                 spelling,

@@ -12,7 +12,7 @@ use super::Flags;
 use super::limits::{COMMAND_BYTES_MAX, with_limits};
 use super::ports::{self, Port};
 use super::recovery::RecoveryFlags;
-use super::tls::{ClientTlsSettings, PeerTlsSettings, Side};
+use super::tls::{ClientTlsSettings, PeerTlsSettings, TlsFlags};
 use super::url::{address, list};
 
 /// Interval at which the members compare state digests. The store updates its digest incrementally,
@@ -41,7 +41,7 @@ pub struct Settings {
     pub peer_secret: Option<PathBuf>,
     /// The certificates for peer connections, if these use TLS.
     pub peer_tls: Option<PeerTlsSettings>,
-    pub origin: Origin,
+    pub initial: InitialCluster,
     pub recovery: RecoveryFlags,
     pub node_config: NodeConfig,
     pub server: ServerConfig,
@@ -53,7 +53,7 @@ pub struct Settings {
 /// A member's identity and initial cluster according to the flags, which count only at the first
 /// start.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Origin {
+pub struct InitialCluster {
     pub cluster: String,
     pub id: NodeId,
     /// Whether the member joins an existing cluster instead of bootstrapping a new cluster.
@@ -109,7 +109,7 @@ impl Settings {
         let mut warnings = Vec::new();
         Ok(Self {
             engine: flags.value("engine").parse()?,
-            tls: Side {
+            tls: TlsFlags {
                 flags,
                 data: &data,
                 ports: &ports,
@@ -117,7 +117,7 @@ impl Settings {
                 warnings: &mut warnings,
             }
             .client_tls()?,
-            peer_tls: Side {
+            peer_tls: TlsFlags {
                 flags,
                 data: &data,
                 ports: &peer_ports,
@@ -134,7 +134,7 @@ impl Settings {
             peer_ports,
             reuses_ports: flags.is_on("socket-reuse-port"),
             peer_secret: flags.given("peer-secret-file").map(PathBuf::from),
-            origin: origin(flags, &name, &peer_urls)?,
+            initial: initial_cluster(flags, &name, &peer_urls)?,
             server: with_limits(server(flags, &node_config)?, flags, &mut warnings)?,
             recovery: RecoveryFlags::from_flags(flags),
             node_config,
@@ -191,7 +191,11 @@ impl Settings {
     }
 }
 
-fn origin(flags: &Flags, name: &str, peer_urls: &[String]) -> Result<Origin, Explanation> {
+fn initial_cluster(
+    flags: &Flags,
+    name: &str,
+    peer_urls: &[String],
+) -> Result<InitialCluster, Explanation> {
     let cluster = flags.value("initial-cluster-token").to_owned();
     let joins = match flags.value("initial-cluster-state") {
         "new" => false,
@@ -240,7 +244,7 @@ fn origin(flags: &Flags, name: &str, peer_urls: &[String]) -> Result<Origin, Exp
         .iter()
         .map(|(_, urls)| (id(urls), address(&urls[0])))
         .collect();
-    Ok(Origin {
+    Ok(InitialCluster {
         id: own_id,
         joins,
         members,

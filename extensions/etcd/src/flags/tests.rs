@@ -119,10 +119,10 @@ fn helm_chart_flags_are_parsed() {
         (id("http://10.0.0.2:2380"), "10.0.0.2:2380"),
     ];
     assert_eq!(
-        settings.origin.members,
+        settings.initial.members,
         members.map(|(id, address)| (id, address.to_owned()))
     );
-    assert_eq!(settings.origin.id, id(urls));
+    assert_eq!(settings.initial.id, id(urls));
     assert_eq!(
         (
             &*settings.peer_ports[0].address,
@@ -294,12 +294,12 @@ fn local_members_share_initial_cluster() {
     let members = Settings::local(&read(&["local", "--data-dir=d"], &[]).unwrap()).unwrap();
     assert_eq!(members.len(), 3);
     for member in &members {
-        assert_eq!(member.origin.members, members[0].origin.members);
+        assert_eq!(member.initial.members, members[0].initial.members);
         assert!(
             member
-                .origin
+                .initial
                 .members
-                .contains(&(member.origin.id, member.peer_ports[0].address.clone()))
+                .contains(&(member.initial.id, member.peer_ports[0].address.clone()))
         );
     }
     assert_eq!(members[1].ports[0].address, "127.0.0.1:22379");
@@ -333,7 +333,7 @@ fn values_with_units_and_short_addresses_are_parsed() {
         .map(|port| port.address.as_str())
         .collect();
     assert_eq!(addresses, ["0.0.0.0:2379", "[::1]:2381"]);
-    assert_eq!(settings.origin.members.len(), 2);
+    assert_eq!(settings.initial.members.len(), 2);
 }
 
 #[test]

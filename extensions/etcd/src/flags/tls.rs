@@ -45,7 +45,7 @@ pub struct SelfSigned {
 }
 
 /// The flags of either the client ports or the peer ports.
-pub(super) struct Side<'a> {
+pub(super) struct TlsFlags<'a> {
     pub(super) flags: &'a Flags,
     pub(super) data: &'a Path,
     pub(super) ports: &'a [Port],
@@ -53,7 +53,7 @@ pub(super) struct Side<'a> {
     pub(super) warnings: &'a mut Vec<String>,
 }
 
-impl Side<'_> {
+impl TlsFlags<'_> {
     /// Returns the settings of the client ports, or `None` if none has TLS.
     pub(super) fn client_tls(mut self) -> Result<Option<ClientTlsSettings>, Explanation> {
         let Some((mut config, self_signed)) = self.certificates("", "client")? else {

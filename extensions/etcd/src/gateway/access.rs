@@ -11,7 +11,7 @@ use tonic::body::Body;
 
 use crate::config::ServerConfig;
 use crate::gateway::response;
-use crate::member::Member;
+use crate::member::MemberHandle;
 
 /// etcd's text, followed by the remedy.
 const COMMON_NAME: &str = "CommonName of client sending a request against gateway will be ignored and not used as expected\n\
@@ -29,7 +29,7 @@ pub(crate) struct Client {
 
 /// Returns the response that rejects the request, if the client may not use the gateway.
 pub(super) fn refusal(
-    member: &Member,
+    member: &MemberHandle,
     client: Client,
     request: &Request<Body>,
 ) -> Option<Response<Body>> {

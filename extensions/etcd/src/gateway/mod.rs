@@ -28,7 +28,7 @@ use tonic::body::Body;
 
 pub(crate) use crate::gateway::access::Client;
 use crate::gateway::responses::before;
-use crate::member::Member;
+use crate::member::MemberHandle;
 
 /// The path prefixes of the gateway. Clients of etcd 3.3 use `/v3beta/`.
 const PREFIXES: [&str; 2] = ["/v3/", "/v3beta/"];
@@ -38,7 +38,7 @@ const METADATA_PREFIX: &str = "grpc-metadata-";
 const TIMEOUT: &str = "grpc-timeout";
 
 /// Returns true if the gateway is enabled and `path` belongs to it.
-pub(crate) fn serves(member: &Member, path: &str) -> bool {
+pub(crate) fn serves(member: &MemberHandle, path: &str) -> bool {
     member.config().grpc_gateway && without_prefix(path).is_some()
 }
 
@@ -48,7 +48,7 @@ fn without_prefix(path: &str) -> Option<&str> {
 
 /// Handles a request for a path that the gateway [`serves`]. `services` executes a gRPC call.
 pub(crate) async fn handle<F: Future<Output = Response<Body>>>(
-    member: &Member,
+    member: &MemberHandle,
     client: Client,
     request: Request<Body>,
     services: impl FnOnce(Request<Body>) -> F,
@@ -70,7 +70,7 @@ pub(crate) async fn handle<F: Future<Output = Response<Body>>>(
 
 /// Translates the request, executes it, and translates the response.
 async fn call<F: Future<Output = Response<Body>>>(
-    member: &Member,
+    member: &MemberHandle,
     request: Request<Body>,
     services: impl FnOnce(Request<Body>) -> F,
 ) -> Result<Response<Body>, Status> {

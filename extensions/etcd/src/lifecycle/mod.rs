@@ -64,7 +64,7 @@ impl Lifecycle {
         let saved = directory.load_origin()?;
         let mut origin = match saved.clone() {
             Some(saved) if !join::is_unfinished(&saved, &directory).await => saved,
-            None if !settings.origin.joins => Origin::from_flags(settings),
+            None if !settings.initial.joins => Origin::from_flags(settings),
             unfinished => join::learn_origin(settings, unfinished, &directory, &protocol).await?,
         };
         if settings.recovery.forces_new_cluster {

@@ -51,7 +51,7 @@ pub enum Evidence {
 impl Origin {
     /// Returns the origin that the `--initial-*` flags describe.
     pub fn from_flags(settings: &Settings) -> Self {
-        let given = &settings.origin;
+        let given = &settings.initial;
         Self {
             cluster: given.cluster.clone(),
             id: given.id,

@@ -9,11 +9,11 @@ use consensus_api::internal::lock;
 use coordination::{Command, LeaseId, LeaseTimer, Store};
 use tokio::time::Instant;
 
-use crate::member::Member;
+use crate::member::MemberHandle;
 use crate::state::TokenExtension;
 use crate::state::tokens::TokenId;
 
-/// Upper bound of [`Member::token_step`].
+/// Upper bound of [`MemberHandle::token_step`].
 const TOKEN_STEP_MAX: Duration = Duration::from_secs(30);
 /// Maximum number of tokens that wait for their extension. The next use of a further token tries
 /// again.
@@ -41,7 +41,7 @@ fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-impl Member {
+impl MemberHandle {
     /// Returns the command that ends the expired leases of `store`, which must be this member's
     /// latest state.
     pub(crate) fn poll_lease_timer(&self, store: &Store, leads: bool) -> Option<Command> {

@@ -1,4 +1,4 @@
-//! [`Member`]: a running node and the resources that all gRPC services share.
+//! [`MemberHandle`]: a running node and the resources that all gRPC services share.
 
 pub(crate) mod availability;
 mod blocking_pool;
@@ -45,7 +45,7 @@ const WATCHER_BYTES_MAX: usize = 1 << 30;
 /// A handle to a running node that executes requests on behalf of a single caller. All gRPC
 /// services are implemented on this type.
 #[derive(Clone)]
-pub(crate) struct Member {
+pub(crate) struct MemberHandle {
     shared: Arc<Shared>,
     caller: Caller,
 }
@@ -85,7 +85,7 @@ pub(crate) struct RandomIds {
     pub(crate) of_members: AtomicBool,
 }
 
-impl Member {
+impl MemberHandle {
     /// Creates a handle with the caller [`Caller::Server`], and spawns its background tasks.
     pub(crate) fn new(node: Node<State>, feeds: Feeds, config: &ServerConfig) -> Self {
         let named_cluster_id = stable_hash(&[node.cluster().as_str()]);

@@ -12,7 +12,7 @@ use tonic::Status;
 
 use crate::config::ServerConfig;
 use crate::grpc::status::{from_store_refusal, too_many_requests};
-use crate::member::Member;
+use crate::member::MemberHandle;
 use crate::state::quotas::low_water_bytes;
 use crate::state::{Alarm, Feeds, State};
 
@@ -79,7 +79,7 @@ impl Quota {
     }
 }
 
-impl Member {
+impl MemberHandle {
     /// Returns this member's own quota, in bytes.
     pub(crate) fn own_quota_bytes(&self) -> u64 {
         self.shared.quota.bytes

@@ -6,7 +6,7 @@ use std::time::Duration;
 use coordination::{Command, Revision};
 use tokio::time::{Instant, sleep};
 
-use crate::member::Member;
+use crate::member::MemberHandle;
 
 /// The amount of history that automatic compaction keeps.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -23,7 +23,7 @@ const INTERVAL_MAX: Duration = Duration::from_secs(300);
 
 /// Compacts the history periodically until the node stops. Only the leader proposes; followers
 /// record revisions in case they become leader.
-pub(crate) async fn compact(member: Member, retention: Retention) {
+pub(crate) async fn compact(member: MemberHandle, retention: Retention) {
     let interval = match retention {
         Retention::Time(time) => (time / 10).clamp(INTERVAL_MIN, INTERVAL_MAX),
         Retention::Revisions(_) => INTERVAL_MAX,

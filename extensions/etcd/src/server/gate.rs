@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use crate::accounts::Accounts;
-use crate::member::Member;
+use crate::member::MemberHandle;
 use crate::member::availability::Availability;
 
 /// Minimum time that a request waits for the gate, which is etcd's request timeout. Clients do not
@@ -49,7 +49,7 @@ impl Gate {
 
     /// Waits until the gate opens, or until the member has been without a leader for long. Returns
     /// true if the gate is open.
-    pub(super) async fn pass(&self, member: &Member) -> bool {
+    pub(super) async fn pass(&self, member: &MemberHandle) -> bool {
         let mut phase = self.0.subscribe();
         let mut availability = member.availability();
         let gives_up = async {
@@ -69,7 +69,7 @@ impl Gate {
     /// digest of the accounts in `file`.
     pub(super) fn close(
         &self,
-        member: Member,
+        member: MemberHandle,
         wait: Duration,
         file: PathBuf,
     ) -> impl Future<Output = ()> + use<> {
@@ -93,7 +93,7 @@ impl Gate {
     }
 
     /// Opens the gate after `wait` if the accounts match the digest in `file`. Never returns.
-    async fn open_alone(&self, member: &Member, wait: Duration, file: &Path) {
+    async fn open_alone(&self, member: &MemberHandle, wait: Duration, file: &Path) {
         sleep(wait).await;
         let _ = member
             .status()
@@ -120,7 +120,7 @@ impl Gate {
 }
 
 /// Writes the digest of the accounts to `file`, now and after each change.
-async fn record_accounts(member: &Member, file: &Path) {
+async fn record_accounts(member: &MemberHandle, file: &Path) {
     let mut accounts = member.feeds().accounts();
     loop {
         let current = digest(&accounts.borrow_and_update().clone());

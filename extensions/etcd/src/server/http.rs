@@ -3,12 +3,12 @@
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::{Method, Response, StatusCode, Uri};
 
-use crate::member::{Member, VERSION};
+use crate::member::{MemberHandle, VERSION};
 use crate::server::metrics;
 use crate::server::probes::{self, Check, Query};
 
 /// Handles a request that is not gRPC.
-pub(crate) async fn handle(member: &Member, method: Method, uri: Uri) -> Response<String> {
+pub(crate) async fn handle(member: &MemberHandle, method: Method, uri: Uri) -> Response<String> {
     if !matches!(method, Method::GET | Method::HEAD) {
         return text(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n");
     }
@@ -41,7 +41,7 @@ pub(crate) async fn handle(member: &Member, method: Method, uri: Uri) -> Respons
     }
 }
 
-async fn health(member: &Member, query: Query<'_>) -> Response<String> {
+async fn health(member: &MemberHandle, query: Query<'_>) -> Response<String> {
     match probes::health(member, query).await {
         Ok(()) => json(
             StatusCode::OK,

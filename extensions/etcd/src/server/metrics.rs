@@ -7,11 +7,11 @@ use quorate::runtime::Role;
 use tokio::task::spawn_blocking;
 
 use crate::member::availability::has_leader;
-use crate::member::{LOCAL, Member, VERSION};
+use crate::member::{LOCAL, MemberHandle, VERSION};
 use crate::state::State;
 
 /// Renders all metrics in Prometheus' text format. Returns `None` if the node has stopped.
-pub(super) async fn render(member: &Member) -> Option<String> {
+pub(super) async fn render(member: &MemberHandle) -> Option<String> {
     let mut page = Exposition::default();
     append_store(&mut page, member).await?;
     append_server(&mut page, member).await?;
@@ -29,7 +29,7 @@ pub(super) async fn render(member: &Member) -> Option<String> {
     Some(page.into_text())
 }
 
-async fn append_store(page: &mut Exposition, member: &Member) -> Option<()> {
+async fn append_store(page: &mut Exposition, member: &MemberHandle) -> Option<()> {
     let read = |state: &State| {
         let contents = state.store.contents();
         (
@@ -69,7 +69,7 @@ async fn append_store(page: &mut Exposition, member: &Member) -> Option<()> {
     Some(())
 }
 
-async fn append_server(page: &mut Exposition, member: &Member) -> Option<()> {
+async fn append_server(page: &mut Exposition, member: &MemberHandle) -> Option<()> {
     let families = member.node().metric_families().await.ok()?;
     let changes = families
         .iter()

@@ -44,7 +44,7 @@ use crate::config::ServerConfig;
 use crate::gateway;
 use crate::grpc::metrics::code_of;
 use crate::grpc::status::{NEEDS_LEADER, no_leader};
-use crate::member::Member;
+use crate::member::MemberHandle;
 use crate::member::availability::{has_leader, stopped};
 use crate::server::buffered_stream::BufferedStream;
 pub use crate::server::compaction::Retention;
@@ -90,7 +90,7 @@ const TOKEN: &str = "token";
 /// An etcd-compatible server for the clients of a member.
 #[derive(Clone)]
 pub struct Server {
-    member: Member,
+    member: MemberHandle,
     gate: Gate,
 }
 
@@ -121,7 +121,7 @@ impl Server {
     }
 
     fn start(node: Node<State>, watches: Feeds, config: &ServerConfig) -> Self {
-        let member = Member::new(node, watches, config);
+        let member = MemberHandle::new(node, watches, config);
         let node = member.node();
         tokio::spawn(node.supervise("the timer of leases", advance_lease_time(member.clone())));
         tokio::spawn(node.supervise("the expiry of leases", expire_leases(member.clone())));
@@ -237,7 +237,7 @@ async fn reload_periodically(tls: Option<&Tls>) {
 }
 
 /// Periodically promotes the learners that were added as voters, until the node stops.
-async fn promote_periodically(member: Member) {
+async fn promote_periodically(member: MemberHandle) {
     while member.status().borrow().stopped.is_none() {
         sleep(PROMOTION_INTERVAL).await;
         member.promote_pending_voters().await;
@@ -338,7 +338,7 @@ async fn admit(
 
 /// Passes the request to the gRPC services, the JSON gateway or an HTTP endpoint.
 async fn route(
-    member: Member,
+    member: MemberHandle,
     services: PortServices,
     is_encrypted: bool,
     user: Option<Arc<str>>,
@@ -372,7 +372,7 @@ async fn route(
 
 /// Passes a call to its gRPC service, and counts the call.
 async fn count_call(
-    member: &Member,
+    member: &MemberHandle,
     user: Option<Arc<str>>,
     request: Request<Body>,
 ) -> Result<Response<Body>, Infallible> {
@@ -386,7 +386,7 @@ async fn count_call(
 
 /// Identifies the caller, and passes the request to its gRPC service.
 async fn route_grpc(
-    member: &Member,
+    member: &MemberHandle,
     user: Option<Arc<str>>,
     request: Request<Body>,
 ) -> Result<Response<Body>, Infallible> {

@@ -6,7 +6,7 @@ use quorate::ReadLevel;
 use quorate::health::{ProblemKind, Severity};
 
 use crate::member::availability::has_leader;
-use crate::member::{LOCAL, Member};
+use crate::member::{LOCAL, MemberHandle};
 use crate::state::Alarm;
 
 /// The query string of a request.
@@ -31,7 +31,7 @@ impl<'a> Query<'a> {
 }
 
 /// Runs the checks of `/health`. On failure, returns the reason.
-pub(super) async fn health(member: &Member, query: Query<'_>) -> Result<(), String> {
+pub(super) async fn health(member: &MemberHandle, query: Query<'_>) -> Result<(), String> {
     let alarm = member
         .feeds()
         .limits()
@@ -113,7 +113,7 @@ impl Check {
         }
     }
 
-    async fn run(self, member: &Member) -> Result<(), String> {
+    async fn run(self, member: &MemberHandle) -> Result<(), String> {
         match self {
             Self::DataCorruption => {
                 if member
@@ -144,7 +144,7 @@ impl Check {
 
 /// Runs `checks`, and returns the text of the response, as an error if a check has failed.
 pub(super) async fn run(
-    member: &Member,
+    member: &MemberHandle,
     checks: Vec<Check>,
     query: Query<'_>,
 ) -> Result<String, String> {
@@ -165,7 +165,7 @@ pub(super) async fn run(
     }
 }
 
-async fn check_read(member: &Member, level: ReadLevel) -> Result<(), String> {
+async fn check_read(member: &MemberHandle, level: ReadLevel) -> Result<(), String> {
     member
         .read(level, |_| ())
         .await
@@ -173,7 +173,7 @@ async fn check_read(member: &Member, level: ReadLevel) -> Result<(), String> {
 }
 
 /// Fails if this member has a problem of this `kind` with the severity of an error.
-async fn check_no_error(member: &Member, kind: ProblemKind) -> Result<(), String> {
+async fn check_no_error(member: &MemberHandle, kind: ProblemKind) -> Result<(), String> {
     let problems = member
         .node()
         .health_report()

@@ -6,7 +6,7 @@ use program::resources::memory_limit_bytes;
 use quorate::health::byte_size;
 use tokio::time::sleep;
 
-use crate::member::Member;
+use crate::member::MemberHandle;
 use crate::member::quota::{condition, quota_within};
 use crate::state::Command;
 
@@ -16,7 +16,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Publishes this member's quota, and reports a full state to the health model, until the node
 /// stops.
-pub(crate) async fn publish_quota(member: Member) {
+pub(crate) async fn publish_quota(member: MemberHandle) {
     let feeds = member.feeds().clone();
     let quota_bytes = member.own_quota_bytes();
     log_quota(quota_bytes);
@@ -34,7 +34,7 @@ pub(crate) async fn publish_quota(member: Member) {
 
 /// Returns the command that publishes this member's quota, or that removes the quota of a former
 /// member.
-fn correction(member: &Member) -> Option<Command> {
+fn correction(member: &MemberHandle) -> Option<Command> {
     let status = member.status().borrow().clone();
     let limits = member.feeds().limits();
     if !limits.is_enforced || !status.membership.contains(status.node) {

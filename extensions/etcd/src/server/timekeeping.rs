@@ -4,12 +4,12 @@ use coordination::{Command, Ticker};
 use quorate::Error;
 use tokio::time::{Instant, sleep};
 
-use crate::member::{LOCAL, Member};
+use crate::member::{LOCAL, MemberHandle};
 use crate::state::{self, State};
 
 /// Proposes the elapsed time for leases until the node stops. The leader does this, and another
 /// member takes over if the leader does not.
-pub(crate) async fn advance_lease_time(member: Member) {
+pub(crate) async fn advance_lease_time(member: MemberHandle) {
     let node = member.node();
     let mut ticker = Ticker::default();
     let start = Instant::now();
@@ -32,7 +32,7 @@ pub(crate) async fn advance_lease_time(member: Member) {
 
 /// Ends each lease as soon as its TTL has passed, until the node stops. While a member runs an
 /// earlier version, the lease clock alone ends leases.
-pub(crate) async fn expire_leases(member: Member) {
+pub(crate) async fn expire_leases(member: MemberHandle) {
     let read = |state: &State| state.has_limits().then(|| state.store.clone());
     while member.status().borrow().stopped.is_none() {
         // The copy of the store is dropped at once, because writes copy what they share with it.
@@ -49,7 +49,7 @@ pub(crate) async fn expire_leases(member: Member) {
 
 /// Extends the tokens in use, and advances the log time by which tokens expire, until the node
 /// stops.
-pub(crate) async fn advance_token_time(member: Member) {
+pub(crate) async fn advance_token_time(member: MemberHandle) {
     let mut last_tick = Instant::now();
     while member.status().borrow().stopped.is_none() {
         // Sleep only briefly, because this task keeps the node alive.
@@ -76,7 +76,7 @@ pub(crate) async fn advance_token_time(member: Member) {
 
 /// Returns true if this member is the leader, or if no leader is known, as with a leaderless
 /// engine.
-fn leads(member: &Member) -> bool {
+fn leads(member: &MemberHandle) -> bool {
     member
         .node()
         .known_leader()

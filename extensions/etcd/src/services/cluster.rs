@@ -7,7 +7,7 @@ use quorate::{Error, NodeId, ReadLevel};
 use tonic::{Request, Response, Status, async_trait};
 
 use crate::grpc::status::{from_admin_error, from_node_error};
-use crate::member::{LOCAL, Member};
+use crate::member::{LOCAL, MemberHandle};
 use crate::state::{Announcement, Command};
 use crate::wire::cluster_server::Cluster;
 use crate::wire::{
@@ -19,7 +19,7 @@ use crate::wire::{
 const INVALID_URLS: &str = "etcdserver: given member URLs are invalid";
 
 #[async_trait]
-impl Cluster for Member {
+impl Cluster for MemberHandle {
     /// Adds the member as a learner. Unless it was requested as a learner, it is promoted once it
     /// has caught up.
     async fn member_add(
@@ -182,7 +182,7 @@ pub(crate) fn peer_address(url: &str) -> Option<String> {
         .map(|address| address.to_string())
 }
 
-impl Member {
+impl MemberHandle {
     /// Returns the header for membership responses, which have no revision.
     fn header_of_members(&self) -> Option<ResponseHeader> {
         self.header(coordination::Revision::ZERO)

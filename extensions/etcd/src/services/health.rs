@@ -5,7 +5,7 @@ use std::pin::Pin;
 use futures::{Stream, StreamExt, stream};
 use tonic::{Request, Response, Status, async_trait};
 
-use crate::member::Member;
+use crate::member::MemberHandle;
 use crate::wire::health::health_check_response::ServingStatus;
 use crate::wire::health::health_server::Health;
 use crate::wire::health::{HealthCheckRequest, HealthCheckResponse};
@@ -22,7 +22,7 @@ fn serving_status(request: Request<HealthCheckRequest>) -> Result<HealthCheckRes
 }
 
 #[async_trait]
-impl Health for Member {
+impl Health for MemberHandle {
     async fn check(
         &self,
         request: Request<HealthCheckRequest>,

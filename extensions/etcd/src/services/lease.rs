@@ -10,7 +10,7 @@ use tonic::{Request, Response, Status, Streaming, async_trait};
 use crate::accounts::AccountRefusal;
 use crate::grpc::status::{from_account_refusal, unexpected_result};
 use crate::grpc::to_i64;
-use crate::member::Member;
+use crate::member::MemberHandle;
 use crate::state::State;
 use crate::wire::lease_server::Lease;
 use crate::wire::{
@@ -24,7 +24,7 @@ use crate::wire::{
 const RENEWALS_IN_FLIGHT_MAX: usize = 64;
 
 #[async_trait]
-impl Lease for Member {
+impl Lease for MemberHandle {
     async fn lease_grant(
         &self,
         request: Request<LeaseGrantRequest>,
@@ -143,7 +143,7 @@ impl Lease for Member {
     }
 }
 
-impl Member {
+impl MemberHandle {
     /// Renews a lease. An expired lease is not an error: the response has a TTL of 0, and the
     /// stream stays open.
     async fn renew(&self, id: i64) -> Result<LeaseKeepAliveResponse, Status> {

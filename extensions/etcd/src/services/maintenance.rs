@@ -11,7 +11,7 @@ use tonic::{Request, Response, Status, async_trait};
 use crate::grpc::status::{from_admin_error, from_store_refusal, too_many_requests};
 use crate::grpc::to_i64;
 use crate::member::availability::has_leader;
-use crate::member::{LOCAL, Member, VERSION};
+use crate::member::{LOCAL, MemberHandle, VERSION};
 use crate::snapshot::stream_snapshot;
 use crate::state::{Alarm, Command, State};
 use crate::wire::alarm_request::AlarmAction;
@@ -26,7 +26,7 @@ use crate::wire::{
 const ALARMS_MAX: usize = 2048;
 
 #[async_trait]
-impl Maintenance for Member {
+impl Maintenance for MemberHandle {
     /// Lists, raises or disarms alarms. The state raises NOSPACE by itself. Only clients raise
     /// CORRUPT, because a divergent member stops.
     async fn alarm(
@@ -188,7 +188,7 @@ impl Maintenance for Member {
     }
 }
 
-impl Member {
+impl MemberHandle {
     /// Returns a hash of the keys at `revision`, for comparing members, and the hashed contents.
     /// The hash differs from etcd's.
     async fn hash_at(

@@ -1,4 +1,4 @@
-//! etcd's gRPC services, each implemented on [`Member`](crate::member::Member).
+//! etcd's gRPC services, each implemented on [`MemberHandle`](crate::member::MemberHandle).
 
 pub(crate) mod auth;
 mod cluster;

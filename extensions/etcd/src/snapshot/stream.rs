@@ -16,7 +16,7 @@ use super::export::Database;
 use crate::accounts::Accounts;
 use crate::grpc::status::{from_account_refusal, no_leader, too_many_requests};
 use crate::member::availability::Availability;
-use crate::member::{LOCAL, Member};
+use crate::member::{LOCAL, MemberHandle};
 use crate::state::State;
 use crate::wire::SnapshotResponse;
 
@@ -30,7 +30,7 @@ const COUNTED_KEYS_MAX: usize = 8_000_000;
 
 /// The state of a snapshot download.
 struct SnapshotStream {
-    member: Member,
+    member: MemberHandle,
     /// The writer and the running hash of its output. `None` once the final hash is queued.
     writing: Option<(Writer, Sha256)>,
     unsent: Bytes,
@@ -41,7 +41,7 @@ struct SnapshotStream {
 
 /// Returns the messages of a snapshot. Requires the role `root`.
 pub(crate) async fn stream_snapshot(
-    member: Member,
+    member: MemberHandle,
 ) -> Result<impl Stream<Item = Result<SnapshotResponse, Status>> + Send, Status> {
     let (store, accounts) = read_state(&member).await?;
     accounts
@@ -73,7 +73,7 @@ pub(crate) async fn stream_snapshot(
 
 /// Reads the state linearizably. Without a majority, returns the state after the last entry of this
 /// member's log.
-async fn read_state(member: &Member) -> Result<(Store, Arc<Accounts>), Status> {
+async fn read_state(member: &MemberHandle) -> Result<(Store, Arc<Accounts>), Status> {
     let read = |state: &State| (state.store.clone(), state.accounts.clone());
     let is_leaderless = *member.availability().borrow() == Availability::Leaderless;
     let linearizable = if is_leaderless {

@@ -16,7 +16,7 @@ use tonic::{Request, Response, Status};
 use tonic_prost::ProstCodec;
 
 use crate::accounts::Hidden;
-use crate::member::Member;
+use crate::member::MemberHandle;
 use crate::wire::auth_server::Auth;
 use crate::wire::{
     AuthUserAddRequest, AuthUserAddResponse, AuthUserChangePasswordRequest,
@@ -71,7 +71,7 @@ pub(crate) struct UserChangePassword {
     hashed_password: String,
 }
 
-impl UnaryService<UserAdd> for Member {
+impl UnaryService<UserAdd> for MemberHandle {
     type Response = AuthUserAddResponse;
     type Future = BoxFuture<'static, Result<Response<Self::Response>, Status>>;
 
@@ -95,7 +95,7 @@ impl UnaryService<UserAdd> for Member {
     }
 }
 
-impl UnaryService<UserChangePassword> for Member {
+impl UnaryService<UserChangePassword> for MemberHandle {
     type Response = AuthUserChangePasswordResponse;
     type Future = BoxFuture<'static, Result<Response<Self::Response>, Status>>;
 
@@ -125,10 +125,13 @@ fn with_hash<M>(message: M, hashed_password: String) -> Request<M> {
 }
 
 /// Handles a unary call with a request of type `M`.
-pub(crate) async fn handle<M>(member: Member, call: hyper::Request<Body>) -> hyper::Response<Body>
+pub(crate) async fn handle<M>(
+    member: MemberHandle,
+    call: hyper::Request<Body>,
+) -> hyper::Response<Body>
 where
     M: Message + Default + 'static,
-    Member: UnaryService<M, Response: Message + 'static>,
+    MemberHandle: UnaryService<M, Response: Message + 'static>,
 {
     let bytes_max = member.config().message_bytes_max();
     Grpc::new(ProstCodec::default())

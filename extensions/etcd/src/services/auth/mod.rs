@@ -12,7 +12,7 @@ use tonic::{Request, Response, Status, async_trait};
 
 use crate::accounts::{Access, AccountChange, AccountRefusal, Accounts, Caller, Hidden};
 use crate::grpc::status::{AUTH_FAILED, from_account_refusal, unexpected_result};
-use crate::member::Member;
+use crate::member::MemberHandle;
 use crate::state::{Command, State};
 use crate::wire::auth_server::Auth;
 use crate::wire::permission::Type;
@@ -43,7 +43,7 @@ macro_rules! propose_change {
 }
 
 #[async_trait]
-impl Auth for Member {
+impl Auth for MemberHandle {
     async fn auth_enable(
         &self,
         _: Request<AuthEnableRequest>,
@@ -295,7 +295,7 @@ impl Auth for Member {
     }
 }
 
-impl Member {
+impl MemberHandle {
     async fn change_accounts(
         &self,
         change: AccountChange,

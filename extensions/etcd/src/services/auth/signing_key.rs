@@ -14,7 +14,7 @@ use sha2::{Digest, Sha256};
 use tonic::Status;
 
 use crate::accounts::{AccountChange, Accounts, Caller, Hidden};
-use crate::member::{LOCAL, Member};
+use crate::member::{LOCAL, MemberHandle};
 use crate::state::Command;
 
 /// Number of random bytes in a key. The tag fills the rest.
@@ -46,7 +46,7 @@ fn inherited_key(accounts: &Accounts, cluster: &str) -> Option<[u8; 32]> {
         .filter(|key| with_tag(*key, cluster) != *key)
 }
 
-impl Member {
+impl MemberHandle {
     /// Returns the accounts whose key verifies tokens, or `None` if no token is valid because the
     /// key must be replaced first.
     pub(super) async fn accounts_for_tokens(&self) -> Result<Option<Arc<Accounts>>, Status> {

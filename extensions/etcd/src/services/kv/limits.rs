@@ -5,13 +5,13 @@ use coordination::Transaction;
 use tonic::Status;
 
 use crate::grpc::status::{from_store_refusal, too_large};
-use crate::member::{LOCAL, Member};
+use crate::member::{LOCAL, MemberHandle};
 use crate::state::State;
 
 /// Maximum size of a request that members of every version can replicate, in bytes.
 const PORTABLE_BYTES_MAX: usize = 7 << 20;
 
-impl Member {
+impl MemberHandle {
     /// Rejects an oversized write before it reaches the log.
     pub(super) async fn check_size(&self, request: &impl prost::Message) -> Result<(), Status> {
         let bytes = request.encoded_len();

@@ -17,7 +17,7 @@ use quorate::ReadLevel;
 use tonic::{Request, Response, Status, async_trait};
 
 use crate::grpc::status::{from_account_refusal, from_store_refusal, unexpected_result};
-use crate::member::{LOCAL, Member};
+use crate::member::{LOCAL, MemberHandle};
 use crate::services::kv::range_stream::RangeStream;
 use crate::wire::kv_server::Kv;
 use crate::wire::{
@@ -33,7 +33,7 @@ pub(crate) use response::to_wire_pair;
 const INLINE_KEYS_MAX: u64 = 256;
 
 #[async_trait]
-impl Kv for Member {
+impl Kv for MemberHandle {
     type RangeStreamStream =
         Pin<Box<dyn Stream<Item = Result<RangeStreamResponse, Status>> + Send>>;
 
@@ -103,7 +103,7 @@ impl Kv for Member {
     }
 }
 
-impl Member {
+impl MemberHandle {
     /// Executes a read-only transaction on a blocking thread, because it may scan many keys.
     async fn read_transaction(
         &self,

@@ -11,12 +11,15 @@ use tonic::Status;
 use tonic::body::Body;
 
 use crate::grpc::framing;
-use crate::member::Member;
+use crate::member::MemberHandle;
 use crate::services::kv::{request, response};
 use crate::wire::{PutRequest, PutResponse};
 
 /// Handles a `Put` call.
-pub(crate) async fn handle(member: &Member, call: Request<Body>) -> Result<Response<Body>, Status> {
+pub(crate) async fn handle(
+    member: &MemberHandle,
+    call: Request<Body>,
+) -> Result<Response<Body>, Status> {
     let mut messages = framing::requests(call, member.config().message_bytes_max());
     let request = framing::first_message(&mut messages).await?;
     // Dropping the request stream before its end would reset the HTTP/2 stream.
@@ -32,7 +35,7 @@ pub(crate) async fn handle(member: &Member, call: Request<Body>) -> Result<Respo
     ))))
 }
 
-async fn put(member: &Member, request: PutRequest) -> Result<PutResponse, Status> {
+async fn put(member: &MemberHandle, request: PutRequest) -> Result<PutResponse, Status> {
     member.check_size(&request).await?;
     let done = member
         .transact(Transaction::new().then(request::put(request)?))

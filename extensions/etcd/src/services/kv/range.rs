@@ -21,7 +21,7 @@ use crate::grpc::framing::{self, CHUNK_BYTES};
 use crate::grpc::key_value::KeyValueEncoder;
 use crate::grpc::status::{from_account_refusal, from_store_refusal, too_many_requests};
 use crate::grpc::to_i64;
-use crate::member::{LOCAL, Member};
+use crate::member::{LOCAL, MemberHandle};
 use crate::services::kv::{INLINE_KEYS_MAX, key_range, request};
 use crate::wire::range_request::SortTarget;
 use crate::wire::{RangeRequest, RangeResponse};
@@ -30,7 +30,10 @@ use crate::wire::{RangeRequest, RangeResponse};
 const KVS: u32 = 2;
 
 /// Handles a `Range` call.
-pub(crate) async fn handle(member: &Member, call: Request<Body>) -> Result<Response<Body>, Status> {
+pub(crate) async fn handle(
+    member: &MemberHandle,
+    call: Request<Body>,
+) -> Result<Response<Body>, Status> {
     let mut messages = framing::requests(call, member.config().message_bytes_max());
     let request = framing::first_message(&mut messages).await?;
     // Dropping the request stream before its end would reset the HTTP/2 stream.
@@ -40,7 +43,7 @@ pub(crate) async fn handle(member: &Member, call: Request<Body>) -> Result<Respo
     )))
 }
 
-async fn execute(member: &Member, request: RangeRequest) -> Result<RangeBody, Status> {
+async fn execute(member: &MemberHandle, request: RangeRequest) -> Result<RangeBody, Status> {
     let query = request::query(&request)?;
     let level = if request.serializable {
         LOCAL
@@ -102,7 +105,7 @@ struct RangeBody {
 }
 
 impl RangeBody {
-    fn new(member: &Member, found: Selection, has_values: bool) -> Result<Self, Status> {
+    fn new(member: &MemberHandle, found: Selection, has_values: bool) -> Result<Self, Status> {
         let Selection {
             revision,
             mut pairs,

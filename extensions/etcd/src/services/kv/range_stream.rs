@@ -7,7 +7,7 @@ use tonic::Status;
 
 use crate::grpc::status::from_store_refusal;
 use crate::grpc::to_i64;
-use crate::member::Member;
+use crate::member::MemberHandle;
 use crate::services::kv::{request, response};
 use crate::wire::range_request::{SortOrder, SortTarget};
 use crate::wire::{RangeRequest, RangeResponse, RangeStreamResponse};
@@ -47,7 +47,7 @@ pub(super) fn check(request: &RangeRequest) -> Result<(), Status> {
 /// The unsent rest of a range. All pages are read from the same `contents`, regardless of later
 /// writes.
 pub(super) struct RangeStream {
-    member: Member,
+    member: MemberHandle,
     contents: Contents,
     /// The request, with `key` and `limit` advanced to the next page.
     request: RangeRequest,
@@ -56,7 +56,7 @@ pub(super) struct RangeStream {
 
 impl RangeStream {
     pub(super) fn send(
-        member: Member,
+        member: MemberHandle,
         contents: Contents,
         request: RangeRequest,
     ) -> impl Stream<Item = Result<RangeStreamResponse, Status>> {

@@ -23,7 +23,7 @@ use crate::accounts::Caller;
 use crate::grpc::status::{stopped, unexpected_result};
 use crate::member::availability;
 use crate::member::contenders::Contender;
-use crate::member::{LOCAL, Member};
+use crate::member::{LOCAL, MemberHandle};
 
 /// TTL of the lease that is granted to a contender without a lease. The lease is not renewed.
 const LEASE_SECONDS: u64 = 60;
@@ -46,12 +46,12 @@ pub(crate) struct Holder {
 /// Guard for a pending request. If the last request for a key is dropped before it acquires the
 /// lock, the key is deleted, provided that a pending request created the key.
 struct QueueGuard {
-    member: Member,
+    member: MemberHandle,
     key: Bytes,
 }
 
 impl QueueGuard {
-    fn new(member: Member, key: Bytes) -> Self {
+    fn new(member: MemberHandle, key: Bytes) -> Self {
         let guard = Self { member, key };
         guard.update(|contender| contender.requests += 1);
         guard
@@ -131,7 +131,7 @@ impl Drop for QueueGuard {
     }
 }
 
-impl QueueReader for Member {
+impl QueueReader for MemberHandle {
     type Error = Status;
 
     async fn read_local(&self, queue: &Queue) -> Result<LocalState, Status> {
@@ -152,7 +152,7 @@ impl QueueReader for Member {
     }
 }
 
-impl Member {
+impl MemberHandle {
     /// Joins the queue `name` and waits until this contender is first. A retry with the same lease
     /// keeps its position.
     pub(crate) async fn contend(

@@ -13,7 +13,7 @@ use quorate::ReadLevel;
 use tonic::{Code, Request, Response, Status, async_trait};
 
 use crate::grpc::to_i64;
-use crate::member::{LOCAL, Member};
+use crate::member::{LOCAL, MemberHandle};
 use crate::services::kv::to_wire_pair;
 use crate::wire::v3electionpb::election_server::Election;
 use crate::wire::v3electionpb::{
@@ -24,7 +24,7 @@ use crate::wire::v3lockpb::lock_server::Lock;
 use crate::wire::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 
 #[async_trait]
-impl Lock for Member {
+impl Lock for MemberHandle {
     async fn lock(&self, request: Request<LockRequest>) -> Result<Response<LockResponse>, Status> {
         let LockRequest { name, lease } = request.into_inner();
         let holder = self
@@ -90,7 +90,7 @@ fn queue_key(leader: &LeaderKey) -> QueueKey {
 }
 
 #[async_trait]
-impl Election for Member {
+impl Election for MemberHandle {
     async fn campaign(
         &self,
         request: Request<CampaignRequest>,

@@ -19,7 +19,7 @@ use crate::grpc::status::{
     COMPACTED, from_account_refusal, no_leader, stopped, to_cancel_reason, too_many_requests,
 };
 use crate::grpc::to_i64;
-use crate::member::Member;
+use crate::member::MemberHandle;
 use crate::member::availability::Availability;
 use crate::member::watch_scheduler::ScheduledWaker;
 use crate::services::kv::key_range;
@@ -42,7 +42,7 @@ const SMALLEST_KEY: Bytes = Bytes::from_static(b"\0");
 /// The responses of a watch stream. The stream is polled only when the client can receive more, so
 /// a slow client holds nothing but its position in the history.
 pub(super) struct WatchStream {
-    member: Member,
+    member: MemberHandle,
     requests: Option<Streaming<WatchRequest>>,
     watchers: Watchers,
     waker: ScheduledWaker,
@@ -58,7 +58,7 @@ pub(super) struct WatchStream {
 
 impl WatchStream {
     pub(super) fn new(
-        member: Member,
+        member: MemberHandle,
         requests: Streaming<WatchRequest>,
         needs_leader: bool,
     ) -> Self {

@@ -43,7 +43,7 @@ fn original() -> State {
 }
 
 /// Restores the state as a single-member cluster.
-async fn restored(state: &State) -> (Member, TempDir) {
+async fn restored(state: &State) -> (MemberHandle, TempDir) {
     let directory = TempDir::new().unwrap();
     let mut backup = Vec::new();
     write_backup(ClusterName::new("original").unwrap(), state, &mut backup).unwrap();
@@ -72,7 +72,7 @@ async fn restored(state: &State) -> (Member, TempDir) {
         .unwrap();
     node.read(|_| ()).await.unwrap();
     (
-        Member::new(node, feeds, &ServerConfig::default()),
+        MemberHandle::new(node, feeds, &ServerConfig::default()),
         directory,
     )
 }
@@ -90,14 +90,14 @@ fn token_of(state: &State) -> String {
     claims.sign(CLUSTER, &state.accounts).unwrap()
 }
 
-async fn log_in(member: &Member) -> String {
+async fn log_in(member: &MemberHandle) -> String {
     member
         .log_in("root".to_owned(), "secret".to_owned())
         .await
         .unwrap()
 }
 
-async fn is_root(member: &Member, token: &str) -> bool {
+async fn is_root(member: &MemberHandle, token: &str) -> bool {
     let caller = member.identify(Some(token.as_bytes()), None).await;
     member.accounts().check_root(&caller).is_ok()
 }
@@ -159,7 +159,7 @@ async fn inherited_key_before_all_members_can_replace_it_stays_in_use() {
         .transport(LocalNetwork::new().transport(1))
         .start()
         .unwrap();
-    let member = Member::new(node, feeds, &ServerConfig::default());
+    let member = MemberHandle::new(node, feeds, &ServerConfig::default());
     assert_eq!(
         member.accounts_for_signing().await.unwrap().key(),
         original.accounts.key()
