@@ -280,7 +280,7 @@ pub(crate) fn decode_body<'a>(
 pub(crate) fn has_valid_checksums(header: &BatchHeader, mut body: &[u8], seed: Seed) -> bool {
     let mut ops_checksum = 0;
     for _ in 0..header.op_count {
-        let Some(op_bytes) = operation::has_valid_checksums(body, seed) else {
+        let Some(op_bytes) = operation::verified_len(body, seed) else {
             return false;
         };
         ops_checksum = crc32c::crc32c_append(ops_checksum, &body[..operation::HEADER_BYTES]);

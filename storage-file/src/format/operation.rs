@@ -182,7 +182,7 @@ fn encode_entries(first: &Entry, following: &[Op], seed: Seed, out: &mut Vec<u8>
                 None
             }
         });
-        header.set_joint_checksum(
+        header.set_combined_checksum(
             extra_entries,
             std::iter::once(first).chain(following),
             payload,
@@ -238,9 +238,9 @@ impl Header {
         header
     }
 
-    /// Sets the number of entries after the first, and the joint checksum. The joint checksum
+    /// Sets the number of entries after the first, and the combined checksum. The combined checksum
     /// covers the payload that the header checksum does not.
-    fn set_joint_checksum<'a>(
+    fn set_combined_checksum<'a>(
         &mut self,
         extra_entries: u16,
         entries: impl Iterator<Item = &'a Entry>,
@@ -248,7 +248,7 @@ impl Header {
     ) {
         let has_own_checksums =
             payload.len() / (usize::from(extra_entries) + 1) >= OWN_CHECKSUM_BYTES_MIN;
-        let joint = if has_own_checksums {
+        let combined = if has_own_checksums {
             let mut joint = Joint::default();
             entries.for_each(|entry| joint.push(entry.checksum));
             joint.get()
@@ -257,12 +257,12 @@ impl Header {
         };
         self.0[1] = has_own_checksums.into();
         self.0[2..4].copy_from_slice(&extra_entries.to_le_bytes());
-        self.0[12..].copy_from_slice(&joint.to_le_bytes());
+        self.0[12..].copy_from_slice(&combined.to_le_bytes());
     }
 
-    /// Computes the joint checksum of the entries in `payload`. The error names the first damaged
+    /// Computes the combined checksum of the entries in `payload`. The error names the first damaged
     /// entry.
-    fn joint_checksum(&self, payload: &[u8]) -> Result<u32, RecordError> {
+    fn combined_checksum(&self, payload: &[u8]) -> Result<u32, RecordError> {
         let has_own_checksums = self.0[1] != 0;
         if has_own_checksums {
             run::check(payload, self.extra_entries())
@@ -372,7 +372,7 @@ pub(crate) fn decode(bytes: &[u8], seed: Seed) -> Result<(DecodedOp<'_>, usize),
     if header.extra_entries() > 0 {
         let entry_range = || format!("entries {} to {}", entries.first().index, entries.last());
         let found = header
-            .joint_checksum(payload)
+            .combined_checksum(payload)
             .map_err(|error| format!("{}: {error}", entry_range()))?;
         compare_checksums(found, header.number_at(12), || entry_range() + " have")?;
     }
@@ -381,11 +381,11 @@ pub(crate) fn decode(bytes: &[u8], seed: Seed) -> Result<(DecodedOp<'_>, usize),
 
 /// Returns the length of the operation at the front of `bytes` if all its checksums match, even if
 /// this version cannot decode it.
-pub(crate) fn has_valid_checksums(bytes: &[u8], seed: Seed) -> Option<usize> {
+pub(crate) fn verified_len(bytes: &[u8], seed: Seed) -> Option<usize> {
     let (header, payload) = split_header(bytes, seed).ok()?;
     let has_valid_checksums = match (header.kind(), header.extra_entries()) {
         (PUT, 0) => record::is_whole(payload),
-        (PUT, _) => header.joint_checksum(payload) == Ok(header.number_at(12)),
+        (PUT, _) => header.combined_checksum(payload) == Ok(header.number_at(12)),
         _ => true,
     };
     has_valid_checksums.then_some(header.padded_len())

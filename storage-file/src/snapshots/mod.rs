@@ -274,7 +274,7 @@ impl SnapshotStorage for FileSnapshots {
         let log = self.log;
         let shared = self.shared.clone();
         let opened = self.io_thread.run(move || {
-            GuardedFile::open_newest(Owner {
+            GuardedFile::open_newest(SnapshotOwner {
                 directory: directory.open()?,
                 log,
                 shared,
@@ -474,13 +474,13 @@ pub(crate) fn logged_index(shared: &Shared, log: LogId) -> Index {
 }
 
 /// The log that an open snapshot belongs to.
-struct Owner {
+struct SnapshotOwner {
     directory: Arc<dyn Folder>,
     log: LogId,
     shared: Arc<Shared>,
 }
 
-impl Owner {
+impl SnapshotOwner {
     /// Records the damage that `error` proves at `offset` of the snapshot at `index`, unless a
     /// newer snapshot has replaced that snapshot.
     fn report(&self, index: Index, error: &StorageError, offset: u64) {
@@ -504,7 +504,7 @@ impl Owner {
 /// A finished snapshot that is open for reading.
 struct GuardedFile {
     finished: FinishedFile,
-    owner: Owner,
+    owner: SnapshotOwner,
     /// Keeps the file from being truncated after a newer snapshot replaces it.
     _guard: Option<BlockGuard>,
 }
@@ -512,7 +512,7 @@ struct GuardedFile {
 impl GuardedFile {
     /// Opens the newest snapshot. Records damage if its header or footer is invalid, or if the log
     /// records a newer snapshot.
-    fn open_newest(owner: Owner) -> Result<Option<Self>, StorageError> {
+    fn open_newest(owner: SnapshotOwner) -> Result<Option<Self>, StorageError> {
         let directory = &*owner.directory;
         let logged = logged_index(&owner.shared, owner.log);
         let indices = finished_indices(directory)

@@ -63,7 +63,7 @@ pub enum Repair {
 }
 
 /// The result of a repair, with the text for the operator.
-enum Outcome {
+enum RepairOutcome {
     Changed(String),
     Unchanged(String),
 }
@@ -88,8 +88,8 @@ impl Repair {
             } => truncate(&locate(directory)?, accept_loss_of.as_deref())?,
         };
         let (is_changed, text) = match outcome {
-            Outcome::Changed(text) => (true, text),
-            Outcome::Unchanged(text) => (false, text),
+            RepairOutcome::Changed(text) => (true, text),
+            RepairOutcome::Unchanged(text) => (false, text),
         };
         Ok(print(&if self.is_json() {
             json!({ "changed": is_changed, "text": text }).to_string()
@@ -119,7 +119,7 @@ fn locate(path: &Path) -> Result<PathBuf, StorageError> {
     Ok(path)
 }
 
-fn accept_moved(path: &Path) -> Result<Outcome, StorageError> {
+fn accept_moved(path: &Path) -> Result<RepairOutcome, StorageError> {
     let log = FileLog::open(path)?;
     let directory = &*log.resources.directory;
     validation::exists(directory)?;
@@ -130,12 +130,12 @@ fn accept_moved(path: &Path) -> Result<Outcome, StorageError> {
         owner.cluster.escape_debug()
     );
     match copy_guard::check(directory, owner.store, false) {
-        Ok(()) => Ok(Outcome::Unchanged(format!(
+        Ok(()) => Ok(RepairOutcome::Unchanged(format!(
             "Nothing was done: the log of {name} was not copied or moved."
         ))),
         Err(StorageError::Foreign { .. }) => {
             copy_guard::renew(directory, owner.store)?;
-            Ok(Outcome::Changed(format!(
+            Ok(RepairOutcome::Changed(format!(
                 "Done: {} is now the directory of {name}. Start the node as usual.\n\
                  Delete the original and all other copies: a node that starts on any of them can lose acknowledged writes.",
                 path.display()
@@ -170,7 +170,7 @@ fn damage(directory: &dyn Folder) -> Result<Option<DamagedLog>, StorageError> {
 const INTACT: &str =
     "Nothing was done: the log is intact. The subcommand `verify` also checks the snapshots.";
 
-fn quarantine(path: &Path) -> Result<Outcome, StorageError> {
+fn quarantine(path: &Path) -> Result<RepairOutcome, StorageError> {
     let log = FileLog::open(path)?;
     let directory = &*log.resources.directory;
     let names = directory
@@ -179,18 +179,18 @@ fn quarantine(path: &Path) -> Result<Outcome, StorageError> {
     if names.iter().any(|name| set_aside::is_aside(name))
         && matches!(validation::exists(directory), Ok(false))
     {
-        return Ok(Outcome::Unchanged(
+        return Ok(RepairOutcome::Unchanged(
             "Nothing was done: the log is set aside already. Start the node.".to_owned(),
         ));
     }
     let Some(damage) = damage(directory)? else {
-        return Ok(Outcome::Unchanged(INTACT.to_owned()));
+        return Ok(RepairOutcome::Unchanged(INTACT.to_owned()));
     };
     set_aside::for_next_start(
         directory,
         validation::store_of(directory)?.unwrap_or_default(),
     )?;
-    Ok(Outcome::Changed(format!(
+    Ok(RepairOutcome::Changed(format!(
         "{}.\n\
          Done: the files of the log were renamed to *.aside. Start the node as usual, with the addresses of all current members.\n\
          The node has no vote until the leader has sent it the whole state. That needs a running majority without this node, and an engine \
@@ -200,11 +200,11 @@ fn quarantine(path: &Path) -> Result<Outcome, StorageError> {
     )))
 }
 
-fn truncate(path: &Path, accepted: Option<&str>) -> Result<Outcome, StartError> {
+fn truncate(path: &Path, accepted: Option<&str>) -> Result<RepairOutcome, StartError> {
     let log = FileLog::open(path)?;
     let directory = log.resources.directory.clone();
     let Some(damage) = damage(&*directory)? else {
-        return Ok(Outcome::Unchanged(INTACT.to_owned()));
+        return Ok(RepairOutcome::Unchanged(INTACT.to_owned()));
     };
     let identity::Owner {
         store,
@@ -216,7 +216,7 @@ fn truncate(path: &Path, accepted: Option<&str>) -> Result<Outcome, StartError> 
     let node = NodeId(node);
     let damage = damage.description();
     let Some(accepted) = accepted else {
-        return Ok(Outcome::Unchanged(format!(
+        return Ok(RepairOutcome::Unchanged(format!(
             "{damage}.\n\
              If the log is cut off there, the node forgets votes and entries that it has acknowledged: writes may be lost, and members \
              may differ permanently. If a majority runs without this node, use the subcommand `quarantine`, which loses nothing.\n\
@@ -244,7 +244,7 @@ fn truncate(path: &Path, accepted: Option<&str>) -> Result<Outcome, StartError> 
         .attach_logs(&identity, true)?
         .outline
         .last();
-    Ok(Outcome::Changed(format!(
+    Ok(RepairOutcome::Changed(format!(
         "{damage}.\n\
          Done: acknowledged data was cut off, and the log ends at entry {last}. The removed data is in the *.aside files.\n\
          Bootstrap a new cluster from the best survivor: quorate recover {}",

@@ -16,7 +16,7 @@ use crate::credentials::LoadedCredentials;
 use crate::member::http::Http;
 use crate::member::ports::check_distinct;
 use crate::member::waiting::Waiting;
-use crate::member::{ClientAuthentication, Member, Running};
+use crate::member::{ClientAuthentication, MemberConfig, RunningMember};
 
 /// Runs a cluster of 3 members in this process. The members communicate over TCP.
 pub(crate) async fn run_three(options: Options) -> Result<(), Explanation> {
@@ -47,7 +47,7 @@ pub(crate) async fn run_three(options: Options) -> Result<(), Explanation> {
     let stop = watch::Sender::new(false);
     let mut running = Vec::new();
     for ((id, peer_listener), port) in listeners.into_iter().zip(options.port..) {
-        let member = Member {
+        let member = MemberConfig {
             id: id.into(),
             common: options.common.clone(),
             data: options.data.join(format!("node-{id}")),
@@ -144,7 +144,7 @@ pub(crate) async fn run_one(options: NodeOptions, joins: bool) -> Result<(), Exp
         (options.id.unwrap_or_default().into(), peers, members, joins)
     };
     let stop = watch::Sender::new(false);
-    let member = Member {
+    let member = MemberConfig {
         id,
         common: options.common.clone(),
         data: options.data.clone(),
@@ -284,7 +284,7 @@ fn warn_if_peers_differ(status: &Status, peers: &Peers) {
 
 /// Waits for `terminated` or the failure of a member, and then stops all members.
 async fn run_until_stopped(
-    running: Vec<Running>,
+    running: Vec<RunningMember>,
     stop: watch::Sender<bool>,
     terminated: impl Future<Output = ()>,
 ) -> Result<(), Explanation> {
@@ -296,6 +296,6 @@ async fn run_until_stopped(
     stop.send_replace(true);
     running
         .into_iter()
-        .map(Running::join)
+        .map(RunningMember::join)
         .fold(Ok(()), Result::and)
 }

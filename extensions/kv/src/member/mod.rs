@@ -1,4 +1,4 @@
-//! [`Member`]: runs a node and its listeners on a dedicated thread.
+//! [`MemberConfig`]: runs a node and its listeners on a dedicated thread.
 
 mod client_port;
 pub(crate) mod discovery;
@@ -34,7 +34,7 @@ use crate::state::store::Store;
 use crate::units::is_loopback;
 
 /// The configuration of a member.
-pub(crate) struct Member {
+pub(crate) struct MemberConfig {
     pub id: NodeId,
     pub common: MemberOptions,
     /// The data directory. Created if it does not exist.
@@ -87,7 +87,7 @@ impl ClientAuthentication {
 }
 
 /// A handle to a started member.
-pub(crate) struct Running {
+pub(crate) struct RunningMember {
     pub node: Node<Store>,
     thread: JoinHandle<Result<(), Explanation>>,
 }
@@ -108,13 +108,16 @@ impl Drop for StopOnDrop {
     }
 }
 
-impl Member {
+impl MemberConfig {
     /// Starts the member, and returns once it serves clients. An error states the cause and the
     /// remedy.
     ///
     /// The member stops when `stop` is set. A member that fails sets `stop`, so that a cluster in a
     /// single process stops as a whole.
-    pub(crate) async fn start(self, stop: watch::Sender<bool>) -> Result<Running, Explanation> {
+    pub(crate) async fn start(
+        self,
+        stop: watch::Sender<bool>,
+    ) -> Result<RunningMember, Explanation> {
         let id = self.id;
         let message = move |error: &(dyn Error + 'static)| {
             Explanation::of(error).with_context(format!("node {id}"))
@@ -131,7 +134,7 @@ impl Member {
         let thread = thread::Builder::new().name(format!("node-{id}")).spawn(run);
         let thread = thread.map_err(|error| message(&error))?;
         match served.await {
-            Ok(node) => Ok(Running { node, thread }),
+            Ok(node) => Ok(RunningMember { node, thread }),
             Err(_) => Err(join(thread).err().unwrap_or_else(|| {
                 message(&Explanation::new(
                     "the member was stopped before it served clients",
@@ -342,7 +345,7 @@ impl Member {
     }
 }
 
-impl Running {
+impl RunningMember {
     /// Waits until the member has stopped. Returns the cause if the member failed.
     pub(crate) fn join(self) -> Result<(), Explanation> {
         join(self.thread)

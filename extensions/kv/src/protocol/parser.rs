@@ -49,7 +49,7 @@ pub(crate) struct Parser {
     /// Whether the stricter limits for a client without a password apply.
     pub is_unauthenticated: bool,
     /// The announced number of words of the current array. `None` between commands.
-    announced: Option<usize>,
+    array_len: Option<usize>,
     /// The words parsed so far, as ranges of the input buffer.
     word_ranges: Vec<Range<usize>>,
     /// Number of bytes of the input buffer that have been parsed.
@@ -63,7 +63,7 @@ impl Parser {
             input_bytes_max: limits.input_bytes_max(),
             is_oversized: false,
             is_unauthenticated: false,
-            announced: None,
+            array_len: None,
             word_ranges: Vec::new(),
             position: 0,
         }
@@ -80,7 +80,7 @@ impl Parser {
         words.shrink_to(WORDS_KEPT);
         while words.is_empty() {
             self.is_oversized = false;
-            let is_complete = match (self.announced, input.first()) {
+            let is_complete = match (self.array_len, input.first()) {
                 (None, None) => false,
                 (None, Some(b'*')) => {
                     self.parse_array_header(input)? && self.parse_strings(input, words)?
@@ -112,7 +112,7 @@ impl Parser {
         if self.is_unauthenticated && count > UNAUTHENTICATED_WORDS_MAX {
             return Err(ProtocolError("unauthenticated multibulk length".into()));
         }
-        self.announced = Some(usize::try_from(count).unwrap_or(0));
+        self.array_len = Some(usize::try_from(count).unwrap_or(0));
         self.position = head.len() + 2;
         Ok(true)
     }
@@ -124,7 +124,7 @@ impl Parser {
         input: &mut BytesMut,
         words: &mut Vec<Bytes>,
     ) -> Result<bool, ProtocolError> {
-        while self.word_ranges.len() < self.announced.unwrap_or(0) {
+        while self.word_ranges.len() < self.array_len.unwrap_or(0) {
             let rest = &input[self.position..];
             if rest.first().is_some_and(|kind| *kind != b'$') {
                 return Err(ProtocolError(format!(
@@ -163,7 +163,7 @@ impl Parser {
                 .map(|position| command.slice(position)),
         );
         self.word_ranges.shrink_to(WORDS_KEPT);
-        (self.announced, self.position) = (None, 0);
+        (self.array_len, self.position) = (None, 0);
         Ok(true)
     }
 

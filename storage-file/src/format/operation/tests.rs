@@ -187,7 +187,7 @@ fn stale_entry_in_run_fails_joint_checksum() {
             error.starts_with("entries 1 to 2 have checksum "),
             "{error}"
         );
-        assert_eq!(operation::has_valid_checksums(&written, SEED), None);
+        assert_eq!(operation::verified_len(&written, SEED), None);
     }
 }
 
