@@ -124,29 +124,31 @@ fn has_other_ip_version(found: &[SocketAddr], local: SocketAddr) -> bool {
 
 /// Returns the local IP address of the route to a seed. Sends no packet.
 async fn ip_towards(seeds: &[String], local: SocketAddr) -> Option<IpAddr> {
-    let mut found = Vec::new();
+    let mut found: Vec<IpAddr> = Vec::new();
     let mut are_all_known = true;
     for seed in seeds {
         let addresses = resolve(seed, local).await;
         are_all_known &= !addresses.is_empty();
         for seed in addresses {
             let socket = UdpSocket::bind((local.ip(), 0)).await.ok()?;
-            found.extend(
-                socket
-                    .connect(seed)
-                    .await
-                    .and_then(|()| socket.local_addr())
-                    .map(|own| own.ip()),
-            );
+            // Connecting a UDP socket only selects the route.
+            if socket.connect(seed).await.is_ok()
+                && let Ok(own) = socket.local_addr()
+            {
+                found.push(own.ip());
+            }
         }
     }
     // A host's own name may resolve to loopback, and may be the only name that resolves yet. Accept
     // loopback only once all seeds resolve.
-    found
+    let ip = found
         .into_iter()
         .map(|ip| ip.to_canonical())
-        .min_by_key(IpAddr::is_loopback)
-        .filter(|ip| !ip.is_loopback() || are_all_known)
+        .min_by_key(IpAddr::is_loopback)?;
+    if ip.is_loopback() && !are_all_known {
+        return None;
+    }
+    Some(ip)
 }
 
 async fn lookup(address: &str) -> Vec<SocketAddr> {

@@ -1,5 +1,9 @@
-//! [`Agent`]: the discovery protocol of a single machine: seed probing, bootstrap, joining and gossip. The agent does no I/O, so the
-//! simulation runs the same code.
+//! [`Agent`]: the discovery protocol of a single machine: seed probing, bootstrap, joining and
+//! gossip. The agent does no I/O, so the simulation runs the same code.
+//!
+//! A *machine* is a process with a data directory, which may not have a node ID yet. A *seed* is a
+//! configured address or DNS name at which machines look for each other. Times are durations since
+//! the agent's start.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -39,6 +43,7 @@ const NO_BOOTSTRAP: &str = "no member of an existing cluster responds, and this 
 
 /// The discovery state machine of a single machine.
 pub(crate) struct Agent {
+    /// Whether members are dialled at the addresses that gossip reports.
     follows_moves: bool,
     state: State,
     gossip: Gossip,
@@ -49,21 +54,28 @@ pub(crate) struct Agent {
     leader: Option<NodeId>,
     /// Time since which live machines have covered a majority of the seeds.
     seeds_covered_since: Option<Duration>,
+    /// The time of the next probe of the seeds.
     hello_at: Duration,
+    /// The earliest time of the next request to a member.
     request_at: Duration,
+    /// The time of the next attempt to bootstrap or join.
     poll_at: Duration,
     /// The reason for which the machine is not a member yet.
     wait_reason: Option<String>,
     rng: StdRng,
     outbox: Vec<(SocketAddr, Datagram)>,
+    /// The received join requests, each with its source address.
     requests: Vec<(SocketAddr, JoinRequest)>,
 }
 
 /// The addresses and start time of a machine.
 #[derive(Clone, Debug)]
 pub(crate) struct Location {
+    /// The UDP address for gossip.
     pub(crate) endpoint: SocketAddr,
+    /// The `host:port` at which other members reach the machine's node.
     pub(crate) address: String,
+    /// The start time, in milliseconds since the Unix epoch.
     pub(crate) started_at: u64,
 }
 
@@ -155,15 +167,18 @@ impl Agent {
 
     /// Returns the reason for which this machine is still waiting to become a member.
     pub(crate) fn wait_reason(&self) -> Option<&str> {
-        self.wait_reason
-            .as_deref()
-            .filter(|_| self.needs_membership())
+        if !self.needs_membership() {
+            return None;
+        }
+        self.wait_reason.as_deref()
     }
 
     pub(crate) fn is_assigned(&self) -> bool {
         self.node().is_some()
     }
 
+    /// Returns true if the machine must bootstrap or join a cluster: it has no node ID, or its node
+    /// may have been removed during an absence.
     fn needs_membership(&self) -> bool {
         !self.is_assigned() || (self.presence == Presence::Returning && !self.is_adopting())
     }
@@ -189,6 +204,7 @@ impl Agent {
         std::mem::take(&mut self.requests)
     }
 
+    /// Queues the response to the join request of `machine`.
     pub(crate) fn respond(&mut self, to: SocketAddr, machine: MachineId, outcome: JoinOutcome) {
         if let JoinOutcome::Added { node, .. } = outcome {
             self.state.last_node = self.state.last_node.max(node);
@@ -253,6 +269,7 @@ impl Agent {
         }
     }
 
+    /// Sends a request to a live member. If no member is known, tries to bootstrap a new cluster.
     fn bootstrap_or_join(&mut self, now: Duration) {
         let mut alive = self.gossip.machines();
         alive.retain(Machine::is_alive);
@@ -295,9 +312,12 @@ impl Agent {
         }
     }
 
+    /// Advances the bootstrap protocol, once a majority of the seeds has responded for
+    /// `BOOTSTRAP_DELAY`.
     fn bootstrap(&mut self, now: Duration, alive: &[Machine]) {
         if let Some(objection) = self.objection_to_bootstrap(alive) {
-            (self.wait_reason, self.seeds_covered_since) = (Some(objection), None);
+            self.wait_reason = Some(objection);
+            self.seeds_covered_since = None;
             return;
         }
         let candidate = |machine: &Machine| Candidate {
@@ -313,13 +333,16 @@ impl Agent {
         self.wait_reason = view
             .bootstrap_blocker(self.gossip.profile().expected)
             .or_else(|| Some("the machines are about to bootstrap a new cluster".to_owned()));
-        let (covered, seeds) = view.seeds.covered(|machine| view.has(machine));
-        self.seeds_covered_since =
-            (covered * 2 > seeds).then(|| self.seeds_covered_since.unwrap_or(now));
-        if self
-            .seeds_covered_since
-            .is_some_and(|since| now >= since + BOOTSTRAP_DELAY)
+        if !view
+            .seeds
+            .coverage(|machine| view.has(machine))
+            .is_majority()
         {
+            self.seeds_covered_since = None;
+            return;
+        }
+        let covered_since = *self.seeds_covered_since.get_or_insert(now);
+        if now >= covered_since + BOOTSTRAP_DELAY {
             let outbox = self.bootstrap.tick(now, &view, self.rng.random());
             self.send(now, outbox, None);
         }
@@ -352,8 +375,8 @@ impl Agent {
     fn send(&mut self, now: Duration, outbox: Outbox, sender: Option<(MachineId, SocketAddr)>) {
         self.state.vote.clone_from(self.bootstrap.vote());
         if self.state.initial.is_none() && self.bootstrap.decided().is_some() {
-            (self.state.initial, self.request_at) =
-                (self.bootstrap.decided().cloned(), Duration::ZERO);
+            self.state.initial = self.bootstrap.decided().cloned();
+            self.request_at = Duration::ZERO;
             if self.state.initial_node().is_some() {
                 self.record_beginning(now);
             }
@@ -361,10 +384,11 @@ impl Agent {
         }
         let from = self.state.machine;
         for (to, message) in outbox {
-            let sender = sender
-                .filter(|(machine, _)| *machine == to)
-                .map(|(_, endpoint)| endpoint);
-            if let Some(endpoint) = sender.or_else(|| self.gossip.endpoint(to)) {
+            let endpoint = match sender {
+                Some((machine, source)) if machine == to => Some(source),
+                _ => self.gossip.endpoint(to),
+            };
+            if let Some(endpoint) = endpoint {
                 self.outbox
                     .push((endpoint, Datagram::Bootstrap { from, to, message }));
             }
@@ -376,8 +400,11 @@ impl Agent {
         let node = self.node();
         let cluster = self.state.initial.as_ref().map(|initial| initial.cluster);
         self.gossip.set_cluster(cluster);
-        self.gossip
-            .update_own_record(|me| (me.node, me.cluster) = (node, node.and(cluster)));
+        self.gossip.update_own_record(|me| {
+            me.node = node;
+            // Only a machine with a node ID counts as a member of the cluster.
+            me.cluster = node.and(cluster);
+        });
         if self.state.initial_node().is_some() {
             self.gossip.broadcast(); // other machines need a known member to send requests to
         }
@@ -457,12 +484,14 @@ impl Agent {
                 JoinOutcome::Added { node, peers }
                     if !self.is_assigned() && self.state.initial.is_some() =>
                 {
-                    (self.state.node, self.state.peers) = (Some(node), peers);
+                    self.state.node = Some(node);
+                    self.state.peers = peers;
                     self.publish_assignment();
                 }
                 JoinOutcome::Added { .. } => self.wait_reason = None,
                 JoinOutcome::Redirect { leader } => {
-                    (self.leader, self.request_at) = (Some(NodeId(leader)), now);
+                    self.leader = Some(NodeId(leader));
+                    self.request_at = now;
                 }
                 JoinOutcome::NotYet(reason) => self.wait_reason = Some(reason),
             },
@@ -478,15 +507,11 @@ impl Agent {
     pub(crate) fn assignment(&self) -> Option<Assignment> {
         let node = self.node()?;
         let joins = self.state.initial_node().is_none();
-        let initial = self
-            .state
-            .initial
-            .iter()
-            .filter(|_| !joins)
-            .flat_map(|initial| &initial.members);
-        let initial: Vec<(u64, String)> = (1..)
-            .zip(initial.map(|(_, address)| address.clone()))
-            .collect();
+        let mut initial: Vec<(u64, String)> = Vec::new();
+        if !joins && let Some(decided) = &self.state.initial {
+            let addresses = decided.members.iter().map(|(_, address)| address.clone());
+            initial = (1..).zip(addresses).collect();
+        }
         let members = if joins {
             vec![NodeId(node)]
         } else {
@@ -503,7 +528,11 @@ impl Agent {
         } else {
             Vec::new()
         };
-        let alive = alive.into_iter().filter(|_| self.follows_moves);
+        let followed = if self.follows_moves {
+            alive
+        } else {
+            Vec::new()
+        };
         // Later sources are more recent and take precedence. Each address belongs to a single node.
         let mut peers = BTreeMap::new();
         let own_entry = (node, self.gossip.me().address.clone());
@@ -511,7 +540,7 @@ impl Agent {
             .into_iter()
             .chain(initial)
             .chain(self.state.peers.clone())
-            .chain(alive)
+            .chain(followed)
             .chain([own_entry])
         {
             peers.retain(|_, known| *known != address);
@@ -547,6 +576,7 @@ impl Agent {
             .is_none_or(|initial| initial.members.is_empty())
     }
 
+    /// Returns the ID and the age of this machine's cluster, as far as they are known.
     fn origin(&self) -> Origin {
         self.state.origin.0.unwrap_or_default()
     }
@@ -589,13 +619,16 @@ impl Agent {
         }
     }
 
+    /// Makes this machine a member of the existing cluster with the gossip ID `cluster`.
     fn adopt(&mut self, cluster: u64) {
         let initial = InitialMembers {
             cluster,
             members: Vec::new(),
         };
         self.bootstrap.adopt(initial.clone());
-        (self.state.node, self.state.initial) = (self.node(), Some(initial));
+        // Read the node ID first, because it may follow from the old initial members.
+        self.state.node = self.node();
+        self.state.initial = Some(initial);
         self.publish_assignment();
         self.gossip.broadcast();
     }
@@ -604,6 +637,7 @@ impl Agent {
     /// derived ID, because a member of a bootstrapped cluster may have lost its state file.
     fn learn_origin(&mut self, machines: &[Machine]) {
         let own = self.origin();
+        // Yields a machine's origin only if that machine has the same cluster ID.
         let origin_of = |machine: &Machine| {
             Some(machine.profile.as_ref()?.origin)
                 .filter(|origin| own.id.is_some() && origin.id == own.id)

@@ -1,4 +1,5 @@
-//! [`Bootstrap`]: single-decree Paxos, by which the machines agree on the initial members of their cluster.
+//! [`Bootstrap`]: single-decree Paxos, by which the machines agree on the initial members of their
+//! cluster.
 //!
 //! Gossip supplies the acceptors, and the machine with the longest uptime proposes. Safety rests
 //! only on the votes, which each machine saves before sending. A quorum is any `expected` machines
@@ -12,7 +13,7 @@ use consensus_api::internal::Backoff;
 use serde::{Deserialize, Serialize};
 
 use crate::machine::MachineId;
-use crate::seeds::Seeds;
+use crate::seeds::{Coverage, Seeds};
 use crate::zones::spread;
 
 /// A Paxos ballot.
@@ -86,6 +87,7 @@ const BACKOFF_MAX: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub(crate) struct Bootstrap {
     me: MachineId,
+    /// The number of machines that a quorum needs.
     expected: usize,
     /// The number of initial members.
     voters: usize,
@@ -109,7 +111,9 @@ struct Proposal {
     resend_at: Duration,
     /// Whether the proposer waits for the promises of the machines that spread the voters best.
     awaits_zones: bool,
+    /// The machines that have promised, each with the last value that it has accepted.
     promises: BTreeMap<MachineId, Option<(Ballot, InitialMembers)>>,
+    /// The value of phase 2. `None` during phase 1.
     value: Option<InitialMembers>,
     accepted: BTreeSet<MachineId>,
 }
@@ -150,7 +154,8 @@ impl Bootstrap {
 
     /// Makes an existing cluster the decision.
     pub(crate) fn adopt(&mut self, cluster: InitialMembers) {
-        (self.decided, self.proposal) = (Some(cluster), None);
+        self.decided = Some(cluster);
+        self.proposal = None;
     }
 
     /// Resends messages, or starts a ballot if this machine has the longest uptime. `random`
@@ -158,8 +163,8 @@ impl Bootstrap {
     pub(crate) fn tick(&mut self, now: Duration, view: &View, random: u64) -> Outbox {
         if self.is_preempted {
             // A random backoff prevents dueling proposers.
-            (self.is_preempted, self.backoff_until) =
-                (false, now + BACKOFF_MAX * (random % 100) as u32 / 100);
+            self.is_preempted = false;
+            self.backoff_until = now + BACKOFF_MAX * (random % 100) as u32 / 100;
         }
         let oldest = view
             .candidates
@@ -188,6 +193,7 @@ impl Bootstrap {
         }
     }
 
+    /// Starts phase 1 with a new ballot.
     fn propose(&mut self, now: Duration, view: View, random: u64) -> Outbox {
         if self.proposal.is_some() {
             self.ballot_timeout =
@@ -262,7 +268,8 @@ impl Bootstrap {
                     .as_ref()
                     .is_some_and(|proposal| proposal.ballot < ballot)
                 {
-                    (self.proposal, self.is_preempted) = (None, true);
+                    self.proposal = None;
+                    self.is_preempted = true;
                 }
                 // Make the next ballot higher than every ballot seen so far.
                 self.vote.promised.round = self.vote.promised.round.max(ballot.round);
@@ -310,10 +317,10 @@ impl Bootstrap {
             .values()
             .flatten()
             .max_by_key(|(ballot, _)| *ballot);
-        let value = accepted.map_or_else(
-            || proposal.new_members(self.voters, random),
-            |(_, value)| value.clone(),
-        );
+        let value = match accepted {
+            Some((_, value)) => value.clone(),
+            None => proposal.new_members(self.voters, random),
+        };
         proposal.value = Some(value.clone());
         self.vote.accepted = Some((proposal.ballot, value));
         proposal.accepted.insert(self.me);
@@ -361,12 +368,10 @@ impl Proposal {
 
     /// Returns the current phase's request for each machine that has not responded.
     fn pending_requests(&self) -> Outbox {
-        let message = self
-            .value
-            .clone()
-            .map_or(Message::Prepare(self.ballot), |value| {
-                Message::Accept(self.ballot, value)
-            });
+        let message = match &self.value {
+            None => Message::Prepare(self.ballot),
+            Some(value) => Message::Accept(self.ballot, value.clone()),
+        };
         let has_responded = |machine: &MachineId| match self.value {
             None => self.promises.contains_key(machine),
             Some(_) => self.accepted.contains(machine),
@@ -377,6 +382,8 @@ impl Proposal {
             .collect()
     }
 
+    /// Chooses the initial members among the machines that have promised. `random` becomes the
+    /// cluster's gossip ID.
     fn new_members(&self, voters: usize, random: u64) -> InitialMembers {
         let members = self
             .view
@@ -414,17 +421,18 @@ impl View {
     /// Returns the reason for which no cluster can be bootstrapped yet, if any.
     pub(crate) fn bootstrap_blocker(&self, expected: usize) -> Option<String> {
         let found = self.candidates.len();
-        let (covered_count, seeds) = self.seeds.covered(|it| self.has(it));
+        let coverage = self.seeds.coverage(|machine| self.has(machine));
         if found < expected {
             Some(format!(
                 "{found} of {expected} expected machines were found"
             ))
-        } else if covered_count * 2 <= seeds {
-            Some(format!(
-                "machines respond at {covered_count} of the {seeds} seeds, and more than half are needed"
-            ))
-        } else {
+        } else if coverage.is_majority() {
             None
+        } else {
+            let Coverage { covered, total } = coverage;
+            Some(format!(
+                "machines respond at {covered} of the {total} seeds, and more than half are needed"
+            ))
         }
     }
 }
@@ -436,8 +444,7 @@ fn is_quorum(
     includes: impl Fn(MachineId) -> bool,
     count: usize,
 ) -> bool {
-    let (covered, seeds) = seeds.covered(includes);
-    count >= expected && covered * 2 > seeds
+    count >= expected && seeds.coverage(includes).is_majority()
 }
 
 #[cfg(test)]

@@ -78,6 +78,7 @@ const NONCE_BYTES: usize = 24;
 /// The keys are derived for each datagram, so that a reload of the secret takes effect at once. The
 /// current secret encrypts, and every accepted secret decrypts.
 pub(crate) struct Cipher {
+    /// The context of the key derivation. It contains the cluster's name.
     purpose: String,
     secret: Option<Secret>,
 }

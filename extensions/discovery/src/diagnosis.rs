@@ -27,6 +27,7 @@ pub(crate) struct Debounce {
 }
 
 impl Debounce {
+    /// Records the conditions that hold at `now`, and returns those that have held for long enough.
     pub(crate) fn lasting(&mut self, now: Duration, mut current: Vec<Condition>) -> Vec<Condition> {
         let since = |it: &Condition| {
             (
@@ -122,11 +123,10 @@ fn silent_seeds(agent: &Agent, names: &[SeedName]) -> String {
         };
         if addresses.is_empty() {
             if *has_other_ip_version {
-                &mut unusable
+                unusable.push(name.clone());
             } else {
-                &mut unresolved
+                unresolved.push(name.clone());
             }
-            .push(name.clone());
         }
         let describe = |at: String| {
             if at == *name {
@@ -137,13 +137,20 @@ fn silent_seeds(agent: &Agent, names: &[SeedName]) -> String {
         };
         silent.extend(addresses.iter().map(SocketAddr::to_string).map(describe));
     }
-    let parts = [
-        (!silent.is_empty())
-            .then(|| format!("no machine responds to gossip (UDP) at {}", list(&silent))),
-        (!unresolved.is_empty()).then(|| format!("DNS has no address for {}", list(&unresolved))),
-        (!unusable.is_empty()).then(|| other_ip_version(&unusable, agent.gossip().me().endpoint)),
-    ];
-    parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
+    let mut parts = Vec::new();
+    if !silent.is_empty() {
+        parts.push(format!(
+            "no machine responds to gossip (UDP) at {}",
+            list(&silent)
+        ));
+    }
+    if !unresolved.is_empty() {
+        parts.push(format!("DNS has no address for {}", list(&unresolved)));
+    }
+    if !unusable.is_empty() {
+        parts.push(other_ip_version(&unusable, agent.gossip().me().endpoint));
+    }
+    parts.join("; ")
 }
 
 /// Explains that a socket bound to `local` cannot reach `seeds`, with the remedy.
@@ -263,8 +270,10 @@ fn differing_settings(agent: &Agent, machines: &[Machine]) -> Option<Condition> 
         list(at)
     );
     let remedy = "restart the machines with equal settings (--expect, --voters), one at a time";
-    ((own.expected, own.voters) != (*expected, *voters))
-        .then(|| Condition::warning(ProblemKind::Discovery, cause, remedy).subject("settings"))
+    if own.expected == *expected && own.voters == *voters {
+        return None;
+    }
+    Some(Condition::warning(ProblemKind::Discovery, cause, remedy).subject("settings"))
 }
 
 /// Joins up to [`LISTED_MAX`] items, and counts the rest.

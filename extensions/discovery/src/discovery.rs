@@ -35,6 +35,7 @@ use crate::stopping::awaits_handover;
 #[derive(Clone, Debug)]
 pub struct Discovery(Arc<Shared>);
 
+/// The channels to the background tasks, which all clones of a `Discovery` share.
 #[derive(Debug)]
 struct Shared {
     cluster: String,
@@ -44,6 +45,7 @@ struct Shared {
     conditions: watch::Receiver<Vec<Condition>>,
     waiting_for: watch::Receiver<Option<String>>,
     policy: Policy,
+    /// The kind of exit that `prepare_stop` tells the other machines about.
     departure: Departure,
     /// The background tasks, which are aborted on drop.
     _tasks: JoinSet<()>,
@@ -343,7 +345,7 @@ async fn supervise(mut tasks: JoinSet<()>, assigned: watch::Sender<AssignmentSta
             && error.is_panic()
         {
             assigned.send_modify(|assigned| {
-                *assigned = Err(DiscoveryError(format!("discovery: {error}")))
+                *assigned = Err(DiscoveryError(format!("discovery: {error}")));
             });
             return;
         }

@@ -73,6 +73,7 @@ pub(crate) struct Driver {
     socket: UdpSocket,
     cipher: Cipher,
     file: Arc<StateFile>,
+    /// The state that `file` holds.
     saved: State,
     /// The time and the error of the last save, if it failed.
     save_failure: Option<(Instant, DiscoveryError)>,
@@ -80,14 +81,17 @@ pub(crate) struct Driver {
     debounce: Debounce,
     /// The lasting faults, for the node's health checks.
     pub(crate) conditions: watch::Sender<Vec<Condition>>,
+    /// The reason why the machine is not a member yet, with the remedy.
     pub(crate) waiting_for: watch::Sender<Option<String>>,
     pub(crate) assigned: watch::Sender<AssignmentState>,
     pub(crate) machines: watch::Sender<Vec<Machine>>,
     /// The channel for join requests to the local node's autopilot.
     join_requests: Option<mpsc::Sender<(SocketAddr, JoinRequest)>>,
+    /// Whether the node has removed itself. Later reports of its presence are ignored.
     has_left: bool,
     /// The source and the time of the last datagram that could not be decrypted.
     rejected: Option<(SocketAddr, Instant)>,
+    /// The start of the driver. The agent's times count from it.
     began: Instant,
 }
 
@@ -139,7 +143,8 @@ impl Driver {
             // contradicts `assignment`.
             let version = self.agent.gossip().me().version;
             if version != published_version || published.elapsed() >= PUBLISH_INTERVAL {
-                (published, published_version) = (Instant::now(), version);
+                published = Instant::now();
+                published_version = version;
                 self.publish();
                 #[cfg(feature = "metrics")]
                 crate::gauges::record(&cluster, &self.machines.borrow());
@@ -163,6 +168,7 @@ impl Driver {
         }
     }
 
+    /// Updates the machines, the wait reason and the health conditions that other tasks watch.
     fn publish(&mut self) {
         self.machines.send_replace(self.agent.gossip().machines());
         self.waiting_for.send_replace(diagnosis::waiting_for(
@@ -171,10 +177,11 @@ impl Driver {
             self.rejected_sender(),
         ));
         let mut conditions = diagnosis::conditions(&self.agent, &self.seeds);
-        conditions.extend(self.save_failure.as_ref().map(|(_, error)| {
+        if let Some((_, error)) = &self.save_failure {
             let cause = format!("the addresses of the members are not saved: {error}");
-            Condition::warning(ProblemKind::Discovery, cause, "").subject("state file")
-        }));
+            conditions
+                .push(Condition::warning(ProblemKind::Discovery, cause, "").subject("state file"));
+        }
         self.conditions
             .send_replace(self.debounce.lasting(self.began.elapsed(), conditions));
     }
@@ -271,7 +278,8 @@ impl Driver {
         let saved = spawn_blocking(move || file.save(&state)).await;
         match saved.map_err(std::io::Error::other).and_then(|saved| saved) {
             Ok(()) => {
-                (self.saved, self.save_failure) = (self.agent.state().clone(), None);
+                self.saved = self.agent.state().clone();
+                self.save_failure = None;
                 self.assigned
                     .send_modify(|assigned| *assigned = Ok(self.agent.is_assigned()));
             }
@@ -286,14 +294,15 @@ impl Driver {
         Ok(())
     }
 
+    /// Passes the received join requests to the autopilot, and sends the agent's datagrams.
     async fn send(&mut self) {
         for (from, request) in self.agent.take_requests() {
             let machine = request.machine;
-            if self
-                .join_requests
-                .as_ref()
-                .is_none_or(|join_requests| join_requests.try_send((from, request)).is_err())
-            {
+            let is_queued = match &self.join_requests {
+                Some(join_requests) => join_requests.try_send((from, request)).is_ok(),
+                None => false,
+            };
+            if !is_queued {
                 let reason = "the contacted member is not ready".to_owned();
                 self.agent
                     .respond(from, machine, JoinOutcome::NotYet(reason));

@@ -11,6 +11,7 @@ struct Gauge {
     name: &'static str,
     help: &'static str,
     label: &'static str,
+    /// The value of `label`, and the gauge's value, of each sample.
     samples: Vec<(String, f64)>,
 }
 

@@ -1,10 +1,15 @@
-//! [`Gossip`]: disseminates each machine's [`Record`] and detects failed machines. *Patterns of Distributed Systems*, "Gossip Dissemination".
+//! [`Gossip`]: disseminates each machine's [`Record`] and detects failed machines. *Patterns of
+//! Distributed Systems*, "Gossip Dissemination".
 //!
 //! Failure detection uses SWIM, from the crate `foca`: each machine probes the other machines
 //! round-robin, and falls back to indirect probes. Records spread by anti-entropy: 2 machines
 //! compare digests of their [`VersionVector`]s, then the vectors, and then send the missing
 //! records. While nothing changes, the traffic per machine is independent of the number of
 //! machines.
+//!
+//! A machine's *profile* holds its settings, and is sent directly instead of being relayed. A
+//! *clone* is a second process that runs on a copy of a machine's data, and so has the same machine
+//! ID.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -74,7 +79,9 @@ const SUPERSEDE_INTERVAL: Duration = Duration::from_secs(2);
 /// The failure detector and record store of a single machine. Does no I/O.
 pub(crate) struct Gossip {
     swim: Swim,
+    /// SWIM's pending timers, by due time and sequence number.
     timers: BTreeMap<(Duration, u64), Timer<Peer>>,
+    /// The sequence number of the last timer. It tells apart timers with the same due time.
     timers_set: u64,
     me: Record,
     profile: Arc<Profile>,
@@ -91,6 +98,7 @@ pub(crate) struct Gossip {
     clone_start: Option<u64>,
     /// No clone is superseded before this time.
     supersede_at: Duration,
+    /// The time of the next anti-entropy exchange.
     exchange_at: Duration,
     rng: StdRng,
     now: Duration,
@@ -207,7 +215,7 @@ impl Gossip {
                 && self
                     .profiles
                     .get(&record.machine)
-                    .is_none_or(|(version, _)| *version < record.version)
+                    .is_none_or(|known| known.version < record.version)
         };
         let mut outdated: Vec<SocketAddr> = self
             .records
@@ -232,9 +240,11 @@ impl Gossip {
             && self
                 .profiles
                 .get(&machine)
-                .is_none_or(|(known, _)| *known < version)
+                .is_none_or(|known| known.version < version)
         {
-            self.profiles.insert(machine, (version, Arc::new(profile)));
+            let profile = Arc::new(profile);
+            self.profiles
+                .insert(machine, VersionedProfile { version, profile });
         }
         if is_request {
             self.outbox.push((from, self.profile_message(false)));
@@ -246,7 +256,7 @@ impl Gossip {
         if record.machine == self.me.machine {
             return Some(self.profile.clone());
         }
-        let (version, profile) = self.profiles.get(&record.machine)?;
+        let VersionedProfile { version, profile } = self.profiles.get(&record.machine)?;
         (version.start == record.version.start).then(|| profile.clone())
     }
 
@@ -258,7 +268,10 @@ impl Gossip {
     /// Raises this machine's start counter above that of a clone, if any. Other machines keep the
     /// record with the highest start counter.
     pub(crate) fn supersede_clone(&mut self) {
-        let Some(start) = self.clone_start.take_if(|_| self.now >= self.supersede_at) else {
+        if self.now < self.supersede_at {
+            return;
+        }
+        let Some(start) = self.clone_start.take() else {
             return;
         };
         self.supersede_at = self.now + SUPERSEDE_INTERVAL;
@@ -285,10 +298,10 @@ impl Gossip {
 
     /// Returns the time at which [`advance`](Self::advance) must be called next.
     pub(crate) fn wakes_at(&self) -> Duration {
-        self.timers
-            .keys()
-            .next()
-            .map_or(self.exchange_at, |(at, _)| self.exchange_at.min(*at))
+        match self.timers.keys().next() {
+            Some((due, _)) => self.exchange_at.min(*due),
+            None => self.exchange_at,
+        }
     }
 
     pub(crate) fn advance(&mut self, now: Duration) {
@@ -362,6 +375,7 @@ impl Gossip {
         }
     }
 
+    /// Returns the time for which `machine` has been silent. Zero if SWIM reports it as alive.
     fn silence(&self, machine: MachineId) -> Duration {
         self.silent
             .get(&machine)
@@ -407,7 +421,7 @@ impl Gossip {
                 }
             }
             GossipMessage::Digest(_, Appended(Some(message))) => {
-                self.receive_profile(from, message)
+                self.receive_profile(from, message);
             }
             GossipMessage::Digest(digest, Appended(None)) => {
                 if digest != self.digest() {
@@ -557,9 +571,13 @@ impl Gossip {
         std::mem::take(&mut self.outbox)
     }
 
+    /// Returns the duration of a machine's silence, if the machine is suspected to be dead.
     fn suspicion(&self, record: &Record) -> Option<Duration> {
-        Some(self.silence(record.machine))
-            .filter(|silence| *silence >= SUSPICION_TIMEOUT && !record.has_left)
+        let silence = self.silence(record.machine);
+        if silence < SUSPICION_TIMEOUT || record.has_left {
+            return None;
+        }
+        Some(silence)
     }
 
     /// Returns the suspected machines.

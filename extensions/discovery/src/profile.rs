@@ -24,7 +24,9 @@ pub(crate) struct Profile {
     /// Whether the machine permits the bootstrap of a new, empty cluster.
     pub(crate) bootstraps: bool,
     pub(crate) zone: Option<String>,
+    /// The kind of exit, once the machine's process is about to exit.
     pub(crate) departure: Option<Departure>,
+    /// The identity and the age of the machine's cluster.
     pub(crate) origin: Origin,
 }
 
@@ -83,4 +85,7 @@ pub(crate) struct ProfileMessage {
 }
 
 /// A received profile, with the version of its machine's record at that time.
-pub(crate) type VersionedProfile = (Version, Arc<Profile>);
+pub(crate) struct VersionedProfile {
+    pub(crate) version: Version,
+    pub(crate) profile: Arc<Profile>,
+}

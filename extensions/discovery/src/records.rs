@@ -1,4 +1,5 @@
-//! [`Records`]: the latest known record of each machine. Records are sent whole, and a newer version replaces an older version.
+//! [`Records`]: the latest known record of each machine. Records are sent whole, and a newer
+//! version replaces an older version.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -45,10 +46,10 @@ impl Records {
 
     /// Stores `record` if it is newer than the known version, and returns whether it was stored.
     pub(crate) fn merge(&mut self, record: Record) -> bool {
-        let known = self.0.get(&record.machine);
-        let is_new = known.map_or(self.0.len() < MACHINES_MAX, |known| {
-            known.version < record.version
-        });
+        let is_new = match self.0.get(&record.machine) {
+            Some(known) => known.version < record.version,
+            None => self.0.len() < MACHINES_MAX,
+        };
         if is_new {
             self.0.insert(record.machine, record);
         }

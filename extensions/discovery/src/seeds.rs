@@ -4,9 +4,30 @@ use std::net::SocketAddr;
 
 use crate::machine::MachineId;
 
-/// The resolved addresses of each seed, each with the machine that responded there.
+/// The resolved addresses of each seed, by the seed's position in the configured list.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Seeds(Vec<Vec<(SocketAddr, Option<MachineId>)>>);
+pub(crate) struct Seeds(Vec<Vec<SeedAddress>>);
+
+/// An address that a seed resolves to.
+#[derive(Clone, Copy, Debug)]
+struct SeedAddress {
+    address: SocketAddr,
+    /// The machine that has responded at `address`.
+    machine: Option<MachineId>,
+}
+
+/// The share of the seeds that a set of machines covers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Coverage {
+    pub(crate) covered: usize,
+    pub(crate) total: usize,
+}
+
+impl Coverage {
+    pub(crate) const fn is_majority(self) -> bool {
+        self.covered * 2 > self.total
+    }
+}
 
 impl Seeds {
     /// Creates `count` unresolved seeds.
@@ -19,43 +40,40 @@ impl Seeds {
         let Some(known) = self.0.get_mut(seed) else {
             return;
         };
-        let with_machine = |address| known.iter().copied().find(|(known, _)| *known == address);
-        *known = addresses
-            .into_iter()
-            .map(|address| with_machine(address).unwrap_or((address, None)))
-            .collect();
+        let with_machine = |address: SocketAddr| {
+            let previous = known.iter().find(|entry| entry.address == address);
+            SeedAddress {
+                address,
+                machine: previous.and_then(|entry| entry.machine),
+            }
+        };
+        *known = addresses.into_iter().map(with_machine).collect();
     }
 
     /// Records that `machine` has responded at the address `at`.
     pub(crate) fn record_response(&mut self, at: SocketAddr, machine: MachineId) {
-        let at_address = self
-            .0
-            .iter_mut()
-            .flatten()
-            .filter(|(address, _)| *address == at);
-        at_address.for_each(|(_, found)| *found = Some(machine));
+        for entry in self.0.iter_mut().flatten() {
+            if entry.address == at {
+                entry.machine = Some(machine);
+            }
+        }
     }
 
     /// Clears the machines that are not alive, and returns the addresses without a known machine.
     pub(crate) fn unidentified(&mut self, is_alive: impl Fn(MachineId) -> bool) -> Vec<SocketAddr> {
-        self.0
-            .iter_mut()
-            .flatten()
-            .for_each(|(_, machine)| *machine = machine.filter(|it| is_alive(*it)));
-        self.0
-            .iter()
-            .flatten()
-            .filter(|(_, machine)| machine.is_none())
-            .map(|(address, _)| *address)
-            .collect()
+        let mut unidentified = Vec::new();
+        for entry in self.0.iter_mut().flatten() {
+            if !entry.machine.is_some_and(&is_alive) {
+                entry.machine = None;
+                unidentified.push(entry.address);
+            }
+        }
+        unidentified
     }
 
     /// Returns true if a machine is known at any seed.
     pub(crate) fn has_any_machine(&self) -> bool {
-        self.0
-            .iter()
-            .flatten()
-            .any(|(_, machine)| machine.is_some())
+        self.0.iter().flatten().any(|entry| entry.machine.is_some())
     }
 
     /// Returns the index of each seed that lacks a machine, with its addresses that have no known
@@ -64,25 +82,31 @@ impl Seeds {
         self.0.iter().enumerate().filter_map(|(seed, found)| {
             let silent: Vec<SocketAddr> = found
                 .iter()
-                .filter(|(_, it)| it.is_none())
-                .map(|(at, _)| *at)
+                .filter(|entry| entry.machine.is_none())
+                .map(|entry| entry.address)
                 .collect();
             (found.is_empty() || !silent.is_empty()).then_some((seed, silent))
         })
     }
 
-    /// Returns the number of seeds that the set `includes` covers, and the total number of seeds. A
-    /// set covers a seed if it contains the machines at a majority of the seed's addresses. Any 2
-    /// sets that each cover a majority of the seeds therefore intersect.
-    pub(crate) fn covered(&self, includes: impl Fn(MachineId) -> bool) -> (usize, usize) {
-        let is_covered = |seed: &&Vec<(SocketAddr, Option<MachineId>)>| {
-            seed.iter()
-                .filter(|(_, machine)| machine.is_some_and(&includes))
-                .count()
-                * 2
-                > seed.len()
-        };
-        (self.0.iter().filter(is_covered).count(), self.0.len())
+    /// Counts the seeds that the set of machines `includes` covers. A set covers a seed if it
+    /// contains the machines at a majority of the seed's addresses. Any two sets that each cover a
+    /// majority of the seeds therefore intersect.
+    pub(crate) fn coverage(&self, includes: impl Fn(MachineId) -> bool) -> Coverage {
+        let mut covered = 0;
+        for addresses in &self.0 {
+            let included = addresses
+                .iter()
+                .filter(|entry| entry.machine.is_some_and(&includes))
+                .count();
+            if included * 2 > addresses.len() {
+                covered += 1;
+            }
+        }
+        Coverage {
+            covered,
+            total: self.0.len(),
+        }
     }
 }
 
@@ -114,8 +138,9 @@ pub(crate) mod tests {
     #[test]
     fn seed_with_many_addresses_needs_majority_to_be_covered() {
         let all = seeds(&[&[1, 2, 3, 4, 5, 6]], |_| true);
-        assert_eq!(all.covered(|machine| machine.0 <= 3), (0, 1));
-        assert_eq!(all.covered(|machine| machine.0 <= 4), (1, 1));
+        let of_one = |covered| Coverage { covered, total: 1 };
+        assert_eq!(all.coverage(|machine| machine.0 <= 3), of_one(0));
+        assert_eq!(all.coverage(|machine| machine.0 <= 4), of_one(1));
     }
 
     #[test]

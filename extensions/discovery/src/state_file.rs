@@ -19,6 +19,7 @@ pub(crate) struct State {
     pub(crate) machine: MachineId,
     /// The number of starts of this machine.
     pub(crate) start: u64,
+    /// The machine's state as a Paxos acceptor of the bootstrap.
     pub(crate) vote: Vote,
     /// The bootstrap decision, once known.
     pub(crate) initial: Option<InitialMembers>,
@@ -29,6 +30,7 @@ pub(crate) struct State {
     pub(crate) last_node: u64,
     /// The last known address of each member.
     pub(crate) peers: Vec<(u64, String)>,
+    /// The identity and the age of the machine's cluster.
     pub(crate) origin: Appended<Origin>,
 }
 
@@ -116,8 +118,10 @@ impl StateFile {
 
 fn decode(bytes: &[u8]) -> Option<State> {
     let (checksum, body) = bytes.strip_prefix(HEADER)?.split_first_chunk::<4>()?;
-    (crc32c::crc32c(body) == u32::from_le_bytes(*checksum))
-        .then(|| postcard::from_bytes(body).ok())?
+    if crc32c::crc32c(body) != u32::from_le_bytes(*checksum) {
+        return None;
+    }
+    postcard::from_bytes(body).ok()
 }
 
 fn damage_message(path: &Path) -> String {

@@ -75,6 +75,7 @@ pub(crate) fn config() -> Config {
     Config {
         probe_period: PROBE_INTERVAL,
         probe_rtt: PROBE_TIMEOUT,
+        // `MIN` is 1, so there are three indirect probes and twelve transmissions.
         num_indirect_probes: NonZeroUsize::MIN.saturating_add(2),
         max_transmissions: NonZeroU8::MIN.saturating_add(11),
         suspect_to_down_after: SUSPICION_TIMEOUT,

@@ -1,4 +1,5 @@
-//! [`VersionVector`]: the known record version of each machine. *Patterns of Distributed Systems*, "Version Vector".
+//! [`VersionVector`]: the known record version of each machine. *Patterns of Distributed Systems*,
+//! "Version Vector".
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -13,7 +14,9 @@ use crate::machine::MachineId;
     Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Serialize, Deserialize,
 )]
 pub(crate) struct Version {
+    /// The start counter of the record's machine.
     pub(crate) start: u64,
+    /// The number of changes since that start.
     pub(crate) change: u64,
 }
 

@@ -14,7 +14,14 @@ use crate::self_signed;
 const ACCOUNTS_DIGEST: &str = "accounts.sha256";
 
 /// Ports that listen, and do not accept connections yet.
-pub struct ClientPorts(Vec<(Incoming, Protocols, Option<Tls>)>);
+pub struct ClientPorts(Vec<ClientPort>);
+
+/// A listening port, with the requests that it serves.
+struct ClientPort {
+    incoming: Incoming,
+    protocols: Protocols,
+    tls: Option<Tls>,
+}
 
 impl ClientPorts {
     /// Loads the certificates, and opens the ports.
@@ -25,17 +32,19 @@ impl ClientPorts {
         let tls = settings.tls.as_ref().map(load_tls).transpose()?;
         let mut ports = Vec::new();
         for port in &settings.ports {
-            let tls = tls.clone().filter(|_| port.accepts_tls);
-            let tls = if port.accepts_plaintext {
-                tls.map(Tls::optional)
-            } else {
-                tls
+            let tls = match &tls {
+                Some(tls) if port.accepts_tls && port.accepts_plaintext => {
+                    Some(tls.clone().optional())
+                }
+                Some(tls) if port.accepts_tls => Some(tls.clone()),
+                _ => None,
             };
-            ports.push((
-                listen(&port.address, settings.reuses_ports).await?.incoming,
-                port.protocols,
+            let listener = listen(&port.address, settings.reuses_ports).await?;
+            ports.push(ClientPort {
+                incoming: listener.incoming,
+                protocols: port.protocols,
                 tls,
-            ));
+            });
         }
         Ok(Self(ports))
     }
@@ -44,10 +53,12 @@ impl ClientPorts {
     /// member has a state to serve.
     pub fn serve(self, server: &Server, node: &Node<State>, settings: &Settings) -> JoinSet<()> {
         server.hold_requests(settings.data.join(ACCOUNTS_DIGEST));
-        let tasks = self.0.into_iter().map(|(incoming, protocols, tls)| {
+        let tasks = self.0.into_iter().map(|port| {
             let server = server.clone();
             node.supervise("its client listener", async move {
-                server.accept_from(incoming, protocols, tls).await;
+                server
+                    .accept_from(port.incoming, port.protocols, port.tls)
+                    .await;
             })
         });
         tasks.collect()

@@ -87,6 +87,8 @@ struct SocketFile {
 }
 
 impl SocketFile {
+    /// Returns the socket. A closure that calls this captures the whole `SocketFile`, not only the
+    /// field.
     const fn listener(&self) -> &UnixListener {
         &self.listener
     }

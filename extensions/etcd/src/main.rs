@@ -68,12 +68,11 @@ fn parse_and_run() -> Result<(), Explanation> {
         Action::Local(flags) => (flags.clone(), Settings::local(&flags)?),
     };
     flags.logging()?.init();
+    // All members have the same flags, so the warnings of the first member suffice.
     let of_settings = members.iter().take(1).flat_map(|member| &member.warnings);
-    flags
-        .warnings
-        .iter()
-        .chain(of_settings)
-        .for_each(|warning| tracing::warn!("{warning}"));
+    for warning in flags.warnings.iter().chain(of_settings) {
+        tracing::warn!("{warning}");
+    }
     limit_connections(&mut members);
     run_all(members)
 }

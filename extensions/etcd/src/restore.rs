@@ -34,15 +34,13 @@ pub async fn restore(
     let directory = DataDirectory::open(data, &settings.log)?;
     check_empty(data).map_err(|error| format!("--data-dir: {error}"))?;
     check_empty(&settings.log).map_err(|error| format!("--wal-dir: {error}"))?;
-    if let Err(problem) = (Restore {
+    let restore = Restore {
         file,
         settings,
         flags,
         directory: &directory,
-    })
-    .run()
-    .await
-    {
+    };
+    if let Err(problem) = restore.run().await {
         directory.discard_restore();
         if !existed {
             let _ = fs::remove_dir(data);
@@ -92,9 +90,9 @@ impl Restore<'_> {
                 io::ErrorKind::InvalidData => self.snapshot_error(&error),
                 _ => self.write_error(&error),
             })?;
-        warnings
-            .iter()
-            .for_each(|warning| eprintln!("quorate-etcd: {}", self.snapshot_error(warning)));
+        for warning in &warnings {
+            eprintln!("quorate-etcd: {}", self.snapshot_error(warning));
+        }
         Ok(())
     }
 

@@ -49,10 +49,9 @@ async fn run_member(settings: &Settings) -> Result<(), Explanation> {
         Server::with_config(node.clone(), watches, &settings.server).map_err(Explanation::new)?;
     let removed = lifecycle.monitor(&node, &server);
     credentials.keep_current(&node);
-    settings
-        .retention
-        .into_iter()
-        .for_each(|retention| server.retain(retention));
+    if let Some(retention) = settings.retention {
+        server.retain(retention);
+    }
 
     let serve = async {
         let mut ports = client_ports.serve(&server, &node, settings);

@@ -42,7 +42,8 @@ fn generate(config: &TlsConfig, content: &SelfSigned) -> Result<(), Box<dyn Erro
         .push(DnType::CommonName, "quorate-etcd");
     let now = rcgen::date_time_ymd(1970, 1, 1) + SystemTime::UNIX_EPOCH.elapsed()?;
     // Valid since yesterday, because the clocks of clients may be behind.
-    (params.not_before, params.not_after) = (now - DAY, now + DAY * 365 * u32::from(content.years));
+    params.not_before = now - DAY;
+    params.not_after = now + DAY * 365 * u32::from(content.years);
     let key = KeyPair::generate()?;
     let certificate = params.self_signed(&key)?;
     if let Some(directory) = config.certificate.parent() {

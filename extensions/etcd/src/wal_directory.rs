@@ -27,7 +27,9 @@ pub fn check(data: &Path, log: &Path) -> Result<(), Explanation> {
         }
         Err(error) => return Err(problem(error).into()),
     };
-    if let Some(previous) = previous.as_ref().filter(|_| !log.exists()) {
+    if let Some(previous) = &previous
+        && !log.exists()
+    {
         let cause = format!(
             "the log of this member was in {previous}, and {} does not exist",
             log.display()

@@ -47,6 +47,7 @@ where
     for id in 0..clients {
         let phase = phase.clone();
         let request = request.clone();
+        // Each client starts at another offset, so that the clients time different rounds.
         let mut sampling = (0..timed).cycle().skip(id % timed);
         running.spawn(async move {
             let mut completed = 0_u64;
@@ -76,7 +77,9 @@ where
     while let Some(client) = running.join_next().await {
         let (completed, latencies) = task_output(client)?;
         all += completed as f64;
-        latencies.into_iter().for_each(|time| latency.record(time));
+        for time in latencies {
+            latency.record(time);
+        }
     }
     Ok(Outcome {
         per_second: all / counted.as_secs_f64(),

@@ -1,4 +1,6 @@
 //! [`Ladder`]: chooses the rates of a [`Series`] of open-loop runs.
+//!
+//! A *step* is one run at a fixed rate.
 
 use std::iter::successors;
 use std::time::Duration;
@@ -48,6 +50,7 @@ impl Series {
 #[derive(Clone, Debug)]
 pub struct Ladder {
     rates: Vec<u32>,
+    /// The highest acceptable latency.
     bound: Duration,
     bisections: usize,
 }
@@ -82,17 +85,11 @@ impl Ladder {
     ///
     /// The caller runs the steps, so it can alternate between the series of several systems.
     pub fn next_rate(&self, series: &Series) -> Option<u32> {
-        let mut has_previous_failed = false;
-        let knee = series.steps.iter().position(|step| {
-            let has_failed_twice =
-                std::mem::replace(&mut has_previous_failed, step.failed) && step.failed;
-            has_failed_twice
-                || step.errors + step.timeouts > 0
-                || step.p50_ms > milliseconds(self.bound)
-        });
-        let rising = knee
-            .map_or(usize::MAX, |knee| knee + 1)
-            .min(self.rates.len());
+        // The number of steps that use `rates`. All later steps are bisections.
+        let rising = match self.knee(series) {
+            Some(knee) => self.rates.len().min(knee + 1),
+            None => self.rates.len(),
+        };
         let Some(bisected) = series.steps.len().checked_sub(rising) else {
             return self.rates.get(series.steps.len()).copied();
         };
@@ -104,5 +101,21 @@ impl Ladder {
             .filter(|rate| *rate > low)
             .min()?;
         (bisected < self.bisections && high - low > 1).then(|| low.midpoint(high))
+    }
+
+    /// Returns the position of the knee among the steps of `series`, if the series has reached it.
+    fn knee(&self, series: &Series) -> Option<usize> {
+        let mut has_previous_failed = false;
+        for (position, step) in series.steps.iter().enumerate() {
+            let has_failed_twice = has_previous_failed && step.failed;
+            if has_failed_twice
+                || step.errors + step.timeouts > 0
+                || step.p50_ms > milliseconds(self.bound)
+            {
+                return Some(position);
+            }
+            has_previous_failed = step.failed;
+        }
+        None
     }
 }

@@ -111,6 +111,7 @@ impl OpenLoop {
         let mut tally = Tally::default();
         let mut in_flight = JoinSet::new();
         let send_all = async {
+            // The number of consecutive requests that were already overdue.
             let mut burst = 0;
             for number in 0..first_measured + measured {
                 let due = schedule.due(number);
@@ -176,6 +177,7 @@ struct Schedule {
 }
 
 impl Schedule {
+    /// Returns the intended send time of the request with this number, counted from 0.
     fn due(self, number: u64) -> Instant {
         self.start + Duration::from_secs(number) / self.rate
     }

@@ -65,6 +65,7 @@ fn draw(reports: &[Report], svg: &mut String) -> Drawn {
 fn draw_heading(report: &Report, area: &Area<'_>) -> Drawn {
     area.draw(&Text::new(report.title.as_str(), (14, 10), font(19)))?;
     let mut x = 20;
+    // Draws the next text of the legend, and returns the position for its marker.
     let mut label = |text: &str| {
         let marker = (x, 41);
         let style = font(16);
@@ -156,6 +157,8 @@ impl LogAxis {
     /// The number of round values above which only powers of 10 get a label.
     const LABELS_MAX: usize = 7;
 
+    /// Returns the shortest axis that covers `values`. Round values are 1, 2 and 5 times a power of
+    /// 10.
     fn around(values: impl Iterator<Item = f64>) -> Self {
         let (low, high) = values.fold((f64::MAX, f64::MIN), |(low, high), it| {
             (low.min(it), high.max(it))

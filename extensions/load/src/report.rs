@@ -83,26 +83,7 @@ impl Report {
             self.latency_bound_ms
         )];
         for series in self.series.iter().filter(|series| !series.steps.is_empty()) {
-            let highest = series
-                .highest_within(self.bound())
-                .map_or("none".to_owned(), |step| {
-                    let Step {
-                        offered_per_second: rate,
-                        p50_ms,
-                        p99_ms,
-                        ..
-                    } = step;
-                    let is_last = series
-                        .steps
-                        .iter()
-                        .all(|other| other.offered_per_second <= *rate);
-                    let note = if is_last {
-                        "; no higher rate was measured"
-                    } else {
-                        ""
-                    };
-                    format!("{rate}/s (p50 {p50_ms:.2} ms, p99 {p99_ms:.2} ms{note})")
-                });
+            let highest = self.describe_highest_rate(series);
             let error = series
                 .steps
                 .iter()
@@ -113,6 +94,29 @@ impl Report {
             lines.push(format!("* {}: {highest}{error}", series.name));
         }
         lines.join("\n")
+    }
+
+    /// Describes the highest rate of `series` within the bound, with its latencies.
+    fn describe_highest_rate(&self, series: &Series) -> String {
+        let Some(step) = series.highest_within(self.bound()) else {
+            return "none".to_owned();
+        };
+        let Step {
+            offered_per_second: rate,
+            p50_ms,
+            p99_ms,
+            ..
+        } = step;
+        let is_last = series
+            .steps
+            .iter()
+            .all(|other| other.offered_per_second <= *rate);
+        let note = if is_last {
+            "; no higher rate was measured"
+        } else {
+            ""
+        };
+        format!("{rate}/s (p50 {p50_ms:.2} ms, p99 {p99_ms:.2} ms{note})")
     }
 
     fn bound(&self) -> Duration {

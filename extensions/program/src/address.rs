@@ -9,12 +9,11 @@ use consensus_api::Address;
 /// IPv4 interfaces.
 pub fn listen(text: &str) -> Result<String, String> {
     let text = without_http(text);
-    let address = with_host(
-        text.strip_prefix('*')
-            .filter(|rest| rest.starts_with(':'))
-            .unwrap_or(text),
-        "0.0.0.0",
-    );
+    let without_wildcard = match text.strip_prefix('*') {
+        Some(rest) if rest.starts_with(':') => rest,
+        _ => text,
+    };
+    let address = with_host(without_wildcard, "0.0.0.0");
     address
         .parse::<Address>()
         .map(|address| address.to_string())
@@ -50,11 +49,13 @@ pub fn connect_or_verbatim(text: &str) -> String {
 
 fn without_http(text: &str) -> &str {
     let text = text.trim();
-    text.split_once("://")
-        .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("http"))
-        .map_or(text, |(_, rest)| rest)
+    match text.split_once("://") {
+        Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http") => rest,
+        _ => text,
+    }
 }
 
+/// Returns the port if `text` has a port and no host, such as `7000` or `:7000`.
 fn port_alone(text: &str) -> Option<u16> {
     let text = text
         .strip_prefix("tcp://")

@@ -36,6 +36,7 @@ pub fn try_parse<P: Parser>(
     P::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
 }
 
+/// Returns `command` with the values of its environment variables cleaned, also in its subcommands.
 fn with_clean_environment(command: Command) -> Command {
     let clean = |arg: Arg| {
         let Some(value) = arg.get_env().and_then(|name| env::var(name).ok()) else {
@@ -61,28 +62,29 @@ fn clean_words(mut command: &Command, mut words: impl Iterator<Item = OsString>)
     let mut position = 0;
     while let Some(word) = words.next() {
         let text = word.to_str().unwrap_or_default();
-        let (name, value) = text
-            .split_once('=')
-            .map_or((text.trim(), None), |(name, value)| (name, Some(value)));
+        let (name, value) = match text.split_once('=') {
+            Some((name, value)) => (name, Some(value)),
+            None => (text.trim(), None),
+        };
         if let Some(flag) = find_flag(command, name) {
-            clean.push(value.map_or_else(
-                || name.into(),
-                |value| format!("{name}={}", clean_value(flag, value)).into(),
-            ));
+            clean.push(match value {
+                Some(value) => format!("{name}={}", clean_value(flag, value)).into(),
+                None => name.into(),
+            });
             if value.is_none() && flag.get_action().takes_values() {
                 clean.extend(words.next().map(|word| clean_word(flag, word)));
             }
         } else if let Some(subcommand) = command.find_subcommand(text.trim()) {
             clean.push(text.trim().into());
-            (command, position) = (subcommand, 0);
+            command = subcommand;
+            position = 0;
         } else {
-            let positional = command
-                .get_positionals()
-                .nth(position)
-                .filter(|_| !text.starts_with('-'));
-            let Some(positional) = positional.filter(|it| !it.is_trailing_var_arg_set()) else {
-                clean.push(word);
-                break;
+            let positional = match command.get_positionals().nth(position) {
+                Some(arg) if !text.starts_with('-') && !arg.is_trailing_var_arg_set() => arg,
+                _ => {
+                    clean.push(word);
+                    break;
+                }
             };
             clean.push(clean_word(positional, word));
             position += 1;
@@ -108,10 +110,13 @@ fn find_flag<'a>(command: &'a Command, word: &str) -> Option<&'a Arg> {
 }
 
 fn clean_word(arg: &Arg, word: OsString) -> OsString {
-    word.into_string()
-        .map_or_else(|word| word, |text| clean_value(arg, &text).into())
+    match word.into_string() {
+        Ok(text) => clean_value(arg, &text).into(),
+        Err(not_unicode) => not_unicode,
+    }
 }
 
+/// Normalizes a list, and trims an integer or a choice. Returns any other value unchanged.
 fn clean_value(arg: &Arg, value: &str) -> String {
     let integers = [
         TypeId::of::<u8>(),

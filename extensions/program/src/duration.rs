@@ -42,7 +42,8 @@ fn parse(text: &str, default_unit: Duration) -> Option<Duration> {
     let mut rest = text.trim();
     let mut nanos = 0_u128;
     if let (number, "") = Decimal::split(rest)? {
-        (rest, nanos) = ("", number.times(default_unit.as_nanos())?);
+        nanos = number.times(default_unit.as_nanos())?;
+        rest = "";
     }
     while !rest.is_empty() {
         let (number, tail) = Decimal::split(rest)?;
@@ -54,10 +55,8 @@ fn parse(text: &str, default_unit: Duration) -> Option<Duration> {
         let (_, unit) = UNITS
             .iter()
             .find(|(names, _)| names.iter().any(|it| it.eq_ignore_ascii_case(name)))?;
-        (rest, nanos) = (
-            tail.trim_start(),
-            nanos.checked_add(number.times(unit.as_nanos())?)?,
-        );
+        nanos = nanos.checked_add(number.times(unit.as_nanos())?)?;
+        rest = tail.trim_start();
     }
     Some(Duration::new(
         u64::try_from(nanos / NANOS_PER_SECOND).ok()?,

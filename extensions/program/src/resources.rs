@@ -7,6 +7,15 @@ use std::time::Duration;
 
 /// The unit of the times in `/proc`, in milliseconds. It is the same on all current architectures.
 const CLOCK_TICK_MS: u64 = 10;
+/// The number of the first field after the program's name in `/proc/self/stat`, as
+/// `proc_pid_stat(5)` counts them.
+const FIRST_FIELD_AFTER_NAME: usize = 3;
+/// The field of `/proc/self/stat` with the processor time in user mode.
+const USER_TIME_FIELD: usize = 14;
+/// The field of `/proc/self/stat` with the processor time in kernel mode.
+const KERNEL_TIME_FIELD: usize = 15;
+/// The field of `/proc/self/stat` with the time from the boot to the start of the process.
+const START_TIME_FIELD: usize = 22;
 
 /// Returns the memory that this process may use, in bytes: the lowest of the physical memory, the
 /// limits of its control group and of the group's ancestors (version 1 or 2), `RLIMIT_DATA` and
@@ -38,23 +47,18 @@ impl Usage {
     pub fn now() -> Option<Self> {
         let status = read("/proc/self/status".as_ref())?;
         let stat = read("/proc/self/stat".as_ref())?;
-        // The program's name may contain spaces. Field 3 of proc_pid_stat(5) follows the name.
+        // The program's name may contain spaces, so split only the text after the name.
         let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
         let time = |field: usize| {
-            Some(Duration::from_millis(
-                fields
-                    .get(field - 3)?
-                    .parse::<u64>()
-                    .ok()?
-                    .saturating_mul(CLOCK_TICK_MS),
-            ))
+            let ticks: u64 = fields.get(field - FIRST_FIELD_AFTER_NAME)?.parse().ok()?;
+            Some(Duration::from_millis(ticks.saturating_mul(CLOCK_TICK_MS)))
         };
         let booted_at = Duration::from_secs(number_after(&read("/proc/stat".as_ref())?, "btime")?);
         Some(Self {
             resident_bytes: number_after(&status, "VmRSS:")?.saturating_mul(1024),
             virtual_bytes: number_after(&status, "VmSize:")?.saturating_mul(1024),
-            processor_time: time(14)? + time(15)?,
-            started_at: booted_at + time(22)?,
+            processor_time: time(USER_TIME_FIELD)? + time(KERNEL_TIME_FIELD)?,
+            started_at: booted_at + time(START_TIME_FIELD)?,
             open_files: fs::read_dir("/proc/self/fd").ok()?.count() as u64,
             open_files_max: number_after(&read("/proc/self/limits".as_ref())?, "Max open files")?,
         })
@@ -118,14 +122,17 @@ fn limit_files(mount: &str, groups: &str) -> Option<Vec<PathBuf>> {
         _ => return None,
     };
     let group = groups.lines().find_map(|line| {
-        let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
-        if is_version_2 {
+        // A line has the form `ID:CONTROLLERS:GROUP`.
+        let (_id, rest) = line.split_once(':')?;
+        let (controllers, group) = rest.split_once(':')?;
+        let limits_memory = if is_version_2 {
             controllers.is_empty()
         } else {
             has_memory(controllers)
-        }
-        .then_some(group)
+        };
+        limits_memory.then_some(group)
     })?;
+    // Skip the mount's ID, its parent's ID and its device.
     let mut fields = place.split(' ').skip(3);
     let root = fields.next()?;
     let mount_point = Path::new(fields.next()?);

@@ -14,9 +14,10 @@ pub fn bytes(text: &str) -> Result<u64, String> {
         let (number, unit) = Decimal::split(text.trim())?;
         let unit = unit_bytes(&unit.trim_start().to_ascii_lowercase())?;
         // A fraction without a unit is probably a size whose unit was forgotten.
-        u64::try_from(number.times(unit)?)
-            .ok()
-            .filter(|_| unit > 1 || number.is_whole())
+        if unit == 1 && !number.is_whole() {
+            return None;
+        }
+        u64::try_from(number.times(unit)?).ok()
     };
     parse().ok_or_else(|| "write a number of bytes, such as 1048576 or 1mb, or 512Mi".to_owned())
 }
@@ -26,7 +27,7 @@ pub fn count(text: &str) -> Result<u64, String> {
     let parse = || {
         let (number, unit) = Decimal::split(text.trim())?;
         let unit = match unit.trim_start() {
-            "" => Some(1).filter(|_| number.is_whole())?,
+            "" if number.is_whole() => 1,
             "k" | "K" => 1000,
             "M" => 1_000_000,
             _ => return None,
@@ -36,6 +37,7 @@ pub fn count(text: &str) -> Result<u64, String> {
     parse().ok_or_else(|| "write a whole number, such as 1000 or 10k".to_owned())
 }
 
+/// Returns the number of bytes in a `unit`, which must be in lower case.
 fn unit_bytes(unit: &str) -> Option<u128> {
     if matches!(unit, "" | "b") {
         return Some(1);

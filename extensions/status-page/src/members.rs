@@ -106,7 +106,12 @@ impl Member {
             None => is_own.then_some(status.last.0),
         };
         // Only the leader knows the last index of the log.
-        let leads = status.role == Role::Leader;
+        let lag_entries = match matched {
+            Some(matched) if status.role == Role::Leader => {
+                Some(status.last.0.saturating_sub(matched))
+            }
+            _ => None,
+        };
         let dialled = || connection.map(|connection| connection.address.as_ref());
         let address = status
             .membership
@@ -125,9 +130,7 @@ impl Member {
                 None => Connection::Unknown,
             },
             matched_index: matched,
-            lag_entries: matched
-                .filter(|_| leads)
-                .map(|matched| status.last.0.saturating_sub(matched)),
+            lag_entries,
             unacknowledged_bytes: progress.map(|progress| progress.inflight_bytes),
             needs_snapshot: progress.is_some_and(|progress| progress.needs_snapshot),
             page: None,

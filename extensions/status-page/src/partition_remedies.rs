@@ -21,14 +21,12 @@ pub(crate) fn advice(problem: &node::Problem, health: &Health) -> Advice {
         (ProblemKind::MemberUnreachable, Some(host)) => {
             let text = with_remedy("Start the host at its address, or check the network.");
             // Without a leader of the map, no replica can move.
-            (
-                text,
-                if health.has_leader() {
-                    replacements(host)
-                } else {
-                    Vec::new()
-                },
-            )
+            let commands = if health.has_leader() {
+                replacements(host)
+            } else {
+                Vec::new()
+            };
+            (text, commands)
         }
         (ProblemKind::StoreRefused, Some(host)) if health.member(host).is_none() => (
             cause_of(problem),
@@ -91,11 +89,8 @@ fn lacks_majority(health: &Health) -> bool {
         .members
         .iter()
         .filter(|member| health.is_voter(member.node));
-    2 * voters
-        .clone()
-        .filter(|voter| voter.report().is_none())
-        .count()
-        >= voters.count()
+    let absent = voters.clone().filter(|voter| voter.report().is_none());
+    2 * absent.count() >= voters.count()
 }
 
 /// Returns the cause of `problem`, without the remedy that the cause may include.

@@ -1,4 +1,5 @@
-//! [`PartitionTable`]: the content of `/partitions.json`, and the metrics of partitions. The crate's README documents the fields.
+//! [`PartitionTable`]: the content of `/partitions.json`, and the metrics of partitions. The
+//! crate's README documents the fields.
 
 use std::io;
 use std::sync::Arc;
@@ -195,24 +196,26 @@ impl PartitionTable {
                 host.map(|host| host.leaders as u64),
             ),
         ];
-        let plain = plain.into_iter().filter_map(|(name, help, value)| {
-            Some(Gauge {
-                name,
-                help,
-                samples: vec![(Vec::new(), value?)],
-            })
-        });
-        [Gauge {
+        let mut gauges = vec![Gauge {
             name: "quorate_partitions",
             help: "Partitions of the cluster, by health.",
             samples: by_health.into(),
-        }]
-        .into_iter()
-        .chain(plain)
-        .collect()
+        }];
+        for (name, help, value) in plain {
+            if let Some(value) = value {
+                let samples = vec![(Vec::new(), value)];
+                gauges.push(Gauge {
+                    name,
+                    help,
+                    samples,
+                });
+            }
+        }
+        gauges
     }
 }
 
+/// Each health of a group, with its name in JSON and in labels.
 const HEALTHS: [(GroupHealth, &str); 5] = [
     (GroupHealth::Healthy, "healthy"),
     (GroupHealth::Unknown, "unknown"),
@@ -276,6 +279,8 @@ impl PartitionRow {
         };
         let range = Span::range(&partition.span);
         let work = partition.work();
+        // A worse state sorts higher. 1 is a healthy partition with work in progress, so
+        // `has_problem` begins at 2.
         let attention = match partition.group.health {
             GroupHealth::NoQuorum => 6,
             GroupHealth::NoLeader => 5,
@@ -307,6 +312,7 @@ impl PartitionRow {
 /// The partitions of a host, with the last table.
 struct CachedPartitions<S: Partition> {
     partitions: Partitions<S>,
+    /// The last state, and the time of its collection.
     cached: Mutex<Option<(Instant, Arc<PartitionsState>)>>,
 }
 

@@ -161,7 +161,10 @@ fn parse_authorization(header: &[u8]) -> Option<Vec<u8>> {
     if scheme.eq_ignore_ascii_case(b"Bearer") {
         return Some(credentials.to_vec());
     }
-    let mut decoded = from_base64(credentials).filter(|_| scheme.eq_ignore_ascii_case(b"Basic"))?;
+    if !scheme.eq_ignore_ascii_case(b"Basic") {
+        return None;
+    }
+    let mut decoded = from_base64(credentials)?;
     let colon = decoded.iter().position(|byte| *byte == b':')?;
     Some(decoded.split_off(colon + 1))
 }

@@ -61,6 +61,8 @@ impl Problem {
         })
     }
 
+    /// Converts the problems of `health` with the texts and commands of `advice`. Adds a failed
+    /// read as the first problem, unless an error of the observer or of the cluster explains it.
     fn with_advice(
         health: &Health,
         readiness: &Result<Duration, String>,
@@ -87,11 +89,9 @@ impl Problem {
             .iter()
             .filter(is_of_observer)
             .any(|it| it.severity == Severity::Error);
-        let failed_read = readiness
-            .as_ref()
-            .err()
-            .filter(|_| !is_explained)
-            .map(|reason| Self {
+        let mut problems = Vec::new();
+        if !is_explained && let Err(reason) = readiness {
+            problems.push(Self {
                 kind: ProblemKind::Other,
                 severity: Severity::Error,
                 node: Some(health.observer.to_string()),
@@ -99,10 +99,9 @@ impl Problem {
                 text: sentence(reason),
                 remedies: Vec::new(),
             });
-        failed_read
-            .into_iter()
-            .chain(health.problems.iter().map(convert))
-            .collect()
+        }
+        problems.extend(health.problems.iter().map(convert));
+        problems
     }
 }
 

@@ -1,4 +1,5 @@
-//! [`Report`]: the content of `/status.json`, which the page displays. The fields are stable, and documented in the crate's README.
+//! [`Report`]: the content of `/status.json`, which the page displays. The fields are stable, and
+//! documented in the crate's README.
 
 use std::time::Duration;
 
@@ -22,6 +23,7 @@ pub struct Report {
     engine: &'static str,
     role: &'static str,
     leader: Option<String>,
+    /// The node's state of leader placement, as text.
     leader_placement: Option<String>,
     term: u64,
     ready: bool,
@@ -34,18 +36,24 @@ pub struct Report {
     members: Vec<Member>,
     problems: Vec<Problem>,
     warnings: Vec<String>,
+    /// The Unix time of each of `warnings`, if it is known.
     warning_times_ms: Vec<Option<u64>>,
     checked_at_ms: u64,
+    /// The interval at which the page polls this report.
     refresh_seconds: f64,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     has_partitions: bool,
 }
 
+/// The summary of a node's health.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Debug)]
 #[serde(rename_all = "lowercase")]
 enum State {
+    /// The node is ready, and there is no problem.
     Healthy,
+    /// The node is ready, but there is a problem.
     Degraded,
+    /// The node runs, but is not ready.
     Unavailable,
     Stopped,
 }

@@ -25,6 +25,7 @@ pub(crate) const PAGE: &str = include_str!("page.html");
 /// SHA-256. A test verifies the hashes.
 pub(crate) const PAGE_POLICY: &str = "default-src 'none'; style-src 'sha256-C2yh41VrAnnGvAUO3AoLo/veNav5Drk5NmQKrh8dKYg='; script-src 'sha256-KWXZocWA/+1l0Awe20jeQXzQywDD8Po7Eu+5VVfF5hM='; connect-src 'self'; img-src data:; \
      base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+/// The Content Security Policy of all other responses.
 const DATA_POLICY: &str = "default-src 'none'; frame-ancestors 'none'";
 
 pub(crate) const TEXT: &str = "text/plain; charset=utf-8";
@@ -143,6 +144,7 @@ impl Responder {
         }
     }
 
+    /// Returns the state of the partitions, or `None` on a page without partitions.
     async fn partitions(&self) -> Option<Result<Arc<PartitionsState>, String>> {
         Some(self.partitions.as_ref()?.state().await)
     }
@@ -232,6 +234,8 @@ pub(crate) fn unavailable(reason: &str) -> Response<Full<Bytes>> {
     new_response(StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("{reason}\n"))
 }
 
+/// Returns a response with the content type `kind`, and the headers that forbid caching and use by
+/// other sites.
 pub(crate) fn new_response(
     status: StatusCode,
     kind: &'static str,

@@ -62,6 +62,8 @@ impl StatusPage {
         StatusPageConfig::default().open(address, node).await
     }
 
+    /// Opens the page of the node behind `source`. With `partitions`, the page also shows the hosts
+    /// and the partitions.
     pub(crate) async fn open_for_source(
         config: StatusPageConfig,
         address: impl ToSocketAddrs,
@@ -115,6 +117,7 @@ impl StatusPage {
 pub(crate) trait Handler: Send + Sync + 'static {
     fn config(&self) -> &StatusPageConfig;
 
+    /// Returns the response to a request from the address `from`.
     fn handle(
         &self,
         request: &Request<Incoming>,

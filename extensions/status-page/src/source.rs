@@ -15,6 +15,7 @@ pub(crate) type HealthFuture<'a> = Pin<Box<dyn Future<Output = Health> + Send + 
 
 pub(crate) type MetricsFuture<'a> = Pin<Box<dyn Future<Output = Vec<MetricFamily>> + Send + 'a>>;
 
+/// The task that accepts a page's connections.
 pub(crate) type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 pub(crate) type PartitionsFuture<'a> =
@@ -22,6 +23,7 @@ pub(crate) type PartitionsFuture<'a> =
 
 /// The partitions of a host, with their state machine's type erased.
 pub(crate) trait PartitionsSource: Send + Sync + 'static {
+    /// Returns the current state of the partitions, or the reason why it cannot be collected.
     fn state(&self) -> PartitionsFuture<'_>;
 }
 
@@ -50,6 +52,7 @@ pub(crate) struct Gauge {
 
 /// The parts of a node that a status page uses. Tests implement it with a fake node.
 pub(crate) trait StatusSource: Send + Sync + 'static {
+    /// Returns the cluster's name.
     fn cluster(&self) -> String;
 
     fn health(&self) -> HealthFuture<'_>;

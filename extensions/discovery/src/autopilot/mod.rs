@@ -1,8 +1,11 @@
-//! [`Autopilot`]: automatic membership management on the leader. Adds machines, chooses the voters and replaces dead members.
+//! [`Autopilot`]: automatic membership management on the leader. Adds machines, chooses the voters
+//! and replaces dead members.
 //!
 //! The autopilot is pure decision logic, which [`task`] runs alongside a node. Gossip is only a
 //! hint. Each step is a membership change that a majority must commit. A member counts as dead only
 //! if the leader's own connection to it has also been down for `replace_after`.
+//!
+//! A *standby* is a learner that has caught up, and so can take the vote of a voter.
 
 mod presence_tracker;
 pub(crate) mod task;
@@ -111,6 +114,7 @@ const BACKOFF: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(crate) struct Autopilot {
     policy: Policy,
+    /// The time of the last call of `observe`, which has also supplied `members` and `machines`.
     now: Duration,
     members: Vec<ObservedMember>,
     machines: Vec<Machine>,
@@ -147,19 +151,18 @@ impl Autopilot {
         // After a gap, such as a process pause, the node cannot know which peers were connected, so
         // the timers restart.
         let is_continuous = now <= self.now + POLL_GAP_MAX;
-        let since = |node| {
-            self.disconnected
-                .get(&node)
-                .copied()
-                .filter(|_| is_continuous)
-                .unwrap_or(now)
+        let since = |node: NodeId| match self.disconnected.get(&node) {
+            Some(since) if is_continuous => *since,
+            _ => now,
         };
         let disconnected_members = members.iter().filter(|member| !member.is_connected);
         self.disconnected = disconnected_members
             .map(|member| (member.node, since(member.node)))
             .collect();
         self.failed.retain(|(_, at)| now < *at + BACKOFF);
-        (self.now, self.members, self.machines) = (now, members, machines);
+        self.now = now;
+        self.members = members;
+        self.machines = machines;
     }
 
     pub(crate) fn record_failure(&mut self, now: Duration, step: MembershipStep) {
@@ -203,6 +206,7 @@ impl Autopilot {
         let removals = dead().chain(left).filter(|(dead, _)| !dead.is_voter);
         let removals =
             removals.map(|(dead, reason)| (MembershipStep::Remove { dead: dead.node }, reason));
+        // In the order of priority. A step that has recently failed is skipped.
         let mut steps = (self.promotions().into_iter())
             .chain(replacements)
             .chain(self.handovers())
@@ -307,9 +311,11 @@ impl Autopilot {
         let remedy =
             format!("{OPEN_UDP}. A member that runs with a member list needs the seeds, too");
         let blocked = Condition::warning(ProblemKind::Discovery, cause, remedy).subject("gossip");
-        unconfirmed
-            .chain((!silent.is_empty()).then_some(blocked))
-            .collect()
+        let mut conditions: Vec<Condition> = unconfirmed.collect();
+        if !silent.is_empty() {
+            conditions.push(blocked);
+        }
+        conditions
     }
 
     /// Returns the reason for removing `node`, or `None` if the member must stay.
@@ -321,8 +327,13 @@ impl Autopilot {
         let dead_for = present
             .map(|it| it.suspected_for.unwrap_or_default())
             .fold(disconnected, Duration::min);
-        (dead_for >= after && self.has_majority())
-            .then(|| format!("node {node} has been dead for {} s", dead_for.as_secs()))
+        if dead_for < after || !self.has_majority() {
+            return None;
+        }
+        Some(format!(
+            "node {node} has been dead for {} s",
+            dead_for.as_secs()
+        ))
     }
 
     /// Decides about a join request. Idempotent: the machine retries until it gets a response, and

@@ -50,7 +50,8 @@ impl PresenceTracker {
             && removed_at.is_some()
             && removed_at <= self.first_index
         {
-            (self.presence, self.had_leader_at) = (Presence::Returning, None);
+            self.presence = Presence::Returning;
+            self.had_leader_at = None;
         }
     }
 
@@ -68,12 +69,11 @@ impl PresenceTracker {
         let is_away = self.had_leader_at.is_none_or(is_absent);
         let was_away = is_away || self.returned_at.is_some_and(|at| now < at + REMOVAL_GRACE);
         if has_leader && !is_removed {
-            self.returned_at = if self.had_leader_at.is_some_and(is_absent) {
-                Some(now)
-            } else {
-                self.returned_at
-            };
-            (self.had_leader_at, self.presence) = (Some(now), Presence::Member);
+            if self.had_leader_at.is_some_and(is_absent) {
+                self.returned_at = Some(now);
+            }
+            self.had_leader_at = Some(now);
+            self.presence = Presence::Member;
         } else if self.presence == Presence::Member && (is_removed || is_away) {
             self.presence = if was_away {
                 Presence::Returning

@@ -33,6 +33,7 @@ const WARN_AFTER: [Duration; 4] = [
 pub(crate) struct Task<S: StateMachine> {
     node: Node<S>,
     machines: watch::Receiver<Vec<Machine>>,
+    /// The channel to the task that runs gossip.
     commands: mpsc::Sender<Command>,
     autopilot: Autopilot,
     presence: PresenceTracker,
@@ -41,6 +42,7 @@ pub(crate) struct Task<S: StateMachine> {
     debounce: Debounce,
     /// The lasting faults, for the node's health checks.
     conditions: watch::Sender<Vec<Condition>>,
+    /// The start of this task. The autopilot's times count from it.
     began: Instant,
 }
 
@@ -118,7 +120,10 @@ impl<S: StateMachine> Task<S> {
     /// Passes address hints to the node, issues warnings, and executes a step on the leader.
     /// Returns `None` once the node has stopped.
     async fn poll(&mut self) -> Option<Command> {
-        let status = Some(self.node.status()).filter(|status| status.stopped.is_none())?;
+        let status = self.node.status();
+        if status.stopped.is_some() {
+            return None;
+        }
         let has_leader = status.role != Role::Candidate
             && status.leader.is_some_and(|it| is_connected(&status, it));
         self.presence
@@ -127,9 +132,9 @@ impl<S: StateMachine> Task<S> {
             self.presence
                 .observe(self.began.elapsed(), status.removed.is_some(), has_leader);
         self.observe(&status, &status.membership);
-        self.autopilot
-            .hints()
-            .for_each(|(node, address)| self.node.suggest_address(node, address));
+        for (node, address) in self.autopilot.hints() {
+            self.node.suggest_address(node, address);
+        }
         self.conditions.send_replace(
             self.debounce
                 .lasting(self.began.elapsed(), self.autopilot.conditions()),
@@ -148,6 +153,7 @@ impl<S: StateMachine> Task<S> {
         })
     }
 
+    /// Passes the current state of `members` and of gossip to the autopilot.
     fn observe(&mut self, status: &Status, members: &Membership) {
         let member = |node: NodeId| {
             let connection = status
@@ -155,9 +161,10 @@ impl<S: StateMachine> Task<S> {
                 .iter()
                 .find(|connection| connection.peer == node);
             let progress = status.peers.iter().find(|progress| progress.peer == node);
-            let matched = progress
-                .filter(|it| !it.needs_snapshot)
-                .map_or(Index::ZERO, |it| it.matched);
+            let matched = match progress {
+                Some(progress) if !progress.needs_snapshot => progress.matched,
+                _ => Index::ZERO,
+            };
             ObservedMember {
                 node,
                 is_voter: members.is_voter(node),
@@ -216,6 +223,8 @@ impl<S: StateMachine> Task<S> {
         }
     }
 
+    /// Handles a join request. The leader changes the membership until the machine is a member or
+    /// must wait.
     async fn admit(&mut self, request: &JoinRequest) -> JoinOutcome {
         loop {
             let status = self.node.status();
@@ -258,6 +267,7 @@ impl<S: StateMachine> Task<S> {
         }
     }
 
+    /// Logs and executes `step`. After a failure, the autopilot backs off from that step.
     async fn execute(&mut self, step: MembershipStep, reason: &str) -> Result<(), Error> {
         self.node.warn(format!("the autopilot {step}: {reason}"));
         let result = self.change(&step).await;
@@ -322,7 +332,7 @@ pub(crate) fn report_conditions<S: StateMachine, D>(
     conditions: watch::Receiver<Vec<Condition>>,
 ) -> HealthCheckGuard {
     node.add_health_check(move |findings| {
-        findings.conditions.extend_from_slice(&conditions.borrow())
+        findings.conditions.extend_from_slice(&conditions.borrow());
     })
 }
 

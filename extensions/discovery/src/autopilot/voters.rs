@@ -24,6 +24,7 @@ impl Autopilot {
         self.profile(member)?.zone.as_deref()
     }
 
+    /// Returns the way in which a member's process has said that it exits, if it has.
     pub(super) fn departure(&self, member: &ObservedMember) -> Option<Departure> {
         self.profile(member)?.departure
     }
@@ -32,6 +33,7 @@ impl Autopilot {
         self.members.iter().filter(|member| member.is_voter)
     }
 
+    /// Counts the voters of each zone, except for `outgoing`.
     fn zones_without(&self, outgoing: Option<&ObservedMember>) -> Zones<'_> {
         Zones::of(
             self.voters()
@@ -68,6 +70,7 @@ impl Autopilot {
             .fold(self.policy.voters, usize::max)
     }
 
+    /// Returns a promotion of each standby while voters are missing, the best standby first.
     pub(super) fn promotions(&self) -> Vec<Planned> {
         let voters = self.voters().count();
         let wanted = self.voters_wanted();
@@ -120,19 +123,21 @@ impl Autopilot {
             return None;
         }
         let zones = self.zones_without(None);
-        let value = |it: &&ObservedMember| {
-            let is_fit = it.is_connected && it.is_caught_up && self.departure(it).is_none();
+        // The lowest key is demoted: first an unhealthy voter, then a voter of the fullest zone.
+        // Within a zone, the leader is demoted last.
+        let demotion_order = |voter: &&ObservedMember| {
+            let is_healthy =
+                voter.is_connected && voter.is_caught_up && self.departure(voter).is_none();
             (
-                is_fit || it.is_local,
-                Reverse(zones.count(self.zone(it))),
-                it.is_local,
-                Reverse(it.node),
+                is_healthy || voter.is_local,
+                Reverse(zones.count(self.zone(voter))),
+                voter.is_local,
+                Reverse(voter.node),
             )
         };
+        let node = self.voters().min_by_key(demotion_order)?.node;
         Some((
-            MembershipStep::Demote {
-                node: self.voters().min_by_key(value)?.node,
-            },
+            MembershipStep::Demote { node },
             count_reason(voters, wanted),
         ))
     }
@@ -159,13 +164,16 @@ impl Autopilot {
             self.zone(voter)?,
             count(voter)
         );
-        (count(voter) * 2 >= voters && count(by) + 1 < count(voter)).then_some((
-            MembershipStep::Swap {
-                voter: voter.node,
-                by: by.node,
-            },
-            reason,
-        ))
+        let zone_is_critical = count(voter) * 2 >= voters;
+        let evens_zones = count(by) + 1 < count(voter);
+        if !zone_is_critical || !evens_zones {
+            return None;
+        }
+        let swap = MembershipStep::Swap {
+            voter: voter.node,
+            by: by.node,
+        };
+        Some((swap, reason))
     }
 }
 

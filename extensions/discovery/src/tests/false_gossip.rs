@@ -136,22 +136,27 @@ async fn false_gossip_causes_no_data_loss_divergence_or_second_leader() {
                 .iter()
                 .all(|(at, command)| history[*at] == *command)
     );
-    for node in &nodes {
-        let level = quorate::ReadLevel::AtLeast(quorate::machine::Index::ZERO);
-        let Ok(local_history) = node.read_at(level, |history| history.numbers.clone()).await else {
-            continue;
-        };
-        assert!(
-            local_history
-                .iter()
-                .zip(&history)
-                .all(|(local_history, agreed)| local_history == agreed),
-            "replicas diverged: {local_history:?}, {history:?}"
-        );
-    }
+    assert_replicas_agree(&nodes, &history).await;
     let warnings: Vec<String> = nodes.iter().flat_map(|node| node.status().notes).collect();
     assert!(
         warnings.iter().any(|note| note.contains("suspected")),
         "no node has received the false gossip"
     );
+}
+
+/// Asserts that no running node has applied a command that differs from `history`.
+async fn assert_replicas_agree(nodes: &[Node<Jobs>], history: &[u64]) {
+    for node in nodes {
+        let level = quorate::ReadLevel::AtLeast(quorate::machine::Index::ZERO);
+        let Ok(local_history) = node.read_at(level, |jobs| jobs.numbers.clone()).await else {
+            continue;
+        };
+        assert!(
+            local_history
+                .iter()
+                .zip(history)
+                .all(|(local, agreed)| local == agreed),
+            "replicas diverged: {local_history:?}, {history:?}"
+        );
+    }
 }

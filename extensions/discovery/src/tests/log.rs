@@ -1,5 +1,5 @@
-//! [`Log`]: a model of the replicated membership of the simulated machines. Executes the autopilot's steps, and checks each step against
-//! the true state of the simulation.
+//! [`Log`]: a model of the replicated membership of the simulated machines. Executes the
+//! autopilot's steps, and checks each step against the true state of the simulation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

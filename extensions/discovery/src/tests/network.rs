@@ -1,4 +1,5 @@
-//! [`Network`]: a simulation of machines with packet loss, delay, duplication, partitions and clock drift.
+//! [`Network`]: a simulation of machines with packet loss, delay, duplication, partitions and clock
+//! drift.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -1,4 +1,5 @@
-//! [`Baseline`]: the times of the disk and the network without any server. A replicated write needs at least a sync and a round trip.
+//! [`Baseline`]: the times of the disk and the network without any server. A replicated write needs
+//! at least a sync and a round trip.
 
 use std::os::unix::fs::FileExt;
 use std::time::{Duration, Instant};

@@ -7,17 +7,27 @@ use crate::accounts::{AccountRefusal, Accounts, Hidden, Role, User};
 /// All users and roles, by name.
 #[derive(PartialEq, Eq, Default, Debug)]
 pub(crate) struct AccountList {
-    /// The password hash and the roles of each user.
-    pub(crate) users: BTreeMap<String, (Option<Hidden<String>>, BTreeSet<String>)>,
+    pub(crate) users: BTreeMap<String, ListedUser>,
     pub(crate) roles: BTreeMap<String, Role>,
+}
+
+/// A user in an [`AccountList`].
+#[derive(PartialEq, Eq, Debug)]
+pub(crate) struct ListedUser {
+    /// The bcrypt hash of the password, if the user has a password.
+    pub(crate) password: Option<Hidden<String>>,
+    pub(crate) roles: BTreeSet<String>,
 }
 
 impl Accounts {
     pub(crate) fn account_list(&self) -> AccountList {
-        let users = self
-            .users
-            .iter()
-            .map(|(name, user)| (name.clone(), (user.password.clone(), user.roles.clone())));
+        let users = self.users.iter().map(|(name, user)| {
+            let listed = ListedUser {
+                password: user.password.clone(),
+                roles: user.roles.clone(),
+            };
+            (name.clone(), listed)
+        });
         AccountList {
             users: users.collect(),
             roles: self.roles.clone(),
@@ -41,7 +51,7 @@ impl Accounts {
         let users = account_list
             .users
             .into_iter()
-            .map(|(name, (password, roles))| {
+            .map(|(name, ListedUser { password, roles })| {
                 (
                     name,
                     User {

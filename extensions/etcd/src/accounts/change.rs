@@ -6,7 +6,7 @@ use std::collections::btree_map::Entry;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::accounts::{Access, AccountRefusal, Accounts, Hidden, ROOT, Role, User};
+use crate::accounts::{Access, AccountRefusal, Accounts, Hidden, ROOT, Ranges, Role, User};
 
 /// Size of all users, roles and permissions above which additions are rejected, so that the
 /// accounts fit into a snapshot.
@@ -95,12 +95,10 @@ impl Accounts {
             AccountChange::Enable { key } => return self.enable(key),
             AccountChange::Disable => return Ok(self.key.take().is_some()),
             AccountChange::ReplaceKey { old, new } => {
-                return Ok(self
-                    .key
-                    .as_mut()
-                    .filter(|key| **key == old)
-                    .map(|key| *key = new)
-                    .is_some());
+                if self.key.as_ref() != Some(&old) {
+                    return Ok(false);
+                }
+                self.key = Some(new);
             }
             AccountChange::AddUser { name, .. } if name.is_empty() => {
                 return Err(AccountRefusal::NoName);
@@ -184,6 +182,8 @@ impl Accounts {
         Ok(true)
     }
 
+    /// Enables authentication with the signing key `key`. Returns false, and keeps the current key,
+    /// if authentication is already enabled.
     pub(super) fn enable(&mut self, key: Hidden<[u8; 32]>) -> Result<bool, AccountRefusal> {
         let root = self.users.get(ROOT).ok_or(AccountRefusal::NoRootUser)?;
         if !root.roles.contains(ROOT) {
@@ -218,13 +218,15 @@ impl Accounts {
         for (name, user) in &mut self.users {
             let roles = user.roles.iter().map(|role| role.len() + ITEM_BYTES);
             self.bytes += name.len() + USER_BYTES + roles.sum::<usize>();
-            (user.reads, user.writes) = Default::default();
+            user.reads = Ranges::default();
+            user.writes = Ranges::default();
             let permissions = user
                 .roles
                 .iter()
                 .filter_map(|role| self.roles.get(role))
                 .flatten();
             for ((key, range_end), access) in permissions {
+                // An empty `range_end` means a single key, and the byte 0 means no upper bound.
                 let end = match &**range_end {
                     [] => Some([&key[..], b"\0"].concat().into()),
                     [0] => None,

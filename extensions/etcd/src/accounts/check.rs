@@ -47,7 +47,10 @@ impl Accounts {
                 user.ok_or(AccountRefusal::InvalidToken)?
             }
         };
-        Ok(Some(user).filter(|user| !user.roles.contains(ROOT)))
+        if user.roles.contains(ROOT) {
+            return Ok(None);
+        }
+        Ok(Some(user))
     }
 
     /// Checks that the caller is authenticated, if authentication is enabled.
@@ -160,9 +163,12 @@ impl User {
 
     /// Returns true if the user may delete all keys attached to the lease.
     fn may_revoke(&self, lease: LeaseId, store: &Store) -> bool {
-        let keys = store.lease(lease).map(|lease| lease.keys);
-        keys.into_iter()
-            .flatten()
+        let Some(lease) = store.lease(lease) else {
+            return true;
+        };
+        lease
+            .keys
+            .into_iter()
             .all(|key| self.writes.cover(&key.into()))
     }
 }

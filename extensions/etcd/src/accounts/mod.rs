@@ -1,4 +1,5 @@
-//! [`Accounts`]: users, roles and permissions. They are part of the replicated state, so all members authorize requests identically.
+//! [`Accounts`]: users, roles and permissions. They are part of the replicated state, so all
+//! members authorize requests identically.
 
 mod account_list;
 mod change;
@@ -12,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use account_list::AccountList;
+pub(crate) use account_list::{AccountList, ListedUser};
 pub use change::AccountChange;
 pub use check::Caller;
 pub use hidden::Hidden;

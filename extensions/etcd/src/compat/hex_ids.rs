@@ -1,4 +1,5 @@
-//! [`ids_in_hex`]: a released function that guesses the member IDs in a finished text. Nothing in this crate uses it.
+//! [`ids_in_hex`]: a released function that guesses the member IDs in a finished text. Nothing in
+//! this crate uses it.
 
 use std::fmt::Write;
 

@@ -148,6 +148,7 @@ impl Flags {
     ) -> Result<Self, Explanation> {
         let mut flags = Self::default();
         let mut unknown = Vec::new();
+        // The flags of the command line come first in `given`, and the variables follow.
         let arguments = given.len();
         for (variable, value) in environment {
             let Some(name) = variable.strip_prefix("ETCD_") else {
@@ -173,15 +174,12 @@ impl Flags {
         if let Some(path) = file {
             flags.read_file(path)?;
         }
-        for (
-            position,
-            GivenFlag {
+        for (position, flag) in given.iter().enumerate() {
+            let GivenFlag {
                 entry,
                 value,
                 spelling,
-            },
-        ) in given.iter().enumerate()
-        {
+            } = flag;
             match file {
                 _ if entry.name == "config-file" => {}
                 Some(path) if !(extends_file && position < arguments) => {
@@ -247,6 +245,7 @@ impl Flags {
         self.given(name).unwrap_or_else(default)
     }
 
+    /// Returns a flag's value, unless the flag is absent or empty.
     fn given(&self, name: &str) -> Option<&str> {
         self.values
             .get(name)

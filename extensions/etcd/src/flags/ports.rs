@@ -47,9 +47,12 @@ pub(super) fn for_clients(flags: &Flags) -> Result<Vec<Port>, Explanation> {
 /// Returns the ports for other members.
 pub(super) fn for_peers(flags: &Flags) -> Result<Vec<Port>, Explanation> {
     let mut ports = Vec::new();
-    add(&mut ports, flags, "listen-peer-urls", Protocols::All).map(|()| ports)
+    add(&mut ports, flags, "listen-peer-urls", Protocols::All)?;
+    Ok(ports)
 }
 
+/// Adds the addresses that `flag` lists to `ports`. An address that is listed with both schemes
+/// becomes a single port.
 fn add(
     ports: &mut Vec<Port>,
     flags: &Flags,

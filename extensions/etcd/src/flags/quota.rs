@@ -5,10 +5,10 @@ use program::size;
 /// Returns the quota in bytes, or `None` for the default. As in etcd, 0 selects the default, and a
 /// negative number disables the quota.
 pub(super) fn parse(value: &str) -> Result<Option<u64>, String> {
-    let (is_negative, amount) = value
-        .trim()
-        .strip_prefix('-')
-        .map_or((false, value), |amount| (true, amount));
+    let (is_negative, amount) = match value.trim().strip_prefix('-') {
+        Some(amount) => (true, amount),
+        None => (false, value),
+    };
     match size::bytes(amount)
         .map_err(|remedy| format!("--quota-backend-bytes={value}: {remedy}"))?
     {

@@ -74,9 +74,10 @@ impl RestoreFlags {
                 files.push(word.clone());
                 continue;
             };
-            let (name, given) = flag
-                .split_once('=')
-                .map_or((flag, None), |(name, value)| (name, Some(value)));
+            let (name, given) = match flag.split_once('=') {
+                Some((name, value)) => (name, Some(value)),
+                None => (flag, None),
+            };
             let mut value = || {
                 let value = given.or_else(|| words.next().map(String::as_str));
                 value.ok_or_else(|| format!("--{name} needs a value: --{name}=VALUE"))
@@ -117,6 +118,7 @@ impl RestoreFlags {
     }
 }
 
+/// Parses the value of a boolean flag. A flag without a value is true.
 fn switch(name: &str, value: Option<&str>) -> Result<bool, String> {
     match value {
         Some(value) if !is_on(value) && !is_off(value) => {

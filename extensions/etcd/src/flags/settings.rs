@@ -28,10 +28,12 @@ const SNAPSHOT_EVERY_ENTRIES: u64 = 400_000;
 pub struct Settings {
     /// The name and URLs that the member publishes.
     pub announcement: Announcement,
+    /// The data directory.
     pub data: PathBuf,
     /// The directory of the log and its snapshots.
     pub log: PathBuf,
     pub engine: EngineChoice,
+    /// The ports for clients and for metrics.
     pub ports: Vec<Port>,
     pub tls: Option<ClientTlsSettings>,
     pub peer_ports: Vec<Port>,
@@ -45,6 +47,7 @@ pub struct Settings {
     pub recovery: RecoveryFlags,
     pub node_config: NodeConfig,
     pub server: ServerConfig,
+    /// The history that automatic compaction keeps. `None` disables automatic compaction.
     pub retention: Option<Retention>,
     /// Warnings about values that do not have their full effect, to be logged at startup.
     pub warnings: Vec<String>,
@@ -364,5 +367,5 @@ fn retention(flags: &Flags, warnings: &mut Vec<String>) -> Result<Option<Retenti
         retention,
         Retention::Time(Duration::ZERO) | Retention::Revisions(0)
     );
-    Ok(Some(retention).filter(|_| !is_off))
+    Ok(if is_off { None } else { Some(retention) })
 }

@@ -47,6 +47,7 @@ pub struct SelfSigned {
 /// The flags of either the client ports or the peer ports.
 pub(super) struct TlsFlags<'a> {
     pub(super) flags: &'a Flags,
+    /// The data directory, which holds generated certificates.
     pub(super) data: &'a Path,
     pub(super) ports: &'a [Port],
     pub(super) advertised_urls: &'a [String],

@@ -51,13 +51,16 @@ impl<'de> Visitor<'de> for MessageVisitor<'_> {
                 map.next_value::<IgnoredAny>()?;
                 continue;
             };
-            if !map.next_value_seed(FieldVisitor {
+            let visitor = FieldVisitor {
                 field: &field,
                 is_list: field.is_list(),
                 out: &mut out,
-            })? {
+            };
+            let is_null = !map.next_value_seed(visitor)?;
+            if is_null {
                 continue;
             }
+            // A field may occur only once, and so may the fields of a `oneof` together.
             let oneof = field.containing_oneof();
             let excludes = |other: &&FieldDescriptor| {
                 **other == field || oneof.is_some() && other.containing_oneof() == oneof

@@ -134,9 +134,10 @@ fn deadline(headers: &HeaderMap) -> Result<Option<Instant>, Status> {
     let timeout = parse_timeout(&text);
     let timeout =
         timeout.ok_or_else(|| Status::invalid_argument(format!("invalid grpc-timeout: {text}")))?;
-    Ok(Instant::now()
-        .checked_add(timeout)
-        .filter(|_| !timeout.is_zero()))
+    if timeout.is_zero() {
+        return Ok(None);
+    }
+    Ok(Instant::now().checked_add(timeout))
 }
 
 /// Parses a timeout in gRPC's format, such as `500m` for 500 ms.

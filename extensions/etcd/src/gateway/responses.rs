@@ -63,9 +63,10 @@ pub(super) async fn translate(
 
 /// Fails if `headers` contain a gRPC error.
 fn check_status(headers: &HeaderMap) -> Result<(), Status> {
-    Status::from_header_map(headers)
-        .filter(|status| status.code() != Code::Ok)
-        .map_or(Ok(()), Err)
+    match Status::from_header_map(headers) {
+        Some(status) if status.code() != Code::Ok => Err(status),
+        _ => Ok(()),
+    }
 }
 
 /// Reads the body of a gRPC response as JSON.
@@ -116,8 +117,11 @@ impl JsonReader {
             {
                 Some(Ok(data)) => self.buffer.extend_from_slice(&data),
                 end => {
-                    if let Some(Err(frame)) = end {
-                        frame.trailers_ref().map_or(Ok(()), check_status)?;
+                    // The body has ended, or the frame has the trailers with the call's status.
+                    if let Some(Err(frame)) = end
+                        && let Some(trailers) = frame.trailers_ref()
+                    {
+                        check_status(trailers)?;
                     }
                     return if self.current.is_none() && self.buffer.is_empty() {
                         Ok(None)

@@ -113,11 +113,11 @@ pub(super) const ROUTES: &[(&str, &str, &str)] = &[
 
 /// Returns the method that `path` calls.
 pub(super) fn method(path: &str) -> Result<MethodDescriptor, Status> {
-    let route = ROUTES.iter().find(|route| route.0 == path);
+    let route = ROUTES.iter().find(|(known, _, _)| *known == path);
     let &(_, service, method) = route.ok_or_else(|| Status::not_found("Not Found"))?;
     let found = POOL
         .get_service_by_name(service)
-        .and_then(|of| of.methods().find(|of| of.name() == method));
+        .and_then(|descriptor| descriptor.methods().find(|known| known.name() == method));
     found.ok_or_else(|| {
         Status::unimplemented(format!("unknown method {method} for service {service}"))
     })

@@ -55,7 +55,7 @@ pub(crate) fn begin_message(
     let too_long = |_| Status::resource_exhausted(format!("a message cannot have {bytes} bytes"));
     let bytes = u32::try_from(bytes).map_err(too_long)?;
     chunk.reserve(PREFIX_BYTES + (bytes as usize).min(2 * CHUNK_BYTES));
-    chunk.put_u8(0);
+    chunk.put_u8(0); // not compressed
     chunk.put_u32(bytes);
     fields.encode_raw(chunk);
     Ok(())

@@ -3,6 +3,14 @@
 use coordination::KeyValue;
 use prost::encoding::{WireType, encoded_len_varint, key_len};
 
+// The field numbers of the message `KeyValue`.
+const KEY: u32 = 1;
+const CREATE_REVISION: u32 = 2;
+const MOD_REVISION: u32 = 3;
+const VERSION: u32 = 4;
+const VALUE: u32 = 5;
+const LEASE: u32 = 6;
+
 /// The borrowed fields of a `KeyValue` message, with their field numbers. The generated message
 /// would own the key and the value. Cloning those `Bytes` takes as long as encoding them, and
 /// allocates the first time.
@@ -17,12 +25,12 @@ impl<'a> KeyValueEncoder<'a> {
         let value = if has_value { &pair.value[..] } else { &[] };
         let lease = pair.lease.map_or(0, |lease| lease.0.cast_unsigned());
         Self {
-            byte_fields: [(1, &pair.key), (5, value)],
+            byte_fields: [(KEY, &pair.key), (VALUE, value)],
             integer_fields: [
-                (2, pair.create_revision.0),
-                (3, pair.mod_revision.0),
-                (4, pair.version),
-                (6, lease),
+                (CREATE_REVISION, pair.create_revision.0),
+                (MOD_REVISION, pair.mod_revision.0),
+                (VERSION, pair.version),
+                (LEASE, lease),
             ],
         }
     }

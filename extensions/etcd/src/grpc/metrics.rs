@@ -1,4 +1,5 @@
-//! [`GrpcMetrics`]: counts and times the calls by method and status code, and counts the clients' traffic.
+//! [`GrpcMetrics`]: counts and times the calls by method and status code, and counts the clients'
+//! traffic.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;

@@ -11,6 +11,9 @@
 //! | `restoring` | the snapshot during a restore. It is removed last, so it shows that the restore is incomplete |
 //!
 //! With `--wal-dir`, the logs are in that directory.
+//!
+//! An origin is the saved identity of a member: the cluster's name, the member's ID and its last
+//! known peers.
 
 use std::fmt::Display;
 use std::fs::{self, File, TryLockError};
@@ -90,6 +93,7 @@ impl DataDirectory {
         self.log.clone()
     }
 
+    /// Returns the path at which the log of a recovered cluster is written.
     pub fn new_log(&self) -> PathBuf {
         self.log.with_file_name(NEW_LOG)
     }
@@ -98,6 +102,7 @@ impl DataDirectory {
         self.log.with_file_name(OLD_LOG)
     }
 
+    /// Returns the path of the file that exists only while a restore is incomplete.
     pub fn restoring(&self) -> PathBuf {
         self.path.join(RESTORING)
     }

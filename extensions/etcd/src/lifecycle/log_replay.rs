@@ -1,4 +1,5 @@
-//! [`LogReplay`]: computes the state after the last entry of a running member's log, for a snapshot without a majority.
+//! [`LogReplay`]: computes the state after the last entry of a running member's log, for a snapshot
+//! without a majority.
 //!
 //! After a restart, a member does not know that its last entries are committed. So it has not
 //! applied them, although they may hold acknowledged writes.

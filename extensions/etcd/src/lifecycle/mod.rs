@@ -5,6 +5,10 @@
 //! DataDirectory ─► force_new_cluster ─► join ─► Origin ─► node ─► monitor
 //!                                        └── roster ◄── peer_port ◄──┘ of the other members
 //! ```
+//!
+//! A member's *origin* is its saved identity: the cluster's name, its own ID and its last known
+//! peers. A *roster* is a cluster's name, ID and member list, which a member requests from its
+//! peers to learn its own ID or to find out that it was removed.
 
 mod directory;
 mod force_new_cluster;
@@ -95,8 +99,8 @@ impl Lifecycle {
     /// Starts to accept the connections of the peer ports. Returns, for each port, the connections
     /// that are no roster queries.
     pub fn divert_roster_queries(&mut self, ports: Vec<Incoming>) -> Vec<Incoming> {
-        let consensus;
-        (consensus, self.roster_queries) = ports.into_iter().map(peer_port::split).unzip();
+        let (consensus, roster_queries) = ports.into_iter().map(peer_port::split).unzip();
+        self.roster_queries = roster_queries;
         consensus
     }
 

@@ -1,4 +1,5 @@
-//! [`Monitor`]: keeps the saved origin of a running member up to date, and detects that the member was removed.
+//! [`Monitor`]: keeps the saved origin of a running member up to date, and detects that the member
+//! was removed.
 //!
 //! The log lines about a connected peer and about the removal contain etcd's phrases. The start
 //! script of Bitnami's image waits for either phrase whenever a pod restarts.
@@ -28,8 +29,9 @@ const LEADERLESS_CHECKS: u32 = 4;
 pub(super) struct Monitor {
     pub(super) settings: Settings,
     pub(super) directory: DataDirectory,
-    /// The saved origin.
+    /// The member's identity and last known peers, as saved in the data directory.
     pub(super) origin: Origin,
+    /// The protocol by which the member asks its peers for the member list.
     pub(super) protocol: RosterProtocol,
     pub(super) node: Node<State>,
     pub(super) server: Server,
@@ -118,7 +120,8 @@ impl Monitor {
         }
         match self.protocol.ask_any(&self.origin.peer_addresses()).await {
             Ok(roster) if !was_member && earlier.removed.is_none() => {
-                self.check_identity(&roster).map(|()| false)
+                self.check_identity(&roster)?;
+                Ok(false)
             }
             Ok(roster) if self.is_own_cluster(&roster) => {
                 Ok(roster.members.iter().all(|(id, _)| *id != self.origin.id))

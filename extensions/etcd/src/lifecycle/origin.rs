@@ -24,6 +24,7 @@ pub struct Origin {
     pub joins: bool,
     /// The last known members, including this member, with their addresses.
     pub members: Vec<(NodeId, String)>,
+    /// The source of `cluster` and `id`.
     #[serde(default)]
     pub evidence: Evidence,
     /// Whether clients see the random cluster ID. A cluster that version 0.1.1 has bootstrapped
@@ -121,11 +122,12 @@ fn token_of(cluster: &str) -> &str {
     let is_suffix = |text: &str| {
         text.len() == SUFFIX_DIGITS && text.bytes().all(|byte| byte.is_ascii_hexdigit())
     };
-    let split = cluster
-        .rsplit_once(SEPARATOR)
-        .filter(|(_, suffix)| is_suffix(suffix));
-    let token = split.map_or(cluster, |(token, _)| token);
+    let token = match cluster.rsplit_once(SEPARATOR) {
+        Some((token, suffix)) if is_suffix(suffix) => token,
+        _ => cluster,
+    };
     let bytes_max = ClusterName::BYTES_MAX - SUFFIX_DIGITS - SEPARATOR.len_utf8();
+    // Take the longest prefix that fits and ends at a character boundary.
     (0..=bytes_max)
         .rev()
         .find_map(|end| token.get(..end))

@@ -1,4 +1,5 @@
-//! [`Roster`]: the identity and the members of a cluster; and [`RosterProtocol`], by which a member asks its peers for them.
+//! [`Roster`]: the identity and the members of a cluster; and [`RosterProtocol`], by which a member
+//! asks its peers for them.
 //!
 //! A query has its own connection to the peer port, with the same TLS and the same secret as the
 //! other connections between members:
@@ -158,7 +159,9 @@ impl RosterProtocol {
     /// Returns the TLS with the certificates that the files have now.
     fn current_tls(&self) -> Option<&PeerTls> {
         // After an error the previous certificates stay, and the periodic reload logs the cause.
-        self.tls.as_ref().inspect(|tls| drop(tls.reload()))
+        let tls = self.tls.as_ref()?;
+        let _ = tls.reload();
+        Some(tls)
     }
 
     /// Runs the caller's side after the preambles and the TLS handshake.
@@ -225,23 +228,18 @@ impl RosterProtocol {
             .as_ref()
             .and_then(|secret| secret.verify(&their_proof, &nonce, PREAMBLE));
         let is_authenticated = key.is_some() || self.secret.is_none();
-        let json = serde_json::to_vec(&if is_authenticated {
+        let response = if is_authenticated {
             roster.await
         } else {
             Err(WRONG_SECRET.to_owned())
-        })?;
+        };
+        let json = serde_json::to_vec(&response)?;
         let length = u32::try_from(json.len())
             .map_err(io::Error::other)?
             .to_le_bytes();
+        let own_proof = proof(key.as_ref(), Side::Called, &nonce, &json);
         socket
-            .write_all(
-                &[
-                    &length[..],
-                    &json,
-                    &proof(key.as_ref(), Side::Called, &nonce, &json),
-                ]
-                .concat(),
-            )
+            .write_all(&[&length[..], &json, &own_proof].concat())
             .await?;
         socket.shutdown().await
     }
@@ -255,12 +253,13 @@ fn preamble(tls: bool) -> Vec<u8> {
 async fn read_preamble(stream: &mut ByteStream) -> io::Result<bool> {
     let mut bytes = [0; PREAMBLE.len() + 1];
     stream.read_exact(&mut bytes).await?;
-    bytes
-        .starts_with(PREAMBLE)
-        .then(|| bytes.ends_with(&[1]))
-        .ok_or_else(|| io::ErrorKind::InvalidData.into())
+    if !bytes.starts_with(PREAMBLE) {
+        return Err(io::ErrorKind::InvalidData.into());
+    }
+    Ok(bytes.ends_with(&[1]))
 }
 
+/// Returns the proof that `side` knows the peer secret, or zeros without a secret.
 fn proof(key: Option<&Key>, side: Side, nonce: &[u8], message: &[u8]) -> [u8; PROOF_BYTES] {
     key.map_or([0; PROOF_BYTES], |key| key.proof(side, nonce, message))
 }

@@ -1,4 +1,5 @@
-//! [`Availability`]: whether a member can serve requests. Long-lived streams watch it to know when to end.
+//! [`Availability`]: whether a member can serve requests. Long-lived streams watch it to know when
+//! to end.
 
 use std::time::Duration;
 

@@ -14,6 +14,7 @@ pub(crate) type Contenders = Mutex<HashMap<Bytes, Contender>>;
 /// its cancelled request has ended.
 #[derive(Default)]
 pub(crate) struct Contender {
+    /// The number of pending requests.
     pub(crate) requests: usize,
     /// The revision at which a pending request created the key.
     pub(crate) created: Revision,

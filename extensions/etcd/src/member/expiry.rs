@@ -21,6 +21,7 @@ const USED_TOKENS_MAX: usize = 10_000;
 
 /// The local state by which leases end and tokens are extended.
 pub(super) struct Expiry {
+    /// The instant from which the times of `leases` count.
     start: Instant,
     leases: Mutex<LeaseTimer>,
     /// The tokens that need an extension, with their expiry times.
@@ -91,7 +92,10 @@ impl MemberHandle {
         let tokens: Vec<_> = mem::take(&mut *lock(&self.shared.expiry.used_tokens))
             .into_iter()
             .collect();
-        (!tokens.is_empty()).then(|| TokenExtension {
+        if tokens.is_empty() {
+            return None;
+        }
+        Some(TokenExtension {
             tokens,
             lifetime_ms: self.token_validity_ms(),
         })

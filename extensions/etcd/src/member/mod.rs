@@ -53,18 +53,22 @@ pub(crate) struct MemberHandle {
 /// The state that all handles to a member share.
 struct Shared {
     node: Node<State>,
+    /// The key events, the accounts and the log time that the state machine publishes.
     feeds: Feeds,
     config: ServerConfig,
     passwords: Passwords,
     grpc_metrics: GrpcMetrics,
     scan_pool: BlockingPool,
+    /// The budget for the unsent keys of large responses, with a permit for each key.
     unsent_keys: Arc<Semaphore>,
+    /// The budget for the memory of watchers, with a permit for each byte.
     watcher_bytes: Arc<Semaphore>,
     watch_scheduler: WatchScheduler,
     token_lifetime: Duration,
     /// The cluster ID that the cluster's name determines.
     named_cluster_id: u64,
     random_ids: RandomIds,
+    /// The source of snapshots without a majority, if the program has set one.
     log_replay: OnceLock<LogReplay>,
     status: watch::Receiver<NodeStatus>,
     availability: watch::Receiver<Availability>,

@@ -1,4 +1,5 @@
-//! [`Passwords`]: hashes and verifies passwords on blocking threads, because bcrypt is slow by design.
+//! [`Passwords`]: hashes and verifies passwords on blocking threads, because bcrypt is slow by
+//! design.
 
 use bcrypt::BcryptError;
 use tonic::Status;

@@ -71,11 +71,10 @@ impl Quota {
         let permit = self
             .in_flight
             .acquire_many(bytes.min(self.in_flight_bytes_max) as u32);
-        timeout(ADMISSION_TIMEOUT, permit)
-            .await
-            .ok()
-            .and_then(Result::ok)
-            .ok_or_else(too_many_requests)
+        match timeout(ADMISSION_TIMEOUT, permit).await {
+            Ok(Ok(permit)) => Ok(permit),
+            _ => Err(too_many_requests()),
+        }
     }
 }
 

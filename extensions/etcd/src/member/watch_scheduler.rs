@@ -1,4 +1,5 @@
-//! [`WatchScheduler`]: wakes watch streams in small batches, so that they do not starve other requests.
+//! [`WatchScheduler`]: wakes watch streams in small batches, so that they do not starve other
+//! requests.
 //!
 //! A single write may concern thousands of streams. If all were woken at once, every request would
 //! wait until each stream had sent a small message. The scheduler therefore yields after each
@@ -25,9 +26,11 @@ pub(crate) struct ScheduledWaker {
     waker: Waker,
 }
 
+/// The state of a stream that its waker and the scheduler share.
 struct QueuedStream {
     task: AtomicWaker,
     is_queued: AtomicBool,
+    /// The number of the stream's watchers at its last poll.
     watchers: AtomicUsize,
     queue: UnboundedSender<Arc<Self>>,
 }

@@ -1,4 +1,5 @@
-//! [`Meters`]: measures a node's disk and its peer connections with the labels and buckets of etcd's metrics.
+//! [`Meters`]: measures a node's disk and its peer connections with the labels and buckets of
+//! etcd's metrics.
 //!
 //! The node's own metrics have other buckets, and no values for each peer.
 

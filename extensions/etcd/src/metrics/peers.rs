@@ -1,4 +1,5 @@
-//! [`MeteredTransport`]: a transport that measures the traffic, the failures and the round trips of each peer.
+//! [`MeteredTransport`]: a transport that measures the traffic, the failures and the round trips of
+//! each peer.
 //!
 //! A round trip is the time from the query of a health check to the peer's report. The node runs a
 //! check every 2 s.
@@ -37,18 +38,24 @@ struct Peer {
     received_bytes: u64,
     send_failures: u64,
     round_trips: Histogram<16>,
-    /// The ID of the last health check, and the time of its first query until a report has arrived.
-    check: Option<([u8; 8], Option<Instant>)>,
+    last_check: Option<HealthCheck>,
+}
+
+/// A health check that was sent to a peer.
+#[derive(Clone, Copy, Debug)]
+struct HealthCheck {
+    id: [u8; 8],
+    /// The time of the check's first query. `None` once a report has arrived.
+    asked_at: Option<Instant>,
 }
 
 /// Returns the ID of the health check that `frame` belongs to, if the frame is a message of this
 /// `kind`.
 fn health_check_id(frame: &Frame, kind: u8) -> Option<[u8; 8]> {
-    frame
-        .head
-        .last_chunk()
-        .copied()
-        .filter(|_| frame.head.first() == Some(&kind))
+    if frame.head.first() != Some(&kind) {
+        return None;
+    }
+    frame.head.last_chunk().copied()
 }
 
 impl Peers {
@@ -60,7 +67,7 @@ impl Peers {
                 received_bytes: 0,
                 send_failures: 0,
                 round_trips,
-                check: None,
+                last_check: None,
             }
         })
     }
@@ -131,8 +138,11 @@ impl<T: Transport> Transport for MeteredTransport<T> {
             return sent;
         }
         peer.sent_bytes += bytes;
-        if let Some(id) = query.filter(|id| peer.check.is_none_or(|(last, _)| last != *id)) {
-            peer.check = Some((id, Some(Instant::now())));
+        if let Some(id) = query
+            && peer.last_check.is_none_or(|last| last.id != id)
+        {
+            let asked_at = Some(Instant::now());
+            peer.last_check = Some(HealthCheck { id, asked_at });
         }
         sent
     }
@@ -143,7 +153,7 @@ impl<T: Transport> Transport for MeteredTransport<T> {
             let mut peers = lock(&self.peers);
             let peer = peers.peer(*from);
             peer.received_bytes += frame.len() as u64;
-            if let Some((id, asked_at)) = &mut peer.check
+            if let Some(HealthCheck { id, asked_at }) = &mut peer.last_check
                 && health_check_id(frame, HEALTH_REPORT) == Some(*id)
                 && let Some(asked_at) = asked_at.take()
             {

@@ -11,6 +11,7 @@ use quorate::transport::ByteStream;
 use quorate_etcd::PeerTls;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+/// An accepted connection, before or after its TLS handshake.
 pub(super) enum Accepting {
     Handshake(BoxFuture<'static, io::Result<ByteStream>>),
     Open(ByteStream),
@@ -24,12 +25,16 @@ impl Accepting {
         let wrapped = ByteStream::new(Self::Handshake(Box::pin(async move {
             tls.accept(stream, accepts_plaintext).await
         })));
-        from.into_iter().fold(wrapped, ByteStream::with_remote_addr)
+        match from {
+            Some(address) => wrapped.with_remote_addr(address),
+            None => wrapped,
+        }
     }
 
     fn poll_open(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Pin<&mut ByteStream>>> {
         if let Self::Handshake(handshake) = self {
             let outcome = ready!(handshake.as_mut().poll(cx));
+            // If the handshake has failed, its finished future must not be polled again.
             *self = Self::Failed;
             *self = Self::Open(outcome?);
         }

@@ -10,6 +10,7 @@ use tonic::async_trait;
 
 use crate::flags::{host, socket_path};
 
+/// The dialer for connections to other members.
 pub struct PeerDialer {
     pub tls: Option<PeerTls>,
     /// Whether a failed TLS handshake is followed by a connection without TLS.

@@ -32,7 +32,7 @@ pub struct PeerCredentials {
     secret: Option<Secret>,
     /// The transport's own TLS, if that implements the flags.
     built_in_tls: Option<Tls>,
-    /// Otherwise, TLS around the transport's connections.
+    /// TLS around the transport's connections, for flags that its own TLS does not implement.
     outer_tls: Option<PeerTls>,
 }
 
@@ -60,7 +60,9 @@ impl PeerPorts {
         let mut exposed = Vec::new();
         for port in &settings.peer_ports {
             let listener = listen(&port.address, settings.reuses_ports).await?;
-            exposed.extend(Some(port).filter(|_| !listener.is_local));
+            if !listener.is_local {
+                exposed.push(port);
+            }
             connections.push(listener.incoming);
         }
         Ok(Self {
@@ -88,35 +90,40 @@ impl PeerPorts {
                 .peer_ports
                 .iter()
                 .any(|port| port.accepts_plaintext);
-        let built_in_tls = self
-            .tls
-            .as_ref()
-            .filter(|_| !needs_outer_tls)
-            .map_or(Ok(None), PeerTls::built_in)?;
-        let outer_tls = self
-            .tls
-            .filter(|_| built_in_tls.is_none())
-            .inspect(PeerTls::warn_if_unusable);
+        let built_in_tls = match &self.tls {
+            Some(tls) if !needs_outer_tls => tls.built_in()?,
+            _ => None,
+        };
+        let outer_tls = if built_in_tls.is_some() {
+            None
+        } else {
+            self.tls
+        };
+        if let Some(tls) = &outer_tls {
+            tls.warn_if_unusable();
+        }
         let credentials = PeerCredentials {
             secret: self.secret,
             built_in_tls,
             outer_tls,
         };
-        let sources =
-            self.connections
-                .into_iter()
-                .zip(&settings.peer_ports)
-                .map(|(incoming, port)| {
-                    (
-                        incoming,
-                        credentials.outer_tls.clone().filter(|_| port.accepts_tls),
-                        port.accepts_plaintext,
-                    )
-                });
+        let mut sources = Vec::new();
+        for (incoming, port) in self.connections.into_iter().zip(&settings.peer_ports) {
+            let tls = if port.accepts_tls {
+                credentials.outer_tls.clone()
+            } else {
+                None
+            };
+            sources.push(ConnectionSource {
+                incoming,
+                tls,
+                accepts_plaintext: port.accepts_plaintext,
+            });
+        }
         let config = TcpConfig::default()
             .frame_bytes_max(settings.node_config.command_bytes_max + FRAME_OVERHEAD_BYTES);
         let mut transport =
-            Tcp::from_incoming(id, members.to_vec(), merge(sources.collect())).with_config(config);
+            Tcp::from_incoming(id, members.to_vec(), merge(sources)).with_config(config);
         if has_unix_peers || credentials.outer_tls.is_some() {
             let allows_plaintext = settings
                 .peer_tls
@@ -127,18 +134,13 @@ impl PeerPorts {
                 allows_plaintext,
             });
         }
-        let transport = credentials
-            .secret
-            .clone()
-            .into_iter()
-            .fold(transport, Tcp::with_secret);
-        Ok((
-            credentials
-                .built_in_tls
-                .iter()
-                .fold(transport, Tcp::with_tls),
-            credentials,
-        ))
+        if let Some(secret) = &credentials.secret {
+            transport = transport.with_secret(secret.clone());
+        }
+        if let Some(tls) = &credentials.built_in_tls {
+            transport = transport.with_tls(tls);
+        }
+        Ok((transport, credentials))
     }
 }
 
@@ -149,24 +151,35 @@ fn load_tls(settings: &PeerTlsSettings) -> Result<PeerTls, TransportError> {
     PeerTls::new(settings.config.clone())
 }
 
-/// Merges the connections of all ports. Each port has its TLS, and a flag that says whether it
-/// accepts plaintext.
-fn merge(mut ports: Vec<(Incoming, Option<PeerTls>, bool)>) -> Incoming {
-    if let [(_, None, _)] = ports[..] {
-        return ports.remove(0).0;
+/// The connections of a peer port.
+struct ConnectionSource {
+    incoming: Incoming,
+    /// The TLS to put around each connection.
+    tls: Option<PeerTls>,
+    /// Whether a caller may omit TLS.
+    accepts_plaintext: bool,
+}
+
+/// Merges the connections of all ports.
+fn merge(mut ports: Vec<ConnectionSource>) -> Incoming {
+    if ports.len() == 1 && ports[0].tls.is_none() {
+        return ports.remove(0).incoming;
     }
-    Incoming::new(select_all(ports.into_iter().map(
-        |(incoming, tls, accepts_plaintext)| {
-            let connections = unfold(incoming, |mut incoming| async move {
-                Some((incoming.accept().await, incoming))
-            });
-            let wrap = move |stream| match &tls {
-                Some(tls) => Accepting::wrap(stream, tls.clone(), accepts_plaintext),
-                None => stream,
-            };
-            connections.map(move |accepted| accepted.map(&wrap)).boxed()
-        },
-    )))
+    Incoming::new(select_all(ports.into_iter().map(|port| {
+        let ConnectionSource {
+            incoming,
+            tls,
+            accepts_plaintext,
+        } = port;
+        let connections = unfold(incoming, |mut incoming| async move {
+            Some((incoming.accept().await, incoming))
+        });
+        let wrap = move |stream| match &tls {
+            Some(tls) => Accepting::wrap(stream, tls.clone(), accepts_plaintext),
+            None => stream,
+        };
+        connections.map(move |accepted| accepted.map(&wrap)).boxed()
+    })))
 }
 
 /// Loads the members' shared secret. Without a secret or verified certificates, any host that
@@ -211,7 +224,9 @@ impl PeerCredentials {
         let tls = self.outer_tls.clone();
         let reported = failures.clone();
         let check = node.add_health_check(move |findings| {
-            tls.iter().for_each(|tls| tls.check_health(findings));
+            if let Some(tls) = &tls {
+                tls.check_health(findings);
+            }
             reported.check_health(findings);
         });
         tokio::spawn(node.supervise("the reloading of credentials", async move {
@@ -225,15 +240,15 @@ impl PeerCredentials {
             sleep(RELOAD_INTERVAL).await;
             let certificates = "the certificates for members";
             let secrets = "the secrets for members";
-            self.built_in_tls
-                .iter()
-                .for_each(|tls| failures.record(certificates, tls.reload()));
-            self.outer_tls
-                .iter()
-                .for_each(|tls| failures.record(certificates, tls.reload()));
-            self.secret
-                .iter()
-                .for_each(|secret| failures.record(secrets, secret.reload()));
+            if let Some(tls) = &self.built_in_tls {
+                failures.record(certificates, tls.reload());
+            }
+            if let Some(tls) = &self.outer_tls {
+                failures.record(certificates, tls.reload());
+            }
+            if let Some(secret) = &self.secret {
+                failures.record(secrets, secret.reload());
+            }
         }
     }
 }

@@ -1,4 +1,5 @@
-//! [`AuthorityFilter`]: replaces an invalid `:authority` in HTTP/2 requests, before the HTTP/2 library rejects them.
+//! [`AuthorityFilter`]: replaces an invalid `:authority` in HTTP/2 requests, before the HTTP/2
+//! library rejects them.
 //!
 //! etcd's Go client 3.5.0 sends `#initially=[HOST:PORT]`, `etcdctl` 3.4 sends a URL, and some
 //! clients send the path of a Unix socket. etcd accepts all of these.
@@ -27,6 +28,8 @@ use tokio::io::{AsyncRead, ReadBuf};
 /// The first bytes of an HTTP/2 connection.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const FRAME_HEADER_BYTES: usize = 9;
+/// Size of the payload length, with which a frame starts.
+const FRAME_LENGTH_BYTES: usize = 3;
 /// Maximum payload of a frame. The HTTP/2 library rejects longer frames.
 const PAYLOAD_BYTES_MAX: usize = 16 << 10;
 /// The frame type that starts a request.
@@ -34,6 +37,8 @@ const HEADERS: u8 = 1;
 /// Flags of a `HEADERS` frame, which add 1 and 5 bytes before its fields.
 const PADDED: u8 = 0x08;
 const PRIORITY: u8 = 0x20;
+/// Size of the stream dependency and the weight in a frame with the flag `PRIORITY`.
+const PRIORITY_FIELDS_BYTES: usize = 5;
 /// The index of `:authority` in HPACK's static table.
 const AUTHORITY_INDEX: usize = 1;
 /// The shortest valid authority, as an HPACK string.
@@ -43,6 +48,7 @@ const REPLACEMENT: &[u8] = b"\x01_";
 #[derive(Default)]
 pub(crate) struct AuthorityFilter {
     next: Next,
+    /// Whether any request has had an invalid authority, so that the filter must stay on.
     has_replaced: bool,
     /// The start of the preface or of a frame, whose rest has not arrived.
     input: BytesMut,
@@ -88,7 +94,9 @@ impl AuthorityFilter {
                 .split_to(into.remaining().min(self.output.len())),
         );
         if self.next == Next::Unfiltered && self.output.is_empty() {
-            (self.input, self.output) = Default::default(); // frees the buffers
+            // Free the buffers.
+            self.input = BytesMut::new();
+            self.output = BytesMut::new();
         }
         Poll::Ready(Ok(()))
     }
@@ -97,13 +105,13 @@ impl AuthorityFilter {
     fn advance(&mut self) -> Option<()> {
         match self.next {
             Next::Preface if self.input.starts_with(PREFACE) => {
-                self.pass(PREFACE.len(), Next::Frame)
+                self.pass(PREFACE.len(), Next::Frame);
             }
             Next::Preface if PREFACE.starts_with(&self.input) => return None,
             Next::Preface | Next::Unfiltered => self.pass(self.input.len(), Next::Unfiltered),
             Next::Payload(left) if left <= self.input.len() => self.pass(left, Next::Frame),
             Next::Payload(left) => {
-                self.pass(self.input.len(), Next::Payload(left - self.input.len()))
+                self.pass(self.input.len(), Next::Payload(left - self.input.len()));
             }
             Next::Frame => {
                 let &[high, middle, low, kind, flags, ..] =
@@ -134,10 +142,13 @@ impl AuthorityFilter {
             );
             return Some(());
         };
-        // A frame starts with its length, in 3 bytes.
-        self.output
-            .put_uint((length - value.len() + REPLACEMENT.len()) as u64, 3);
-        for part in [&frame[3..value.start], REPLACEMENT, &frame[value.end..]] {
+        let new_length = length - value.len() + REPLACEMENT.len();
+        self.output.put_uint(new_length as u64, FRAME_LENGTH_BYTES);
+        for part in [
+            &frame[FRAME_LENGTH_BYTES..value.start],
+            REPLACEMENT,
+            &frame[value.end..],
+        ] {
             self.output.extend_from_slice(part);
         }
         self.input.advance(FRAME_HEADER_BYTES + length);
@@ -162,7 +173,9 @@ fn invalid_authority(frame: &[u8], flags: u8) -> Option<Range<usize>> {
     } else {
         usize::from(*fields.split_off_first()?)
     };
-    fields.split_off(..if flags & PRIORITY == 0 { 0 } else { 5 })?;
+    if flags & PRIORITY != 0 {
+        fields = fields.get(PRIORITY_FIELDS_BYTES..)?;
+    }
     fields = fields.get(..fields.len().checked_sub(padding)?)?;
     let position = |rest: &[u8]| frame.len() - padding - rest.len();
     loop {

@@ -1,4 +1,5 @@
-//! [`BufferedStream`]: sends everything that a connection writes during a poll with a single system call.
+//! [`BufferedStream`]: sends everything that a connection writes during a poll with a single system
+//! call.
 //!
 //! The HTTP/2 library flushes after each message of 256 bytes or more, even if further messages are
 //! queued.

@@ -31,9 +31,11 @@ pub(super) struct Gate(watch::Sender<Phase>);
 
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 enum Phase {
+    /// Requests wait.
     Closed,
     /// The member serves its own state, and has not reached the cluster yet.
     Alone,
+    /// The member has reached the cluster, or never held requests back.
     #[default]
     Open,
 }

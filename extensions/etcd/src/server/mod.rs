@@ -1,4 +1,5 @@
-//! [`Server`]: accepts client connections, and routes gRPC and plain HTTP requests on the same port.
+//! [`Server`]: accepts client connections, and routes gRPC and plain HTTP requests on the same
+//! port.
 
 mod authority;
 mod buffered_stream;
@@ -91,6 +92,7 @@ const TOKEN: &str = "token";
 #[derive(Clone)]
 pub struct Server {
     member: MemberHandle,
+    /// Holds back requests while the member starts.
     gate: Gate,
 }
 
@@ -163,10 +165,9 @@ impl Server {
     /// # Errors
     /// If no majority responded in time. The call can be retried.
     pub async fn announce(&self, announcement: Announcement) -> Result<(), Status> {
-        self.member
-            .announce_self(announcement)
-            .await
-            .inspect(|()| self.gate.open())
+        self.member.announce_self(announcement).await?;
+        self.gate.open();
+        Ok(())
     }
 
     /// Starts automatic compaction. All members should be given the same `retention`.

@@ -77,9 +77,10 @@ impl Check {
     /// `/readyz` nor 1 of their checks.
     pub(super) fn select(path: &str, query: Query<'_>) -> Option<Vec<Self>> {
         let path = path.strip_prefix('/')?;
-        let (probe, name) = path
-            .split_once('/')
-            .map_or((path, None), |(probe, name)| (probe, Some(name)));
+        let (probe, name) = match path.split_once('/') {
+            Some((probe, name)) => (probe, Some(name)),
+            None => (path, None),
+        };
         let all: &[Self] = match probe {
             "livez" => &[Self::SerializableRead],
             "readyz" => &[
@@ -183,5 +184,8 @@ async fn check_no_error(member: &MemberHandle, kind: ProblemKind) -> Result<(), 
     let error = problems
         .iter()
         .find(|problem| problem.kind == kind && problem.severity == Severity::Error);
-    error.map_or(Ok(()), |problem| Err(problem.to_string()))
+    match error {
+        Some(problem) => Err(problem.to_string()),
+        None => Ok(()),
+    }
 }

@@ -94,12 +94,11 @@ pub(super) fn unavailable<B>(request: &Request<B>) -> Option<Response<Body>> {
         return Some(status.into_http());
     }
     let is_probe = path.starts_with("/health") || path.starts_with("/readyz");
-    (!is_probe).then(|| {
-        text(
-            StatusCode::SERVICE_UNAVAILABLE,
-            &format!("{}\n", status.message()),
-        )
-    })
+    if is_probe {
+        return None;
+    }
+    let message = format!("{}\n", status.message());
+    Some(text(StatusCode::SERVICE_UNAVAILABLE, &message))
 }
 
 fn text(status: StatusCode, text: &str) -> Response<Body> {

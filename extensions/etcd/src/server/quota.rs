@@ -21,7 +21,7 @@ pub(crate) async fn publish_quota(member: MemberHandle) {
     let quota_bytes = member.own_quota_bytes();
     log_quota(quota_bytes);
     let _check = member.node().add_health_check(move |findings| {
-        findings.conditions.extend(condition(&feeds, quota_bytes))
+        findings.conditions.extend(condition(&feeds, quota_bytes));
     });
     while member.status().borrow().stopped.is_none() {
         if let Some(command) = correction(&member) {
@@ -46,13 +46,14 @@ fn correction(member: &MemberHandle) -> Option<Command> {
     }
     // A follower may not know a new member yet. If a quota is removed by mistake, its member
     // publishes it again.
+    if status.leader.is_some_and(|leader| leader != status.node) {
+        return None;
+    }
     let former = limits
         .quotas
         .members()
-        .find(|other| !status.membership.contains(*other));
-    former
-        .filter(|_| status.leader.is_none_or(|leader| leader == status.node))
-        .map(|former| Command::SetQuota(former, None))
+        .find(|other| !status.membership.contains(*other))?;
+    Some(Command::SetQuota(former, None))
 }
 
 fn log_quota(quota_bytes: u64) {

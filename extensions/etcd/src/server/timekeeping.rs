@@ -54,9 +54,8 @@ pub(crate) async fn advance_token_time(member: MemberHandle) {
     while member.status().borrow().stopped.is_none() {
         // Sleep only briefly, because this task keeps the node alive.
         sleep(Ticker::EVERY).await;
-        if let Some(extension) = member
-            .take_token_extension()
-            .filter(|_| member.feeds().limits().is_enforced)
+        if let Some(extension) = member.take_token_extension()
+            && member.feeds().limits().is_enforced
         {
             // After a failure, the next use of each token retries.
             let _ = member

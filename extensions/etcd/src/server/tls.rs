@@ -33,7 +33,9 @@ const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 #[derive(Clone, Debug)]
 pub struct Tls {
     shared: Arc<Shared>,
+    /// Whether the common name of a client certificate identifies a user.
     names_users: bool,
+    /// Whether clients without TLS are admitted too.
     is_optional: bool,
 }
 
@@ -46,6 +48,7 @@ struct Shared {
     refusals: RefusalLog,
 }
 
+/// The content of the certificate files.
 #[derive(Debug)]
 struct Loaded {
     config: Arc<ServerConfig>,
@@ -126,14 +129,11 @@ impl Tls {
         let stream = accepted
             .inspect_err(|error| verifier::record(&self.shared.refusals, from, error))
             .ok()?;
-        let certificate = stream
-            .get_ref()
-            .1
-            .peer_certificates()
-            .and_then(<[_]>::first);
-        let user = certificate
-            .filter(|_| self.names_users)
-            .and_then(common_name);
+        let (_, session) = stream.get_ref();
+        let user = match session.peer_certificates() {
+            Some([certificate, ..]) if self.names_users => common_name(certificate),
+            _ => None,
+        };
         Some((ByteStream::new(stream), user))
     }
 

@@ -1,4 +1,7 @@
 //! etcd's Cluster service: membership changes and the member list.
+//!
+//! An [`Announcement`] is the name and the URLs of a member. The membership has only IDs and peer
+//! addresses, so the state machine replicates the announcements.
 
 use coordination::Done;
 use quorate::admin::Membership;
@@ -176,10 +179,10 @@ pub(crate) fn peer_address(url: &str) -> Option<String> {
     let is_known = ["http", "https"]
         .iter()
         .any(|known| scheme.eq_ignore_ascii_case(known));
-    Address::to_dial(address)
-        .ok()
-        .filter(|_| is_known)
-        .map(|address| address.to_string())
+    if !is_known {
+        return None;
+    }
+    Some(Address::to_dial(address).ok()?.to_string())
 }
 
 impl MemberHandle {
@@ -222,8 +225,11 @@ impl MemberHandle {
             .members()
             .await
             .map_err(|error| from_node_error(&error))?;
-        let id = Some(NodeId(id)).filter(|id| members.contains(*id));
-        id.ok_or_else(|| Status::not_found("etcdserver: member not found"))
+        let id = NodeId(id);
+        if !members.contains(id) {
+            return Err(Status::not_found("etcdserver: member not found"));
+        }
+        Ok(id)
     }
 
     /// Returns the members according to the leader.

@@ -30,7 +30,8 @@ impl Lease for MemberHandle {
         request: Request<LeaseGrantRequest>,
     ) -> Result<Response<LeaseGrantResponse>, Status> {
         let request = request.into_inner();
-        let lease = Some(LeaseId(request.id)).filter(|lease| lease.0 != 0);
+        // With the ID 0, the store chooses an ID.
+        let lease = (request.id != 0).then_some(LeaseId(request.id));
         let ttl_seconds = request.ttl.try_into().unwrap_or_default();
         match self.propose(Command::Grant { lease, ttl_seconds }).await? {
             Done::Granted {
@@ -86,7 +87,8 @@ impl Lease for MemberHandle {
         let LeaseTimeToLiveRequest { id, keys } = request.into_inner();
         let caller = self.caller().clone();
         let read = move |state: &State| {
-            let listed = Some(LeaseId(id)).filter(|_| keys);
+            // A permission is needed only to list the lease's keys.
+            let listed = keys.then_some(LeaseId(id));
             state.accounts.check_leases(&caller, listed, &state.store)?;
             Ok::<_, AccountRefusal>(state.store.clone())
         };

@@ -9,15 +9,17 @@ use prost::Message;
 
 use super::bolt::Bucket;
 use super::schema::{self, Lease, RevisionKey, Role, User};
-use crate::accounts::{Access, AccountList, Accounts};
+use crate::accounts::{Access, AccountList, Accounts, ListedUser};
 use crate::grpc::to_i64;
 use crate::wire::permission::Type;
 use crate::wire::{KeyValue, Permission, UserAddOptions};
 
+/// A key of a bucket, and its value.
 type Entry = (Bytes, Bytes);
 
 /// The state as etcd's buckets. Keys and values are encoded lazily, as the writer consumes them.
 pub(super) struct Database {
+    /// The history of the keys, in the order of the revisions.
     pub(super) changes: Export,
     revision: Revision,
     /// All buckets except the keys. They are comparatively small.
@@ -32,9 +34,10 @@ impl Database {
             revision: contents.compacted(),
             ..RevisionKey::default()
         };
-        let compactions = schema::COMPACTIONS
-            .into_iter()
-            .filter(|_| compacted.revision > Revision::ZERO);
+        let mut meta = Vec::new();
+        if compacted.revision > Revision::ZERO {
+            meta.extend(schema::COMPACTIONS.map(|key| entry(key, compacted.encode())));
+        }
         let auth = vec![
             entry(schema::AUTH_ENABLED, vec![u8::from(accounts.is_enabled())]),
             entry(
@@ -43,12 +46,7 @@ impl Database {
             ),
         ];
         let mut small_buckets = vec![
-            (
-                schema::META,
-                compactions
-                    .map(|key| entry(key, compacted.encode()))
-                    .collect(),
-            ),
+            (schema::META, meta),
             (schema::LEASES, leases(store)),
             (schema::AUTH, auth),
             (schema::USERS, users(&account_list)),
@@ -115,6 +113,7 @@ fn keys(mut changes: Export, newest: Revision) -> impl Iterator<Item = Entry> + 
     })
 }
 
+/// Returns the record that etcd stores for a change. The record of a delete has only the key.
 fn record(event: &Event) -> KeyValue {
     let pair = &event.now;
     let key = event.now.key.clone();
@@ -148,7 +147,8 @@ fn leases(store: &Store) -> Vec<Entry> {
 }
 
 fn users(account_list: &AccountList) -> Vec<Entry> {
-    let users = account_list.users.iter().map(|(name, (password, roles))| {
+    let users = account_list.users.iter().map(|(name, listed)| {
+        let ListedUser { password, roles } = listed;
         let user = User {
             name: name.clone(),
             password: password.clone().map(|hash| hash.0).unwrap_or_default(),

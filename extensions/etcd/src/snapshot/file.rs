@@ -1,4 +1,5 @@
-//! [`snapshot_to_backup`]: detects the format of a snapshot file, verifies its hash and converts it.
+//! [`snapshot_to_backup`]: detects the format of a snapshot file, verifies its hash and converts
+//! it.
 //!
 //! ```text
 //! saved:    a database                                                                      SHA-256 of the preceding

@@ -1,4 +1,5 @@
-//! [`Imported`]: builds the state from etcd's buckets. The result depends only on the file, so every member starts with the same state.
+//! [`Imported`]: builds the state from etcd's buckets. The result depends only on the file, so
+//! every member starts with the same state.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Seek};
@@ -10,7 +11,7 @@ use sha2::{Digest, Sha256};
 use super::bolt::Reader;
 use super::schema::{self, Lease, RevisionKey, Role, User};
 use super::{damaged, invalid_data, not_a_snapshot};
-use crate::accounts::{Access, AccountList, Accounts, Hidden};
+use crate::accounts::{Access, AccountList, Accounts, Hidden, ListedUser};
 use crate::state::State;
 use crate::wire;
 use crate::wire::permission::Type;
@@ -119,6 +120,7 @@ fn store(reader: &mut Reader<impl Read + Seek>, warnings: &mut Vec<String>) -> i
     Ok(store)
 }
 
+/// Validates and converts the record of a put that the file has under `revision`.
 fn put_at(revision: Revision, pair: wire::KeyValue) -> io::Result<KeyValue> {
     let numbers = [pair.create_revision, pair.mod_revision, pair.version];
     let [create, modified, version] = numbers.map(|number| u64::try_from(number).unwrap_or(0));
@@ -172,13 +174,11 @@ fn accounts(reader: &mut Reader<impl Read + Seek>, hash: &[u8]) -> io::Result<Ac
         } = decode("a user", record)?;
         let has_password =
             !password.is_empty() && !options.is_some_and(|options| options.no_password);
-        account_list.users.insert(
-            name,
-            (
-                has_password.then_some(Hidden(password)),
-                roles.into_iter().collect(),
-            ),
-        );
+        let user = ListedUser {
+            password: has_password.then_some(Hidden(password)),
+            roles: roles.into_iter().collect(),
+        };
+        account_list.users.insert(name, user);
         Ok(())
     })?;
     reader.read(schema::ROLES, |_, record| {

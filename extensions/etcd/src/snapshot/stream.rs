@@ -92,13 +92,15 @@ async fn read_state(member: &MemberHandle) -> Result<(Store, Arc<Accounts>), Sta
     let state = match member.log_replay().get().cloned() {
         _ if applied >= last => member.read(LOCAL, read).await?,
         None => return linearizable,
-        Some(replay) => read(&member.scan_pool().run(move || replay()).await?.map_err(
-            |cause| {
+        Some(replay) => {
+            let replayed = member.scan_pool().run(move || replay()).await?;
+            let replayed = replayed.map_err(|cause| {
                 Status::failed_precondition(format!(
                     "no majority responds, and this member's log cannot be read: {cause}"
                 ))
-            },
-        )?),
+            })?;
+            read(&replayed)
+        }
     };
     tracing::warn!(
         "no majority responds, so a snapshot has this member's entries up to {last}, and may lack later writes"
@@ -120,7 +122,9 @@ impl SnapshotStream {
                     hash.update(&pages);
                     (Bytes::from(pages), Some((writer, hash)))
                 };
-                (self.unsent, self.writing) = self.member.scan_pool().run(write).await?;
+                let (pages, writing) = self.member.scan_pool().run(write).await?;
+                self.unsent = pages;
+                self.writing = writing;
             }
         }
         let blob = self.unsent.split_to(self.unsent.len().min(MESSAGE_BYTES));

@@ -1,4 +1,5 @@
-//! [`State`]: the replicated state machine, with the store, the accounts, the alarms and the members' names and URLs.
+//! [`State`]: the replicated state machine, with the store, the accounts, the alarms and the
+//! members' names and URLs.
 
 pub(crate) mod quotas;
 pub(crate) mod tokens;
@@ -58,6 +59,7 @@ const EMPTY_BYTES: u64 = 20 << 10;
 #[derive(Clone, Default, Debug)]
 pub struct State {
     pub(crate) store: Store,
+    /// The name and the URLs of each member.
     pub(crate) members: Members,
     pub(crate) accounts: Arc<Accounts>,
     /// The alarms that clients have raised.
@@ -382,23 +384,27 @@ impl StateMachine for State {
     }
 
     fn snapshot(&self) -> StateSnapshot {
-        let members = self.members.clone();
-        let accounts = self.accounts.clone();
-        let limits = (self.quotas.clone(), self.tokens.clone(), self.time);
         StateSnapshot {
             store: self.store.snapshot(),
-            members,
-            accounts,
+            members: self.members.clone(),
+            accounts: self.accounts.clone(),
             alarms: self.alarms.clone(),
-            limits,
+            quotas: self.quotas.clone(),
+            tokens: self.tokens.clone(),
+            time: self.time,
         }
     }
 
     fn restore(&mut self, from: &mut dyn Read) -> Result<(), Failure> {
-        let ((quotas, tokens, time), alarms, accounts, members) = read_header(from)?;
+        let header = read_header(from)?;
         self.store.restore(from)?;
-        (self.alarms, self.accounts, self.members) = (alarms, accounts.into(), members);
-        (self.quotas, self.tokens, self.time) = (quotas, ExtendedTokens::from_list(&tokens), time);
+        let (quotas, tokens, time) = header.limits;
+        self.alarms = header.alarms;
+        self.accounts = header.accounts.into();
+        self.members = header.members;
+        self.quotas = quotas;
+        self.tokens = ExtendedTokens::from_list(&tokens);
+        self.time = time;
         self.published.accounts.send_replace(self.accounts.clone());
         self.published.tokens.send_replace(self.tokens.clone());
         self.published
@@ -489,7 +495,17 @@ pub struct StateSnapshot {
     members: Members,
     accounts: Arc<Accounts>,
     alarms: Alarms,
-    limits: (Quotas, ExtendedTokens, LogTime),
+    quotas: Quotas,
+    tokens: ExtendedTokens,
+    time: LogTime,
+}
+
+/// The parts of an encoded snapshot that precede the store.
+struct SnapshotHeader {
+    limits: LimitsPart,
+    alarms: Alarms,
+    accounts: Accounts,
+    members: Members,
 }
 
 /// The quotas, the extended tokens, and the log time by which a restarted member checks tokens
@@ -498,11 +514,10 @@ type LimitsPart = (Quotas, Vec<(TokenId, u64)>, LogTime);
 
 impl Snapshot for StateSnapshot {
     fn write_to(self, out: &mut dyn Write) -> io::Result<()> {
-        let (quotas, tokens, time) = self.limits;
-        let tokens = tokens.to_list();
-        if !quotas.is_empty() || !tokens.is_empty() {
+        let tokens = self.tokens.to_list();
+        if !self.quotas.is_empty() || !tokens.is_empty() {
             out.write_all(MAGIC_WITH_LIMITS)?;
-            write_part::<LimitsPart>(&(quotas, tokens, time), out)?;
+            write_part::<LimitsPart>(&(self.quotas, tokens, self.time), out)?;
         }
         if !self.alarms.is_empty() {
             out.write_all(MAGIC_WITH_ALARMS)?;
@@ -525,6 +540,7 @@ fn encoded(part: &impl Payload) -> io::Result<BytesMut> {
     Ok(bytes)
 }
 
+/// Writes `part` with its length as a prefix.
 fn write_part<T: Payload>(part: &T, out: &mut dyn Write) -> io::Result<()> {
     let part = encoded(part)?;
     out.write_all(
@@ -536,7 +552,7 @@ fn write_part<T: Payload>(part: &T, out: &mut dyn Write) -> io::Result<()> {
 }
 
 /// Reads the parts of a snapshot that precede the store.
-fn read_header(from: &mut dyn Read) -> Result<(LimitsPart, Alarms, Accounts, Members), Failure> {
+fn read_header(from: &mut dyn Read) -> Result<SnapshotHeader, Failure> {
     let mut magic = [0; MAGIC.len()];
     from.read_exact(&mut magic)?;
     let mut limits = LimitsPart::default();
@@ -559,14 +575,16 @@ fn read_header(from: &mut dyn Read) -> Result<(LimitsPart, Alarms, Accounts, Mem
         }
     };
     accounts.recompute_derived();
-    Ok((
+    let members = read_part(from, MEMBERS_BYTES_MAX)?;
+    Ok(SnapshotHeader {
         limits,
         alarms,
         accounts,
-        read_part(from, MEMBERS_BYTES_MAX)?,
-    ))
+        members,
+    })
 }
 
+/// Reads a length-prefixed part of at most `bytes_max` bytes.
 fn read_part<T: Payload>(from: &mut dyn Read, bytes_max: u32) -> Result<T, Failure> {
     let mut length = [0; 4];
     from.read_exact(&mut length)?;

@@ -1,4 +1,5 @@
-//! [`Quotas`]: the limit on the size of the state, and the alarm that a write beyond the limit raises.
+//! [`Quotas`]: the limit on the size of the state, and the alarm that a write beyond the limit
+//! raises.
 //!
 //! Each member publishes its own quota in the log, and the lowest quota applies. Writes are checked
 //! when they are applied, so all members reject the same writes whatever their flags, and writes in
@@ -51,7 +52,10 @@ impl Quotas {
 
     /// Returns the NOSPACE alarm, while it is raised. It names the member with the lowest quota.
     pub(crate) fn alarm(&self) -> Option<Alarm> {
-        let (_, member) = self.is_exceeded.then(|| self.lowest())??;
+        if !self.is_exceeded {
+            return None;
+        }
+        let (_, member) = self.lowest()?;
         Some(Alarm {
             member: member.0,
             kind: Alarm::NO_SPACE,

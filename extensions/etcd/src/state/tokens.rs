@@ -30,6 +30,7 @@ pub struct TokenExtension {
 #[derive(Clone, Default, Debug)]
 pub(crate) struct ExtendedTokens {
     ends_ms: OrdMap<TokenId, u64>,
+    /// The same tokens, in the order of their expiry.
     by_end: OrdSet<(u64, TokenId)>,
     /// The sum of all expiry times.
     digest: u64,
@@ -54,8 +55,9 @@ impl ExtendedTokens {
 
     pub(super) fn from_list(list: &[(TokenId, u64)]) -> Self {
         let mut tokens = Self::default();
-        list.iter()
-            .for_each(|(token, ends_ms)| tokens.raise(*token, *ends_ms));
+        for (token, ends_ms) in list {
+            tokens.raise(*token, *ends_ms);
+        }
         tokens
     }
 
@@ -74,10 +76,12 @@ impl ExtendedTokens {
         }
     }
 
+    /// Sets the expiry time of `token` to `ends_ms`, unless it is later already.
     fn raise(&mut self, token: TokenId, ends_ms: u64) {
-        let ends_ms = self
-            .remove(token)
-            .map_or(ends_ms, |before| before.max(ends_ms));
+        let ends_ms = match self.remove(token) {
+            Some(before) => before.max(ends_ms),
+            None => ends_ms,
+        };
         self.ends_ms.insert(token, ends_ms);
         self.by_end.insert((ends_ms, token));
         self.digest = self.digest.wrapping_add(ends_ms);

@@ -34,13 +34,15 @@ pub(super) fn decode(bytes: &[u8]) -> Option<Vec<u8>> {
     }) {
         let symbols = SYMBOLS.get(length)?;
         offset = offset * 2 + bit;
-        (length, offset) = match symbols.get(offset) {
-            Some(symbol) => {
-                text.push(*symbol);
-                (0, 0)
-            }
-            None => (length + 1, offset - symbols.len()),
-        };
+        if let Some(symbol) = symbols.get(offset) {
+            text.push(*symbol);
+            length = 0;
+            offset = 0;
+        } else {
+            length += 1;
+            offset -= symbols.len();
+        }
     }
+    // The padding is shorter than a byte.
     (length < 8).then_some(text)
 }

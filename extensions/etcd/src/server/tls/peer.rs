@@ -57,11 +57,13 @@ struct Shared {
     refusals: RefusalLog,
 }
 
+/// The content of the certificate files.
 #[derive(Debug)]
 struct Loaded {
     server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
     audit: CertificateAudit,
+    /// Whether the member's certificate is itself one of the trusted authorities.
     is_own_authority: bool,
 }
 
@@ -95,7 +97,10 @@ impl PeerTls {
             && client_identity.is_none()
             && *dialled_authority == port.authority
             && !lock(&self.0.loaded).is_own_authority;
-        let Some(authority) = port.authority.as_ref().filter(|_| is_implemented) else {
+        if !is_implemented {
+            return Ok(None);
+        }
+        let Some(authority) = &port.authority else {
             return Ok(None);
         };
         Ok(Some(

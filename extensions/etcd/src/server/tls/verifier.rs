@@ -39,6 +39,7 @@ pub(super) struct Verifier {
     algorithms: WebPkiSupportedAlgorithms,
 }
 
+/// The trusted authorities, in the forms that the checks need.
 #[derive(Debug)]
 struct Trust {
     certificates: Vec<CertificateDer<'static>>,
@@ -86,14 +87,15 @@ impl Verifier {
     /// authority as an end entity. Accepting it grants nothing new, because the holder of its key
     /// can sign any certificate.
     pub(super) fn is_authority(&self, certificate: &CertificateDer<'_>) -> bool {
-        self.trust
-            .as_ref()
-            .is_some_and(|trust| trust.certificates.iter().any(|known| known == certificate))
-            && {
-                let mut audit = CertificateAudit::default();
-                audit.add_authorities(certificate, &Source::from(&**certificate));
-                audit.check().is_ok()
-            }
+        let Some(trust) = &self.trust else {
+            return false;
+        };
+        if !trust.certificates.iter().any(|known| known == certificate) {
+            return false;
+        }
+        let mut audit = CertificateAudit::default();
+        audit.add_authorities(certificate, &Source::from(&**certificate));
+        audit.check().is_ok()
     }
 
     fn check_names(&self, certificate: &CertificateDer<'_>) -> Result<(), Error> {

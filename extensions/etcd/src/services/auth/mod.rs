@@ -325,9 +325,8 @@ impl MemberHandle {
         password: String,
         hashed: Option<HashedPassword>,
     ) -> Result<Hidden<String>, Status> {
-        self.read_accounts()
-            .await?
-            .0
+        let (accounts, _) = self.read_accounts().await?;
+        accounts
             .check_root(self.caller())
             .map_err(from_account_refusal)?;
         match hashed {

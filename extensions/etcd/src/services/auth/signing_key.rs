@@ -29,6 +29,7 @@ pub(super) fn generate(cluster: &str) -> Result<Hidden<[u8; 32]>, Status> {
     Ok(Hidden(with_tag(key, cluster)))
 }
 
+/// Replaces the end of `key` by the tag over its random bytes and the cluster's name.
 fn with_tag(mut key: [u8; 32], cluster: &str) -> [u8; 32] {
     let (random, tag) = key.split_at_mut(RANDOM_BYTES);
     let digest = Sha256::new_with_prefix(random)
@@ -60,8 +61,10 @@ impl MemberHandle {
                 (state.accounts.clone(), state.can_replace_key())
             })
             .await?;
-        Ok(Some(accounts)
-            .filter(|accounts| !can_replace || inherited_key(accounts, cluster.as_str()).is_none()))
+        if can_replace && inherited_key(&accounts, cluster.as_str()).is_some() {
+            return Ok(None);
+        }
+        Ok(Some(accounts))
     }
 
     /// Returns the accounts whose key signs tokens. Replaces an inherited key first.

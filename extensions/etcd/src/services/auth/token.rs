@@ -1,4 +1,5 @@
-//! [`Token`]: the credential that a client sends after its login. Tokens are signed, so every member can verify them.
+//! [`Token`]: the credential that a client sends after its login. Tokens are signed, so every
+//! member can verify them.
 
 use std::fmt::Write;
 

@@ -42,6 +42,7 @@ impl Kv for MemberHandle {
         request: Request<RangeRequest>,
     ) -> Result<Response<Self::RangeStreamStream>, Status> {
         let request = request.into_inner();
+        // Only validates the request. Each page builds its own query.
         request::query(&request)?;
         range_stream::check(&request)?;
         let level = if request.serializable {

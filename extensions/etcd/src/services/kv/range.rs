@@ -99,6 +99,7 @@ struct RangeBody {
     head: Vec<u8>,
     pairs: vec::IntoIter<Arc<KeyValue>>,
     has_values: bool,
+    /// Whether the trailers are sent.
     has_ended: bool,
     /// The share of the member's budget for unsent keys. Only large responses hold a permit.
     permit: Option<OwnedSemaphorePermit>,
@@ -130,12 +131,12 @@ impl RangeBody {
             pairs.shrink_to_fit();
         }
         let is_long = pairs.len() as u64 > INLINE_KEYS_MAX;
-        let permit = is_long.then(|| {
-            member
-                .reserve_unsent_keys(pairs.len())
-                .ok_or_else(too_many_requests)
-        });
-        let permit = permit.transpose()?;
+        let permit = if is_long {
+            let reserved = member.reserve_unsent_keys(pairs.len());
+            Some(reserved.ok_or_else(too_many_requests)?)
+        } else {
+            None
+        };
         let pairs = pairs.into_iter();
         Ok(Self {
             head,
@@ -171,11 +172,14 @@ impl hyper::body::Body for RangeBody {
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let this = self.get_mut();
         let chunk = this.next_chunk();
-        Poll::Ready(if chunk.is_empty() {
-            (!mem::replace(&mut this.has_ended, true)).then(|| framing::trailers(&Status::ok("")))
-        } else {
-            Some(Ok(Frame::data(chunk.into())))
-        })
+        if !chunk.is_empty() {
+            return Poll::Ready(Some(Ok(Frame::data(chunk.into()))));
+        }
+        if this.has_ended {
+            return Poll::Ready(None);
+        }
+        this.has_ended = true;
+        Poll::Ready(Some(framing::trailers(&Status::ok(""))))
     }
 }
 

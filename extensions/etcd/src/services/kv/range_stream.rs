@@ -51,6 +51,7 @@ pub(super) struct RangeStream {
     contents: Contents,
     /// The request, with `key` and `limit` advanced to the next page.
     request: RangeRequest,
+    /// The number of keys in the pages so far.
     sent: u64,
 }
 
@@ -74,6 +75,7 @@ impl RangeStream {
         })
     }
 
+    /// Returns the next page, and the rest of the range unless that page is the last.
     async fn next(mut self) -> Result<(RangeStreamResponse, Option<Self>), Status> {
         let query = request::query(&self.request)?;
         let (found, has_more) = if self.request.count_only {
@@ -108,14 +110,13 @@ impl RangeStream {
             ));
         }
         let header = self.member.header(self.contents.revision());
-        let count = to_i64(
-            self.sent
-                + if has_more || self.request.count_only {
-                    self.count().await?
-                } else {
-                    0
-                },
-        );
+        let sent = self.sent;
+        let unsent = if has_more || self.request.count_only {
+            self.count().await?
+        } else {
+            0
+        };
+        let count = to_i64(sent + unsent);
         let response = RangeResponse {
             header,
             more: has_more,

@@ -38,14 +38,13 @@ pub(super) struct WatchBody {
 
 impl WatchBody {
     pub(super) fn new(stream: WatchStream) -> Self {
-        let (shared, unsent, unsent_bytes) = Default::default();
         Self {
             stream: Some(stream),
             batch: ResponseBatch::default(),
             messages_started: 0,
-            shared,
-            unsent,
-            unsent_bytes,
+            shared: Bytes::new(),
+            unsent: vec::IntoIter::default(),
+            unsent_bytes: Bytes::new(),
             end: None,
         }
     }
@@ -73,43 +72,54 @@ impl WatchBody {
                 else {
                     break;
                 };
-                batch
-                    .unwrap_or_else(|| Err(Status::ok("")))
-                    .map(|batch| self.begin_batch(batch))
+                match batch {
+                    Some(Ok(batch)) => {
+                        self.begin_batch(batch);
+                        Ok(())
+                    }
+                    Some(Err(status)) => Err(status),
+                    // The stream has ended without an error.
+                    None => Err(Status::ok("")),
+                }
             };
             if let Err(status) = begun {
-                (self.stream, self.end) = (None, Some(status));
-                (self.batch, self.messages_started) = (ResponseBatch::default(), 0);
+                self.stream = None;
+                self.end = Some(status);
+                self.batch = ResponseBatch::default();
+                self.messages_started = 0;
             }
         }
         chunk
     }
 
+    /// Makes `batch` the current batch. Encodes its events once if several watchers get them.
     fn begin_batch(&mut self, mut batch: ResponseBatch) {
         if batch.ids.len() > 1 && batch.events_bytes <= SHARED_BYTES_MAX {
             let mut shared = Vec::with_capacity(batch.events_bytes as usize);
-            mem::take(&mut batch.events)
-                .iter()
-                .for_each(|event| encode_event(event, &mut shared));
+            for event in mem::take(&mut batch.events) {
+                encode_event(&event, &mut shared);
+            }
             self.shared = shared.into();
         }
-        (self.batch, self.messages_started) = (batch, 0);
+        self.batch = batch;
+        self.messages_started = 0;
     }
 
+    /// Appends the start of the current batch's message for the watcher `id`, and queues its
+    /// events.
     fn begin_message(&mut self, id: i64, chunk: &mut Vec<u8>) -> Result<(), Status> {
         let batch = &mut self.batch;
         batch.fields.watch_id = id;
         self.messages_started += 1;
         framing::begin_message(&batch.fields, batch.events_bytes, chunk)?;
         // The last message takes the events, and earlier messages clone them.
-        (self.unsent, self.unsent_bytes) = if self.messages_started == batch.ids.len() {
-            (
-                mem::take(&mut batch.events).into_iter(),
-                mem::take(&mut self.shared),
-            )
+        if self.messages_started == batch.ids.len() {
+            self.unsent = mem::take(&mut batch.events).into_iter();
+            self.unsent_bytes = mem::take(&mut self.shared);
         } else {
-            (batch.events.clone().into_iter(), self.shared.clone())
-        };
+            self.unsent = batch.events.clone().into_iter();
+            self.unsent_bytes = self.shared.clone();
+        }
         Ok(())
     }
 }

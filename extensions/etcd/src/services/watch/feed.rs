@@ -50,7 +50,9 @@ impl WatchOptions {
     /// Drops the events and previous values that the client did not request.
     fn filter(&self, mut events: Vec<Event>) -> Vec<Event> {
         events.retain_mut(|event| {
-            event.before.take_if(|_| !self.includes_previous);
+            if !self.includes_previous {
+                event.before = None;
+            }
             if event.is_delete {
                 !self.omits_deletes
             } else {

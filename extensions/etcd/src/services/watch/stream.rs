@@ -43,6 +43,7 @@ const SMALLEST_KEY: Bytes = Bytes::from_static(b"\0");
 /// a slow client holds nothing but its position in the history.
 pub(super) struct WatchStream {
     member: MemberHandle,
+    /// The client's requests. `None` once the client has closed its sending side.
     requests: Option<Streaming<WatchRequest>>,
     watchers: Watchers,
     waker: ScheduledWaker,
@@ -212,7 +213,8 @@ impl WatchStream {
                 let header = self.member.header(revision);
                 let ids = Arc::<[i64]>::from(ids);
                 for mut response in responses {
-                    (response.fields.header, response.ids) = (header, ids.clone());
+                    response.fields.header = header;
+                    response.ids = ids.clone();
                     self.responses.push_back(response);
                 }
             }

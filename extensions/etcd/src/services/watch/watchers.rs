@@ -65,16 +65,13 @@ impl Watchers {
         permit: OwnedSemaphorePermit,
     ) {
         let is_at_first = |group: &Group| group.feed.progress() == Some(first.prev());
-        let joined = self
-            .joinable
-            .get(&options)
-            .filter(|feed| self.groups.get(feed).is_some_and(is_at_first));
-        let feed = joined
-            .copied()
-            .unwrap_or_else(|| self.begin_feed(options, first, watches));
-        self.groups
-            .entry(feed)
-            .and_modify(|group| group.ids.extend([id]));
+        let feed = match self.joinable.get(&options).copied() {
+            Some(feed) if self.groups.get(&feed).is_some_and(is_at_first) => feed,
+            _ => self.begin_feed(options, first, watches),
+        };
+        if let Some(group) = self.groups.get_mut(&feed) {
+            group.ids.insert(id);
+        }
         self.by_id.insert(id, (feed, permit));
     }
 
@@ -135,9 +132,9 @@ impl Watchers {
         let Some((feed, update)) = ready!(self.feeds.poll_next_unpin(cx)) else {
             return Poll::Pending;
         };
-        self.groups
-            .entry(feed)
-            .and_modify(|group| group.is_idle = false);
+        if let Some(group) = self.groups.get_mut(&feed) {
+            group.is_idle = false;
+        }
         Poll::Ready((feed, update))
     }
 
@@ -152,6 +149,7 @@ impl Watchers {
     /// Returns the revision up to which all watchers have received all events. `None` without
     /// watchers, or while events are pending.
     pub(super) fn progress(&self) -> Option<Revision> {
+        // `None` is the least value, so a single feed with pending events decides.
         self.groups
             .values()
             .map(|group| group.feed.progress())

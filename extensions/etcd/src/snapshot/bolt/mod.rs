@@ -21,8 +21,11 @@ pub(super) use writer::{Bucket, Writer};
 
 const MAGIC: u32 = 0xED0C_DAED;
 const VERSION: u32 = 2;
+/// Size of a page's header.
 const HEADER_BYTES: usize = 16;
+/// Size of an element of a branch or leaf, without its key and value.
 const ELEMENT_BYTES: usize = 16;
+/// Size of a bucket's root and sequence.
 const BUCKET_BYTES: usize = 16;
 /// Length of the part of a meta page that the checksum covers.
 const META_BYTES: usize = 56;

@@ -18,6 +18,10 @@ use crate::snapshot::{damaged, not_a_snapshot, truncated};
 /// Limits of the page size. bbolt uses the page size of the machine that creates the file.
 const PAGE_BYTES_MIN: u64 = 512;
 const PAGE_BYTES_MAX: u64 = 1 << 20;
+/// Offset of the kind in a page's header. The number of elements follows.
+const KIND_OFFSET: usize = 8;
+/// Offset of the number of overflow pages in a page's header.
+const OVERFLOW_OFFSET: usize = 12;
 
 /// Reads the buckets of a bbolt file.
 pub(in crate::snapshot) struct Reader<F> {
@@ -29,9 +33,12 @@ pub(in crate::snapshot) struct Reader<F> {
     buckets: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
+/// The fields of a meta page that the reader uses.
 struct Meta {
     page_bytes: u64,
+    /// The ID of the root page of the tree that lists the buckets.
     root: u64,
+    /// The number of pages in the database.
     pages: u64,
     transaction: u64,
 }
@@ -131,6 +138,7 @@ impl<F: Read + Seek> Reader<F> {
                     }
                 }
             }
+            // `unvisited` is a stack, so the first child must come last.
             unvisited[siblings..].reverse();
             let Some(next) = unvisited.pop() else {
                 return Ok(());
@@ -148,8 +156,10 @@ impl<F: Read + Seek> Reader<F> {
         if (&page[..]).get_u64_le() != id {
             return Err(damaged(format!("page {id} has the ID of another page")));
         }
-        let overflow = u64::from((&page[HEADER_BYTES - 4..]).get_u32_le());
-        (1..=overflow).try_for_each(|offset| self.mark_read(id + offset))?;
+        let overflow = u64::from((&page[OVERFLOW_OFFSET..]).get_u32_le());
+        for offset in 1..=overflow {
+            self.mark_read(id + offset)?;
+        }
         let first = page.len();
         page.resize(
             usize::try_from((1 + overflow) * self.page_bytes).map_err(io::Error::other)?,
@@ -208,7 +218,7 @@ impl Meta {
 /// Parses the elements of a branch or leaf. Returns `None` for another kind of page, or if the
 /// elements exceed the page.
 fn elements(page: &[u8]) -> Option<Vec<Element<'_>>> {
-    let mut header = page.get(8..HEADER_BYTES)?;
+    let mut header = page.get(KIND_OFFSET..HEADER_BYTES)?;
     let kind = header.get_u16_le();
     let count = usize::from(header.get_u16_le());
     if kind != BRANCH && kind != LEAF {
@@ -220,7 +230,7 @@ fn elements(page: &[u8]) -> Option<Vec<Element<'_>>> {
         let from = page.get(HEADER_BYTES + index * ELEMENT_BYTES..)?;
         let mut head = from.get(..ELEMENT_BYTES)?;
         if kind == BRANCH {
-            head.advance(8);
+            head.advance(8); // the offset and the length of the key
             return Some(Element::Child(head.get_u64_le()));
         }
         let flags = head.get_u32_le();

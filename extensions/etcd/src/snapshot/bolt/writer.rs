@@ -123,6 +123,7 @@ impl Writer {
             );
         } else {
             let root = mem::take(&mut self.tree).finish(&mut self.pages);
+            // A bucket's value is its root page and a sequence of 0.
             let value = [root.to_le_bytes(), [0; 8]].concat().into();
             root_tree.add(
                 0,
@@ -224,6 +225,7 @@ impl Tree {
 
 /// Allocates page IDs, and encodes pages into a buffer.
 struct Pages {
+    /// ID of the next page.
     next: u64,
     /// ID of the page that was written last.
     last: u64,
@@ -249,6 +251,7 @@ impl Pages {
             elements.len(),
             count - 1,
         );
+        // The distance from the current element to its key, which follows all elements.
         let mut offset = elements.len() * ELEMENT_BYTES;
         for Element { key, value, child } in elements {
             if height == 0 {
@@ -284,13 +287,13 @@ fn encode_header_pages(root: u64, pages: u64) -> Vec<u8> {
     for id in 0..FREE_LIST_PAGE {
         put_header(&mut out, id, META, 0, 0);
         let meta = out.len();
-        [MAGIC, VERSION, PAGE_BYTES as u32, 0]
-            .into_iter()
-            .for_each(|number| out.put_u32_le(number));
+        for number in [MAGIC, VERSION, PAGE_BYTES as u32, 0] {
+            out.put_u32_le(number);
+        }
         // bbolt expects transaction N in meta page N % 2.
-        [root, 0, FREE_LIST_PAGE, pages, id]
-            .into_iter()
-            .for_each(|number| out.put_u64_le(number));
+        for number in [root, 0, FREE_LIST_PAGE, pages, id] {
+            out.put_u64_le(number);
+        }
         let sum = checksum(&out[meta..]);
         out.put_u64_le(sum);
         out.resize(out.len().next_multiple_of(PAGE_BYTES), 0);
