@@ -325,7 +325,7 @@ impl Raft {
             peers: Vec::new(),
             start,
             reads: ReadQueue::default(),
-            heartbeat: UnhashedTime(now),
+            heartbeat_due: UnhashedTime(now),
         });
         self.handover.on_leader(self.node, self.node, effects);
         self.log

@@ -78,7 +78,7 @@ pub(crate) struct Leadership {
     pub(crate) start: Index,
     pub(crate) reads: ReadQueue,
     /// The time at which the next heartbeat is due.
-    pub(crate) heartbeat: UnhashedTime,
+    pub(crate) heartbeat_due: UnhashedTime,
 }
 
 impl Engine for Raft {
@@ -157,7 +157,7 @@ impl Engine for Raft {
 
     fn deadline(&self) -> Time {
         match &self.state {
-            State::Leader(leading) => leading.heartbeat.0.min(self.handover.deadline()),
+            State::Leader(leading) => leading.heartbeat_due.0.min(self.handover.deadline()),
             // Even a member that may not campaign must detect the loss of its leader.
             State::Follower { following: true } => self.timers.election_due(),
             _ if self.may_campaign() => self.timers.election_due(),
@@ -386,7 +386,7 @@ impl Raft {
             return;
         }
         match &self.state {
-            State::Leader(leading) if leading.heartbeat.0 <= self.timers.now => {
+            State::Leader(leading) if leading.heartbeat_due.0 <= self.timers.now => {
                 self.on_heartbeat_due(effects);
             }
             State::Leader(_) => {} // a transfer has timed out; `drive_transfer` handles that at the end of the step

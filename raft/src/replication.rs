@@ -335,7 +335,7 @@ impl Raft {
             if leases {
                 leading.reads.begin_round(now, max_age);
             }
-            leading.heartbeat = UnhashedTime(next);
+            leading.heartbeat_due = UnhashedTime(next);
             for peer in &mut leading.peers {
                 peer.stalled = peer.has_append_in_flight();
             }

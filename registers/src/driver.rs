@@ -72,9 +72,9 @@ pub(crate) struct Driver<L, T> {
 }
 
 /// Why the driver stops.
-enum Stop {
+enum StopCause {
     /// Every handle was dropped, which is a clean shutdown.
-    Abandoned,
+    HandlesDropped,
     /// A component has failed or panicked with this message.
     Failed(String),
 }
@@ -126,13 +126,15 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
         let stop = poll_fn(|cx| {
             let polled = caught(|| self.poll(cx));
             polled.unwrap_or_else(|message| {
-                Poll::Ready(Stop::Failed(format!("a part of it panicked: {message}")))
+                Poll::Ready(StopCause::Failed(format!(
+                    "a part of it panicked: {message}"
+                )))
             })
         })
         .await;
         let cause = match stop {
-            Stop::Abandoned => "every handle to it was dropped".to_owned(),
-            Stop::Failed(cause) => {
+            StopCause::HandlesDropped => "every handle to it was dropped".to_owned(),
+            StopCause::Failed(cause) => {
                 tracing::error!(node = self.node.0, "the node has stopped: {cause}");
                 cause
             }
@@ -143,7 +145,7 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
     }
 
     /// Runs the event loop. Returns `Ready` with the cause once the node stops.
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Stop> {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<StopCause> {
         for _ in 0..ITERATIONS_MAX {
             let progressed = match self
                 .receive_inputs(cx)
@@ -167,7 +169,7 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
 
     /// Feeds all pending inputs to the state machine, and returns true if there were any. An error
     /// stops the node.
-    fn receive_inputs(&mut self, cx: &mut Context<'_>) -> Result<bool, Stop> {
+    fn receive_inputs(&mut self, cx: &mut Context<'_>) -> Result<bool, StopCause> {
         let now = self.clock.now();
         let mut progressed = false;
         self.update_disk_space();
@@ -180,7 +182,7 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
         for _ in 0..limit.min(REQUESTS_MAX.saturating_sub(self.waiting.len())) {
             match self.requests.poll_recv(cx) {
                 Poll::Ready(Some(call)) => self.on_request(now, call),
-                Poll::Ready(None) => return Err(Stop::Abandoned),
+                Poll::Ready(None) => return Err(StopCause::HandlesDropped),
                 Poll::Pending => break,
             }
             progressed = true;
@@ -269,7 +271,7 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
         }
     }
 
-    fn execute_effects(&mut self) -> Result<(), Stop> {
+    fn execute_effects(&mut self) -> Result<(), StopCause> {
         if let Some((seq, batch)) = self.effects.take_batch() {
             self.writes.queue(seq, batch);
         }
@@ -338,8 +340,8 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
     }
 }
 
-fn write_error(error: StorageError) -> Stop {
-    Stop::Failed(format!("the log could not be written: {error}"))
+fn write_error(error: StorageError) -> StopCause {
+    StopCause::Failed(format!("the log could not be written: {error}"))
 }
 
 /// Returns true if this message may make the receiver write a journal entry.

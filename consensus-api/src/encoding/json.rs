@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use crate::encoding::payload::too_large;
 use crate::encoding::round_trip::Format;
 use crate::encoding::round_trip::fingerprint::fingerprint;
-use crate::encoding::round_trip::mismatch::{Mismatch, Stop, refusal};
+use crate::encoding::round_trip::mismatch::{CheckError, Mismatch, refusal};
 use crate::encoding::round_trip::schema::Schema;
 use crate::encoding::serde_snapshot::write_checked;
 use crate::record::BODY_BYTES_MAX;
@@ -27,7 +27,9 @@ use crate::{Failure, Payload, PayloadError, SerdeForm, StateFormat};
 pub struct Json<T>(pub T);
 
 /// Compares a value with the schema of its type, without output.
-fn check<T: Serialize + DeserializeOwned + 'static>(value: &T) -> Result<Option<Mismatch>, Stop> {
+fn check<T: Serialize + DeserializeOwned + 'static>(
+    value: &T,
+) -> Result<Option<Mismatch>, CheckError> {
     write_checked(
         value,
         Schema::of::<T>(Format::Json),
@@ -39,7 +41,10 @@ fn check<T: Serialize + DeserializeOwned + 'static>(value: &T) -> Result<Option<
 
 /// Returns the error message for a value that failed the round trip. `error` is the error of
 /// `serde_json`, if any.
-fn explain<T>(checked: Result<Option<Mismatch>, Stop>, error: Option<serde_json::Error>) -> String {
+fn explain<T>(
+    checked: Result<Option<Mismatch>, CheckError>,
+    error: Option<serde_json::Error>,
+) -> String {
     let reason = match (checked, error) {
         (Err(stop), _) => stop.to_string(),
         (Ok(Some(mismatch)), Some(error)) => format!("{mismatch} ({error})"),

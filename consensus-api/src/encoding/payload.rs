@@ -12,7 +12,7 @@ use thiserror::Error;
 
 use crate::PayloadSchema;
 use crate::encoding::round_trip::fingerprint::fingerprint;
-use crate::encoding::round_trip::mismatch::{Cause, Mismatch, Reason, Stop, refusal};
+use crate::encoding::round_trip::mismatch::{Cause, CheckError, CheckErrorKind, Mismatch, refusal};
 use crate::encoding::round_trip::schema::Schema;
 use crate::encoding::round_trip::{Format, checker};
 use crate::record::BODY_BYTES_MAX;
@@ -115,7 +115,7 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Payload for T {
         ) {
             Ok(None) => Ok(()),
             Ok(Some(mismatch)) => decode_equal(self, &out[start..], mismatch).map(drop),
-            Err(stop) => Err(to_payload_error(type_name::<Self>(), stop)),
+            Err(error) => Err(to_payload_error(type_name::<Self>(), error)),
         }
     }
 
@@ -166,10 +166,10 @@ fn decode_equal<T: Serialize + DeserializeOwned>(
 
 /// Converts an error of the checking serializer, for a value of the type `name`.
 #[cold]
-fn to_payload_error(name: &str, stop: Stop) -> PayloadError {
-    match *stop.0 {
-        Reason::Output => too_large(),
-        Reason::Refused(reason) => PayloadError(refusal(name, &reason)),
+fn to_payload_error(name: &str, error: CheckError) -> PayloadError {
+    match *error.0 {
+        CheckErrorKind::OutputFull => too_large(),
+        CheckErrorKind::Refused(reason) => PayloadError(refusal(name, &reason)),
     }
 }
 

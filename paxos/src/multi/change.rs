@@ -104,7 +104,7 @@ impl MultiPaxos {
     /// not yet govern all open slots.
     pub(super) fn is_change_open(&self) -> bool {
         let is_queued =
-            matches!(&self.state, State::Proposing(leading) if leading.membership.is_some());
+            matches!(&self.state, State::Proposing(leading) if leading.queued_membership.is_some());
         is_queued
             || self.configurations.takes_effect_at().is_some()
             || self
@@ -117,7 +117,7 @@ impl MultiPaxos {
     /// Queues a membership, to be proposed as soon as all lower slots are chosen.
     fn propose_membership(&mut self, proposal: ProposalId, membership: Membership) {
         if let State::Proposing(leading) = &mut self.state {
-            leading.membership = Some(Box::new((proposal, membership)));
+            leading.queued_membership = Some(Box::new((proposal, membership)));
         }
     }
 
@@ -135,7 +135,7 @@ impl MultiPaxos {
         if !is_all_chosen || leading.next > leading.free_upto {
             return;
         }
-        let Some(waiting) = leading.membership.take() else {
+        let Some(waiting) = leading.queued_membership.take() else {
             return;
         };
         let (proposal, membership) = *waiting;
@@ -230,7 +230,7 @@ impl MultiPaxos {
         let State::Proposing(leading) = &self.state else {
             return;
         };
-        if leading.membership.is_some() {
+        if leading.queued_membership.is_some() {
             self.place_membership(effects);
         }
         let is_voter = self.configurations.keeps_vote();

@@ -6,7 +6,7 @@
 
 use consensus_api::{After, Effects, Entry, NodeId};
 
-use super::phase_one::Part;
+use super::phase_one::ReportPart;
 use super::{Body, Message, MultiPaxos};
 
 impl MultiPaxos {
@@ -53,7 +53,7 @@ impl MultiPaxos {
                 commit,
                 last,
             } => {
-                let part = Part {
+                let part = ReportPart {
                     from: slot,
                     upto,
                     accepted,

@@ -7,7 +7,7 @@ use consensus_api::mutation::mutated;
 use consensus_api::{After, Effects, Entry, Generation, Index, NodeId, ReadRound};
 
 use super::messages::NOOPS_MAX;
-use super::phase_one::Part;
+use super::phase_one::ReportPart;
 use super::{Body, LeaderInfo, Message, MultiPaxos, State};
 use crate::log::{Ballots as _, is_well_formed};
 use crate::quorum_config::mismatch_error;
@@ -72,7 +72,7 @@ impl MultiPaxos {
             // A message with entries cannot wait for a write, so the first response has none, and
             // the proposer asks again.
             (Some(seq), false) => {
-                let empty_part = Part {
+                let empty_part = ReportPart {
                     upto: part.from.prev(),
                     accepted: Generation::ZERO,
                     ..part
@@ -93,23 +93,23 @@ impl MultiPaxos {
     /// Returns the part of the phase 1 report that starts at `from`: a run of one ballot, or the
     /// hole before the next run. Slots up to the commit index are skipped, because the promise
     /// contains the commit index.
-    pub(super) fn report(&self, from: Index) -> Part {
+    pub(super) fn report(&self, from: Index) -> ReportPart {
         let from = from.max(self.reported_commit().next());
         let last = self.log.last();
         match self.log.run_from(from) {
-            Some(run) if run.first <= from => Part {
+            Some(run) if run.first <= from => ReportPart {
                 from,
                 upto: run.last,
                 accepted: run.generation,
                 last,
             },
-            Some(run) => Part {
+            Some(run) => ReportPart {
                 from,
                 upto: run.first.prev(),
                 accepted: Generation::ZERO,
                 last,
             },
-            None => Part {
+            None => ReportPart {
                 from,
                 upto: Index(u64::MAX),
                 accepted: Generation::ZERO,
@@ -118,8 +118,8 @@ impl MultiPaxos {
         }
     }
 
-    pub(super) fn promise_message(&self, ballot: Generation, part: Part) -> Message {
-        let Part {
+    pub(super) fn promise_message(&self, ballot: Generation, part: ReportPart) -> Message {
+        let ReportPart {
             from,
             upto,
             accepted,

@@ -185,7 +185,7 @@ impl Engine for MultiPaxos {
     #[inline]
     fn deadline(&self) -> Time {
         match &self.state {
-            State::Proposing(leading) => leading.heartbeat.0.min(self.transfer.deadline()),
+            State::Proposing(leading) => leading.heartbeat_due.0.min(self.transfer.deadline()),
             _ if self.configurations.has_vote() || self.knows_others() => {
                 self.timers.election_due()
             }
@@ -363,7 +363,7 @@ impl MultiPaxos {
             return;
         }
         match &self.state {
-            State::Proposing(leading) if leading.heartbeat.0 <= self.timers.now => {
+            State::Proposing(leading) if leading.heartbeat_due.0 <= self.timers.now => {
                 self.on_heartbeat_due(effects);
             }
             State::Proposing(_) => {} // a leadership transfer has timed out; `drive_transfer` handles that

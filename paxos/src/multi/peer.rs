@@ -203,7 +203,7 @@ impl Peer {
 
     /// Returns true if the peer was removed, and either knows that or has had `timeout` to learn
     /// it.
-    pub(super) fn is_gone(&self, now: Time, timeout: Duration) -> bool {
+    pub(super) fn may_be_dropped(&self, now: Time, timeout: Duration) -> bool {
         self.leaving
             .is_some_and(|(since, removal)| self.commit >= removal || now.since(since.0) >= timeout)
     }

@@ -19,7 +19,7 @@ use crate::quorum::Phase;
 #[derive(Clone, Hash, Debug)]
 pub(super) struct PhaseOne {
     /// The progress of each voter's report, sorted by node id.
-    reports: Vec<Report>,
+    reports: Vec<ReportProgress>,
     /// The reported value with the highest ballot, for each slot in which this ballot has not
     /// proposed yet.
     values: BTreeMap<Index, Entry>,
@@ -33,7 +33,7 @@ pub(super) struct PhaseOne {
 
 /// The progress of one voter's report.
 #[derive(Clone, Hash, Debug)]
-struct Report {
+struct ReportProgress {
     voter: NodeId,
     /// The last slot that the report covers so far. `None` until the voter has promised.
     covered: Option<Index>,
@@ -44,7 +44,7 @@ struct Report {
 /// One part of a phase 1 report. It covers the slots from `from` to the last attached entry, or to
 /// `upto` if there are no entries.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Part {
+pub(super) struct ReportPart {
     pub(super) from: Index,
     pub(super) upto: Index,
     /// The ballot of the entries; zero for a hole.
@@ -57,7 +57,7 @@ impl PhaseOne {
     /// Creates the state before any promise. `last` is the highest slot in which this member itself
     /// has accepted a value.
     pub(super) fn new(voters: Vec<NodeId>, last: Index) -> Self {
-        let report = |voter| Report {
+        let report = |voter| ReportProgress {
             voter,
             covered: None,
             is_requested: true,
@@ -72,14 +72,14 @@ impl PhaseOne {
         }
     }
 
-    fn report(&self, voter: NodeId) -> Option<&Report> {
+    fn report(&self, voter: NodeId) -> Option<&ReportProgress> {
         self.reports
             .binary_search_by_key(&voter, |report| report.voter)
             .ok()
             .map(|at| &self.reports[at])
     }
 
-    fn report_mut(&mut self, voter: NodeId) -> Option<&mut Report> {
+    fn report_mut(&mut self, voter: NodeId) -> Option<&mut ReportProgress> {
         let at = self
             .reports
             .binary_search_by_key(&voter, |report| report.voter)
@@ -113,7 +113,7 @@ impl PhaseOne {
             {
                 self.reports.insert(
                     at,
-                    Report {
+                    ReportProgress {
                         voter: *voter,
                         covered: None,
                         is_requested: false,
@@ -186,7 +186,7 @@ impl MultiPaxos {
         &mut self,
         from: NodeId,
         ballot: Generation,
-        part: Part,
+        part: ReportPart,
         commit: Index,
         entries: &[Entry],
     ) {
@@ -250,7 +250,7 @@ impl MultiPaxos {
             return;
         };
         let ballot = leading.ballot;
-        let after = leading.after;
+        let after = leading.transferred_from;
         let next = leading.next;
         if next <= leading.free_upto {
             return; // phase 1 has already covered the next slot

@@ -36,7 +36,7 @@ impl MultiPaxos {
     /// the same member could overtake a rejected entry.
     pub(super) fn propose_queued(&mut self, effects: &mut Effects<Message>) {
         while let State::Proposing(leading) = &self.state
-            && leading.membership.is_none()
+            && leading.queued_membership.is_none()
             && leading.next <= leading.free_upto
             && self.is_in_window(leading.next)
             && let State::Proposing(leading) = &mut self.state
@@ -50,7 +50,7 @@ impl MultiPaxos {
     /// the window, because the voters of higher slots are not known yet. Nothing is proposed during
     /// a leadership transfer.
     pub(super) fn may_propose(&self, leading: &Leadership) -> bool {
-        let is_next = leading.queue.is_empty() && leading.membership.is_none();
+        let is_next = leading.queue.is_empty() && leading.queued_membership.is_none();
         is_next
             && !self.transfer.is_in_progress()
             && leading.next <= leading.free_upto

@@ -42,15 +42,15 @@ pub(super) struct Leadership {
     /// The uncompacted slots in which this ballot has proposed no-ops.
     pub(super) noops: Slots,
     /// Time of the next heartbeat.
-    pub(super) heartbeat: UnhashedTime,
+    pub(super) heartbeat_due: UnhashedTime,
     /// The last time at which no chosen slot was missing. See
     /// [`is_stuck_on_chosen_slot`](MultiPaxos::is_stuck_on_chosen_slot).
     complete_at: UnhashedTime,
     /// The ballot whose leader transferred leadership to this proposer, or zero.
-    pub(super) after: Generation,
+    pub(super) transferred_from: Generation,
     /// A membership to propose in the next slot once all lower slots are chosen. Nothing else is
     /// proposed until then.
-    pub(super) membership: Option<Box<(ProposalId, Membership)>>,
+    pub(super) queued_membership: Option<Box<(ProposalId, Membership)>>,
     /// Entries that wait for a slot. Bounded by the members' limits on proposals in flight.
     pub(super) queue: VecDeque<Entry>,
 }
@@ -59,7 +59,7 @@ impl Leadership {
     pub(super) fn new(
         node: NodeId,
         ballot: Generation,
-        after: Generation,
+        transferred_from: Generation,
         configurations: &Configurations,
         commit: Index,
         last: Index,
@@ -84,10 +84,10 @@ impl Leadership {
             pending_writes: VecDeque::new(),
             reads: ReadQueue::default(),
             noops: Slots::default(),
-            heartbeat: UnhashedTime(now),
+            heartbeat_due: UnhashedTime(now),
             complete_at: UnhashedTime(now),
-            after,
-            membership: None,
+            transferred_from,
+            queued_membership: None,
             queue: VecDeque::new(),
         }
     }
@@ -395,7 +395,7 @@ impl MultiPaxos {
         let is_changing = self.configurations.takes_effect_at().is_some();
         self.transfer.ask_again();
         if let State::Proposing(leading) = &mut self.state {
-            leading.heartbeat = UnhashedTime(next);
+            leading.heartbeat_due = UnhashedTime(next);
             leading.peers.iter_mut().for_each(Peer::expect_response);
             leading.phase_one.ask_again();
             let now = self.timers.now;
@@ -403,7 +403,7 @@ impl MultiPaxos {
             // Keep removed members until the change is complete, so that they learn of its end.
             leading
                 .peers
-                .retain(|peer| is_changing || !peer.is_gone(now, timeout));
+                .retain(|peer| is_changing || !peer.may_be_dropped(now, timeout));
         }
         self.catch_up(effects);
         self.send_heartbeats(effects);

@@ -28,7 +28,7 @@ impl MultiPaxos {
                     && leading.barrier().is_some()
                     && leading.next == self.commit.next()
                     && leading.queue.is_empty()
-                    && leading.membership.is_none()
+                    && leading.queued_membership.is_none()
                     && leading.reads.is_empty()
                     && !self.change.is_in_progress()
                     && !self.transfer.is_in_progress()

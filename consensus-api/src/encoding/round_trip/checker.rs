@@ -7,8 +7,8 @@ use serde::{Serialize, Serializer};
 
 use super::Format;
 use super::compound::{Elements, Fields, Tuple};
-use super::mismatch::{Cause, Mismatch, Stop};
-use super::schema::{JSON_VALUE, Member, Node, Scalar, Schema};
+use super::mismatch::{Cause, CheckError, Mismatch};
+use super::schema::{FieldOrVariant, JSON_VALUE, Node, Scalar, Schema};
 
 /// Writes a value in the postcard format, and returns the most significant mismatch, if any. After
 /// a mismatch, the caller must decode the value and compare it with the original. For JSON the
@@ -22,7 +22,7 @@ pub(crate) fn write<T: Serialize + ?Sized, F: Flavor>(
     schema: &'static Schema,
     format: Format,
     output: F,
-) -> Result<Option<Mismatch>, Stop> {
+) -> Result<Option<Mismatch>, CheckError> {
     let out = postcard::Serializer { output };
     let mut checker = Checker {
         out,
@@ -31,7 +31,7 @@ pub(crate) fn write<T: Serialize + ?Sized, F: Flavor>(
         location: ("", ""),
         mismatch: None,
     };
-    value.serialize(Position {
+    value.serialize(ValueChecker {
         checker: &mut checker,
         node: schema.root(),
         nesting: Nesting::default(),
@@ -64,8 +64,8 @@ impl<F: Flavor> Checker<F> {
 
     /// Returns the error for a value that certainly does not decode.
     #[cold]
-    pub(super) fn refuse(&self, cause: Cause) -> Stop {
-        Stop::refused(Mismatch {
+    pub(super) fn refuse(&self, cause: Cause) -> CheckError {
+        CheckError::refused(Mismatch {
             cause,
             location: self.location,
             format: self.format,
@@ -74,7 +74,7 @@ impl<F: Flavor> Checker<F> {
 
     /// Handles a call that does not match its node.
     #[cold]
-    fn on_unexpected_call(&mut self, node: &Node) -> Result<(), Stop> {
+    fn on_unexpected_call(&mut self, node: &Node) -> Result<(), CheckError> {
         match node {
             Node::Unchecked => {}
             Node::Unread => self.record_mismatch(Cause::Fields),
@@ -94,7 +94,7 @@ impl<F: Flavor> Checker<F> {
     #[cold]
     fn on_misplaced_variant(
         &mut self,
-        variants: &'static [Member],
+        variants: &'static [FieldOrVariant],
         name: &'static str,
     ) -> &'static Node {
         match variants
@@ -122,17 +122,17 @@ const JSON_DEPTH_MAX: u8 = 127;
 const JSON_RESERVED: &str = "$serde_json::private";
 
 /// The serializer for one value, with the node that will decode it.
-pub(super) struct Position<'a, F: Flavor> {
+pub(super) struct ValueChecker<'a, F: Flavor> {
     pub(super) checker: &'a mut Checker<F>,
     pub(super) node: &'static Node,
     pub(super) nesting: Nesting,
 }
 
-impl<'a, F: Flavor> Position<'a, F> {
+impl<'a, F: Flavor> ValueChecker<'a, F> {
     /// Returns the serializer for a part of this value.
     #[inline]
-    pub(super) fn part(&mut self, node: &'static Node) -> Position<'_, F> {
-        Position {
+    pub(super) fn part(&mut self, node: &'static Node) -> ValueChecker<'_, F> {
+        ValueChecker {
             checker: self.checker,
             node,
             nesting: self.nesting,
@@ -146,7 +146,7 @@ impl<'a, F: Flavor> Position<'a, F> {
 
     /// Checks that the schema expects `scalar` at this position.
     #[inline]
-    fn expect(&mut self, scalar: Scalar) -> Result<(), Stop> {
+    fn expect(&mut self, scalar: Scalar) -> Result<(), CheckError> {
         match self.node {
             Node::Scalar(read) if *read == scalar => Ok(()),
             node => self.checker.on_unexpected_call(node),
@@ -155,7 +155,7 @@ impl<'a, F: Flavor> Position<'a, F> {
 
     /// Checks a float. JSON cannot represent NaN or infinity.
     #[inline]
-    fn check_float(&mut self, scalar: Scalar, is_finite: bool) -> Result<(), Stop> {
+    fn check_float(&mut self, scalar: Scalar, is_finite: bool) -> Result<(), CheckError> {
         if !is_finite && self.is_json() {
             Err(self.checker.refuse(Cause::NotFinite))
         } else {
@@ -192,7 +192,7 @@ impl<'a, F: Flavor> Position<'a, F> {
         owner: &'static str,
         index: u32,
         name: &'static str,
-    ) -> Result<Self, Stop> {
+    ) -> Result<Self, CheckError> {
         self.checker.location = (owner, name);
         self.descend();
         self.node = match self.node {
@@ -219,7 +219,7 @@ impl<'a, F: Flavor> Position<'a, F> {
         mut self,
         len: Option<usize>,
         nodes: Option<[usize; 2]>,
-    ) -> Result<Elements<'a, F>, Stop> {
+    ) -> Result<Elements<'a, F>, CheckError> {
         self.descend();
         match len {
             Some(_) => _ = self.checker.out.serialize_seq(len)?,
@@ -245,16 +245,16 @@ impl<'a, F: Flavor> Position<'a, F> {
 macro_rules! scalars {
     ($($serialize:ident $type:ty, $scalar:ident;)+) => {
         $(#[inline]
-        fn $serialize(mut self, value: $type) -> Result<(), Stop> {
+        fn $serialize(mut self, value: $type) -> Result<(), CheckError> {
             self.expect(Scalar::$scalar)?;
             Ok(self.checker.out.$serialize(value)?)
         })+
     };
 }
 
-impl<'a, F: Flavor> Serializer for Position<'a, F> {
+impl<'a, F: Flavor> Serializer for ValueChecker<'a, F> {
     type Ok = ();
-    type Error = Stop;
+    type Error = CheckError;
     type SerializeSeq = Elements<'a, F>;
     type SerializeMap = Elements<'a, F>;
     type SerializeTuple = Tuple<'a, F>;
@@ -280,19 +280,19 @@ impl<'a, F: Flavor> Serializer for Position<'a, F> {
     }
 
     #[inline]
-    fn serialize_f32(mut self, value: f32) -> Result<(), Stop> {
+    fn serialize_f32(mut self, value: f32) -> Result<(), CheckError> {
         self.check_float(Scalar::F32, value.is_finite())?;
         Ok(self.checker.out.serialize_f32(value)?)
     }
 
     #[inline]
-    fn serialize_f64(mut self, value: f64) -> Result<(), Stop> {
+    fn serialize_f64(mut self, value: f64) -> Result<(), CheckError> {
         self.check_float(Scalar::F64, value.is_finite())?;
         Ok(self.checker.out.serialize_f64(value)?)
     }
 
     #[inline]
-    fn serialize_str(mut self, value: &str) -> Result<(), Stop> {
+    fn serialize_str(mut self, value: &str) -> Result<(), CheckError> {
         if self.is_json() && value.starts_with(JSON_RESERVED) {
             self.checker.record_mismatch(Cause::Ambiguous);
         }
@@ -300,13 +300,13 @@ impl<'a, F: Flavor> Serializer for Position<'a, F> {
         Ok(self.checker.out.serialize_str(value)?)
     }
 
-    fn collect_str<T: Display + ?Sized>(mut self, value: &T) -> Result<(), Stop> {
+    fn collect_str<T: Display + ?Sized>(mut self, value: &T) -> Result<(), CheckError> {
         self.expect(Scalar::String)?;
         Ok(self.checker.out.collect_str(value)?)
     }
 
     #[inline]
-    fn serialize_none(mut self) -> Result<(), Stop> {
+    fn serialize_none(mut self) -> Result<(), CheckError> {
         self.check_null();
         if !matches!(self.node, Node::Option(_)) {
             self.checker.on_unexpected_call(self.node)?;
@@ -315,7 +315,7 @@ impl<'a, F: Flavor> Serializer for Position<'a, F> {
     }
 
     #[inline]
-    fn serialize_some<T: Serialize + ?Sized>(mut self, value: &T) -> Result<(), Stop> {
+    fn serialize_some<T: Serialize + ?Sized>(mut self, value: &T) -> Result<(), CheckError> {
         self.node = match self.node {
             Node::Option(content) => self.checker.schema.node(*content),
             node => self
@@ -329,7 +329,7 @@ impl<'a, F: Flavor> Serializer for Position<'a, F> {
     }
 
     #[inline]
-    fn serialize_unit(mut self) -> Result<(), Stop> {
+    fn serialize_unit(mut self) -> Result<(), CheckError> {
         self.check_null();
         if matches!(self.node, Node::Unread) && !self.is_json() {
             return Ok(());
@@ -338,7 +338,7 @@ impl<'a, F: Flavor> Serializer for Position<'a, F> {
     }
 
     #[inline]
-    fn serialize_unit_struct(self, _: &'static str) -> Result<(), Stop> {
+    fn serialize_unit_struct(self, _: &'static str) -> Result<(), CheckError> {
         self.serialize_unit()
     }
 
@@ -348,7 +348,7 @@ impl<'a, F: Flavor> Serializer for Position<'a, F> {
         owner: &'static str,
         index: u32,
         name: &'static str,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), CheckError> {
         self.variant(owner, index, name)?.expect(Scalar::Unit)
     }
 
@@ -357,7 +357,7 @@ impl<'a, F: Flavor> Serializer for Position<'a, F> {
         self,
         _: &'static str,
         value: &T,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), CheckError> {
         value.serialize(self)
     }
 
@@ -368,12 +368,12 @@ impl<'a, F: Flavor> Serializer for Position<'a, F> {
         index: u32,
         name: &'static str,
         value: &T,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), CheckError> {
         value.serialize(self.variant(owner, index, name)?)
     }
 
     #[inline]
-    fn serialize_seq(self, len: Option<usize>) -> Result<Elements<'a, F>, Stop> {
+    fn serialize_seq(self, len: Option<usize>) -> Result<Elements<'a, F>, CheckError> {
         let nodes = if let Node::Sequence(element) = self.node {
             Some([*element; 2])
         } else {
@@ -383,7 +383,7 @@ impl<'a, F: Flavor> Serializer for Position<'a, F> {
     }
 
     #[inline]
-    fn serialize_map(self, len: Option<usize>) -> Result<Elements<'a, F>, Stop> {
+    fn serialize_map(self, len: Option<usize>) -> Result<Elements<'a, F>, CheckError> {
         let nodes = if let Node::Map(key, value) = self.node {
             Some([*key, *value])
         } else {
@@ -393,7 +393,7 @@ impl<'a, F: Flavor> Serializer for Position<'a, F> {
     }
 
     #[inline]
-    fn serialize_tuple(mut self, len: usize) -> Result<Tuple<'a, F>, Stop> {
+    fn serialize_tuple(mut self, len: usize) -> Result<Tuple<'a, F>, CheckError> {
         self.descend();
         let remaining: &[_] = match self.node {
             Node::Tuple(elements) if elements.len() == len => elements,
@@ -410,7 +410,11 @@ impl<'a, F: Flavor> Serializer for Position<'a, F> {
     }
 
     #[inline]
-    fn serialize_tuple_struct(self, owner: &'static str, len: usize) -> Result<Tuple<'a, F>, Stop> {
+    fn serialize_tuple_struct(
+        self,
+        owner: &'static str,
+        len: usize,
+    ) -> Result<Tuple<'a, F>, CheckError> {
         self.checker.location = (owner, "");
         self.serialize_tuple(len)
     }
@@ -422,12 +426,16 @@ impl<'a, F: Flavor> Serializer for Position<'a, F> {
         index: u32,
         name: &'static str,
         len: usize,
-    ) -> Result<Tuple<'a, F>, Stop> {
+    ) -> Result<Tuple<'a, F>, CheckError> {
         self.variant(owner, index, name)?.serialize_tuple(len)
     }
 
     #[inline]
-    fn serialize_struct(mut self, owner: &'static str, _: usize) -> Result<Fields<'a, F>, Stop> {
+    fn serialize_struct(
+        mut self,
+        owner: &'static str,
+        _: usize,
+    ) -> Result<Fields<'a, F>, CheckError> {
         self.descend();
         let remaining = match self.node {
             Node::Struct(fields) => Some(fields.as_slice()),
@@ -450,7 +458,7 @@ impl<'a, F: Flavor> Serializer for Position<'a, F> {
         index: u32,
         name: &'static str,
         len: usize,
-    ) -> Result<Fields<'a, F>, Stop> {
+    ) -> Result<Fields<'a, F>, CheckError> {
         self.variant(owner, index, name)?
             .serialize_struct(name, len)
     }

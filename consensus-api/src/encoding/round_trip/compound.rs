@@ -5,13 +5,13 @@ use postcard::ser_flavors::Flavor;
 use serde::{Serialize, ser};
 
 use super::Format;
-use super::checker::Position;
-use super::mismatch::{Cause, Stop};
-use super::schema::{Member, Node, NodeIndex, Scalar};
+use super::checker::ValueChecker;
+use super::mismatch::{Cause, CheckError};
+use super::schema::{FieldOrVariant, Node, NodeIndex, Scalar};
 
 /// The checking serializer for a sequence or a map.
 pub(super) struct Elements<'a, F: Flavor> {
-    pub(super) position: Position<'a, F>,
+    pub(super) position: ValueChecker<'a, F>,
     /// The node of an element or key.
     pub(super) element: &'static Node,
     pub(super) value: &'static Node,
@@ -21,16 +21,16 @@ pub(super) struct Elements<'a, F: Flavor> {
 
 impl<F: Flavor> ser::SerializeSeq for Elements<'_, F> {
     type Ok = ();
-    type Error = Stop;
+    type Error = CheckError;
 
     #[inline]
-    fn serialize_element<T: Serialize + ?Sized>(&mut self, element: &T) -> Result<(), Stop> {
+    fn serialize_element<T: Serialize + ?Sized>(&mut self, element: &T) -> Result<(), CheckError> {
         self.remaining = self.remaining.wrapping_sub(1);
         element.serialize(self.position.part(self.element))
     }
 
     #[inline]
-    fn end(self) -> Result<(), Stop> {
+    fn end(self) -> Result<(), CheckError> {
         if self.remaining != 0 {
             self.position.checker.record_mismatch(Cause::OtherType);
         }
@@ -40,27 +40,27 @@ impl<F: Flavor> ser::SerializeSeq for Elements<'_, F> {
 
 impl<F: Flavor> ser::SerializeMap for Elements<'_, F> {
     type Ok = ();
-    type Error = Stop;
+    type Error = CheckError;
 
     #[inline]
-    fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Stop> {
+    fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), CheckError> {
         ser::SerializeSeq::serialize_element(self, key)
     }
 
     #[inline]
-    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Stop> {
+    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), CheckError> {
         value.serialize(self.position.part(self.value))
     }
 
     #[inline]
-    fn end(self) -> Result<(), Stop> {
+    fn end(self) -> Result<(), CheckError> {
         ser::SerializeSeq::end(self)
     }
 }
 
 /// The checking serializer for a tuple, tuple struct or tuple variant.
 pub(super) struct Tuple<'a, F: Flavor> {
-    pub(super) position: Position<'a, F>,
+    pub(super) position: ValueChecker<'a, F>,
     /// The nodes of the remaining elements.
     pub(super) remaining: &'static [NodeIndex],
 }
@@ -69,17 +69,17 @@ macro_rules! tuples {
     ($($trait:ident $method:ident,)+) => {
         $(impl<F: Flavor> ser::$trait for Tuple<'_, F> {
             type Ok = ();
-            type Error = Stop;
+            type Error = CheckError;
 
             #[inline]
-            fn $method<T: Serialize + ?Sized>(&mut self, element: &T) -> Result<(), Stop> {
+            fn $method<T: Serialize + ?Sized>(&mut self, element: &T) -> Result<(), CheckError> {
                 let schema = self.position.checker.schema;
                 let node = self.remaining.split_off_first().map_or(&Node::Unchecked, |node| schema.node(*node));
                 element.serialize(self.position.part(node))
             }
 
             #[inline]
-            fn end(self) -> Result<(), Stop> {
+            fn end(self) -> Result<(), CheckError> {
                 Ok(())
             }
         })+
@@ -94,10 +94,10 @@ tuples! {
 
 /// The checking serializer for a struct or struct variant.
 pub(super) struct Fields<'a, F: Flavor> {
-    pub(super) position: Position<'a, F>,
+    pub(super) position: ValueChecker<'a, F>,
     pub(super) owner: &'static str,
     /// The fields that are still to be read; `None` if the fields are not compared.
-    pub(super) remaining: Option<&'static [Member]>,
+    pub(super) remaining: Option<&'static [FieldOrVariant]>,
 }
 
 impl<F: Flavor> Fields<'_, F> {
@@ -121,7 +121,7 @@ impl<F: Flavor> Fields<'_, F> {
     /// Handles a field that `Serialize` skips. In postcard, skipping is harmless only if
     /// `Deserialize` reads no bytes for the field.
     #[cold]
-    fn omit(&mut self, name: &'static str) -> Result<(), Stop> {
+    fn omit(&mut self, name: &'static str) -> Result<(), CheckError> {
         let checker = &mut *self.position.checker;
         checker.location = (self.owner, name);
         let field = self
@@ -144,20 +144,20 @@ macro_rules! structs {
     ($($trait:ident,)+) => {
         $(impl<F: Flavor> ser::$trait for Fields<'_, F> {
             type Ok = ();
-            type Error = Stop;
+            type Error = CheckError;
 
             #[inline]
-            fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<(), Stop> {
+            fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<(), CheckError> {
                 let node = self.next(name);
                 value.serialize(self.position.part(node))
             }
 
-            fn skip_field(&mut self, name: &'static str) -> Result<(), Stop> {
+            fn skip_field(&mut self, name: &'static str) -> Result<(), CheckError> {
                 self.omit(name)
             }
 
             #[inline]
-            fn end(self) -> Result<(), Stop> {
+            fn end(self) -> Result<(), CheckError> {
                 if let Some([_, ..]) = self.remaining {
                     self.position.checker.location = (self.owner, "");
                     self.position.checker.record_mismatch(Cause::Fields);

@@ -16,7 +16,7 @@ use std::hash::{Hash, Hasher};
 use serde::{Serialize, Serializer, ser};
 
 use super::Format;
-use super::mismatch::Stop;
+use super::mismatch::CheckError;
 
 /// Returns the fingerprint of a value, or `None` if its `Serialize` implementation fails.
 pub(crate) fn fingerprint<T: Serialize + ?Sized>(value: &T, format: Format) -> Option<u64> {
@@ -69,7 +69,7 @@ impl Fingerprint {
         self
     }
 
-    fn fingerprint_of<T: Serialize + ?Sized>(&self, value: &T) -> Result<u64, Stop> {
+    fn fingerprint_of<T: Serialize + ?Sized>(&self, value: &T) -> Result<u64, CheckError> {
         value.serialize(Self::new(self.format))
     }
 
@@ -81,7 +81,7 @@ impl Fingerprint {
 
 macro_rules! scalars {
     ($($serialize:ident $type:ty,)+) => {
-        $(fn $serialize(self, value: $type) -> Result<u64, Stop> {
+        $(fn $serialize(self, value: $type) -> Result<u64, CheckError> {
             Ok(self.mix_in((stringify!($type), value)).finish())
         })+
     };
@@ -91,7 +91,7 @@ type Name = &'static str;
 
 impl Serializer for Fingerprint {
     type Ok = u64;
-    type Error = Stop;
+    type Error = CheckError;
     type SerializeSeq = Self;
     type SerializeTuple = Self;
     type SerializeTupleStruct = Self;
@@ -106,35 +106,35 @@ impl Serializer for Fingerprint {
         serialize_u8 u8, serialize_u16 u16, serialize_u32 u32, serialize_u64 u64, serialize_u128 u128,
     }
 
-    fn serialize_str(self, value: &str) -> Result<u64, Stop> {
+    fn serialize_str(self, value: &str) -> Result<u64, CheckError> {
         Ok(self.mix_in(("str", value.as_bytes())).finish())
     }
 
-    fn serialize_f32(self, value: f32) -> Result<u64, Stop> {
+    fn serialize_f32(self, value: f32) -> Result<u64, CheckError> {
         self.mix_in("f32").serialize_u32(value.to_bits())
     }
 
-    fn serialize_f64(self, value: f64) -> Result<u64, Stop> {
+    fn serialize_f64(self, value: f64) -> Result<u64, CheckError> {
         self.mix_in("f64").serialize_u64(value.to_bits())
     }
 
-    fn serialize_none(self) -> Result<u64, Stop> {
+    fn serialize_none(self) -> Result<u64, CheckError> {
         Ok(self.mix_in("none").finish())
     }
 
-    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<u64, Stop> {
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<u64, CheckError> {
         value.serialize(self.mix_in("some"))
     }
 
-    fn serialize_unit(self) -> Result<u64, Stop> {
+    fn serialize_unit(self) -> Result<u64, CheckError> {
         Ok(self.mix_in("unit").finish())
     }
 
-    fn serialize_unit_struct(self, name: Name) -> Result<u64, Stop> {
+    fn serialize_unit_struct(self, name: Name) -> Result<u64, CheckError> {
         self.mix_in(name).serialize_unit()
     }
 
-    fn serialize_unit_variant(self, owner: Name, index: u32, _: Name) -> Result<u64, Stop> {
+    fn serialize_unit_variant(self, owner: Name, index: u32, _: Name) -> Result<u64, CheckError> {
         self.mix_in((owner, index)).serialize_unit()
     }
 
@@ -142,7 +142,7 @@ impl Serializer for Fingerprint {
         self,
         name: Name,
         value: &T,
-    ) -> Result<u64, Stop> {
+    ) -> Result<u64, CheckError> {
         value.serialize(self.mix_in(name))
     }
 
@@ -152,22 +152,22 @@ impl Serializer for Fingerprint {
         index: u32,
         _: Name,
         value: &T,
-    ) -> Result<u64, Stop>
+    ) -> Result<u64, CheckError>
     where
         T: Serialize + ?Sized,
     {
         value.serialize(self.mix_in((owner, index)))
     }
 
-    fn serialize_seq(self, _: Option<usize>) -> Result<Self, Stop> {
+    fn serialize_seq(self, _: Option<usize>) -> Result<Self, CheckError> {
         Ok(self.mix_in("sequence"))
     }
 
-    fn serialize_tuple(self, len: usize) -> Result<Self, Stop> {
+    fn serialize_tuple(self, len: usize) -> Result<Self, CheckError> {
         Ok(self.mix_in(("tuple", len)))
     }
 
-    fn serialize_tuple_struct(self, name: Name, len: usize) -> Result<Self, Stop> {
+    fn serialize_tuple_struct(self, name: Name, len: usize) -> Result<Self, CheckError> {
         Ok(self.mix_in((name, len)))
     }
 
@@ -177,15 +177,15 @@ impl Serializer for Fingerprint {
         index: u32,
         _: Name,
         len: usize,
-    ) -> Result<Self, Stop> {
+    ) -> Result<Self, CheckError> {
         Ok(self.mix_in((owner, index, len)))
     }
 
-    fn serialize_map(self, _: Option<usize>) -> Result<Self, Stop> {
+    fn serialize_map(self, _: Option<usize>) -> Result<Self, CheckError> {
         Ok(self.mix_in("map"))
     }
 
-    fn serialize_struct(self, name: Name, _: usize) -> Result<Self, Stop> {
+    fn serialize_struct(self, name: Name, _: usize) -> Result<Self, CheckError> {
         Ok(self.mix_in(name))
     }
 
@@ -195,7 +195,7 @@ impl Serializer for Fingerprint {
         index: u32,
         _: Name,
         _: usize,
-    ) -> Result<Self, Stop> {
+    ) -> Result<Self, CheckError> {
         Ok(self.mix_in((owner, index)))
     }
 
@@ -208,15 +208,15 @@ macro_rules! ordered {
     ($($trait:ident $method:ident $($name:ident)?,)+) => {
         $(impl ser::$trait for Fingerprint {
             type Ok = u64;
-            type Error = Stop;
+            type Error = CheckError;
 
-            fn $method<T: Serialize + ?Sized>(&mut self, $($name: Name,)? value: &T) -> Result<(), Stop> {
+            fn $method<T: Serialize + ?Sized>(&mut self, $($name: Name,)? value: &T) -> Result<(), CheckError> {
                 $($name.hash(&mut self.ordered);)?
                 self.fingerprint_of(value)?.hash(&mut self.ordered);
                 Ok(())
             }
 
-            fn end(self) -> Result<u64, Stop> {
+            fn end(self) -> Result<u64, CheckError> {
                 Ok(self.finish())
             }
         })+
@@ -233,34 +233,34 @@ ordered! {
 
 impl ser::SerializeSeq for Fingerprint {
     type Ok = u64;
-    type Error = Stop;
+    type Error = CheckError;
 
-    fn serialize_element<T: Serialize + ?Sized>(&mut self, element: &T) -> Result<(), Stop> {
+    fn serialize_element<T: Serialize + ?Sized>(&mut self, element: &T) -> Result<(), CheckError> {
         self.unordered = self.unordered.wrapping_add(self.fingerprint_of(element)?);
         Ok(())
     }
 
-    fn end(self) -> Result<u64, Stop> {
+    fn end(self) -> Result<u64, CheckError> {
         Ok(self.finish())
     }
 }
 
 impl ser::SerializeMap for Fingerprint {
     type Ok = u64;
-    type Error = Stop;
+    type Error = CheckError;
 
-    fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Stop> {
+    fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), CheckError> {
         self.key = self.fingerprint_of(key)?;
         Ok(())
     }
 
-    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Stop> {
+    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), CheckError> {
         let entry = value.serialize(Self::new(self.format).mix_in(self.key))?;
         self.unordered = self.unordered.wrapping_add(entry);
         Ok(())
     }
 
-    fn end(self) -> Result<u64, Stop> {
+    fn end(self) -> Result<u64, CheckError> {
         Ok(self.finish())
     }
 }

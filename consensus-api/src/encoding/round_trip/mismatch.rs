@@ -114,45 +114,45 @@ impl fmt::Display for Mismatch {
 /// The error of the checking serializer. Boxed to keep small the `Result` that every serializer
 /// call returns.
 #[derive(Debug)]
-pub(crate) struct Stop(pub(crate) Box<Reason>);
+pub(crate) struct CheckError(pub(crate) Box<CheckErrorKind>);
 
-/// The content of a [`Stop`].
+/// The content of a [`CheckError`].
 #[derive(Debug)]
-pub(crate) enum Reason {
+pub(crate) enum CheckErrorKind {
     /// The output accepts no more bytes.
-    Output,
+    OutputFull,
     Refused(String),
 }
 
-impl Stop {
+impl CheckError {
     #[cold]
     pub(crate) fn refused(reason: impl fmt::Display) -> Self {
-        Self(Box::new(Reason::Refused(reason.to_string())))
+        Self(Box::new(CheckErrorKind::Refused(reason.to_string())))
     }
 }
 
-impl From<postcard::Error> for Stop {
+impl From<postcard::Error> for CheckError {
     #[cold]
     fn from(error: postcard::Error) -> Self {
         match error {
-            postcard::Error::SerializeBufferFull => Self(Box::new(Reason::Output)),
+            postcard::Error::SerializeBufferFull => Self(Box::new(CheckErrorKind::OutputFull)),
             error => Self::refused(error),
         }
     }
 }
 
-impl fmt::Display for Stop {
+impl fmt::Display for CheckError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &*self.0 {
-            Reason::Output => f.write_str("the output accepts no more bytes"),
-            Reason::Refused(reason) => f.write_str(reason),
+            CheckErrorKind::OutputFull => f.write_str("the output accepts no more bytes"),
+            CheckErrorKind::Refused(reason) => f.write_str(reason),
         }
     }
 }
 
-impl std::error::Error for Stop {}
+impl std::error::Error for CheckError {}
 
-impl serde::ser::Error for Stop {
+impl serde::ser::Error for CheckError {
     fn custom<T: fmt::Display>(message: T) -> Self {
         let mut message = message.to_string();
         if crate::legacy::is_skipped_variant(&message) {

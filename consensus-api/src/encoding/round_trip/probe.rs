@@ -28,7 +28,7 @@ use super::schema::Scalar;
 
 /// One step from a value to one of its parts.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Step {
+pub(super) enum PathStep {
     Some,
     Element(usize),
     Key,
@@ -77,7 +77,7 @@ const CALLS_MAX: u32 = 1_000;
 
 /// Returns what `T` requests from its deserializer at the end of `path`. Retries with other
 /// placeholder strings if necessary.
-pub(super) fn observe<T: DeserializeOwned>(format: Format, path: &[Step]) -> Observation {
+pub(super) fn observe<T: DeserializeOwned>(format: Format, path: &[PathStep]) -> Observation {
     let mut observation = Observation::default();
     for text in TEXTS {
         let (seen, calls, is_text_used) = Default::default();
@@ -119,7 +119,7 @@ struct Attempt {
 struct Probe<'a> {
     attempt: &'a Attempt,
     /// The remaining steps; `None` within a placeholder.
-    path: Option<&'a [Step]>,
+    path: Option<&'a [PathStep]>,
     is_variant: bool,
 }
 
@@ -147,7 +147,11 @@ impl Probe<'_> {
 
     /// Records the request at the end of the path. Before the end, returns the next step and the
     /// probe for that part.
-    fn enter(self, request: Request, visitor: &'static str) -> Result<(Option<Step>, Self), Error> {
+    fn enter(
+        self,
+        request: Request,
+        visitor: &'static str,
+    ) -> Result<(Option<PathStep>, Self), Error> {
         self.count_call()?;
         match self.path {
             None => Ok((None, self)),
@@ -295,7 +299,7 @@ impl<'de> Deserializer<'de> for Probe<'_> {
 
     fn deserialize_tuple<V: Visitor<'de>>(self, len: usize, visitor: V) -> Result<V::Value, Error> {
         let (step, probe) = self.enter(Request::Tuple(len), type_name::<V>())?;
-        let placeholders = if let Some(Step::Element(at)) = step {
+        let placeholders = if let Some(PathStep::Element(at)) = step {
             at
         } else {
             len
@@ -371,7 +375,7 @@ impl<'de> Deserializer<'de> for Probe<'_> {
 struct Parts<'a> {
     probe: Probe<'a>,
     /// Selects the part on the path; `None` within a placeholder.
-    step: Option<Step>,
+    step: Option<PathStep>,
     /// The number of placeholders before the selected part.
     placeholders: usize,
 }
@@ -408,12 +412,12 @@ impl<'de> MapAccess<'de> for Parts<'_> {
     ) -> Result<Option<K::Value>, Error> {
         let probe = match self.step.take() {
             None if self.probe.path.is_none() => return Ok(None),
-            Some(Step::Field(name)) => {
+            Some(PathStep::Field(name)) => {
                 let field = seed.deserialize(BorrowedStrDeserializer::<Error>::new(name))?;
                 return Ok(Some(self.probe.record_identifier(field)));
             }
-            Some(Step::Key) => self.probe,
-            Some(Step::Value) => self.probe.placeholder(type_name::<K::Value>())?,
+            Some(PathStep::Key) => self.probe,
+            Some(PathStep::Value) => self.probe.placeholder(type_name::<K::Value>())?,
             _ => return Err(stop()),
         };
         seed.deserialize(probe).map(Some)
@@ -433,10 +437,10 @@ impl<'de, 'a> EnumAccess<'de> for Parts<'a> {
         seed: V,
     ) -> Result<(V::Value, Probe<'a>), Error> {
         let variant = match self.step {
-            Some(Step::VariantName(name)) => {
+            Some(PathStep::VariantName(name)) => {
                 seed.deserialize(BorrowedStrDeserializer::<Error>::new(name))
             }
-            Some(Step::Variant(index)) => seed.deserialize(U32Deserializer::new(index)),
+            Some(PathStep::Variant(index)) => seed.deserialize(U32Deserializer::new(index)),
             _ => seed.deserialize(U32Deserializer::new(0)),
         };
         Ok((self.probe.record_identifier(variant?), self.probe))

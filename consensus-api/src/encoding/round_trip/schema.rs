@@ -12,7 +12,7 @@ use std::sync::Mutex;
 use serde::de::DeserializeOwned;
 
 use super::Format;
-use super::probe::{self, Observation, Request, Step};
+use super::probe::{self, Observation, PathStep, Request};
 use crate::poison::lock;
 
 /// The position of a node in its schema.
@@ -66,13 +66,13 @@ pub(crate) enum Node {
     Sequence(NodeIndex),
     Map(NodeIndex, NodeIndex),
     Tuple(Vec<NodeIndex>),
-    Struct(Vec<Member>),
-    Enum(Vec<Member>),
+    Struct(Vec<FieldOrVariant>),
+    Enum(Vec<FieldOrVariant>),
 }
 
 /// A field or a variant.
 #[derive(Debug)]
-pub(crate) struct Member {
+pub(crate) struct FieldOrVariant {
     /// The name and its aliases.
     pub(crate) names: Vec<&'static str>,
     pub(crate) node: NodeIndex,
@@ -151,14 +151,14 @@ impl Schema {
     }
 }
 
-type Observe = fn(Format, &[Step]) -> Observation;
+type Observe = fn(Format, &[PathStep]) -> Observation;
 
 /// The builder of a schema, which probes each position of a type depth first.
 struct Builder {
     observe: Observe,
     format: Format,
     nodes: Vec<Node>,
-    path: Vec<Step>,
+    path: Vec<PathStep>,
     /// The nodes by the type name of their visitor, so that probing a recursive type terminates.
     seen: BTreeMap<&'static str, (Request, NodeIndex)>,
 }
@@ -187,20 +187,22 @@ impl Builder {
             Request::Any(JSON_VALUE) if self.format == Format::Json => Node::Unchecked,
             Request::Any(name) => Node::Any(name),
             Request::Scalar(scalar) => Node::Scalar(scalar),
-            Request::Option => Node::Option(self.child(Step::Some)),
-            Request::Sequence => Node::Sequence(self.child(Step::Element(0))),
-            Request::Map => Node::Map(self.child(Step::Key), self.child(Step::Value)),
+            Request::Option => Node::Option(self.child(PathStep::Some)),
+            Request::Sequence => Node::Sequence(self.child(PathStep::Element(0))),
+            Request::Map => Node::Map(self.child(PathStep::Key), self.child(PathStep::Value)),
             Request::Tuple(len) if len > TUPLE_ELEMENTS_MAX => Node::Unknown,
-            Request::Tuple(len) => {
-                Node::Tuple((0..len).map(|at| self.child(Step::Element(at))).collect())
-            }
+            Request::Tuple(len) => Node::Tuple(
+                (0..len)
+                    .map(|at| self.child(PathStep::Element(at)))
+                    .collect(),
+            ),
             Request::Struct(names) => Node::Struct(self.fields(names)),
             Request::Enum(names) => Node::Enum(self.variants(names)),
         };
         index
     }
 
-    fn child(&mut self, step: Step) -> NodeIndex {
+    fn child(&mut self, step: PathStep) -> NodeIndex {
         self.path.push(step);
         let child = self.node();
         self.path.pop();
@@ -209,7 +211,7 @@ impl Builder {
 
     /// Returns an identifier of the field or variant that `step` selects. A name and its aliases
     /// give the same identifier.
-    fn identify(&mut self, step: Step) -> Option<u64> {
+    fn identify(&mut self, step: PathStep) -> Option<u64> {
         self.path.push(step);
         let identifier = (self.observe)(self.format, &self.path).identifier;
         self.path.pop();
@@ -218,18 +220,18 @@ impl Builder {
 
     /// Returns the fields of a struct. Serde lists each field's aliases next to its name in
     /// `names`.
-    fn fields(&mut self, names: &'static [&'static str]) -> Vec<Member> {
-        let mut fields = Vec::<Member>::new();
+    fn fields(&mut self, names: &'static [&'static str]) -> Vec<FieldOrVariant> {
+        let mut fields = Vec::<FieldOrVariant>::new();
         let mut previous = None;
         for name in names {
-            let identifier = self.identify(Step::Field(name));
+            let identifier = self.identify(PathStep::Field(name));
             match fields.last_mut() {
                 Some(field) if identifier.is_some() && identifier == previous => {
                     field.names.push(name)
                 }
-                _ => fields.push(Member {
+                _ => fields.push(FieldOrVariant {
                     names: vec![name],
-                    node: self.child(Step::Field(name)),
+                    node: self.child(PathStep::Field(name)),
                 }),
             }
             previous = identifier;
@@ -238,14 +240,14 @@ impl Builder {
     }
 
     /// Returns the variants by the index that decodes them.
-    fn variants(&mut self, names: &'static [&'static str]) -> Vec<Member> {
+    fn variants(&mut self, names: &'static [&'static str]) -> Vec<FieldOrVariant> {
         let by_name: Vec<_> = names
             .iter()
-            .map(|name| self.identify(Step::VariantName(name)))
+            .map(|name| self.identify(PathStep::VariantName(name)))
             .collect();
         let mut variants = Vec::new();
         for (index, listed) in (0..).zip(names) {
-            let Some(identifier) = self.identify(Step::Variant(index)) else {
+            let Some(identifier) = self.identify(PathStep::Variant(index)) else {
                 break;
             };
             let aliases = names
@@ -256,9 +258,9 @@ impl Builder {
             if names.is_empty() {
                 names.push(*listed);
             }
-            variants.push(Member {
+            variants.push(FieldOrVariant {
                 names,
-                node: self.child(Step::Variant(index)),
+                node: self.child(PathStep::Variant(index)),
             });
         }
         variants

@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::encoding::round_trip::fingerprint::fingerprint;
-use crate::encoding::round_trip::mismatch::{Mismatch, Stop, refusal};
+use crate::encoding::round_trip::mismatch::{CheckError, Mismatch, refusal};
 use crate::encoding::round_trip::schema::{Schema, UNCHECKED};
 use crate::encoding::round_trip::{Format, checker};
 use crate::poison::lock;
@@ -94,8 +94,8 @@ pub(super) fn write<S: Serialize + 'static>(state: S, out: &mut dyn Write) -> io
     let write = |out: &mut dyn Write| {
         let mut io_error = None;
         let written = write_checked(&state, schema, Format::Postcard, out, &mut io_error);
-        written.map_err(|stop| {
-            io_error.unwrap_or_else(|| io::Error::other(refusal(type_name::<S>(), &stop)))
+        written.map_err(|error| {
+            io_error.unwrap_or_else(|| io::Error::other(refusal(type_name::<S>(), &error)))
         })
     };
     let Some((mismatch, reader)) = write(out)?.zip(reader) else {
@@ -120,7 +120,7 @@ pub(crate) fn write_checked<S: Serialize>(
     format: Format,
     out: &mut dyn Write,
     io_error: &mut Option<io::Error>,
-) -> Result<Option<Mismatch>, Stop> {
+) -> Result<Option<Mismatch>, CheckError> {
     checker::write(state, schema, format, Sink { out, io_error })
 }
 
