@@ -237,13 +237,37 @@ impl Printer {
         )
     }
 
+    /// Returns the fields of an event that raises the floor, and removes the decisions about `names`.
+    fn expiry<'a>(
+        &mut self,
+        floor: HybridTime,
+        names: impl Iterator<Item = &'a TransactionName>,
+    ) -> String {
+        let lowest = TransactionName {
+            created_at: floor,
+            nonce: 0,
+            primary: Bytes::new(),
+        };
+        let names = set(names.map(|name| self.names.of(name)));
+        format!("floor |-> {}, names |-> {names}", self.names.of(&lowest))
+    }
+
+    /// Returns the fields of a read at `timestamp`, or of the newest versions if that is `None`.
+    fn read(&mut self, timestamp: Option<HybridTime>, rows: &[Row]) -> String {
+        let is_newest = boolean(timestamp.is_none());
+        let time = timestamp.unwrap_or(HybridTime::MAX);
+        let rows = set(rows.iter().map(|row| self.row(row)));
+        format!(
+            "isNewest |-> {is_newest}, time |-> {}, rows |-> {rows}",
+            self.time(time)
+        )
+    }
+
     fn event(&mut self, event: &Event) {
         let (op, group, fields) = match event {
             Event::Start { cuts } => {
-                (self.cuts, self.groups) = (
-                    cuts.iter().map(|cut| self.keys.of(cut)).collect(),
-                    cuts.len(),
-                );
+                self.cuts = cuts.iter().map(|cut| self.keys.of(cut)).collect();
+                self.groups = cuts.len();
                 return;
             }
             Event::Step {
@@ -258,33 +282,17 @@ impl Printer {
                 group,
                 floor,
                 names,
-            } => {
-                let lowest = TransactionName {
-                    created_at: *floor,
-                    nonce: 0,
-                    primary: Bytes::new(),
-                };
-                let names = set(names.iter().map(|name| self.names.of(name)));
-                (
-                    "Expire",
-                    group,
-                    format!("floor |-> {}, names |-> {names}", self.names.of(&lowest)),
-                )
-            }
+            } => ("Expire", group, self.expiry(*floor, names.iter())),
             Event::Finish {
                 group,
                 attempt,
                 committed: Some(time),
                 ..
-            } => (
-                "FinishCommit",
-                group,
-                format!(
-                    "attempt |-> {}, time |-> {}",
-                    self.attempt(attempt),
-                    self.time(*time)
-                ),
-            ),
+            } => {
+                let attempt = self.attempt(attempt);
+                let fields = format!("attempt |-> {attempt}, time |-> {}", self.time(*time));
+                ("FinishCommit", group, fields)
+            }
             Event::Finish {
                 group,
                 attempt,
@@ -292,14 +300,9 @@ impl Printer {
                 is_recorded,
             } => {
                 let attempt = self.attempt(attempt);
-                (
-                    "FinishAbort",
-                    group,
-                    format!(
-                        "attempt |-> {attempt}, isRecorded |-> {}",
-                        boolean(*is_recorded)
-                    ),
-                )
+                let is_recorded = boolean(*is_recorded);
+                let fields = format!("attempt |-> {attempt}, isRecorded |-> {is_recorded}");
+                ("FinishAbort", group, fields)
             }
             Event::Settle { group, name } => {
                 ("Settle", group, format!("name |-> {}", self.names.of(name)))
@@ -311,19 +314,7 @@ impl Printer {
                 group,
                 timestamp,
                 rows,
-            } => {
-                let is_newest = boolean(timestamp.is_none());
-                let time = timestamp.unwrap_or(HybridTime::MAX);
-                let rows = set(rows.iter().map(|row| self.row(row)));
-                (
-                    "Read",
-                    group,
-                    format!(
-                        "isNewest |-> {is_newest}, time |-> {}, rows |-> {rows}",
-                        self.time(time)
-                    ),
-                )
-            }
+            } => ("Read", group, self.read(*timestamp, rows)),
             Event::Verdict {
                 group,
                 attempt,
@@ -361,6 +352,36 @@ impl Printer {
         self.line(op, *group, &fields);
     }
 
+    /// Returns the keys that the secondaries of a commit have locked: `keys`, and the keys of the
+    /// trace in `ranges` that the primary's `touches` lack.
+    fn prepared(
+        &mut self,
+        touches: &BTreeMap<Bytes, Touch>,
+        keys: &[Bytes],
+        ranges: &[KeyRange],
+    ) -> String {
+        let scanned = ranges.iter().flat_map(|range| self.keys_in(range));
+        let scanned = scanned.filter(|key| !touches.contains_key(key));
+        let prepared: BTreeSet<Bytes> = scanned.chain(keys.iter().cloned()).collect();
+        set(prepared.iter().map(|key| self.keys.of(key)))
+    }
+
+    /// Returns the operation and the fields of a commit that the primary has decided or rejected.
+    fn commit(
+        &mut self,
+        attempt: &Attempt,
+        request: &str,
+        reply: &Reply,
+    ) -> (&'static str, String) {
+        if let Reply::Decided(verdict) = reply {
+            let verdict = self.verdict(attempt, verdict);
+            ("Commit", format!("{verdict}, {request}"))
+        } else {
+            let attempt = self.attempt(attempt);
+            ("RejectCommit", format!("attempt |-> {attempt}, {request}"))
+        }
+    }
+
     /// Prints a step of two-phase commit. The specification has no queues, holds, alarms or bulk
     /// loads.
     fn step(&mut self, group: usize, step: &Step, reply: &Reply, is_decided: bool) {
@@ -376,11 +397,8 @@ impl Printer {
             _ => (&none, no_ranges),
         };
         if let Reply::Conflict(Some(lock)) = reply {
-            let fields = format!(
-                "key |-> {}, holder |-> {}",
-                self.keys.of(&lock.key),
-                self.attempt(&lock.holder)
-            );
+            let key = self.keys.of(&lock.key);
+            let fields = format!("key |-> {key}, holder |-> {}", self.attempt(&lock.holder));
             self.line("Blocked", group, &fields);
         }
         let (op, fields) = match (step, reply) {
@@ -401,13 +419,9 @@ impl Printer {
                 let touches = self.touches(accesses, conditions);
                 let attempt = self.attempt(attempt);
                 let request = self.request(&touches, *after);
-                (
-                    "Prepare",
-                    format!(
-                        "attempt |-> {attempt}, {request}, time |-> {}",
-                        self.time(*time)
-                    ),
-                )
+                let time = self.time(*time);
+                let fields = format!("attempt |-> {attempt}, {request}, time |-> {time}");
+                ("Prepare", fields)
             }
             (
                 Step::Prepare { attempt, .. } | Step::PrepareIf { attempt, .. },
@@ -436,38 +450,24 @@ impl Printer {
                 _,
             ) => {
                 let touches = self.touches(accesses, conditions);
-                let scanned = ranges.iter().flat_map(|range| self.keys_in(range));
-                let scanned = scanned.filter(|key| !touches.contains_key(key));
-                let prepared: BTreeSet<Bytes> = scanned.chain(prepared.iter().cloned()).collect();
-                let prepared = set(prepared.iter().map(|key| self.keys.of(key)));
-                let request = format!(
-                    "{}, prepared |-> {prepared}",
-                    self.request(&touches, *after)
-                );
-                match reply {
-                    Reply::Decided(verdict) => (
-                        "Commit",
-                        format!("{}, {request}", self.verdict(attempt, verdict)),
-                    ),
-                    _ => (
-                        "RejectCommit",
-                        format!("attempt |-> {}, {request}", self.attempt(attempt)),
-                    ),
-                }
+                let prepared = self.prepared(&touches, prepared, ranges);
+                let request = self.request(&touches, *after);
+                self.commit(
+                    attempt,
+                    &format!("{request}, prepared |-> {prepared}"),
+                    reply,
+                )
             }
             (Step::Abort(attempt), Reply::Decided(verdict)) => {
                 ("Abort", self.verdict(attempt, verdict))
             }
-            (Step::Withdraw(name), Reply::Decided(verdict)) => (
-                "Withdraw",
-                self.verdict(
-                    &Attempt {
-                        name: name.clone(),
-                        number: 0,
-                    },
-                    verdict,
-                ),
-            ),
+            (Step::Withdraw(name), Reply::Decided(verdict)) => {
+                let attempt = Attempt {
+                    name: name.clone(),
+                    number: 0,
+                };
+                ("Withdraw", self.verdict(&attempt, verdict))
+            }
             _ => return,
         };
         self.line(op, group, &fields);
