@@ -17,7 +17,7 @@ use crate::disk::{ApplyBatch, DiskError, DiskStateMachine, OnDisk};
 
 /// The key of the record that every database has from its creation on: 1 byte, and then the digest
 /// of the initial files, if any.
-const ORIGIN_KEY: u32 = 0;
+const CREATION_KEY: u32 = 0;
 
 /// Opens the database in a directory.
 pub(super) type OpenFn<D> = dyn Fn(&Path) -> Result<D, DiskError> + Send + Sync;
@@ -68,7 +68,7 @@ impl<D: DiskStateMachine> Store<D> {
             (Some(current), _) if current.database.record(FIRST_RECORD_KEY)?.is_some() => current,
             // The operator has deleted the initial files, after they were copied.
             (Some(current), Some(initial))
-                if current.initial_digest.is_some() && is_gone(initial) =>
+                if current.initial_digest.is_some() && is_missing_or_empty(initial) =>
             {
                 current
             }
@@ -161,10 +161,10 @@ impl<D: DiskStateMachine> Files<D> {
     fn open(&self, number: u64) -> Result<Option<Opened<D>>, DiskError> {
         let path = directory::database(&self.root, number);
         let database = (self.open)(&path)?;
-        let Some(origin) = database.record(ORIGIN_KEY)? else {
+        let Some(creation) = database.record(CREATION_KEY)? else {
             return Ok(None);
         };
-        let initial_digest = origin.get(1..).and_then(<[u8]>::first_chunk).copied();
+        let initial_digest = creation.get(1..).and_then(<[u8]>::first_chunk).copied();
         Ok(Some(Opened {
             database,
             initial_digest,
@@ -181,7 +181,7 @@ impl<D: DiskStateMachine> Files<D> {
         current: Option<Opened<D>>,
     ) -> Result<Opened<D>, DiskError> {
         if initial.is_file()
-            || is_gone(initial)
+            || is_missing_or_empty(initial)
             || self.root.starts_with(std::path::absolute(initial)?)
         {
             let remedy =
@@ -234,7 +234,7 @@ impl<D: DiskStateMachine> Files<D> {
         mut records: Records,
     ) -> Result<Opened<D>, DiskError> {
         records.push((
-            ORIGIN_KEY,
+            CREATION_KEY,
             std::iter::once(1)
                 .chain(digest.into_iter().flatten())
                 .collect(),
@@ -274,7 +274,7 @@ pub(crate) fn lacks_entries(root: &Path, index: Index) -> String {
 }
 
 /// Returns whether `directory` is missing or empty.
-fn is_gone(directory: &Path) -> bool {
+fn is_missing_or_empty(directory: &Path) -> bool {
     directory::names_in(directory).map_or_else(
         |error| error.kind() == io::ErrorKind::NotFound,
         |names| names.is_empty(),

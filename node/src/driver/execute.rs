@@ -69,7 +69,7 @@ impl<E: Engine> Driver<E> {
         }
         let has_reports = !self.inputs.feedback.is_empty();
         if has_reports {
-            self.take_reports(now);
+            self.take_feedback(now);
         }
         has_reports
     }
@@ -95,16 +95,16 @@ impl<E: Engine> Driver<E> {
         for action in std::mem::take(&mut self.replica.failures_and_actions().actions) {
             match action {
                 // The caller may have stopped waiting.
-                Action::AnswerAdmin(ticket, result) => {
+                Action::AnswerAdmin(id, result) => {
                     let _ = self
                         .admin_requests
-                        .remove(&ticket)
+                        .remove(&id)
                         .map(|sender| sender.send(result));
                 }
-                Action::AnswerSnapshot(ticket, result) => {
+                Action::AnswerSnapshot(id, result) => {
                     let _ = self
-                        .snapshots
-                        .remove(&ticket)
+                        .snapshot_requests
+                        .remove(&id)
                         .map(|sender| sender.send(result));
                 }
                 Action::SetAddress(node, Some(address)) => {

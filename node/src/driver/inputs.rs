@@ -201,7 +201,7 @@ impl Inputs {
     }
 
     /// Returns whether a log read or snapshot I/O has completed, which is rare.
-    pub(crate) const fn has_fetched(&self) -> bool {
+    pub(crate) const fn has_background_io(&self) -> bool {
         !(self.loaded.is_empty() && self.chunk_reports.is_empty())
     }
 

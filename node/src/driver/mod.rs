@@ -71,9 +71,9 @@ pub(crate) struct Driver<E: Engine> {
     /// The response channels of pending admin requests, by ticket.
     pub(crate) admin_requests: BTreeMap<u64, oneshot::Sender<Result<(), Error>>>,
     /// The response channels of pending snapshot requests, by ticket.
-    pub(crate) snapshots: BTreeMap<u64, oneshot::Sender<Result<Index, Error>>>,
+    pub(crate) snapshot_requests: BTreeMap<u64, oneshot::Sender<Result<Index, Error>>>,
     /// The last ticket that was assigned.
-    pub(crate) ticket: u64,
+    pub(crate) last_request_id: u64,
     pub(crate) stopping: Option<Stopping>,
     batcher: Batcher,
     /// The cached wall-clock reading.
@@ -159,8 +159,8 @@ impl<E: Engine> Driver<E> {
             publisher,
             metrics,
             admin_requests: BTreeMap::new(),
-            snapshots: BTreeMap::new(),
-            ticket: 0,
+            snapshot_requests: BTreeMap::new(),
+            last_request_id: 0,
             stopping: None,
             batcher,
             wall: LogTime::ZERO,
@@ -345,13 +345,13 @@ impl<E: Engine> Driver<E> {
                 .connections_changed(now, &self.transport.peers());
         }
         if !self.inputs.feedback.is_empty() {
-            self.take_reports(now);
+            self.take_feedback(now);
         }
         // The replica must know of a repair before it gets the error of a read that has found the
         // damage.
         self.replica.set_needed_repair(self.log.needed_repair());
-        if self.inputs.has_fetched() {
-            self.take_fetched(now);
+        if self.inputs.has_background_io() {
+            self.take_background_io(now);
         }
         if self.inputs.durable.is_some() {
             self.take_durable(now);
@@ -360,7 +360,7 @@ impl<E: Engine> Driver<E> {
     }
 
     /// Passes the worker's feedback to the replica.
-    fn take_reports(&mut self, now: Time) {
+    fn take_feedback(&mut self, now: Time) {
         let mut has_taken_snapshot = false;
         for feedback in self.inputs.feedback.drain(..) {
             match feedback {
@@ -409,7 +409,7 @@ impl<E: Engine> Driver<E> {
 
     /// Passes the results of log reads and snapshot I/O to the replica.
     #[cold]
-    fn take_fetched(&mut self, now: Time) {
+    fn take_background_io(&mut self, now: Time) {
         for (load, entries) in self.inputs.loaded.drain(..) {
             self.replica.loaded(now, &load, entries);
         }

@@ -99,9 +99,10 @@ impl<E: Engine> Driver<E> {
                     response,
                 } => match self.check_addresses(*admin_request) {
                     Ok(admin_request) => {
-                        self.ticket += 1;
-                        self.admin_requests.insert(self.ticket, response);
-                        self.replica.administer(now, admin_request, self.ticket);
+                        self.last_request_id += 1;
+                        self.admin_requests.insert(self.last_request_id, response);
+                        self.replica
+                            .administer(now, admin_request, self.last_request_id);
                     }
                     // The caller may have stopped waiting.
                     Err(error) => drop(response.send(Err(error))),
@@ -116,9 +117,10 @@ impl<E: Engine> Driver<E> {
                     }
                 }
                 Request::Snapshot(response) => {
-                    self.ticket += 1;
-                    self.snapshots.insert(self.ticket, response);
-                    self.replica.take_snapshot(self.ticket);
+                    self.last_request_id += 1;
+                    self.snapshot_requests
+                        .insert(self.last_request_id, response);
+                    self.replica.take_snapshot(self.last_request_id);
                 }
                 Request::Members(response) => {
                     // The caller may have stopped waiting.

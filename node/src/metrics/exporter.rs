@@ -40,40 +40,40 @@ const GAUGES: [(&str, &str, GaugeValue); 8] = [
     (
         "quorate_is_leader",
         "1 while this node leads, else 0.",
-        |it| u64::from(it.engine_status.role == Role::Leader),
+        |gauges| u64::from(gauges.engine_status.role == Role::Leader),
     ),
     (
         "quorate_term",
         "Highest term known; the round of the ballot with Paxos.",
-        |it| it.engine_status.generation.round,
+        |gauges| gauges.engine_status.generation.round,
     ),
     (
         "quorate_round",
         "The same as quorate_term, under its former name.",
-        |it| it.engine_status.generation.round,
+        |gauges| gauges.engine_status.generation.round,
     ),
     (
         "quorate_last_index",
         "Last entry of this node's log.",
-        |it| it.engine_status.last.0,
+        |gauges| gauges.engine_status.last.0,
     ),
     (
         "quorate_commit_index",
         "Everything up to this entry is committed.",
-        |it| it.engine_status.commit.0,
+        |gauges| gauges.engine_status.commit.0,
     ),
     (
         "quorate_applied_index",
         "Everything up to this entry is applied.",
-        |it| it.applied.0,
+        |gauges| gauges.applied.0,
     ),
     (
         "quorate_snapshot_index",
         "Last entry covered by the newest snapshot.",
-        |it| it.snapshot.0,
+        |gauges| gauges.snapshot.0,
     ),
-    (CACHED_BYTES.name, CACHED_BYTES.help, |it| {
-        it.cached_bytes as u64
+    (CACHED_BYTES.name, CACHED_BYTES.help, |gauges| {
+        gauges.cached_bytes as u64
     }),
 ];
 

@@ -22,7 +22,7 @@ use crate::metrics::Metrics;
 use crate::pool::{FILE_THREADS, Pool, Pools, READ_THREADS};
 use crate::prefetch::Region;
 use crate::worker::WorkerSetup;
-use crate::worker::placement::Placement;
+use crate::worker::placement::ApplyPlacement;
 use crate::worker::port::{Threads, WorkerPort};
 
 /// The parts of a node after the log and the snapshot are recovered, and the transport is attached.
@@ -34,7 +34,7 @@ pub(crate) struct Parts<E: Engine> {
     pub(crate) transport: Box<dyn Transport>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) config: NodeConfig,
-    pub(crate) placement: Placement,
+    pub(crate) placement: ApplyPlacement,
     /// Whether snapshots of any size are verified.
     pub(crate) verifies_snapshots: bool,
 }

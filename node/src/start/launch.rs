@@ -26,7 +26,7 @@ use crate::start::machine::StartingMachine;
 use crate::start::reconcile::Reconciliation;
 use crate::system_clock::SystemClock;
 use crate::worker::fallback_runtime::FallbackRuntime;
-use crate::worker::placement::Placement;
+use crate::worker::placement::ApplyPlacement;
 
 /// The settings of a [`Builder`](crate::Builder) that do not depend on its type parameters.
 pub(super) struct Settings {
@@ -161,7 +161,7 @@ pub(super) fn launch<E: Engine>(
     if !snapshots.is_available() {
         config.snapshot_every_bytes = 0;
     }
-    let placement = Placement::of(&*machine, config.apply_on, config.heartbeat);
+    let placement = ApplyPlacement::of(&*machine, config.apply_on, config.heartbeat);
     let first_members = recovered
         .outline
         .snapshot

@@ -29,7 +29,7 @@ use crate::handle::ticket::{ProposalTicket, ReadTicket};
 use crate::pool::Pool;
 use crate::worker::block_on::{Owner, ReadSnapshot, WriteSnapshot, wait_for};
 use crate::worker::fallback_runtime::FallbackRuntime;
-use crate::worker::placement::Placement;
+use crate::worker::placement::ApplyPlacement;
 
 /// A batch of work for a worker.
 pub(crate) enum Work {
@@ -80,7 +80,7 @@ pub(crate) struct Worker {
     labels: BTreeMap<String, String>,
     /// Whether snapshots of any size are verified.
     verifies_snapshots: bool,
-    pub(crate) placement: Placement,
+    pub(crate) placement: ApplyPlacement,
     /// The host's threads that write snapshots. `None` for a node without a host.
     writers: Option<Arc<Pool>>,
     failed: bool,
@@ -91,7 +91,7 @@ pub(crate) struct WorkerSetup {
     pub(crate) applier: Box<AnyApplier>,
     pub(crate) snapshots: Arc<dyn SnapshotStorage>,
     pub(crate) runtime: Handle,
-    pub(crate) placement: Placement,
+    pub(crate) placement: ApplyPlacement,
     pub(crate) verifies_snapshots: bool,
     pub(crate) node: NodeId,
     pub(crate) labels: BTreeMap<String, String>,
@@ -136,7 +136,7 @@ impl Worker {
         };
         let mut reports = Vec::new();
         let failed = worker
-            .report_schedule(&mut reports)
+            .report_due_proposals(&mut reports)
             .err()
             .map(Feedback::Failed);
         reports
@@ -146,7 +146,7 @@ impl Worker {
         (worker, owner_sender)
     }
 
-    /// Runs `batch` on the node's task, and reports its duration to the [`Placement`].
+    /// Runs `batch` on the node's task, and reports its duration to the [`ApplyPlacement`].
     pub(crate) fn run_timed(&mut self, batch: impl FnOnce(&mut Self)) {
         let started = self.placement.start_batch();
         batch(self);
@@ -200,7 +200,7 @@ impl Worker {
         } else {
             works.try_for_each(|work| self.apply(work))
         };
-        let applied = applied.and_then(|()| self.report_schedule(feedback));
+        let applied = applied.and_then(|()| self.report_due_proposals(feedback));
         self.placement.check_may_block(self.applier.machine());
         match applied {
             Ok(()) => {
@@ -221,7 +221,7 @@ impl Worker {
     }
 
     /// Reports the state machine's timer and this node's announcement, if they have changed.
-    fn report_schedule(&mut self, feedback: &mut Vec<Feedback>) -> Result<(), Failure> {
+    fn report_due_proposals(&mut self, feedback: &mut Vec<Feedback>) -> Result<(), Failure> {
         let timer = self.applier.next_timer()?;
         if timer.as_ref() != self.timer.as_deref() {
             self.timer = timer.map(Box::new);

@@ -1,4 +1,4 @@
-//! [`Placement`]: whether a state machine runs on the node's task or on a worker thread.
+//! [`ApplyPlacement`]: whether a state machine runs on the node's task or on a worker thread.
 
 use std::time::{Duration, Instant};
 
@@ -11,13 +11,13 @@ use replica::erased::AnyMachine;
 /// its first command. It moves to a thread permanently after a batch that takes longer than half a
 /// heartbeat, or once [`may_block`](consensus_api::StateMachine::may_block) returns `true`.
 #[derive(Debug)]
-pub(crate) struct Placement {
+pub(crate) struct ApplyPlacement {
     on: ApplyOn,
     /// Longest time that a batch may take on the node's task. `None` if the placement is final.
     batch_time_max: Option<Duration>,
 }
 
-impl Placement {
+impl ApplyPlacement {
     /// Returns the initial placement of `machine`. `configured` is
     /// [`NodeConfig::apply_on`](crate::NodeConfig::apply_on).
     pub(crate) fn of(

@@ -21,7 +21,7 @@ const COMMANDS_MAX: u32 = 5000;
 
 /// The driver's handle to its worker. It moves the worker between the node's task and threads.
 pub(crate) struct WorkerPort {
-    executor: Executor,
+    location: Location,
     threads: Threads,
     /// Dropping this sender, however the node ends, cancels a snapshot in progress.
     owner: watch::Sender<()>,
@@ -36,7 +36,7 @@ pub(crate) enum Threads {
 }
 
 /// The current location of the worker.
-enum Executor {
+enum Location {
     /// The worker is on the node's task.
     Inline(Box<Worker>),
     /// The worker is on a dedicated thread, which returns it once its placement is inline.
@@ -51,7 +51,7 @@ enum Executor {
         waiting: Vec<Work>,
     },
     /// The worker is lost: no thread could be spawned, and it must not run on the node's task.
-    Gone,
+    Lost,
 }
 
 /// The value that a dedicated thread returns when it exits.
@@ -74,7 +74,7 @@ impl WorkerPort {
         let (worker, owner) = Worker::new(setup, feedback, writers);
         (
             Self {
-                executor: Executor::Inline(Box::new(worker)),
+                location: Location::Inline(Box::new(worker)),
                 threads,
                 owner,
             },
@@ -88,27 +88,27 @@ impl WorkerPort {
     /// The operating system's error if the thread cannot be spawned.
     pub(crate) fn place(&mut self) -> io::Result<()> {
         match (
-            mem::replace(&mut self.executor, Executor::Gone),
+            mem::replace(&mut self.location, Location::Lost),
             &self.threads,
         ) {
-            (Executor::Inline(worker), Threads::Own(_))
+            (Location::Inline(worker), Threads::Own(_))
                 if worker.placement.on() == ApplyOn::Thread =>
             {
                 return self.move_to_thread(worker).map_err(|(error, _)| error);
             }
-            (executor, _) => self.executor = executor,
+            (location, _) => self.location = location,
         }
         Ok(())
     }
 
     /// Returns whether the worker is on the node's task, and so has no pending work.
     pub(crate) const fn is_idle(&self) -> bool {
-        matches!(self.executor, Executor::Inline(_))
+        matches!(self.location, Location::Inline(_))
     }
 
     /// Returns whether the worker runs its next work at once, on the node's task.
     pub(crate) fn is_inline(&self) -> bool {
-        matches!(&self.executor, Executor::Inline(worker) if worker.placement.on() == ApplyOn::Inline)
+        matches!(&self.location, Location::Inline(worker) if worker.placement.on() == ApplyOn::Inline)
     }
 
     /// Drains `works` into the worker. An inline worker appends its reports to `feedback` at once.
@@ -118,8 +118,8 @@ impl WorkerPort {
         works: &mut Vec<ApplyWork<ProposalTicket>>,
         feedback: &mut Vec<Feedback>,
     ) -> bool {
-        match &mut self.executor {
-            Executor::Inline(worker)
+        match &mut self.location {
+            Location::Inline(worker)
                 if worker.placement.on() == ApplyOn::Inline && !takes_long(works) =>
             {
                 worker.run_timed(|worker| worker.apply_all(works.drain(..), feedback));
@@ -127,7 +127,7 @@ impl WorkerPort {
             }
             // Send only the snapshot to a thread. From there, each response to a preceding command
             // would have to wake the runtime.
-            Executor::Inline(_) if matches!(works[..], [_, .., ApplyWork::Snapshot]) => {
+            Location::Inline(_) if matches!(works[..], [_, .., ApplyWork::Snapshot]) => {
                 let snapshot = Work::Apply(works.split_off(works.len() - 1));
                 self.apply(works, feedback) && self.dispatch(snapshot, feedback)
             }
@@ -142,8 +142,8 @@ impl WorkerPort {
         reads: &mut Vec<ReadTicket>,
         feedback: &mut Vec<Feedback>,
     ) -> bool {
-        match &mut self.executor {
-            Executor::Inline(worker) if worker.placement.on() == ApplyOn::Inline => {
+        match &mut self.location {
+            Location::Inline(worker) if worker.placement.on() == ApplyOn::Inline => {
                 worker.run_timed(|worker| worker.read_all(reads.drain(..)));
                 true
             }
@@ -154,24 +154,24 @@ impl WorkerPort {
     /// Takes the worker back if a thread has returned it, and dispatches the work that queued
     /// meanwhile. Returns `false` if the worker is lost.
     pub(crate) fn resume(&mut self, feedback: &mut Vec<Feedback>) -> bool {
-        let returned = match &mut self.executor {
-            Executor::Thread { returned, .. } => returned
+        let returned = match &mut self.location {
+            Location::Thread { returned, .. } => returned
                 .try_recv()
                 .map(|Returned { worker, works }| (worker, works.try_iter().collect())),
-            Executor::Pool { returned, waiting } => returned
+            Location::Pool { returned, waiting } => returned
                 .try_recv()
                 .map(|worker| (worker, mem::take(waiting))),
-            Executor::Inline(_) | Executor::Gone => return true,
+            Location::Inline(_) | Location::Lost => return true,
         };
         match (returned, &self.threads) {
             (Ok((worker, works)), Threads::Shared(pools))
                 if !works.is_empty() && worker.placement.on() == ApplyOn::Thread =>
             {
-                self.executor = run_on_pool(pools, worker, works);
+                self.location = run_on_pool(pools, worker, works);
                 true
             }
             (Ok((worker, works)), _) => {
-                self.executor = Executor::Inline(worker);
+                self.location = Location::Inline(worker);
                 works.into_iter().all(|work| self.dispatch(work, feedback))
             }
             (Err(state), _) => state == TryRecvError::Empty,
@@ -182,16 +182,16 @@ impl WorkerPort {
     /// the worker is lost.
     fn dispatch(&mut self, work: Work, feedback: &mut Vec<Feedback>) -> bool {
         let needs_thread = matches!(&work, Work::Apply(works) if takes_long(works));
-        let moves_to_thread = matches!(&self.executor, Executor::Inline(worker) if needs_thread || worker.placement.on() == ApplyOn::Thread);
+        let moves_to_thread = matches!(&self.location, Location::Inline(worker) if needs_thread || worker.placement.on() == ApplyOn::Thread);
         if moves_to_thread
             && let Threads::Shared(pools) = &self.threads
-            && let Executor::Inline(worker) = mem::replace(&mut self.executor, Executor::Gone)
+            && let Location::Inline(worker) = mem::replace(&mut self.location, Location::Lost)
         {
-            self.executor = run_on_pool(pools, worker, vec![work]);
+            self.location = run_on_pool(pools, worker, vec![work]);
             return true;
         }
         if moves_to_thread
-            && let Executor::Inline(worker) = mem::replace(&mut self.executor, Executor::Gone)
+            && let Location::Inline(worker) = mem::replace(&mut self.location, Location::Lost)
             && let Err((error, worker)) = self.move_to_thread(worker)
         {
             if matches!(&work, Work::Apply(works) if restores(works)) {
@@ -202,13 +202,13 @@ impl WorkerPort {
                 return true;
             }
             // Running slow work on the node's task is better than stopping the node.
-            self.executor = Executor::Inline(worker);
+            self.location = Location::Inline(worker);
         }
-        match &mut self.executor {
-            Executor::Inline(worker) => worker.run_timed(|worker| worker.execute(work, feedback)),
-            Executor::Thread { work: works, .. } => return works.send(work).is_ok(),
-            Executor::Pool { waiting, .. } => waiting.push(work),
-            Executor::Gone => return false,
+        match &mut self.location {
+            Location::Inline(worker) => worker.run_timed(|worker| worker.execute(work, feedback)),
+            Location::Thread { work: works, .. } => return works.send(work).is_ok(),
+            Location::Pool { waiting, .. } => waiting.push(work),
+            Location::Lost => return false,
         }
         true
     }
@@ -235,9 +235,9 @@ impl WorkerPort {
         if let Err(error) = thread::Builder::new().name(name).spawn(run) {
             return Err((error, worker));
         }
-        self.executor = match sender.send(worker) {
-            Ok(()) => Executor::Thread { work, returned },
-            Err(mpsc::SendError(worker)) => Executor::Inline(worker),
+        self.location = match sender.send(worker) {
+            Ok(()) => Location::Thread { work, returned },
+            Err(mpsc::SendError(worker)) => Location::Inline(worker),
         };
         Ok(())
     }
@@ -245,20 +245,20 @@ impl WorkerPort {
     /// Waits until the worker has finished its work. Returns the worker if it is still alive,
     /// because dropping its state may be slow.
     pub(crate) async fn end(mut self) -> Option<Box<Worker>> {
-        while let Executor::Pool { returned, waiting } = &mut self.executor {
+        while let Location::Pool { returned, waiting } = &mut self.location {
             let worker = returned.await.ok()?;
             let works = mem::take(waiting);
-            self.executor = match &self.threads {
+            self.location = match &self.threads {
                 Threads::Shared(pools) if !works.is_empty() => run_on_pool(pools, worker, works),
-                _ => Executor::Inline(worker),
+                _ => Location::Inline(worker),
             };
         }
         let Self {
-            executor, owner, ..
+            location, owner, ..
         } = self;
-        let mut worker = match executor {
-            Executor::Inline(worker) => worker,
-            Executor::Thread { work, returned } => {
+        let mut worker = match location {
+            Location::Inline(worker) => worker,
+            Location::Thread { work, returned } => {
                 drop(work);
                 let Returned { mut worker, works } = returned.await.ok()?;
                 // The work that arrived too late for the thread must run too, and may be slow.
@@ -270,7 +270,7 @@ impl WorkerPort {
                 };
                 run_on_thread(finish).await.ok()?
             }
-            Executor::Pool { .. } | Executor::Gone => return None,
+            Location::Pool { .. } | Location::Lost => return None,
         };
         worker.wait_for_snapshot().await;
         drop(owner);
@@ -279,7 +279,7 @@ impl WorkerPort {
 }
 
 /// Runs `works` as a single job on the pool, which then returns the worker.
-fn run_on_pool(pools: &Pools, mut worker: Box<Worker>, works: Vec<Work>) -> Executor {
+fn run_on_pool(pools: &Pools, mut worker: Box<Worker>, works: Vec<Work>) -> Location {
     let (return_to, returned) = oneshot::channel();
     pools.machines.run(move || {
         let reports = worker.feedback.clone();
@@ -293,7 +293,7 @@ fn run_on_pool(pools: &Pools, mut worker: Box<Worker>, works: Vec<Work>) -> Exec
             .into_iter()
             .for_each(|it| drop(reports.unbounded_send(it)));
     });
-    Executor::Pool {
+    Location::Pool {
         returned,
         waiting: Vec::new(),
     }
