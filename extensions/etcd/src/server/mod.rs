@@ -259,9 +259,14 @@ async fn handle_connection(
     let Some(tls) = tls else {
         return serve(stream, server, protocols, false, None).await;
     };
-    if let Ok(Some((stream, user))) = timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await {
-        serve(stream, server, protocols, true, user.map(Arc::from)).await;
-    }
+    let Ok(Some(accepted)) = timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await else {
+        return;
+    };
+    let (stream, is_encrypted, user) = match accepted {
+        tls::Accepted::Plain(stream) => (stream, false, None),
+        tls::Accepted::Encrypted { stream, user } => (stream, true, user.map(Arc::from)),
+    };
+    serve(stream, server, protocols, is_encrypted, user).await;
 }
 
 /// Serves a connection until the client disconnects or the node stops. `user` is the user named in

@@ -57,6 +57,17 @@ struct Loaded {
     is_signed_by_authority: bool,
 }
 
+/// A connection that a port with TLS has accepted.
+pub(crate) enum Accepted {
+    /// The client uses no TLS, which an [optional](Tls::optional) TLS allows.
+    Plain(ByteStream),
+    Encrypted {
+        stream: ByteStream,
+        /// The user in the client certificate, if [`Tls::name_users`] is on.
+        user: Option<String>,
+    },
+}
+
 impl Tls {
     /// Reads the member's certificate and private key. If `authority` is given, clients need a
     /// certificate that it has signed.
@@ -112,15 +123,10 @@ impl Tls {
         }
     }
 
-    /// Reloads the files, and runs the TLS handshake. Returns the connection and, if
-    /// [`name_users`](Self::name_users) is on, the user in the client certificate. Logs a failed
-    /// handshake and returns `None`.
-    pub(crate) async fn accept(
-        &self,
-        mut stream: ByteStream,
-    ) -> Option<(ByteStream, Option<String>)> {
+    /// Reloads the files, and runs the TLS handshake. Logs a failed handshake and returns `None`.
+    pub(crate) async fn accept(&self, mut stream: ByteStream) -> Option<Accepted> {
         if self.is_optional && stream.peek().await.ok()?? != HANDSHAKE {
-            return Some((stream, None));
+            return Some(Accepted::Plain(stream));
         }
         self.reload();
         let from = stream.remote_addr();
@@ -134,7 +140,10 @@ impl Tls {
             Some([certificate, ..]) if self.names_users => common_name(certificate),
             _ => None,
         };
-        Some((ByteStream::new(stream), user))
+        Some(Accepted::Encrypted {
+            stream: ByteStream::new(stream),
+            user,
+        })
     }
 
     /// Reads the files again. Files that are being replaced may not match briefly. The previous

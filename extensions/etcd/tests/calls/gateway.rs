@@ -441,6 +441,17 @@ async fn gateway_admits_only_listed_hosts_and_origins() {
 }
 
 #[tokio::test]
+async fn gateway_with_optional_tls_checks_host_of_plain_requests() {
+    let (tls, _directory) = mutual_tls(&Authority::default());
+    let config = ServerConfig::default().host_whitelist(vec!["localhost".to_owned()]);
+    let services = PortServices::Everything;
+    let tls = Some(tls.optional());
+    let (_node, address) = first_member(1, NodeConfig::default(), &config, services, tls).await;
+    let request = with_header(post("/v3/lease/leases", ""), "host", "b.example");
+    assert_eq!(send(address, Version::HTTP_11, request).await.status(), 421);
+}
+
+#[tokio::test]
 async fn gateway_takes_no_user_from_client_certificate() {
     let authority = Authority::default();
     let (tls, _directory) = mutual_tls(&authority);
