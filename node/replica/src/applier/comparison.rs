@@ -58,8 +58,9 @@ impl AnyApplier {
         if self.comparisons.is_empty() {
             return;
         }
-        let is_over =
-            |it: &mut Comparison| it.on_view.strong_count() == 0 || has_marker(entry, &it.marker);
+        let is_over = |comparison: &mut Comparison| {
+            comparison.on_view.strong_count() == 0 || has_marker(entry, &comparison.marker)
+        };
         for comparison in self.comparisons.extract_if(.., is_over).collect::<Vec<_>>() {
             comparison.finish(|| Ok((entry.index, catch_panic(|| self.digest_view())?)));
         }

@@ -322,10 +322,10 @@ impl AnyApplier {
             // The log is about to be compacted up to the snapshot.
             return self.flush();
         }
-        let initial = header.origin.and_then(|it| it.initial);
-        let cluster = header.origin.map(|it| it.id);
-        let is_initial = initial.is_some_and(|it| {
-            it.index == mark.index && Some(it.content) == database.initial_digest()
+        let initial = header.origin.and_then(|origin| origin.initial);
+        let cluster = header.origin.map(|origin| origin.id);
+        let is_initial = initial.is_some_and(|state| {
+            state.index == mark.index && Some(state.content) == database.initial_digest()
         });
         let mut magic = Vec::new();
         from.take(CHECKPOINT_MAGIC.len() as u64)

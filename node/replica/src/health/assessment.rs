@@ -33,9 +33,9 @@ pub(super) fn problems(health: &Health) -> Vec<Problem> {
     for member in &health.members {
         let is_explained = problems
             .iter()
-            .any(|it| it.node == Some(member.node) && explains_absence(it.kind));
-        let lacks_state = problems.iter().any(|it| {
-            (it.node, it.kind, it.severity)
+            .any(|problem| problem.node == Some(member.node) && explains_absence(problem.kind));
+        let lacks_state = problems.iter().any(|problem| {
+            (problem.node, problem.kind, problem.severity)
                 == (Some(member.node), ProblemKind::DataDamaged, Severity::Error)
         });
         let conditions = [
@@ -230,14 +230,14 @@ fn no_leader(health: &Health, broken: &Pairs) -> Option<Condition> {
     }
     let own = health
         .reports()
-        .filter(|it| it.why_no_leader.is_some())
-        .min_by_key(|it| it.node != health.observer)?;
+        .filter(|report| report.why_no_leader.is_some())
+        .min_by_key(|report| report.node != health.observer)?;
     let error =
         |cause: &str, remedy: &str| Some(Condition::error(ProblemKind::NoLeader, cause, remedy));
     if own
         .problems
         .iter()
-        .any(|it| it.node == Some(own.node) && explains_absence(it.kind))
+        .any(|problem| problem.node == Some(own.node) && explains_absence(problem.kind))
     {
         return None;
     }
@@ -250,8 +250,8 @@ fn no_leader(health: &Health, broken: &Pairs) -> Option<Condition> {
         .filter(|member| health.is_voter(member.node));
     let running: Vec<NodeId> = voters
         .clone()
-        .filter(|it| is_running(health, it))
-        .map(|it| it.node)
+        .filter(|voter| is_running(health, voter))
+        .map(|voter| voter.node)
         .collect();
     if health.surplus(&running).is_none() {
         let cause = format!(
@@ -274,7 +274,7 @@ fn no_leader(health: &Health, broken: &Pairs) -> Option<Condition> {
     let candidates: Vec<NodeId> = running
         .iter()
         .copied()
-        .filter(|it| health.surplus(&reached(*it)).is_some())
+        .filter(|voter| health.surplus(&reached(*voter)).is_some())
         .collect();
     if candidates.is_empty() {
         return error(
@@ -308,7 +308,7 @@ fn no_leader(health: &Health, broken: &Pairs) -> Option<Condition> {
 
 fn version_skew(health: &Health) -> Option<Condition> {
     let describe = |report: Option<&MemberReport>| match report
-        .and_then(|it| Some((it.version.as_ref()?, it.machine_version)))
+        .and_then(|report| Some((report.version.as_ref()?, report.machine_version)))
     {
         Some((version, machine)) => {
             format!("quorate {version} with version {machine} of the state machine")

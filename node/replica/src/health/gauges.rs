@@ -27,14 +27,14 @@ impl Health {
         let expiry = own.and_then(|own| {
             own.certificates
                 .iter()
-                .map(|it| it.not_after.0 / 1000)
+                .map(|certificate| certificate.not_after.0 / 1000)
                 .min()
         });
         let plain = [
             (
                 "quorate_lag_entries",
                 "Committed entries that this node lacks.",
-                member.map(|it| it.lag_entries),
+                member.map(|member| member.lag_entries),
             ),
             (
                 "quorate_data_bytes",
@@ -85,7 +85,7 @@ impl Health {
                 let problems = self
                     .problems
                     .iter()
-                    .filter(|it| it.kind == *kind && it.severity == severity);
+                    .filter(|problem| problem.kind == *kind && problem.severity == severity);
                 (
                     vec![("kind", kind.name()), ("severity", name)],
                     problems.map(|_| 1).sum(),

@@ -17,7 +17,7 @@ pub(super) fn is_running(health: &Health, member: &MemberHealth) -> bool {
         Contact::Connected { .. } => true,
         Contact::Silent => health
             .reports()
-            .filter_map(|it| it.link(member.node))
+            .filter_map(|report| report.link(member.node))
             .any(super::Link::shows_running_peer),
     }
 }
@@ -77,10 +77,10 @@ pub(super) fn fit_voters(health: &Health, excluded: Option<NodeId>) -> Vec<NodeI
     let voters = health
         .members
         .iter()
-        .filter(|it| health.is_voter(it.node) && Some(it.node) != excluded);
+        .filter(|member| health.is_voter(member.node) && Some(member.node) != excluded);
     let mut fit: Vec<NodeId> = voters
-        .filter(|it| is_fit(health, it))
-        .map(|it| it.node)
+        .filter(|voter| is_fit(health, voter))
+        .map(|voter| voter.node)
         .collect();
     let mut broken = broken_links(health);
     broken.retain(|(a, b)| fit.contains(a) && fit.contains(b));
@@ -93,8 +93,9 @@ pub(super) fn fit_voters(health: &Health, excluded: Option<NodeId>) -> Vec<NodeI
 fn is_fit(health: &Health, member: &MemberHealth) -> bool {
     let problems = health.reports().flat_map(|report| &report.problems);
     let mut own = problems.filter(|problem| problem.node == Some(member.node));
-    let is_disabled =
-        own.any(|it| it.severity == Severity::Error || it.kind == ProblemKind::StoreRefused);
+    let is_disabled = own.any(|problem| {
+        problem.severity == Severity::Error || problem.kind == ProblemKind::StoreRefused
+    });
     let takes_part = match &member.contact {
         Contact::Reported(report) => report.has_leader(),
         Contact::Connected { is_lag_known } => *is_lag_known,

@@ -103,13 +103,13 @@ pub(crate) fn add_findings(report: &mut MemberReport, findings: Findings, config
     conditions.extend(
         certificates
             .iter()
-            .filter_map(|it| certificate_expiry(it, report.wall, config)),
+            .filter_map(|certificate| certificate_expiry(certificate, report.wall, config)),
     );
     conditions.sort_by_key(|condition| condition.severity);
     let problems = conditions
         .into_iter()
         .take(FINDINGS_MAX)
-        .map(|it| own_problem(report.node, it, report.wall));
+        .map(|condition| own_problem(report.node, condition, report.wall));
     report.problems.extend(problems.collect::<Vec<_>>());
     (report.disk, report.certificates, report.client_address) =
         (disk, certificates, client_address);

@@ -1,6 +1,6 @@
 //! [`Health`]: the health model. It is the only source of problems for the status page, the metrics and the programs.
 //!
-//! A health check is a [`Survey`](survey::Survey): a node asks all members for a [`MemberReport`],
+//! A health check is a [`RunningCheck`](survey::RunningCheck): a node asks all members for a [`MemberReport`],
 //! and waits briefly until each member has reached the commit index. [`assessment`] derives the
 //! problems from the reports, and [`tracker`] gives each problem its start time.
 
@@ -152,8 +152,8 @@ impl Health {
             *since = problem.since.min(*since);
         }
         // Only the members know how long the versions have differed.
-        problems.retain(|it| {
-            it.kind != ProblemKind::VersionSkew || start_times.contains_key(&it.key())
+        problems.retain(|problem| {
+            problem.kind != ProblemKind::VersionSkew || start_times.contains_key(&problem.key())
         });
         for problem in &mut problems {
             problem.since = start_times

@@ -90,7 +90,7 @@ impl Link {
             failure: connection
                 .refusal
                 .as_ref()
-                .map(|it| (kind(it.kind), it.reason.to_string())),
+                .map(|refusal| (kind(refusal.kind), refusal.reason.to_string())),
         }
     }
 
@@ -106,7 +106,7 @@ impl MemberReport {
         let to_members = status
             .connections
             .iter()
-            .filter(|it| status.membership.contains(it.peer));
+            .filter(|connection| status.membership.contains(connection.peer));
         Self {
             node: status.node,
             cluster_id: None,

@@ -1,6 +1,6 @@
-//! [`Survey`]: a health check in progress.
+//! [`RunningCheck`]: a health check in progress.
 //!
-//! The target of a survey is the highest commit index that any member had when it was first asked.
+//! The target of a check is the highest commit index that any member had when it was first asked.
 //! A member lags if it does not reach the target before the timeout. So lag is measured in time,
 //! and is independent of the write rate and the size of entries.
 
@@ -15,7 +15,7 @@ use crate::status::Status;
 
 /// The reports that a health check has collected so far.
 #[derive(Debug)]
-pub(crate) struct Survey {
+pub(crate) struct RunningCheck {
     pub(crate) id: u64,
     pub(crate) started_at: Time,
     target: Index,
@@ -26,7 +26,7 @@ pub(crate) struct Survey {
     reports: BTreeMap<NodeId, (MemberReport, [i64; 2])>,
 }
 
-/// What an observer knows about a peer apart from the current survey.
+/// What an observer knows about a peer apart from the current check.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct KnownPeer {
     /// Whether the peer responds to health queries. `None` until it has sent its version on the
@@ -41,7 +41,7 @@ pub(crate) struct KnownPeer {
 /// What an observer knows about each peer.
 pub(crate) type KnownPeers = BTreeMap<NodeId, KnownPeer>;
 
-impl Survey {
+impl RunningCheck {
     pub(crate) const fn new(id: u64, now: Time) -> Self {
         Self {
             id,
@@ -57,7 +57,7 @@ impl Survey {
         if !self.reports.contains_key(&report.node) {
             self.target = self.target.max(report.commit);
         }
-        // The member read its clock between the start of the survey and now.
+        // The member read its clock between the start of the check and now.
         let elapsed = i64::try_from(now.since(self.started_at).as_millis()).unwrap_or(i64::MAX);
         let offset = report.wall.0.wrapping_sub(wall.0).cast_signed();
         self.reports.insert(
@@ -66,7 +66,7 @@ impl Survey {
         );
     }
 
-    /// Returns whether the survey still waits for `node`.
+    /// Returns whether the check still waits for `node`.
     pub(crate) fn waits_for(&self, node: NodeId, status: &Status, peers: &KnownPeers) -> bool {
         match self.reports.get(&node) {
             Some((report, _)) => report.commit.min(report.applied) < self.target,
@@ -136,8 +136,8 @@ impl Survey {
             .filter(|address| !address.is_empty())
             .map(str::to_owned);
         let known = peers.get(&node).cloned().unwrap_or_default();
-        let (client_address, zone) = report.map_or((known.client_address, known.zone), |it| {
-            (it.client_address.clone(), it.zone.clone())
+        let (client_address, zone) = report.map_or((known.client_address, known.zone), |report| {
+            (report.client_address.clone(), report.zone.clone())
         });
         let is_connected = match connection {
             Some(connection) => connection.reach == ConnectionState::Open && connection.calls,
@@ -162,8 +162,9 @@ impl Survey {
                 Contact::Connected { .. } => self.known_lag(node, status),
                 Contact::Silent => 0,
             },
-            unapplied_entries: report
-                .map_or(0, |it| behind(it.applied, it.commit.min(self.target))),
+            unapplied_entries: report.map_or(0, |report| {
+                behind(report.applied, report.commit.min(self.target))
+            }),
             clock_skew_ms: self
                 .clock_skew(node)
                 .filter(|ms| u128::from(ms.unsigned_abs()) > skew_max.as_millis())
@@ -193,9 +194,9 @@ impl Survey {
 
 /// Implements [`Health::from_status`].
 pub(super) fn from_status(status: &Status, committed: Index, now: LogTime) -> Health {
-    let mut survey = Survey::new(0, Time::ZERO);
-    survey.record(MemberReport::from_status(status, now), Time::ZERO, now);
-    survey.target = committed;
+    let mut check = RunningCheck::new(0, Time::ZERO);
+    check.record(MemberReport::from_status(status, now), Time::ZERO, now);
+    check.target = committed;
     // Without connection states, nothing shows that a member is absent.
     let unasked = KnownPeer {
         supports_health: Some(false),
@@ -205,9 +206,9 @@ pub(super) fn from_status(status: &Status, committed: Index, now: LogTime) -> He
         .membership
         .members()
         .filter(|_| status.stopped.is_none());
-    let mut health = survey.finish(
+    let mut health = check.finish(
         status,
-        &running_peers.map(|it| (it, unasked.clone())).collect(),
+        &running_peers.map(|peer| (peer, unasked.clone())).collect(),
         Duration::MAX,
         now,
     );

@@ -11,7 +11,7 @@ use proptest::prelude::*;
 
 use crate::config::NodeConfig;
 use crate::health::local::{SlowSyncs, add_findings};
-use crate::health::survey::{KnownPeer, Survey};
+use crate::health::survey::{KnownPeer, RunningCheck};
 use crate::health::{Health, MemberReport};
 use crate::status::Status;
 
@@ -198,12 +198,12 @@ fn survey_target_is_commit_index_of_first_reports() {
         supports_health: Some(true),
         ..KnownPeer::default()
     };
-    let mut survey = Survey::new(1, Time::ZERO);
+    let mut check = RunningCheck::new(1, Time::ZERO);
     let peers = [2, 3].map(|node| (NodeId(node), supporting.clone())).into();
     for (node, commit) in [(1, 9), (2, 12), (3, 12), (2, 50), (3, 50)] {
-        survey.record(report(node, commit), Time::ZERO, NOW);
+        check.record(report(node, commit), Time::ZERO, NOW);
     }
-    let health = survey.finish(&status(1), &peers, Duration::MAX, NOW);
+    let health = check.finish(&status(1), &peers, Duration::MAX, NOW);
     assert_eq!(
         health
             .members
@@ -212,9 +212,9 @@ fn survey_target_is_commit_index_of_first_reports() {
             .collect::<Vec<_>>(),
         [3, 0, 0]
     );
-    survey.record(report(1, 12), Time::ZERO, NOW);
+    check.record(report(1, 12), Time::ZERO, NOW);
     assert!(
-        !survey.waits_for(NodeId(1), &status(1), &peers),
+        !check.waits_for(NodeId(1), &status(1), &peers),
         "later commits do not move the target"
     );
 }

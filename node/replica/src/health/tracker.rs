@@ -47,7 +47,7 @@ impl ProblemTracker {
         });
         for problem in problems
             .iter()
-            .filter(|it| it.node == Some(node) && it.since <= started_by)
+            .filter(|problem| problem.node == Some(node) && problem.since <= started_by)
         {
             let before = self.logged.insert(problem.key(), problem.clone());
             if before.is_none_or(|before| before.severity != problem.severity) {

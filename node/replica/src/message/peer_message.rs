@@ -119,10 +119,10 @@ pub(crate) enum PeerMessage<M> {
     Applied(Index),
     /// A message of leader placement.
     Placement(PlacementMessage),
-    /// Requests the receiver's report for the health check `survey`.
-    HealthQuery { survey: u64 },
+    /// Requests the receiver's report for the health check `check_id`.
+    HealthQuery { check_id: u64 },
     /// The response to a `HealthQuery`. The attachment is a [`MemberReport`](crate::MemberReport).
-    HealthReport { survey: u64 },
+    HealthReport { check_id: u64 },
 }
 
 /// A peer message that does not come from the engine.

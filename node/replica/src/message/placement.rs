@@ -28,7 +28,7 @@ pub(crate) enum PlacementMessage {
     /// A member's periodic report. `last_move` informs a leader that missed the `Transfer`.
     Report {
         generation: Generation,
-        report: Report,
+        report: PlacementReport,
         last_move: Option<LeaderMove>,
     },
     /// The leader's response to a report.
@@ -46,7 +46,7 @@ pub(crate) enum PlacementMessage {
 
 /// The facts about a member that the leader needs for placement.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub(crate) struct Report {
+pub(crate) struct PlacementReport {
     pub(crate) rank: Rank,
     /// Whether the member knows no reason against its leadership.
     pub(crate) can_lead: bool,
@@ -111,7 +111,7 @@ impl Variants for PlacementMessage {
             let round_trips = RoundTrips::take(from)?;
             return Ok(Self::Report {
                 generation,
-                report: Report {
+                report: PlacementReport {
                     rank,
                     can_lead,
                     round_trips,
@@ -172,7 +172,7 @@ impl PlacementStatus {
     }
 }
 
-/// The encoding of [`Report::round_trips`].
+/// The encoding of [`PlacementReport::round_trips`].
 type RoundTrips = Map<Plain, Nanoseconds>;
 
 /// A [`PlacementReason`], or the kind 0 if there is none.

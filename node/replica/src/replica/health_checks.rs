@@ -10,27 +10,27 @@ use bytes::Bytes;
 use consensus_api::health::{Findings, ProblemKind};
 use consensus_api::{Engine, LogTime, NodeId, StoreId, Time};
 
-use crate::health::survey::{KnownPeers, Survey};
+use crate::health::survey::{KnownPeers, RunningCheck};
 use crate::health::tracker::ProblemTracker;
 use crate::health::{Health, MemberReport, local};
 use crate::message::peer_message::{NodeMessage, PeerMessage};
 use crate::replica::Replica;
 use crate::status::{Status, StoreRefusal};
 
-/// Number of times that a survey asks a member that has not reached the target.
+/// Number of times that a check asks a member that has not reached the target.
 const QUERIES_MAX: u32 = 20;
 
 /// The state of a replica's health checks.
 #[derive(Default, Debug)]
 pub(crate) struct HealthChecks {
     peers: KnownPeers,
-    /// The survey that each peer waits for a report in.
+    /// The check that each peer waits for a report in.
     queries: Vec<(NodeId, u64)>,
-    survey: Option<Survey>,
-    surveys_started: u64,
-    /// The time at which the survey asks again.
+    running: Option<RunningCheck>,
+    started: u64,
+    /// The time at which the check asks again.
     query_at: Time,
-    /// Whether a report has arrived since the survey was last advanced.
+    /// Whether a report has arrived since the check was last advanced.
     has_new_report: bool,
     own_problems: ProblemTracker,
     cluster_problems: ProblemTracker,
@@ -47,13 +47,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Starts a health check, in place of any check in progress.
     pub fn start_health_check(&mut self, now: Time) {
         let checks = self.health.get_or_insert_default();
-        checks.surveys_started += 1;
-        checks.survey = Some(Survey::new(
-            self.cx
-                .identity
-                .incarnation
-                .0
-                .wrapping_add(checks.surveys_started),
+        checks.started += 1;
+        checks.running = Some(RunningCheck::new(
+            self.cx.identity.incarnation.0.wrapping_add(checks.started),
             now,
         ));
         checks.query_at = now;
@@ -64,7 +60,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub fn health_deadline(&self) -> Time {
         match &self.health {
             Some(checks) if checks.has_new_report || !checks.queries.is_empty() => Time::ZERO,
-            Some(checks) if checks.survey.is_some() => checks.query_at,
+            Some(checks) if checks.running.is_some() => checks.query_at,
             _ => Time::MAX,
         }
     }
@@ -131,33 +127,33 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     ) -> Option<Health> {
         let checks = self.health.as_mut()?;
         let cx = &mut self.cx;
-        for (to, survey) in mem::take(&mut checks.queries) {
-            let message: NodeMessage = PeerMessage::HealthReport { survey };
+        for (to, check_id) in mem::take(&mut checks.queries) {
+            let message: NodeMessage = PeerMessage::HealthReport { check_id };
             cx.send_with(to, &message, Bytes::from(report.encode()).into(), None);
         }
         checks.has_new_report = false;
-        let survey = checks.survey.as_mut()?;
+        let check = checks.running.as_mut()?;
         let wall = report.wall;
         let timeout = cx.config.health_timeout;
-        survey.record(report, now, wall);
-        survey.voters_needed = Some(self.engine.voters_needed());
+        check.record(report, now, wall);
+        check.voters_needed = Some(self.engine.voters_needed());
         let awaited = status
             .membership
             .members()
-            .filter(|node| survey.waits_for(*node, status, &checks.peers));
+            .filter(|node| check.waits_for(*node, status, &checks.peers));
         let awaited: Vec<NodeId> = awaited.collect();
-        if awaited.is_empty() || now >= survey.started_at + timeout {
+        if awaited.is_empty() || now >= check.started_at + timeout {
             return self.finish_health_check(now, wall, status);
         }
         if now >= checks.query_at {
-            checks.query_at = (now + timeout / QUERIES_MAX).min(survey.started_at + timeout);
+            checks.query_at = (now + timeout / QUERIES_MAX).min(check.started_at + timeout);
             for node in awaited.into_iter().filter(|node| *node != status.node) {
                 match checks
                     .peers
                     .get(&node)
                     .and_then(|peer| peer.supports_health)
                 {
-                    Some(true) => cx.send(node, PeerMessage::HealthQuery { survey: survey.id }),
+                    Some(true) => cx.send(node, PeerMessage::HealthQuery { check_id: check.id }),
                     Some(false) => {}
                     None => self.members.versions.send_version(node, true, cx),
                 }
@@ -175,7 +171,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             .retain(|node, _| status.membership.contains(*node));
         let mut health =
             checks
-                .survey
+                .running
                 .take()?
                 .finish(status, &checks.peers, config.clock_ahead_max, wall);
         health.cluster = self.cx.identity.cluster.to_string();
@@ -189,8 +185,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             .cluster_problems
             .set_start_times(&mut health.problems);
         // Versions differ during every rolling upgrade.
-        health.problems.retain(|it| {
-            it.kind != ProblemKind::VersionSkew || it.since <= before(config.version_skew_max)
+        health.problems.retain(|problem| {
+            problem.kind != ProblemKind::VersionSkew
+                || problem.since <= before(config.version_skew_max)
         });
         if !self.cx.is_hosted {
             checks.cluster_problems.log_changes(
@@ -266,11 +263,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    pub(super) fn health_query_received(&mut self, from: NodeId, survey: u64) {
+    pub(super) fn health_query_received(&mut self, from: NodeId, check_id: u64) {
         if self.cx.health_enabled_at.is_some() {
             let queries = &mut self.health.get_or_insert_default().queries;
             queries.retain(|(peer, _)| *peer != from);
-            queries.push((from, survey));
+            queries.push((from, check_id));
         }
     }
 
@@ -278,7 +275,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let Some(checks) = &mut self.health else {
             return;
         };
-        let Some(survey) = checks.survey.as_mut().filter(|survey| survey.id == id) else {
+        let Some(check) = checks.running.as_mut().filter(|check| check.id == id) else {
             return;
         };
         match MemberReport::decode(bytes) {
@@ -287,7 +284,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 peer.other_store = None;
                 (peer.client_address, peer.zone) =
                     (report.client_address.clone(), report.zone.clone());
-                survey.record(report, self.cx.now, self.cx.wall);
+                check.record(report, self.cx.now, self.cx.wall);
                 checks.has_new_report = true;
             }
             _ => self

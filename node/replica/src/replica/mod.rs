@@ -49,7 +49,7 @@ use crate::replica::health_checks::HealthChecks;
 use crate::replica::log::LogState;
 use crate::replica::log_time::LogClock;
 use crate::replica::members::steady::WatchedMembers;
-use crate::replica::placement::Placement;
+use crate::replica::placement::PlacementState;
 use crate::replica::quiescence::Activity;
 use crate::replica::requests::Requests;
 use crate::replica::requests::proposals::InternalProposal;
@@ -94,7 +94,7 @@ pub struct Replica<E: Engine, P, R> {
     /// Set while the state machine has a timer, or this node has to announce its labels.
     scheduled: Option<Box<Scheduled>>,
     /// Set if this node has options of leader placement, or leads a member that has them.
-    placement: Option<Box<Placement>>,
+    placement: Option<Box<PlacementState>>,
     /// Set once this node has taken part in a health check.
     health: Option<Box<HealthChecks>>,
     log_clock: LogClock,

@@ -16,7 +16,7 @@ use crate::replica::members::Members;
 use crate::replica::members::bootstrap::Bootstrap;
 use crate::replica::members::steady::WatchedMembers;
 use crate::replica::outputs::Outputs;
-use crate::replica::placement::Placement;
+use crate::replica::placement::PlacementState;
 use crate::replica::requests::Requests;
 use crate::replica::rollback::{RollbackGuard, rollback_error};
 use crate::replica::snapshot_transfer::SnapshotTransfers;
@@ -123,7 +123,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             apply: Apply::recover(&config, restored),
             requests: Requests::new(&identity, &config),
             scheduled: None,
-            placement: Placement::of(&config).filter(|_| E::CAPABILITIES.leadership_transfer),
+            placement: PlacementState::of(&config).filter(|_| E::CAPABILITIES.leadership_transfer),
             health: None,
             log_clock: LogClock::default(),
             transfers: SnapshotTransfers::new(config.election_timeout_min),

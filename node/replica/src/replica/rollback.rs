@@ -37,7 +37,7 @@ const SUSPICION_TIMEOUTS: u32 = 10;
 pub(crate) struct RollbackGuard {
     /// This node's history. `None` if the engine reports no durable state, or the store has no ID.
     history: Option<History>,
-    peers: BTreeMap<NodeId, Peer>,
+    peers: BTreeMap<NodeId, ObservedPeer>,
     /// The peer that has proved that this node's disk was rolled back.
     witness: Option<NodeId>,
 }
@@ -55,7 +55,7 @@ struct History {
 
 /// The rollback state for one peer.
 #[derive(Clone, Copy, Default, Debug)]
-struct Peer {
+struct ObservedPeer {
     /// The peer's store.
     store: StoreId,
     /// The highest state that `store` has asserted.
@@ -252,7 +252,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// timeout.
     pub(crate) fn report_rollbacks(&self, findings: &mut Findings) {
         let remaining_max = self.cx.config.election_timeout_max * (SUSPICION_TIMEOUTS - 1);
-        let is_unexplained = |peer: &Peer| {
+        let is_unexplained = |peer: &ObservedPeer| {
             peer.suspected_until != Time::ZERO
                 && peer.suspected_until <= self.cx.now + remaining_max
         };
@@ -299,7 +299,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Returns the record of `node`, and resets it if the node sends from another store than
     /// before.
     #[inline]
-    fn peer_with_store(&mut self, node: NodeId, store: StoreId) -> &mut Peer {
+    fn peer_with_store(&mut self, node: NodeId, store: StoreId) -> &mut ObservedPeer {
         let peer = self.rollback_peer(node);
         if peer.store != store {
             (peer.store, peer.seen, peer.suspected_until) =
@@ -311,7 +311,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Returns the record of `node`. Before it creates a record, it drops the records of former
     /// members.
     #[inline]
-    fn rollback_peer(&mut self, node: NodeId) -> &mut Peer {
+    fn rollback_peer(&mut self, node: NodeId) -> &mut ObservedPeer {
         let peers = &mut self.rollback.peers;
         if !peers.contains_key(&node) {
             let members = self.engine.membership();

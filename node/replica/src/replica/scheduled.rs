@@ -110,7 +110,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 .membership()
                 .voters()
                 .iter()
-                .position(|it| *it == self.cx.identity.node),
+                .position(|voter| *voter == self.cx.identity.node),
             _ => None,
         };
         let Some((timer, rank)) = scheduled.timer.as_ref().zip(rank) else {

@@ -247,9 +247,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             } => {
                 // A response to an earlier incarnation of this node must not complete a read of
                 // this incarnation.
-                let mut is_for_this_one = incarnation == own_incarnation;
-                is_for_this_one |= mutated("node/response-to-earlier-incarnation");
-                if is_for_this_one {
+                let mut is_for_this_incarnation = incarnation == own_incarnation;
+                is_for_this_incarnation |= mutated("node/response-to-earlier-incarnation");
+                if is_for_this_incarnation {
                     self.requests
                         .reads
                         .response_received(self.cx.now, id, index);
@@ -324,14 +324,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             } => {
                 self.placement
                     .iter_mut()
-                    .for_each(|it| it.version_received(from, supports_placement));
+                    .for_each(|placement| placement.version_received(from, supports_placement));
                 self.members
                     .version_received(from, version, schema, asks, cx);
                 self.set_supports_health(from, supports_health);
             }
-            PeerMessage::HealthQuery { survey } => self.health_query_received(from, survey),
-            PeerMessage::HealthReport { survey } => {
-                self.health_report_received(from, survey, &attachment.into_bytes());
+            PeerMessage::HealthQuery { check_id } => self.health_query_received(from, check_id),
+            PeerMessage::HealthReport { check_id } => {
+                self.health_report_received(from, check_id, &attachment.into_bytes());
             }
             PeerMessage::StoreQuery
             | PeerMessage::Hello

@@ -73,7 +73,7 @@ impl Warnings {
         while let Some(position) = self
             .occurrences
             .iter()
-            .position(|it| it.is_snapshot_failure)
+            .position(|occurrence| occurrence.is_snapshot_failure)
         {
             self.remove(position);
             self.count += 1;

@@ -42,8 +42,8 @@ wire!(enum PeerMessage<M: Message> {
     18 => PayloadSchema { 0: schema as Rest },
     // 19 is a bundle between hosts.
     20 => Applied { 0: index },
-    23 => HealthQuery { survey },
-    24 => HealthReport { survey },
+    23 => HealthQuery { check_id },
+    24 => HealthReport { check_id },
 } put(out) {
     Self::Read { incarnation, id, lease } => {
         put_read(*incarnation, ReadOrQuery::Read { id: *id, lease: *lease }, out)

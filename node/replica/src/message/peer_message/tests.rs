@@ -9,7 +9,7 @@ use super::encoding::SEPARATE_HEADER;
 use super::*;
 use crate::fixtures::hex;
 use crate::message::attachment::Attachment;
-use crate::message::placement::{Rank, Report};
+use crate::message::placement::{PlacementReport, Rank};
 use crate::placement_status::{LeaderMove, MoveReason, PlacementReason, PlacementStatus};
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -97,11 +97,11 @@ fn golden() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
     let member_messages = [
         (PeerMessage::MembersWanted, "10"),
         (
-            PeerMessage::HealthQuery { survey: 7 },
+            PeerMessage::HealthQuery { check_id: 7 },
             "17 0700000000000000",
         ),
         (
-            PeerMessage::HealthReport { survey: 7 },
+            PeerMessage::HealthReport { check_id: 7 },
             "18 0700000000000000",
         ),
         (
@@ -132,7 +132,7 @@ fn placement_messages() -> [(PeerMessage<TestMessage>, &'static str); 3] {
         is_in_preferred_zone: true,
         priority: 9,
     };
-    let report = Report {
+    let report = PlacementReport {
         rank,
         can_lead: true,
         round_trips: [(NodeId(3), nanos(6))].into(),
@@ -225,7 +225,7 @@ fn placement_reasons() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
         (
             PlacementMessage::Report {
                 generation,
-                report: Report::default(),
+                report: PlacementReport::default(),
                 last_move,
             },
             "15 0700000000000000 0200000000000000 00 00 00 00

@@ -83,8 +83,8 @@ enum Compaction {
 const SMALL_SNAPSHOT_BYTES: u64 = 64 << 20;
 
 /// Bounds on the distance in bytes between 2 sampled log offsets.
-const POINT_BYTES_MAX: u64 = 256 << 10;
-const POINT_BYTES_MIN: u64 = 512;
+const SAMPLE_DISTANCE_BYTES_MAX: u64 = 256 << 10;
+const SAMPLE_DISTANCE_BYTES_MIN: u64 = 512;
 
 impl ApplyQueue {
     pub(crate) fn new(config: &Arc<NodeConfig>, applied: Index) -> Self {
@@ -94,8 +94,9 @@ impl ApplyQueue {
             keep_bytes_max,
             ..
         } = **config;
-        let sample_distance = (keep_bytes / 16).clamp(POINT_BYTES_MIN, POINT_BYTES_MAX);
-        let lagging_sample_distance = (keep_bytes_max / 1024).max(POINT_BYTES_MIN);
+        let sample_distance =
+            (keep_bytes / 16).clamp(SAMPLE_DISTANCE_BYTES_MIN, SAMPLE_DISTANCE_BYTES_MAX);
+        let lagging_sample_distance = (keep_bytes_max / 1024).max(SAMPLE_DISTANCE_BYTES_MIN);
         Self {
             config: config.clone(),
             bytes_max: config.apply_bytes_max,

@@ -61,7 +61,7 @@ struct IdlePeriod {
 struct Skew {
     /// Number of transfer attempts. Writes stall during an attempt, so the backoff grows.
     attempts: u32,
-    query_at: Time,
+    transfer_at: Time,
     has_transferred: bool,
 }
 
@@ -253,10 +253,10 @@ impl LogClock {
             skew.has_transferred = skew.attempts > 0;
             return false;
         }
-        let is_due = can_transfer && cx.now >= skew.query_at;
+        let is_due = can_transfer && cx.now >= skew.transfer_at;
         if is_due {
             let backoff = TRANSFER_BACKOFF.delay(skew.attempts);
-            skew.query_at = cx.now + cx.config.election_timeout_max.saturating_mul(backoff);
+            skew.transfer_at = cx.now + cx.config.election_timeout_max.saturating_mul(backoff);
             skew.attempts = skew.attempts.saturating_add(1);
         }
         is_due

@@ -20,7 +20,7 @@ use crate::placement_status::MoveReason;
 use crate::replica::Replica;
 use crate::replica::members::admin_requests::AdminRequests;
 use crate::replica::members::admin_requests::leader_side::too_long;
-use crate::replica::members::admin_requests::quorum_check::{QuorumCheck, Verdict};
+use crate::replica::members::admin_requests::quorum_check::{QuorumCheck, QuorumStatus};
 use crate::replica::requests::proposals::InternalProposal;
 
 impl<E: Engine, P, R> Replica<E, P, R> {
@@ -227,20 +227,20 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             }
             Ok(Some(next)) => {
                 let next = self.members.peers.with_moves(next, effective, &self.cx);
-                let verdict = match too_long(effective, &next, &self.cx) {
-                    Some(reason) => Verdict::Failed(AdminOutcome::Refused(reason)),
-                    None if is_forced => Verdict::Confirmed,
-                    None => check.verdict(&self.engine, &next, &self.cx),
+                let status = match too_long(effective, &next, &self.cx) {
+                    Some(reason) => QuorumStatus::Failed(AdminOutcome::Refused(reason)),
+                    None if is_forced => QuorumStatus::Confirmed,
+                    None => check.status(&self.engine, &next, &self.cx),
                 };
-                match verdict {
-                    Verdict::Confirmed => {
+                match status {
+                    QuorumStatus::Confirmed => {
                         self.await_applied_reports(&next);
                         return self.step(Event::ChangeMembership {
                             proposal: id,
                             membership: next,
                         });
                     }
-                    Verdict::Pending => {
+                    QuorumStatus::Pending => {
                         if self
                             .members
                             .admin
@@ -251,7 +251,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                         }
                         AdminOutcome::NotTaken
                     }
-                    Verdict::Failed(outcome) => outcome,
+                    QuorumStatus::Failed(outcome) => outcome,
                 }
             }
             Ok(None) => {

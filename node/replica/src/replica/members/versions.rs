@@ -22,7 +22,7 @@ use crate::replica::members::versions::command_schemas::CommandSchemas;
 pub(crate) struct Versions {
     pub(crate) own: ClusterVersion,
     agreed: ClusterVersion,
-    reports: BTreeMap<NodeId, Report>,
+    reports: BTreeMap<NodeId, VersionReport>,
     /// The time of the next round of queries.
     query_at: Time,
     deadline: Time,
@@ -42,7 +42,7 @@ pub(crate) struct Versions {
 
 /// The state of the version query to another member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Report {
+enum VersionReport {
     /// No response yet. Holds the time of the first query.
     Pending(Time),
     /// No response within the timeout. [`Upgrade`] lists the member as behind.
@@ -77,8 +77,8 @@ impl Versions {
     /// block an agreement.
     pub(crate) fn is_undecided(&self, members: &Membership) -> bool {
         let is_behind = |member| match self.reports.get(&member) {
-            Some(Report::Runs(version, _)) => self.agreed.covers(version.lowest(self.own)),
-            report => report == Some(&Report::TimedOut),
+            Some(VersionReport::Runs(version, _)) => self.agreed.covers(version.lowest(self.own)),
+            report => report == Some(&VersionReport::TimedOut),
         };
         self.is_ahead() && !members.members().any(is_behind)
     }
@@ -100,7 +100,7 @@ impl Versions {
     /// Returns whether `node` has reported its version. If so, it can decode messages that release
     /// 0.1.0 cannot.
     pub(crate) fn has_sent_version(&self, node: NodeId) -> bool {
-        matches!(self.reports.get(&node), Some(Report::Runs(..)))
+        matches!(self.reports.get(&node), Some(VersionReport::Runs(..)))
     }
 
     /// Schedules a new exchange of versions and schemas, because a peer has connected.
@@ -112,8 +112,8 @@ impl Versions {
     /// Discards the version of an unreachable member, which may restart with another version.
     pub(crate) fn peer_unreachable(&mut self, now: Time, node: NodeId) {
         self.schemas.peer_unreachable(node);
-        if let Some(report @ Report::Runs(..)) = self.reports.get_mut(&node) {
-            *report = Report::Pending(now);
+        if let Some(report @ VersionReport::Runs(..)) = self.reports.get_mut(&node) {
+            *report = VersionReport::Pending(now);
             self.changes += 1;
         }
     }
@@ -135,11 +135,14 @@ impl Versions {
 
     /// Records a query to `node`, and expires its report if that is too old.
     fn record_query(&mut self, now: Time, node: NodeId, timeout: Duration) {
-        let report = self.reports.entry(node).or_insert(Report::Pending(now));
+        let report = self
+            .reports
+            .entry(node)
+            .or_insert(VersionReport::Pending(now));
         let before = *report;
         *report = match before {
-            Report::Pending(since) if since + timeout <= now => Report::TimedOut,
-            Report::Runs(_, at) if at + timeout * 2 <= now => Report::Pending(at),
+            VersionReport::Pending(since) if since + timeout <= now => VersionReport::TimedOut,
+            VersionReport::Runs(_, at) if at + timeout * 2 <= now => VersionReport::Pending(at),
             as_before => as_before,
         };
         self.changes += u64::from(*report != before);
@@ -153,7 +156,9 @@ impl Versions {
             .filter(|member| *member != me)
             .try_fold(self.own, |lowest, member| {
                 match self.reports.get(&member)? {
-                    Report::Runs(version, at) if *at >= since => Some(lowest.lowest(*version)),
+                    VersionReport::Runs(version, at) if *at >= since => {
+                        Some(lowest.lowest(*version))
+                    }
                     _ => None,
                 }
             })
@@ -190,11 +195,11 @@ impl Versions {
             let others = members.members().filter(|node| *node != me);
             upgrade.behind = others
                 .filter_map(|node| match reports.get(&node)? {
-                    Report::Runs(version, _) => {
+                    VersionReport::Runs(version, _) => {
                         (!version.covers(*own)).then_some((node, Some(*version)))
                     }
-                    Report::TimedOut => Some((node, None)),
-                    Report::Pending(_) => None,
+                    VersionReport::TimedOut => Some((node, None)),
+                    VersionReport::Pending(_) => None,
                 })
                 .collect();
         }
@@ -231,8 +236,10 @@ impl Versions {
         if asks {
             self.send_version(from, false, cx);
         }
-        let before = self.reports.insert(from, Report::Runs(version, cx.now));
-        let is_new = !matches!(before, Some(Report::Runs(before, _)) if before == version);
+        let before = self
+            .reports
+            .insert(from, VersionReport::Runs(version, cx.now));
+        let is_new = !matches!(before, Some(VersionReport::Runs(before, _)) if before == version);
         if is_new {
             self.changes += 1;
             // The reports of the other members may be too old for an agreement.
@@ -331,7 +338,7 @@ impl Versions {
             let is_awaited = self
                 .reports
                 .values()
-                .any(|report| matches!(report, Report::Pending(_)));
+                .any(|report| matches!(report, VersionReport::Pending(_)));
             self.query_at = cx.now
                 + if is_awaited {
                     cx.config.heartbeat

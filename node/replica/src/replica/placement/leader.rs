@@ -3,12 +3,14 @@
 use consensus_api::{Engine, NodeId, Time};
 
 use crate::message::peer_message::PeerMessage;
-use crate::message::placement::{PlacementMessage, Rank, Report};
+use crate::message::placement::{PlacementMessage, PlacementReport, Rank};
 use crate::placement_status::{LeaderMove, MoveReason, PlacementReason, PlacementStatus};
 use crate::replica::Replica;
 use crate::replica::context::Context;
 use crate::replica::placement::decision::{self, Candidate};
-use crate::replica::placement::{LeadershipBackoff, Placement, Transfer, log, rounds, timeouts};
+use crate::replica::placement::{
+    LeadershipBackoff, PlacementState, Transfer, log, rounds, timeouts,
+};
 
 /// Number of rounds for which a report counts.
 const REPORT_ROUNDS: u32 = 3;
@@ -22,7 +24,7 @@ const OPERATOR_TIMEOUTS: u32 = 300;
 /// A member that has reported to this leader.
 #[derive(Default, Debug)]
 pub(super) struct Reporter {
-    report: Report,
+    report: PlacementReport,
     expires_at: Time,
     /// See [`Candidate::ready_reports`].
     ready_reports: u32,
@@ -44,7 +46,7 @@ impl Reporter {
     }
 }
 
-impl Placement {
+impl PlacementState {
     /// Returns this leader and the voters with a current report, as candidates.
     ///
     /// The leader's estimate uses its shortest round trips, and the other estimates use medians. So
@@ -147,7 +149,7 @@ impl Placement {
     fn record_report(
         &mut self,
         from: NodeId,
-        report: Report,
+        report: PlacementReport,
         rank: Rank,
         engine: &impl Engine,
         cx: &Context,
@@ -233,7 +235,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub(super) fn report_received(
         &mut self,
         from: NodeId,
-        mut report: Report,
+        mut report: PlacementReport,
         last_move: Option<LeaderMove>,
     ) {
         let rank = self.rank();

@@ -1,4 +1,4 @@
-//! [`Placement`]: moves leadership to the preferred voter, by zone, priority and write latency.
+//! [`PlacementState`]: moves leadership to the preferred voter, by zone, priority and write latency.
 //!
 //! A member with placement options reports to its leader in each *round*, twice per election
 //! timeout. The leader needs no options of its own. It decides when a report arrives, and transfers
@@ -29,7 +29,7 @@ use consensus_api::{Engine, Entry, Generation, Index, NodeId, Time, WriteSeq};
 use crate::config::{LeaderPlacement, NodeConfig};
 use crate::log_field::log_field;
 use crate::message::peer_message::{ClockMessage, PeerMessage};
-use crate::message::placement::{PlacementMessage, Rank, Report};
+use crate::message::placement::{PlacementMessage, PlacementReport, Rank};
 use crate::placement_status::{LeaderMove, MoveReason, PlacementStatus};
 use crate::replica::Replica;
 use crate::replica::context::Context;
@@ -45,7 +45,7 @@ const STABLE_TIMEOUTS: u32 = 60;
 /// The state of leader placement. It exists on a member with placement options, and on a leader
 /// that has received a report.
 #[derive(Default, Debug)]
-pub(crate) struct Placement {
+pub(crate) struct PlacementState {
     status: PlacementStatus,
     /// Number of changes of `status`.
     changes: u64,
@@ -117,7 +117,7 @@ fn rounds(count: u32, cx: &Context) -> Duration {
     timeouts(count, cx) / 2
 }
 
-impl Placement {
+impl PlacementState {
     /// Returns the state for a member with placement options.
     pub(crate) fn of(config: &NodeConfig) -> Option<Box<Self>> {
         let measurements =
@@ -281,7 +281,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Counts the commands of an entry that this leader accepts.
     #[inline]
     pub(crate) fn count_writes(&mut self, entry: &Entry) {
-        if let Some(Placement {
+        if let Some(PlacementState {
             measurements: Some(measurements),
             ..
         }) = self.placement.as_deref_mut()
@@ -370,7 +370,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                     .as_ref()
                     .map(Measurements::median_round_trips)
                     .unwrap_or_default();
-                let report = Report {
+                let report = PlacementReport {
                     rank,
                     can_lead,
                     round_trips,

@@ -25,21 +25,21 @@ pub(crate) struct Requests<P, R> {
     pub(crate) reads: Reads<R>,
     pub(crate) forwarding: Forwarding,
     /// Uncommitted proposals below this generation can never commit, so they are retried.
-    aborted: Limit,
+    aborted: GenerationLimit,
     /// Uncommitted proposals below this generation have an unknown outcome.
-    forgotten: Limit,
+    forgotten: GenerationLimit,
 }
 
 /// A generation below which the engine has settled all proposals.
 #[derive(Default, Debug)]
-struct Limit {
+struct GenerationLimit {
     generation: Generation,
     /// The limit takes effect once all entries up to this index are dispatched to the state
     /// machine.
     valid_after: Option<Index>,
 }
 
-impl Limit {
+impl GenerationLimit {
     fn raise(&mut self, generation: Generation, valid_after: Index) {
         if generation > self.generation {
             *self = Self {
@@ -70,8 +70,8 @@ impl<P, R> Requests<P, R> {
                 timing.election_timeout_min / 2,
             ),
             forwarding: Forwarding::default(),
-            aborted: Limit::default(),
-            forgotten: Limit::default(),
+            aborted: GenerationLimit::default(),
+            forgotten: GenerationLimit::default(),
         }
     }
 

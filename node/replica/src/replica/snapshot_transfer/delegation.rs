@@ -108,12 +108,12 @@ impl Delegations {
     /// Ends the delegation of the transfer to `to`, if it is delegated to `by`. Returns whether it
     /// was.
     pub(crate) fn end(&mut self, to: NodeId, by: NodeId) -> bool {
-        let mut is_its_part = self
+        let mut is_delegate = self
             .delegated
             .get(&to)
             .is_some_and(|delegated| delegated.by == by);
-        is_its_part |= mutated("node/relay-ended-by-another");
-        is_its_part && self.delegated.remove(&to).is_some()
+        is_delegate |= mutated("node/relay-ended-by-another");
+        is_delegate && self.delegated.remove(&to).is_some()
     }
 
     /// Ends a delegation whose progress report is overdue, and returns its receiver.

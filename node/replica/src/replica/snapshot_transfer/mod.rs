@@ -11,7 +11,7 @@ use consensus_api::{Index, NodeId, StoreId, WriteSeq};
 
 use self::delegation::Delegations;
 use self::fetch::Fetch;
-use self::sending::{Ended, Transfers};
+use self::sending::{EndedTransfer, OutgoingTransfers};
 use crate::log_field::log_field;
 use crate::message::peer_message::{PeerMessage, TransferProgress};
 use crate::replica::context::Context;
@@ -20,7 +20,7 @@ use crate::replica::outputs::{Action, Chunk, ChunkRead, ChunkWrite};
 /// The snapshot transfers that this node makes or has delegated.
 #[derive(Debug)]
 pub(crate) struct SnapshotTransfers {
-    pub(crate) sending: Transfers,
+    pub(crate) sending: OutgoingTransfers,
     pub(crate) delegations: Delegations,
     /// Set while the state machine waits for a snapshot from a peer.
     pub(crate) fetch: Option<Box<Fetch>>,
@@ -38,7 +38,7 @@ struct OriginWrite {
 impl SnapshotTransfers {
     pub(crate) fn new(retry_after: Duration) -> Self {
         Self {
-            sending: Transfers::new(retry_after * 2),
+            sending: OutgoingTransfers::new(retry_after * 2),
             delegations: Delegations::new(retry_after * 4),
             fetch: None,
             origin_write: None,
@@ -238,7 +238,7 @@ impl SnapshotTransfers {
     /// Reports a delegated transfer to its leader. Returns whether this node's own engine had
     /// requested the transfer.
     pub(crate) fn end(&mut self, to: NodeId, upto: Option<Index>, cx: &mut Context) -> bool {
-        let Some(Ended { leader }) = self.sending.end(to, upto) else {
+        let Some(EndedTransfer { leader }) = self.sending.end(to, upto) else {
             return false;
         };
         if let Some(leader) = leader {

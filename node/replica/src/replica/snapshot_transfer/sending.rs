@@ -1,4 +1,4 @@
-//! [`Transfers`]: the sending side of snapshot transfers.
+//! [`OutgoingTransfers`]: the sending side of snapshot transfers.
 //!
 //! Each peer gets 1 chunk at a time: a chunk is read, sent and acknowledged before the next chunk
 //! is read. So a transfer needs the memory of a single chunk, and a receiver that restarts reports
@@ -17,15 +17,15 @@ use crate::replica::outputs::{Chunk, ChunkRead};
 
 /// The outgoing snapshot transfers, by receiver.
 #[derive(Debug)]
-pub(crate) struct Transfers {
+pub(crate) struct OutgoingTransfers {
     /// The initial timeout for an acknowledgement.
     retry_after: Duration,
-    sending: BTreeMap<NodeId, Sending>,
+    sending: BTreeMap<NodeId, OutgoingTransfer>,
 }
 
 /// The state of an outgoing transfer.
 #[derive(Debug)]
-struct Sending {
+struct OutgoingTransfer {
     /// The index of the snapshot. `None` until the first chunk has been read.
     index: Option<Index>,
     total: u64,
@@ -53,7 +53,7 @@ struct OnBehalfOf {
 
 /// A transfer that has ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Ended {
+pub(crate) struct EndedTransfer {
     /// The leader that delegated the transfer. `None` if this node's own engine requested it.
     pub(crate) leader: Option<NodeId>,
 }
@@ -70,7 +70,7 @@ const TIMEOUT_FACTOR_MAX: u32 = 16;
 /// and the peer reports where to resume.
 const ABSENCE_FACTOR_MAX: u32 = 8;
 
-impl Transfers {
+impl OutgoingTransfers {
     pub(crate) fn new(retry_after: Duration) -> Self {
         Self {
             retry_after,
@@ -97,7 +97,7 @@ impl Transfers {
         let total = 0;
         let lost_since = None;
         let on_behalf_of = None;
-        let sending = Sending {
+        let sending = OutgoingTransfer {
             index,
             total,
             offset,
@@ -138,7 +138,7 @@ impl Transfers {
             let due = sending
                 .on_behalf_of
                 .as_mut()
-                .filter(|it| it.report_at <= now)?;
+                .filter(|delegation| delegation.report_at <= now)?;
             due.report_at = now + interval;
             (sending.attempts < UNACKNOWLEDGED_MAX).then_some((due.leader, *to))
         })
@@ -220,14 +220,14 @@ impl Transfers {
     }
 
     /// Ends the transfer to `to`. If `index` is given, it must match the transfer's snapshot.
-    pub(crate) fn end(&mut self, to: NodeId, index: Option<Index>) -> Option<Ended> {
+    pub(crate) fn end(&mut self, to: NodeId, index: Option<Index>) -> Option<EndedTransfer> {
         let sending = self
             .sending
             .get(&to)
             .filter(|sending| index.is_none() || sending.index == index)?;
-        let leader = sending.on_behalf_of.map(|it| it.leader);
+        let leader = sending.on_behalf_of.map(|delegation| delegation.leader);
         self.sending.remove(&to);
-        Some(Ended { leader })
+        Some(EndedTransfer { leader })
     }
 
     /// Records whether the transport can reach `to`.
@@ -258,17 +258,22 @@ impl Transfers {
     }
 
     pub(crate) fn next_deadline(&self) -> Time {
-        let report_at =
-            |sending: &Sending| sending.on_behalf_of.map_or(Time::MAX, |it| it.report_at);
-        let fails_at = |sending: &Sending| self.fails_at(sending);
-        let due = self
-            .sending
-            .values()
-            .map(|it| it.retry_at.min(report_at(it)).min(fails_at(it)));
+        let report_at = |sending: &OutgoingTransfer| {
+            sending
+                .on_behalf_of
+                .map_or(Time::MAX, |delegation| delegation.report_at)
+        };
+        let fails_at = |sending: &OutgoingTransfer| self.fails_at(sending);
+        let due = self.sending.values().map(|sending| {
+            sending
+                .retry_at
+                .min(report_at(sending))
+                .min(fails_at(sending))
+        });
         due.min().unwrap_or(Time::MAX)
     }
 
-    fn fails_at(&self, sending: &Sending) -> Time {
+    fn fails_at(&self, sending: &OutgoingTransfer) -> Time {
         sending.lost_since.map_or(Time::MAX, |since| {
             since + self.retry_after * ABSENCE_FACTOR_MAX
         })
@@ -331,8 +336,8 @@ mod tests {
     }
 
     /// Returns a transfer whose first chunk has been sent.
-    fn started_transfer() -> Transfers {
-        let mut transfers = Transfers::new(RETRY_AFTER);
+    fn started_transfer() -> OutgoingTransfers {
+        let mut transfers = OutgoingTransfers::new(RETRY_AFTER);
         let first = transfers.begin(PEER).expect("no transfer is in flight");
         assert!(transfers.record_sent(Time::ZERO, PEER, &chunk(first.offset)));
         transfers
@@ -341,7 +346,7 @@ mod tests {
     /// Sends a snapshot of 8 chunks over a lane that takes `chunk_takes` per chunk. Returns the
     /// number of chunks sent, and the end time.
     fn send(chunk_takes: Duration) -> (u64, Time) {
-        let mut transfers = Transfers::new(RETRY_AFTER);
+        let mut transfers = OutgoingTransfers::new(RETRY_AFTER);
         let mut now = Time::ZERO;
         let mut free_at = Time::ZERO;
         let mut sent = 0;
@@ -444,7 +449,7 @@ mod tests {
     /// transfer.
     #[test]
     fn delegated_transfer_requested_by_own_engine_becomes_own() {
-        let mut transfers = Transfers::new(RETRY_AFTER);
+        let mut transfers = OutgoingTransfers::new(RETRY_AFTER);
         assert!(transfers.begin_for(Time::ZERO, PEER, NodeId(1)).is_some());
         assert!(!transfers.is_sending_itself(PEER));
         assert_eq!(
@@ -453,7 +458,10 @@ mod tests {
         );
         assert!(transfers.begin(PEER).is_none(), "the transfer is in flight");
         assert!(transfers.is_sending_itself(PEER));
-        assert_eq!(transfers.end(PEER, None), Some(Ended { leader: None }));
+        assert_eq!(
+            transfers.end(PEER, None),
+            Some(EndedTransfer { leader: None })
+        );
     }
 
     #[test]

@@ -48,7 +48,7 @@ pub(crate) struct QuorumCheck {
 
 /// The result of a check so far.
 #[derive(Debug)]
-pub(crate) enum Verdict {
+pub(crate) enum QuorumStatus {
     /// The change may begin.
     Confirmed,
     /// Responses are outstanding.
@@ -149,11 +149,16 @@ impl QuorumCheck {
 
     /// Decides whether the change to `next` may begin. A voter counts if it has responded to a
     /// probe and the engine has contact with it.
-    pub(crate) fn verdict(&self, engine: &impl Engine, next: &Membership, cx: &Context) -> Verdict {
+    pub(crate) fn status(
+        &self,
+        engine: &impl Engine,
+        next: &Membership,
+        cx: &Context,
+    ) -> QuorumStatus {
         let current = engine.membership();
         let voters = next.voters();
         if voters.is_empty() || voters == current.voters() {
-            return Verdict::Confirmed;
+            return QuorumStatus::Confirmed;
         }
         let waited = cx.now.since(self.arrived);
         let timeout = cx.config.election_timeout_max;
@@ -176,22 +181,22 @@ impl QuorumCheck {
             .len()
             .saturating_sub(quorum_size(engine, voters.len()));
         if unreachable.len() + undecided + learners.len() <= failures_max {
-            return Verdict::Confirmed;
+            return QuorumStatus::Confirmed;
         }
         if unreachable.len() > failures_max {
-            return Verdict::Failed(AdminOutcome::Refused(refusal(&unreachable, voters)));
+            return QuorumStatus::Failed(AdminOutcome::Refused(refusal(&unreachable, voters)));
         }
         match learners
             .first()
             .filter(|_| unreachable.len() + learners.len() > failures_max)
         {
             Some(&learner) if waited >= timeout.saturating_mul(LEARNER_TIMEOUTS) => {
-                Verdict::Failed(AdminOutcome::Refused(
+                QuorumStatus::Failed(AdminOutcome::Refused(
                     Refusal::NotCaughtUp(learner).to_string(),
                 ))
             }
-            None if waited >= timeout => Verdict::Failed(AdminOutcome::NotTaken),
-            _ => Verdict::Pending,
+            None if waited >= timeout => QuorumStatus::Failed(AdminOutcome::NotTaken),
+            _ => QuorumStatus::Pending,
         }
     }
 }

@@ -32,7 +32,7 @@ pub(crate) struct CommandSchemas {
     own: Arc<PayloadSchema>,
     own_digest: u32,
     /// The members that run the same state machine version and have reported a schema digest.
-    peers: BTreeMap<NodeId, Peer>,
+    peers: BTreeMap<NodeId, PeerSchema>,
     /// Whether this node's digest was sent to all members.
     pub(crate) is_digest_sent: bool,
     /// The time since which a member with a different schema has been known.
@@ -45,7 +45,7 @@ pub(crate) struct CommandSchemas {
 
 /// The command schema of another member.
 #[derive(Debug)]
-struct Peer {
+struct PeerSchema {
     digest: u32,
     /// The member's schema if it differs, and how much of this node's commands it can decode.
     /// `None` until the full schema arrives.
@@ -56,7 +56,7 @@ struct Peer {
 
 /// The decision about this node's commands.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Verdict {
+enum SchemaDecision {
     Accepted,
     Refused,
     /// More schemas are expected shortly.
@@ -83,7 +83,7 @@ impl CommandSchemas {
         if digest == 0 || self.own_digest == 0 {
             self.peers.remove(&from);
         } else {
-            let peer = self.peers.entry(from).or_insert(Peer {
+            let peer = self.peers.entry(from).or_insert(PeerSchema {
                 digest,
                 other: None,
                 is_unreachable: false,
@@ -103,7 +103,7 @@ impl CommandSchemas {
         let reads = schema.reads(&self.own);
         self.peers.insert(
             from,
-            Peer {
+            PeerSchema {
                 digest,
                 other: Some((schema, reads)),
                 is_unreachable: false,
@@ -121,7 +121,7 @@ impl CommandSchemas {
     }
 
     /// Returns how much of this node's commands `peer` can decode, if that is known.
-    fn decodable_by(&self, peer: &Peer) -> Option<Reads> {
+    fn decodable_by(&self, peer: &PeerSchema) -> Option<Reads> {
         if peer.digest == self.own_digest {
             return Some(Reads::All);
         }
@@ -178,19 +178,19 @@ impl CommandSchemas {
 
     /// Decides whether this node may propose commands. Once `has_waited` is set, only the voters
     /// with a known schema count.
-    fn verdict(&self, me: NodeId, voters: &[NodeId], has_waited: bool) -> Verdict {
+    fn decide(&self, me: NodeId, voters: &[NodeId], has_waited: bool) -> SchemaDecision {
         let (compatible, others) = self.split_voters(me, voters);
         let unknown = voters.len() - compatible - others.len();
         // The larger side continues. Voters with an unknown schema may belong to either side, so
         // wait if they could decide.
         match others.len() {
-            _ if self.is_awaited() && !has_waited => Verdict::Undecided,
-            0 => Verdict::Accepted,
-            others if others >= compatible + unknown => Verdict::Refused,
-            others if others + unknown < compatible => Verdict::Accepted,
-            _ if !has_waited => Verdict::Undecided,
-            others if others >= compatible => Verdict::Refused,
-            _ => Verdict::Accepted,
+            _ if self.is_awaited() && !has_waited => SchemaDecision::Undecided,
+            0 => SchemaDecision::Accepted,
+            others if others >= compatible + unknown => SchemaDecision::Refused,
+            others if others + unknown < compatible => SchemaDecision::Accepted,
+            _ if !has_waited => SchemaDecision::Undecided,
+            others if others >= compatible => SchemaDecision::Refused,
+            _ => SchemaDecision::Accepted,
         }
     }
 }
@@ -219,11 +219,11 @@ impl CommandSchemas {
         }
         let me = cx.identity.node;
         let known_at = since + cx.config.election_timeout_max;
-        let verdict = self.verdict(me, members.voters(), cx.now >= known_at);
-        self.undecided_until = (verdict == Verdict::Undecided).then_some(known_at);
-        match verdict {
-            Verdict::Undecided => return false,
-            Verdict::Refused => {
+        let decision = self.decide(me, members.voters(), cx.now >= known_at);
+        self.undecided_until = (decision == SchemaDecision::Undecided).then_some(known_at);
+        match decision {
+            SchemaDecision::Undecided => return false,
+            SchemaDecision::Refused => {
                 let (_, others) = self.split_voters(me, members.voters());
                 let reason = format!(
                     "this node's program has commands of another form than {}, which could not read them; start the same program \
@@ -236,7 +236,7 @@ impl CommandSchemas {
                 }
                 proposals.refuse_where(|_| true, &Error::Refused { reason });
             }
-            Verdict::Accepted => {
+            SchemaDecision::Accepted => {
                 for (node, schema) in self.behind(members) {
                     let reason =
                         format!("node {node} does not know this command; upgrade it first");
@@ -283,7 +283,7 @@ impl CommandSchemas {
     ) -> bool {
         self.mixed_since.is_none_or(|since| {
             let has_waited = cx.now >= since + cx.config.election_timeout_max;
-            self.verdict(cx.identity.node, members.voters(), has_waited) == Verdict::Accepted
+            self.decide(cx.identity.node, members.voters(), has_waited) == SchemaDecision::Accepted
                 && self
                     .behind(members)
                     .into_iter()
@@ -310,9 +310,9 @@ mod tests {
         }
     }
 
-    /// Returns the verdicts of member 1, before and after the wait. Its commands are numbers.
+    /// Returns the decisions of member 1, before and after the wait. Its commands are numbers.
     /// `None` in `others` is a member without a report.
-    fn verdict_among(others: &[Option<CommandSchemas>]) -> [Verdict; 2] {
+    fn decisions_among(others: &[Option<CommandSchemas>]) -> [SchemaDecision; 2] {
         let mut schemas = schemas_of::<u64>();
         for (node, other) in (2..).map(NodeId).zip(others) {
             let Some(other) = other else { continue };
@@ -321,7 +321,7 @@ mod tests {
             }
         }
         let voters: Vec<_> = (1..=others.len() as u64 + 1).map(NodeId).collect();
-        [false, true].map(|has_waited| schemas.verdict(NodeId(1), &voters, has_waited))
+        [false, true].map(|has_waited| schemas.decide(NodeId(1), &voters, has_waited))
     }
 
     #[test]
@@ -330,33 +330,33 @@ mod tests {
         let other = || Some(schemas_of::<String>());
         let unknown = || Some(CommandSchemas::default());
         assert_eq!(
-            verdict_among(&[None, None, None, None]),
-            [Verdict::Accepted, Verdict::Accepted]
+            decisions_among(&[None, None, None, None]),
+            [SchemaDecision::Accepted, SchemaDecision::Accepted]
         );
         assert_eq!(
-            verdict_among(&[unknown(), None, compatible(), None]),
-            [Verdict::Accepted, Verdict::Accepted]
+            decisions_among(&[unknown(), None, compatible(), None]),
+            [SchemaDecision::Accepted, SchemaDecision::Accepted]
         );
         assert_eq!(
-            verdict_among(&[other(), other()]),
-            [Verdict::Refused, Verdict::Refused]
+            decisions_among(&[other(), other()]),
+            [SchemaDecision::Refused, SchemaDecision::Refused]
         );
         assert_eq!(
-            verdict_among(&[compatible(), other()]),
-            [Verdict::Accepted, Verdict::Accepted]
+            decisions_among(&[compatible(), other()]),
+            [SchemaDecision::Accepted, SchemaDecision::Accepted]
         );
         assert_eq!(
-            verdict_among(&[other()]),
-            [Verdict::Refused, Verdict::Refused]
+            decisions_among(&[other()]),
+            [SchemaDecision::Refused, SchemaDecision::Refused]
         );
         // The last member may belong to either side.
         assert_eq!(
-            verdict_among(&[other(), None]),
-            [Verdict::Undecided, Verdict::Refused]
+            decisions_among(&[other(), None]),
+            [SchemaDecision::Undecided, SchemaDecision::Refused]
         );
         assert_eq!(
-            verdict_among(&[compatible(), other(), None, None]),
-            [Verdict::Undecided, Verdict::Accepted]
+            decisions_among(&[compatible(), other(), None, None]),
+            [SchemaDecision::Undecided, SchemaDecision::Accepted]
         );
     }
 
@@ -371,15 +371,21 @@ mod tests {
                 && schemas.mixed_since.is_none()
         );
         assert!(schemas.record_digest(Time(5), peer, digest));
-        let verdict = |schemas: &CommandSchemas| {
-            [false, true].map(|waited| schemas.verdict(NodeId(1), &voters, waited))
+        let decision = |schemas: &CommandSchemas| {
+            [false, true].map(|waited| schemas.decide(NodeId(1), &voters, waited))
         };
         assert_eq!(
-            (verdict(&schemas), schemas.mixed_since),
-            ([Verdict::Undecided, Verdict::Accepted], Some(Time(5)))
+            (decision(&schemas), schemas.mixed_since),
+            (
+                [SchemaDecision::Undecided, SchemaDecision::Accepted],
+                Some(Time(5))
+            )
         );
         schemas.record_schema(Time(6), peer, PayloadSchema::of::<String>());
-        assert_eq!(verdict(&schemas), [Verdict::Undecided, Verdict::Refused]);
+        assert_eq!(
+            decision(&schemas),
+            [SchemaDecision::Undecided, SchemaDecision::Refused]
+        );
         assert!(
             schemas.record_digest(Time(7), peer, digest),
             "the peer may have missed the response"
@@ -391,6 +397,6 @@ mod tests {
             !schemas.record_digest(Time(8), peer, schemas_of::<u64>().own_digest)
                 && schemas.mixed_since.is_none()
         );
-        assert_eq!(verdict(&schemas), [Verdict::Accepted; 2]);
+        assert_eq!(decision(&schemas), [SchemaDecision::Accepted; 2]);
     }
 }
