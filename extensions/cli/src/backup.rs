@@ -56,7 +56,8 @@ fn open_stream(stream: impl AsFd + IsTerminal, remedy: &str) -> Result<File, Exp
     Ok(File::from_std(duplicate.into()))
 }
 
-/// Takes a backup, and writes it to `file`.
+/// Takes a backup, and writes it to `file`. With `is_local`, the backup holds the local state of a
+/// node, and needs no leader.
 pub(crate) async fn write(
     admin: &AdminClient,
     file: &Path,
@@ -175,6 +176,7 @@ pub(crate) async fn check(file: &Path, options: &Options) -> Result<(), Explanat
     Ok(print(&description(&info, file, None, options))?)
 }
 
+/// Reads the whole backup `from`, verifies it, and returns its metadata.
 async fn read(from: &mut WithProgress<File>, file: &Path) -> Result<BackupInfo, Explanation> {
     BackupInfo::read(from)
         .await
@@ -268,6 +270,7 @@ pub(crate) async fn restore(
     print(&description(&info, file, None, options)).map_err(Failure::after_change)
 }
 
+/// Sends the whole backup `from` to `node`, which restores it.
 async fn send(from: &mut WithProgress<File>, node: &AdminClient) -> Result<(), Failure> {
     from.rewind()
         .await
@@ -284,7 +287,7 @@ async fn check_that_all_wait(nodes: &[(&str, AdminClient)], file: &Path) -> Resu
         loop {
             match node.awaits_backup().await {
                 Err(error) if error.is_unreachable() && Instant::now() < deadline => {
-                    sleep(TICK).await
+                    sleep(TICK).await;
                 }
                 response => return response,
             }
@@ -398,6 +401,7 @@ fn spinner(message: &'static str) -> ProgressBar {
 
 /// Awaits `work`, and meanwhile shows `message` on the terminal.
 pub(crate) async fn with_spinner<T>(message: &'static str, work: impl Future<Output = T>) -> T {
+    // Dropping this value clears the spinner, also if the future is cancelled.
     let _shown = WithProgress {
         inner: (),
         bar: spinner(message),

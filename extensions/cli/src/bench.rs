@@ -1,5 +1,7 @@
 //! `quorate bench`: measures latency against the rate of writes and reads that do not touch the
 //! service's state.
+//!
+//! A *step* sends one kind of request at a fixed rate. A *ladder* is the sequence of these rates.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -24,6 +26,7 @@ use crate::text::printable;
 const IN_FLIGHT_BYTES_MAX: usize = 256 << 20;
 /// Timeout of the requests that precede a step. It includes the backlog of the step before.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Number of attempts at each request that precedes a step.
 const PROBE_ATTEMPTS: usize = 3;
 
 /// The options of `quorate bench`.
@@ -61,28 +64,30 @@ pub(crate) struct Settings {
 
 /// Accepts a positive duration of less than a day.
 fn within_a_day(time: Result<Duration, String>) -> Result<Duration, String> {
-    let time = time
-        .ok()
-        .filter(|time| !time.is_zero() && time.as_secs() < 24 * 3600);
-    time.ok_or_else(|| {
-        "use a number above 0, such as 0.5, or a time such as 1m30s, for less than a day".to_owned()
-    })
+    match time {
+        Ok(time) if !time.is_zero() && time.as_secs() < 24 * 3600 => Ok(time),
+        _ => Err(
+            "use a number above 0, such as 0.5, or a time such as 1m30s, for less than a day"
+                .to_owned(),
+        ),
+    }
 }
 
 /// Parses a positive number of requests per second.
 fn rate(text: &str) -> Result<u32, String> {
     let rate = size::count(text)?;
-    u32::try_from(rate)
-        .ok()
-        .filter(|rate| *rate > 0)
-        .ok_or_else(|| format!("{rate} is not in 1..={}", u32::MAX))
+    match u32::try_from(rate) {
+        Ok(rate) if rate > 0 => Ok(rate),
+        _ => Err(format!("{rate} is not in 1..={}", u32::MAX)),
+    }
 }
 
+/// Parses the size of a write.
 fn write_bytes(text: &str) -> Result<u32, String> {
-    let bytes = u32::try_from(size::bytes(text)?).ok();
-    bytes
-        .filter(|bytes| *bytes <= 64 << 20)
-        .ok_or_else(|| "write at most 64Mi".to_owned())
+    match u32::try_from(size::bytes(text)?) {
+        Ok(bytes) if bytes <= 64 << 20 => Ok(bytes),
+        _ => Err("write at most 64Mi".to_owned()),
+    }
 }
 
 /// A kind of request.
@@ -115,6 +120,7 @@ struct Bench<'a> {
     settings: &'a Settings,
     is_json: bool,
     connections: Vec<Arc<AdminClient>>,
+    /// The payload of each write.
     padding: Bytes,
     kinds: Vec<Kind>,
     /// Has one series for each of `kinds`.
@@ -130,9 +136,10 @@ pub(crate) async fn run(
     options: &Options,
 ) -> Result<(), String> {
     let (endpoint, node) = choose_node(&client(endpoints)).await?;
-    let kinds = settings
-        .only
-        .map_or(vec![Kind::Writes, Kind::Reads], |kind| vec![kind]);
+    let kinds = match settings.only {
+        Some(kind) => vec![kind],
+        None => vec![Kind::Writes, Kind::Reads],
+    };
     let title = options.text_in_group(&format!(
         "{node} at {endpoint}, writes of {} bytes",
         settings.size
@@ -203,7 +210,7 @@ impl Bench<'_> {
     async fn check(&self, endpoint: &str) -> Result<(), String> {
         let connection = &self.connections[..1];
         probe(Kind::Reads, connection, &Bytes::new()).await.map_err(|error| match error {
-            Some(Error::OutcomeUnknown { .. }) => format!(
+            ProbeError::Failed(Error::OutcomeUnknown { .. }) => format!(
                 "{endpoint} shows its status, but closes the connection at a request of the benchmark, as quorate before 0.1.2 does; upgrade that node"
             ),
             error => probe_failure(Kind::Reads, error),
@@ -299,12 +306,18 @@ impl Bench<'_> {
     }
 }
 
-/// Sends one request on each connection. The error is `None` after a timeout.
+/// The reason why a [`probe`] has failed.
+enum ProbeError {
+    TimedOut,
+    Failed(Error),
+}
+
+/// Sends one request on each connection, and waits for all responses.
 async fn probe(
     kind: Kind,
     connections: &[Arc<AdminClient>],
     padding: &Bytes,
-) -> Result<(), Option<Error>> {
+) -> Result<(), ProbeError> {
     let requests = connections.iter().map(async |connection| {
         let send = || kind.send(connection.clone(), padding.clone());
         // The backlog of an overloaded step can make a request time out, or close its connection.
@@ -317,21 +330,19 @@ async fn probe(
     });
     timeout(PROBE_TIMEOUT, try_join_all(requests))
         .await
-        .map_err(|_| None)?
+        .map_err(|_| ProbeError::TimedOut)?
         .map(drop)
-        .map_err(Some)
+        .map_err(ProbeError::Failed)
 }
 
-fn probe_failure(kind: Kind, error: Option<Error>) -> String {
-    let timeout = || {
-        format!(
+/// Returns the message for a failed probe.
+fn probe_failure(kind: Kind, error: ProbeError) -> String {
+    let cause = match error {
+        ProbeError::TimedOut => format!(
             "no response in {} s; check `quorate status`",
             PROBE_TIMEOUT.as_secs()
-        )
+        ),
+        ProbeError::Failed(error) => error.to_string(),
     };
-    format!(
-        "{} cannot be measured: {}",
-        kind.name(),
-        error.map_or_else(timeout, |error| error.to_string())
-    )
+    format!("{} cannot be measured: {cause}", kind.name())
 }

@@ -258,9 +258,12 @@ fn removal_warning(
     } else {
         ""
     };
-    (reachable <= majority).then(|| {
-        format!("{reachable} of the {count} remaining voters are healthy: the next failure of a voter stops the cluster.{learners}")
-    })
+    if reachable > majority {
+        return None;
+    }
+    Some(format!(
+        "{reachable} of the {count} remaining voters are healthy: the next failure of a voter stops the cluster.{learners}"
+    ))
 }
 
 /// Awaits `change`, and meanwhile shows the replication progress of node `id` on the terminal.

@@ -15,6 +15,7 @@ use crate::options::Options;
 use crate::survey::{ClusterSurvey, without_outcome};
 use crate::text::{number, printable};
 
+/// The advice that follows a divergence.
 const REMEDY: &str = "Find the cause first: `apply` may depend on a clock, on randomness or on hash order. Then remove each member that is \
                       wrong, and add it again with empty directories.\n";
 const REMEDY_FOR_PARTITIONS: &str = "Find the cause first: `apply` may depend on a clock, on randomness or on hash order. Then move the \
@@ -94,6 +95,7 @@ impl Comparison {
             .collect()
     }
 
+    /// Returns the result as lines of text for the operator.
     fn lines(&self) -> Vec<String> {
         let entry = number(self.index.unwrap_or_default().0);
         let mut classes: Vec<&Vec<NodeId>> = self.by_digest.values().collect();
@@ -172,8 +174,14 @@ pub(crate) async fn run(
         return Err(survey.errors().join("\n"));
     }
     let connect = |endpoints: &[&str]| options.admin(endpoints, credentials);
-    let (groups, unlisted) = match options.group {
-        Some(group) => (BTreeMap::from([(GroupId(group), addresses)]), None),
+    let ComparedGroups {
+        groups,
+        listing_error,
+    } = match options.group {
+        Some(group) => ComparedGroups {
+            groups: BTreeMap::from([(GroupId(group), addresses)]),
+            listing_error: None,
+        },
         None => served_groups(&addresses, connect).await,
     };
     let names_groups = options.group.is_some() || groups.len() > 1;
@@ -197,10 +205,9 @@ pub(crate) async fn run(
         } else {
             String::new()
         };
-        comparison
-            .lines()
-            .iter()
-            .try_for_each(|line| print(&format!("{prefix}{}\n", printable(line))))?;
+        for line in comparison.lines() {
+            print(&format!("{prefix}{}\n", printable(&line)))?;
+        }
     }
     if has_diverged && !options.json {
         print(if survey.is_partitioned == Some(true) {
@@ -209,26 +216,37 @@ pub(crate) async fn run(
             REMEDY
         })?;
     }
-    if !has_diverged && !is_complete {
+    if has_diverged {
+        return Ok(false);
+    }
+    if !is_complete {
         return Err("the comparison is incomplete".to_owned());
     }
-    unlisted
-        .filter(|_| !has_diverged)
-        .map_or(Ok(!has_diverged), Err)
+    if let Some(error) = listing_error {
+        return Err(error);
+    }
+    Ok(true)
 }
 
-/// Returns each group with the addresses of the hosts that have a log of that group. Also returns
-/// an error if a host has not listed its groups.
+/// The groups to compare.
+struct ComparedGroups {
+    /// For each group, the client addresses of the hosts that have a log of that group.
+    groups: BTreeMap<GroupId, BTreeMap<NodeId, String>>,
+    /// Set if a host has not listed its groups, so that `groups` may be incomplete.
+    listing_error: Option<String>,
+}
+
+/// Asks the hosts at `addresses` for their groups.
 async fn served_groups(
     addresses: &BTreeMap<NodeId, String>,
     connect: impl Fn(&[&str]) -> AdminClient,
-) -> (BTreeMap<GroupId, BTreeMap<NodeId, String>>, Option<String>) {
+) -> ComparedGroups {
     let admin = connect(&addresses.values().map(String::as_str).collect::<Vec<_>>());
     let mut groups = BTreeMap::from([(GroupId::ZERO, addresses.clone())]);
-    let mut unlisted = None;
+    let mut listing_error = None;
     for ((node, address), (_, list)) in addresses.iter().zip(admin.groups().await) {
         let list = list.unwrap_or_else(|error| {
-            unlisted = Some(format!("node {node} has not listed its groups: {error}"));
+            listing_error = Some(format!("node {node} has not listed its groups: {error}"));
             Vec::new()
         });
         for status in list
@@ -241,9 +259,13 @@ async fn served_groups(
                 .insert(*node, address.clone());
         }
     }
-    (groups, unlisted)
+    ComparedGroups {
+        groups,
+        listing_error,
+    }
 }
 
+/// Formats IDs as "node 1" or "nodes 1, 2".
 fn named(nodes: &[NodeId]) -> String {
     let ids: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
     format!(

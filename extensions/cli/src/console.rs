@@ -15,9 +15,12 @@ pub(crate) fn print(text: &str) -> Result<(), String> {
 
 /// Asks for confirmation on the terminal if there is a `warning` and `--yes` is absent.
 pub(crate) fn confirm(warning: Option<&str>, options: &Options) -> Result<(), String> {
-    let Some(warning) = warning.filter(|_| !options.yes) else {
+    let Some(warning) = warning else {
         return Ok(());
     };
+    if options.yes {
+        return Ok(());
+    }
     if !io::stdin().is_terminal() {
         return Err(format!(
             "{warning} Nothing was changed; add --yes to do it."

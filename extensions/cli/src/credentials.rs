@@ -1,4 +1,5 @@
-//! [`Credentials`]: the options for authenticating to the nodes and for verifying their certificates.
+//! [`Credentials`]: the options for authenticating to the nodes and for verifying their
+//! certificates.
 
 use std::path::PathBuf;
 

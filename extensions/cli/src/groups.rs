@@ -37,9 +37,9 @@ pub(crate) fn show(hosts: &[HostGroups<'_>], options: &Options) -> Result<(), St
     if !errors.is_empty() {
         text.push('\n');
     }
-    errors
-        .iter()
-        .for_each(|line| text.extend([printable(line).as_str(), "\n"]));
+    for line in &errors {
+        text.extend([printable(line).as_str(), "\n"]);
+    }
     print(&text)
 }
 

@@ -12,9 +12,10 @@ pub(crate) fn show(members: &Membership, options: &Options) -> Result<(), String
     if options.json {
         return print(&format!("{}\n", members_json(members, options)));
     }
-    let heading = options
-        .group
-        .map_or_else(String::new, |group| format!("Group {group}:\n"));
+    let heading = match options.group {
+        Some(group) => format!("Group {group}:\n"),
+        None => String::new(),
+    };
     print(&(heading + &status::membership_table(members)))
 }
 

@@ -64,10 +64,8 @@ impl NewMemberOptions {
         check_initial_member(&member, "--id")?;
         // The restore or the recovery judges an existing log, which an interrupted attempt may have
         // left.
-        if let Some(into) = self
-            .into
-            .as_ref()
-            .filter(|into| StoppedLog::locate(into).as_deref() != Some(directory))
+        if let Some(into) = &self.into
+            && StoppedLog::locate(into).as_deref() != Some(directory)
         {
             check_empty(into)?;
         }

@@ -79,16 +79,18 @@ impl Options {
 
     /// Returns the start of a command line that addresses the same group.
     pub(crate) fn program(&self) -> String {
-        self.group.map_or_else(
-            || "quorate".to_owned(),
-            |group| format!("quorate --group {group}"),
-        )
+        match self.group {
+            Some(group) => format!("quorate --group {group}"),
+            None => "quorate".to_owned(),
+        }
     }
 
     /// Prefixes `text` with the group, if `--group` was given.
     pub(crate) fn text_in_group(&self, text: &str) -> String {
-        self.group
-            .map_or_else(|| text.to_owned(), |group| format!("Group {group}: {text}"))
+        match self.group {
+            Some(group) => format!("Group {group}: {text}"),
+            None => text.to_owned(),
+        }
     }
 
     /// Adds the field `group` to a JSON object, if `--group` was given.

@@ -108,14 +108,18 @@ impl Settings {
         survivor: &Survivor,
         into: &Path,
     ) -> Result<(PathBuf, Option<StateDirectories>), Explanation> {
-        let subdirectory = survivor
-            .directory()
-            .file_name()
-            .filter(|_| survivor.directory() != self.directory);
-        let log = subdirectory.map_or_else(|| into.to_owned(), |name| into.join(name));
-        let usual = (self.directory.join(STATE), into.join(STATE));
-        let usual = DatabaseCopy::holds_database(&usual.0).then_some(usual);
-        let state = self.state.clone().zip(self.state_into.clone()).or(usual);
+        let log = match survivor.directory().file_name() {
+            // The survivor's log is in a subdirectory of its data directory.
+            Some(name) if survivor.directory() != self.directory => into.join(name),
+            _ => into.to_owned(),
+        };
+        let usual_state = self.directory.join(STATE);
+        let has_usual_state = DatabaseCopy::holds_database(&usual_state);
+        let state = match (&self.state, &self.state_into) {
+            (Some(from), Some(to)) => Some((from.clone(), to.clone())),
+            _ if has_usual_state => Some((usual_state, into.join(STATE))),
+            _ => None,
+        };
         if state.is_none() && survivor.log().needs_database() {
             let cause = format!(
                 "{} holds only the log of a state on disk",
@@ -156,6 +160,7 @@ fn is_of_etcd(survivor: &Survivor) -> bool {
         && survivor.directory().with_file_name(ETCD_ORIGIN).exists()
 }
 
+/// Returns the survivor's identity and log position as a JSON object.
 fn describe(survivor: &Survivor) -> Value {
     let log = survivor.log();
     json!({

@@ -16,6 +16,8 @@ use crate::text::{number, printable, table};
 
 /// Maximum number of warnings shown.
 const WARNINGS_MAX: usize = 5;
+/// The index of the column `ZONE` in the table of members.
+const ZONE_COLUMN: usize = 3;
 
 /// Prints the status of the cluster. Returns whether there are no problems and all endpoints
 /// responded. Fails if no node is ready.
@@ -40,9 +42,9 @@ pub(crate) fn show(survey: &ClusterSurvey, options: &Options) -> Result<bool, St
         if !errors.is_empty() {
             text.push('\n');
         }
-        errors
-            .iter()
-            .for_each(|line| text.extend([printable(line).as_str(), "\n"]));
+        for line in &errors {
+            text.extend([printable(line).as_str(), "\n"]);
+        }
         print(&text)?;
     }
     readiness.as_ref().map_err(|reason| match options.group {
@@ -63,10 +65,9 @@ fn to_json(survey: &ClusterSurvey, options: &Options) -> serde_json::Value {
     let config = StatusPageConfig::default().admin_command(Some(options.program()));
     let report = |node: &NodeState| {
         let mut health = node.health.clone();
-        survey
-            .health
-            .iter()
-            .for_each(|merged| health.problems.clone_from(&merged.problems));
+        if let Some(merged) = &survey.health {
+            health.problems.clone_from(&merged.problems);
+        }
         if health.cluster.is_empty() {
             health.cluster.clone_from(&options.cluster);
         }
@@ -90,6 +91,7 @@ fn to_json(survey: &ClusterSurvey, options: &Options) -> serde_json::Value {
         .collect()
 }
 
+/// Formats the status as text. `observer` is the node on whose view `health` is based.
 fn describe(health: &Health, observer: &NodeState, problems: &[Problem]) -> String {
     let count = match problems.len() {
         0 => "No problems.".to_owned(),
@@ -121,8 +123,13 @@ fn describe(health: &Health, observer: &NodeState, problems: &[Problem]) -> Stri
 /// Formats the time since `time`. Returns `None` for less than 1 second, and for an unknown time.
 fn age(health: &Health, time: LogTime) -> Option<String> {
     let age = Duration::from_millis(health.checked_at.millis_since(time));
-    (time > LogTime::ZERO && age.as_secs() > 0)
-        .then(|| format!("{} ago", approximate(age.max(Duration::from_secs(2)))))
+    if time == LogTime::ZERO || age.as_secs() == 0 {
+        return None;
+    }
+    Some(format!(
+        "{} ago",
+        approximate(age.max(Duration::from_secs(2)))
+    ))
 }
 
 /// Formats the cluster's name, its ID and the failures that it tolerates.
@@ -146,6 +153,9 @@ fn summary(health: &Health) -> String {
 /// Formats the observer's newest warnings. They do not count as problems, because a node keeps them
 /// after their cause is gone.
 fn warnings(health: &Health) -> Option<String> {
+    if health.warnings.is_empty() {
+        return None;
+    }
     let earlier = health.warnings.len().saturating_sub(WARNINGS_MAX);
     let more = if earlier > 0 {
         format!(" ({earlier} more with --json)")
@@ -160,9 +170,10 @@ fn warnings(health: &Health) -> Option<String> {
         let age = age(health, *time).map_or_else(String::new, |age| format!(" ({age})"));
         text.extend(["  ", &printable(warning), &age, "\n"]);
     }
-    (!health.warnings.is_empty()).then_some(text)
+    Some(text)
 }
 
+/// Returns the sentence that names the leader and the term.
 fn headline(status: &Status) -> String {
     let term = status.generation.round;
     match status.leader {
@@ -235,7 +246,9 @@ fn member_table(health: &Health, status: &Status) -> String {
         .collect();
     let has_zones = health.members.iter().any(|member| member.zone.is_some());
     if !has_zones {
-        rows.iter_mut().for_each(|row| drop(row.remove(3)));
+        for row in &mut rows {
+            row.remove(ZONE_COLUMN);
+        }
     }
     table(&rows, 4 + usize::from(has_zones))
 }

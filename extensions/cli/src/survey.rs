@@ -1,4 +1,5 @@
-//! [`ClusterSurvey`]: asks the endpoints for their health checks, and finds the members that the endpoints do not reach.
+//! [`ClusterSurvey`]: asks the endpoints for their health checks, and finds the members that the
+//! endpoints do not reach.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -138,12 +139,10 @@ impl ClusterSurvey {
                     .ok()?
                     .ok()?;
                 // Another process may have the address now.
-                (state.status.node == node
-                    && state
-                        .health
-                        .cluster_id
-                        .is_none_or(|id| Some(id) == health.cluster_id))
-                .then_some(state)
+                let is_same_node = state.status.node == node;
+                let is_same_cluster = state.health.cluster_id.is_none()
+                    || state.health.cluster_id == health.cluster_id;
+                (is_same_node && is_same_cluster).then_some(state)
             });
             let found: Vec<NodeState> = join_all(states).await.into_iter().flatten().collect();
             if found.is_empty() {
@@ -241,22 +240,28 @@ fn client_address(member: &MemberHealth) -> Option<&str> {
                 .is_ok_and(|it| it.ip().is_loopback())
     };
     let address = member.client_address.as_deref()?;
-    (!is_loopback(address) || member.address.as_deref().is_none_or(is_loopback)).then_some(address)
+    let is_on_other_machine = member
+        .address
+        .as_deref()
+        .is_some_and(|peer_address| !is_loopback(peer_address));
+    if is_loopback(address) && is_on_other_machine {
+        return None;
+    }
+    Some(address)
 }
 
+/// Returns the status of the single node that `client` addresses.
 async fn status(client: &AdminClient) -> Result<Status, Error> {
-    let missing = || {
-        Err(Error::Refused {
+    match client.statuses().await.pop() {
+        Some((_, status)) => status,
+        None => Err(Error::Refused {
             reason: "the node returned no status".to_owned(),
-        })
-    };
-    client
-        .statuses()
-        .await
-        .pop()
-        .map_or_else(missing, |(_, status)| status)
+        }),
+    }
 }
 
+/// Collects the responses of the single node that `client` addresses. `committed` is the highest
+/// commit index of all endpoints.
 async fn query(client: &AdminClient, committed: Index) -> Result<NodeState, Error> {
     // An earlier release closes the connection in response, so no other call may be in flight.
     let health = match client.health().await {
@@ -277,12 +282,12 @@ async fn query(client: &AdminClient, committed: Index) -> Result<NodeState, Erro
     })
 }
 
+/// Returns the latency of a linearizable read on a node, or the reason why the node does not serve.
 async fn readiness(client: &AdminClient, status: &Status) -> Result<Duration, String> {
-    let stopped = status
-        .stopped
-        .as_ref()
-        .map(|cause| format!("the node has stopped: {cause}"));
-    if let Some(cause) = stopped.or_else(|| status.why_no_leader()) {
+    if let Some(cause) = &status.stopped {
+        return Err(format!("the node has stopped: {cause}"));
+    }
+    if let Some(cause) = status.why_no_leader() {
         return Err(cause);
     }
     let start = Instant::now();

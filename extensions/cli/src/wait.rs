@@ -78,10 +78,10 @@ pub(crate) async fn run(
         }
         sleep(CHECK_INTERVAL).await;
     }
-    let done = settings.id.map_or_else(
-        || "No problems.".to_owned(),
-        |id| format!("Node {id} can be stopped."),
-    );
+    let done = match settings.id {
+        Some(id) => format!("Node {id} can be stopped."),
+        None => "No problems.".to_owned(),
+    };
     let line = if options.json {
         options.json_in_group(json!({ "done": done })).to_string()
     } else {

@@ -1,4 +1,5 @@
-//! [`PartitionsBuilder`]: configures the initial layout of a cluster, and starts the partitions of one host.
+//! [`PartitionsBuilder`]: configures the initial layout of a cluster, and starts the partitions of
+//! one host.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -1,4 +1,5 @@
-//! [`HostContext`]: the state that the router, server, replica manager and reconciler of one host share.
+//! [`HostContext`]: the state that the router, server, replica manager and reconciler of one host
+//! share.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -45,6 +46,7 @@ pub(crate) struct HostContext {
     /// The epoch of the last synced map that the replica manager has applied.
     pub(crate) applied_epoch: AtomicU64,
     pub(crate) signals: Mutex<Signals>,
+    /// True once this host has asked the other hosts for their maps, and may serve requests.
     pub(crate) is_admitted: AtomicBool,
     pub(crate) is_stopped: AtomicBool,
     /// True if the partitions keep their states on disk.
@@ -101,7 +103,11 @@ impl HostContext {
     pub(crate) fn synced_map(&self) -> Option<Arc<Map>> {
         // Read the generation first, so that the map is no older than this start.
         let generation = self.signals().synced_generation?;
-        Some(self.latest.get()).filter(|map| map.generation() == generation)
+        let map = self.latest.get();
+        if map.generation() != generation {
+            return None;
+        }
+        Some(map)
     }
 
     pub(crate) fn set_synced(&self, generation: u32) {
@@ -157,6 +163,7 @@ impl HostContext {
         self.signals().first_map.take()
     }
 
+    /// Records for the reconciler that `host` has lost its logs of `groups`.
     pub(crate) fn report_lost_logs(&self, host: NodeId, groups: impl Iterator<Item = GroupId>) {
         let groups: Vec<GroupId> = groups.collect();
         self.signal(|signals| {
@@ -191,11 +198,10 @@ impl HostContext {
     /// least this epoch.
     pub(crate) fn start_failures(&self, epoch: u64) -> Option<BTreeMap<GroupId, String>> {
         let signals = self.signals();
-        signals
-            .replicas_started
-            .as_ref()
-            .filter(|(applied, _)| *applied >= epoch)
-            .map(|(_, it)| it.clone())
+        match &signals.replicas_started {
+            Some((applied, failures)) if *applied >= epoch => Some(failures.clone()),
+            _ => None,
+        }
     }
 
     /// Returns this host's replica of group 0. Do not keep it, because a recovery of the map
@@ -242,6 +248,7 @@ impl HostContext {
         self.leader_of(group) == Some(self.id)
     }
 
+    /// Returns the state of this host's replica of `group`.
     pub(crate) fn presence(&self, group: GroupId) -> Presence {
         // Read the epoch first, so that the replica is at least as current as that epoch.
         let applied_epoch = self.applied_epoch.load(Ordering::Acquire);
@@ -319,6 +326,7 @@ impl HostContext {
         Ok(self.latest.get())
     }
 
+    /// Proposes a change of the map, and waits until it is applied.
     pub(crate) async fn change(&self, change: Change) -> Result<(), Error> {
         self.map_replica().propose(change).await?
     }
@@ -365,6 +373,7 @@ impl HostContext {
         }
     }
 
+    /// Returns the deadline that is `time` from now.
     pub(crate) fn after(&self, time: Duration) -> Time {
         self.clock.now() + time
     }

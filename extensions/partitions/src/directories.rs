@@ -30,7 +30,9 @@ use crate::shard::database;
 use crate::shard::factory::Factory;
 use crate::shard::request::encode_with_header;
 
+/// The prefix of the name of a replica's directory.
 const GROUP: &str = "group-";
+/// The name of the directory for exports in progress.
 const SCRATCH: &str = "tmp";
 
 type OpenFn<D> = dyn Fn(&Path) -> Result<D, DiskError> + Send + Sync;
@@ -71,6 +73,7 @@ pub(crate) struct Directories<D> {
     open: Arc<OpenFn<D>>,
     /// The groups that have a directory.
     groups: Mutex<BTreeSet<GroupId>>,
+    /// Number of exports so far, which names the directory of the next export.
     exports: AtomicU64,
     _lock: File,
 }
@@ -89,11 +92,12 @@ impl<D: DiskPartition> Directories<D> {
         let mut groups = BTreeSet::new();
         for entry in fs::read_dir(&root)? {
             let name = entry?.file_name();
-            groups.extend(
-                name.to_str()
-                    .and_then(|name| name.strip_prefix(GROUP)?.parse().ok())
-                    .map(GroupId),
-            );
+            if let Some(name) = name.to_str()
+                && let Some(number) = name.strip_prefix(GROUP)
+                && let Ok(number) = number.parse()
+            {
+                groups.insert(GroupId(number));
+            }
         }
         Ok(Self {
             root,

@@ -24,6 +24,7 @@ use crate::shard::contents::AnyShard;
 use crate::shard::request::{Reply, encoded};
 use crate::shard::size::Size;
 
+/// The read level that uses the local state as it is, without a leader.
 const LOCAL: ReadLevel = ReadLevel::AtLeast(Index::ZERO);
 
 /// The kind of an encoded request.
@@ -59,6 +60,7 @@ pub(crate) trait PartitionType: Send + Sync {
         request: Bytes,
     ) -> EncodedResult<'a>;
 
+    /// Proposes an encoded step of a split or an import through `replica`.
     fn propose_step(
         &self,
         replica: ShardHandle,
@@ -74,8 +76,10 @@ pub(crate) const fn partition_type<S: Partition>() -> &'static dyn PartitionType
     &Typed::<S>(PhantomData)
 }
 
+/// The [`PartitionType`] of the state machine `S`.
 struct Typed<S>(PhantomData<fn() -> S>);
 
+/// The reason why a downcast to the user's type cannot fail.
 const ONE_TYPE: &str = "all partitions of a host have the same state machine";
 
 impl<S: Partition> PartitionType for Typed<S> {

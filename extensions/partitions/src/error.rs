@@ -99,6 +99,7 @@ impl Error {
         }
     }
 
+    /// Returns the error for a request that cannot be encoded or decoded.
     pub(crate) fn unreadable(error: PayloadError) -> Self {
         Self::refused(format!(
             "the request cannot be encoded and decoded again: {error}"

@@ -93,15 +93,19 @@ fn group_after(map: &Map, after: Option<&Span>) -> Result<Option<GroupId>, Error
             .group_of(start.as_ref())
             .filter(|_| map.is_cut_at(start)));
     }
-    let group = map
-        .partition_of(start.as_ref())
-        .and_then(|partition| match &partition.split {
-            Some(split) if split.at == *start => Some(split.group),
-            _ => map.is_cut_at(start).then_some(partition.group),
-        });
-    group.map(Some).ok_or_else(|| {
-        Error::unavailable(format!("the map has no partition that begins at {start}"))
-    })
+    if let Some(partition) = map.partition_of(start.as_ref()) {
+        if let Some(split) = &partition.split
+            && split.at == *start
+        {
+            return Ok(Some(split.group));
+        }
+        if map.is_cut_at(start) {
+            return Ok(Some(partition.group));
+        }
+    }
+    Err(Error::unavailable(format!(
+        "the map has no partition that begins at {start}"
+    )))
 }
 
 /// The request to write the image of the local replica of `group`.
@@ -144,9 +148,8 @@ impl Procedure for BeginExport {
             .run_blocking(|| write.run())
             .await?
             .map_err(failed)?;
-        if let bytes = spool.chunk_bytes_max()
-            && bytes > capacity
-        {
+        let bytes = spool.chunk_bytes_max();
+        if bytes > capacity {
             return Err(Error::refused(format!(
                 "a page of the keys {} takes {bytes} bytes, and could not be imported; raise `command_bytes_max`",
                 image.span
@@ -215,6 +218,7 @@ fn exported(router: &Router, id: ExportId) -> Result<Arc<Exported>, Error> {
         .ok_or_else(|| gone(router))
 }
 
+/// Returns the error for an export that this host no longer has.
 fn gone(router: &Router) -> Error {
     Error::unavailable(format!(
         "host {} has restarted, or the export has expired",

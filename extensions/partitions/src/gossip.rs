@@ -66,11 +66,10 @@ impl Gossip {
             let map = context.latest.get();
             let mut hosts = context.take_new_connections();
             let others: Vec<NodeId> = map.hosts().filter(|host| *host != context.id).collect();
-            hosts.extend(
-                round
-                    .checked_rem(others.len())
-                    .map(|position| others[position]),
-            );
+            // Each round also asks one of the other hosts, in rotation.
+            if let Some(position) = round.checked_rem(others.len()) {
+                hosts.insert(others[position]);
+            }
             let newer_than = Map::first_epoch_of(map.generation() + 1) - 1;
             join_all(
                 hosts
@@ -111,14 +110,16 @@ impl Gossip {
     async fn ask_all_hosts(&self) {
         let context = &*self.context;
         let timeout = self.context.config.probe_timeout;
-        let deadlines =
-            [WAIT_TIMEOUTS, CONNECTED_WAIT_TIMEOUTS].map(|count| context.after(timeout * count));
+        let deadline = context.after(timeout * WAIT_TIMEOUTS);
+        let connected_deadline = context.after(timeout * CONNECTED_WAIT_TIMEOUTS);
         let mut responded = BTreeSet::from([context.id]);
         loop {
             let map = context.latest.get();
             let members = context.map_replica().status().membership;
             let mut hosts: BTreeSet<NodeId> = map.hosts().chain(members.members()).collect();
-            hosts.extend(self.initial_hosts.iter().filter(|_| map.epoch() == 0));
+            if map.epoch() == 0 {
+                hosts.extend(&self.initial_hosts);
+            }
             let is_connected = |host: &NodeId| {
                 let is_open =
                     |it: &PeerConnection| it.peer == *host && it.reach == ConnectionState::Open;
@@ -126,7 +127,7 @@ impl Gossip {
             };
             let now = context.clock.now();
             let is_awaited =
-                |host: &NodeId| now < deadlines[0] || (now < deadlines[1] && is_connected(host));
+                |host: &NodeId| now < deadline || (now < connected_deadline && is_connected(host));
             hosts.retain(|host| !context.rpc.identity.is_foreign(*host));
             let awaited: Vec<NodeId> = hosts
                 .difference(&responded)
@@ -145,12 +146,11 @@ impl Gossip {
             if responses.contains(&false) && context.clock.now() < now + timeout {
                 sleep(&*context.clock, timeout / 16).await;
             }
-            responded.extend(
-                awaited
-                    .into_iter()
-                    .zip(responses)
-                    .filter_map(|(host, has)| has.then_some(host)),
-            );
+            for (host, has_responded) in awaited.into_iter().zip(responses) {
+                if has_responded {
+                    responded.insert(host);
+                }
+            }
         }
     }
 
@@ -164,7 +164,10 @@ impl Gossip {
         // One foreign host must not keep the others from serving.
         let identity = &context.rpc.identity;
         let foreign = map.hosts().find(|host| identity.is_foreign(*host));
-        if let Some(host) = foreign.filter(|_| !identity.is_confirmed() && !context.is_synced()) {
+        if let Some(host) = foreign
+            && !identity.is_confirmed()
+            && !context.is_synced()
+        {
             return Some(format!(
                 "host {host} belongs to another cluster of this name, and no host of this cluster responds; if this data directory is \
                  from an earlier cluster, stop this host, and start it with an empty directory"
@@ -180,11 +183,10 @@ impl Gossip {
                     .as_ref()
                     .is_some_and(|it| it.kind == PeerRefusalKind::Stranger)
         };
-        let refusing = (self.connections)()
-            .into_iter()
-            .find(refuses)
-            .filter(|_| may_be_removed)?
-            .peer;
+        let refusing = (self.connections)().into_iter().find(refuses)?.peer;
+        if !may_be_removed {
+            return None;
+        }
         Some(format!(
             "host {refusing} does not know it; if it was removed, stop it, and empty its data directory before you add it again"
         ))

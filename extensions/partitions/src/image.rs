@@ -1,5 +1,5 @@
-//! [`Image`]: the description of a partition's state at one position of its log, as a backup stores it. [`Exports`] keeps the chunks of
-//! the images that are being read from this host.
+//! [`Image`]: the description of a partition's state at one position of its log, as a backup stores
+//! it. [`Exports`] keeps the chunks of the images that are being read from this host.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -164,13 +164,18 @@ pub(crate) struct Exported {
     pub(crate) _permit: OwnedSemaphorePermit,
 }
 
-/// The time of an export's last use, and its image. The image is `None` after the export's end.
-type Entry = (Time, Option<Arc<Exported>>);
+/// The state of an export on the host that keeps its image.
+struct Entry {
+    used_at: Time,
+    /// `None` after the export's end.
+    exported: Option<Arc<Exported>>,
+}
 
 /// The exports of a host.
 pub(crate) struct Exports {
     entries: Arc<Mutex<BTreeMap<ExportId, Entry>>>,
     permits: Arc<Semaphore>,
+    /// Number of exports that this host has requested.
     requested: AtomicU64,
 }
 
@@ -205,33 +210,41 @@ impl Exports {
 
     /// Keeps `exported` until the export ends or is idle for too long.
     pub(crate) fn insert(&self, id: ExportId, exported: Exported, clock: Arc<dyn Clock>) {
-        lock(&self.entries).insert(id, (clock.now(), Some(Arc::new(exported))));
+        lock(&self.entries).insert(
+            id,
+            Entry {
+                used_at: clock.now(),
+                exported: Some(Arc::new(exported)),
+            },
+        );
         tokio::spawn(remove_when_idle(Arc::downgrade(&self.entries), id, clock));
     }
 
     pub(crate) fn get(&self, id: ExportId, now: Time) -> Option<Arc<Exported>> {
         let mut entries = lock(&self.entries);
-        let (used_at, exported) = entries.get_mut(&id)?;
-        *used_at = now;
-        exported.clone()
+        let entry = entries.get_mut(&id)?;
+        entry.used_at = now;
+        entry.exported.clone()
     }
 
     /// Drops the image. The entry stays, so that a late duplicate of the request does not write the
     /// image again.
     pub(crate) fn end(&self, id: ExportId) {
-        lock(&self.entries)
-            .entry(id)
-            .and_modify(|(_, exported)| *exported = None);
+        if let Some(entry) = lock(&self.entries).get_mut(&id) {
+            entry.exported = None;
+        }
     }
 }
 
+/// Removes the export `id` once it has been unused for `IDLE_MAX`. Returns `None` early if the
+/// export or the host's table of exports no longer exists.
 async fn remove_when_idle(
     entries: Weak<Mutex<BTreeMap<ExportId, Entry>>>,
     id: ExportId,
     clock: Arc<dyn Clock>,
 ) -> Option<()> {
     loop {
-        let expiry = lock(&*entries.upgrade()?).get(&id)?.0 + IDLE_MAX;
+        let expiry = lock(&*entries.upgrade()?).get(&id)?.used_at + IDLE_MAX;
         if clock.now() >= expiry {
             return lock(&*entries.upgrade()?).remove(&id).map(drop);
         }

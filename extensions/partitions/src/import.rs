@@ -97,6 +97,7 @@ pub(crate) async fn abort(router: &Router, id: u64, span: &Span) -> Result<bool,
     Ok(send(router, id, span, ImportStep::Abort).await? == OPENED)
 }
 
+/// Proposes a step of the import `id` to the partition `span`, with retries.
 async fn send(router: &Router, id: u64, span: &Span, step: ImportStep) -> Result<Progress, Error> {
     let step = &Step::Import {
         id,
@@ -108,6 +109,7 @@ async fn send(router: &Router, id: u64, span: &Span, step: ImportStep) -> Result
     router.retry(RetrySafety::Idempotent, attempt).await
 }
 
+/// Runs `check` on any replica of the partition `span`, with retries.
 async fn inspect(router: &Router, span: &Span, check: Check) -> Result<(), Error> {
     let check = &check;
     let attempt = |map: Arc<Map>| async move {
@@ -162,7 +164,9 @@ pub(crate) struct Inspect {
 
 #[derive(Clone, Serialize, Deserialize)]
 enum Check {
+    /// The state of these keys is that of a new partition.
     IsEmpty(Span),
+    /// The chunks that the import `id` has delivered can be restored as `image`.
     Restores { id: u64, image: Image },
 }
 

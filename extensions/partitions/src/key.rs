@@ -127,15 +127,15 @@ impl KeyRange {
     /// Splits the range into the keys below `at` and the rest. Returns `None` if either part would
     /// be empty.
     pub(crate) fn cut(&self, at: &Key) -> Option<(Self, Self)> {
-        (self.start < *at && self.contains(at.as_ref())).then(|| {
-            (
-                Self::new(self.start.clone(), at.clone()),
-                Self {
-                    start: at.clone(),
-                    end: self.end.clone(),
-                },
-            )
-        })
+        if self.start >= *at || !self.contains(at.as_ref()) {
+            return None;
+        }
+        let lower = Self::new(self.start.clone(), at.clone());
+        let upper = Self {
+            start: at.clone(),
+            end: self.end.clone(),
+        };
+        Some((lower, upper))
     }
 }
 

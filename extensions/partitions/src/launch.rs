@@ -1,7 +1,8 @@
 //! [`Launch`]: starts the tasks of one host's partitions. It is not generic, so the tasks are
 //! compiled in this crate.
 
-use std::sync::{Arc, RwLock};
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Mutex, RwLock};
 
 use consensus_api::{EngineName, OptionError, StartError};
 use node::Host;
@@ -94,7 +95,6 @@ impl Launch {
             let problem = "has no leader, which splits and moves need; choose Raft or Multi-Paxos";
             return Err(OptionError::new("engine", problem).into());
         }
-        let (replicas, applied_epoch, signals, is_admitted, is_stopped) = Default::default();
         let context = Arc::new(HostContext {
             id,
             partition_type,
@@ -104,11 +104,11 @@ impl Launch {
             latest,
             rpc,
             statistics,
-            replicas,
-            applied_epoch,
-            signals,
-            is_admitted,
-            is_stopped,
+            replicas: RwLock::default(),
+            applied_epoch: AtomicU64::new(0),
+            signals: Mutex::default(),
+            is_admitted: AtomicBool::new(false),
+            is_stopped: AtomicBool::new(false),
             is_on_disk,
             exports: Exports::default(),
         });

@@ -1,4 +1,5 @@
-//! [`MapManager`]: runs this host's replica of the map, and replaces the replica after a recovery of the map.
+//! [`MapManager`]: runs this host's replica of the map, and replaces the replica after a recovery
+//! of the map.
 //!
 //! Each recovery begins a new *generation* of the map: a new cluster in group 0, with a new log on
 //! every host. The replicas of 2 generations refuse each other by their cluster IDs. The IDs have
@@ -72,10 +73,11 @@ impl MapManager {
         // A log without a map has no lineage: voters that have all lost their disks bootstrap such
         // a log.
         let has_data = self.latest.own().is_some() || self.identity.has_logs();
-        replica
-            .cluster_id()
-            .filter(|_| has_data)
-            .inspect(|id| self.identity.set_lineage(id.lineage()));
+        if let Some(id) = replica.cluster_id()
+            && has_data
+        {
+            self.identity.set_lineage(id.lineage());
+        }
         Ok(replica)
     }
 
@@ -119,7 +121,9 @@ impl MapManager {
         );
         let replica = (self.start_map)(&voters, machine, log_of(generation), lineage)?;
         self.generation = generation;
-        first_map.into_iter().for_each(|map| self.latest.offer(map));
+        if let Some(map) = first_map {
+            self.latest.offer(map);
+        }
         Ok(replica)
     }
 
@@ -145,16 +149,16 @@ impl MapManager {
                 Ok(Replacement::Empty)
             };
             let needed = async {
-                select(pin!(outdated), pin!(misjoined))
-                    .await
-                    .factor_first()
-                    .0
+                let (first, _) = select(pin!(outdated), pin!(misjoined)).await.factor_first();
+                first
             };
             let needed = unless(replica.run_until(pending::<()>()), unless(upkeep, needed)).await;
-            if let Err(error) = self
-                .replace(context, needed.flatten().ok_or(Error::Stopped)??)
-                .await
-            {
+            let Some(Some(needed)) = needed else {
+                // The replica has stopped, or its upkeep has failed.
+                return Err(Error::Stopped);
+            };
+            let needed = needed?;
+            if let Err(error) = self.replace(context, needed).await {
                 tracing::error!(
                     "the replica of the recovered map cannot start; restart this host: {error}"
                 );
@@ -203,8 +207,9 @@ impl MapManager {
         let old = context.map_replica();
         // The first log of a new host may get the map just before its replacement. Without a
         // lineage, that host could not be readmitted.
-        self.own_lineage(&old)
-            .inspect(|own| self.identity.set_lineage(*own));
+        if let Some(lineage) = self.own_lineage(&old) {
+            self.identity.set_lineage(lineage);
+        }
         // A graceful shutdown would wait for proposals that can no longer commit.
         old.fail(format!(
             "the map was recovered, and continues in generation {generation}"
@@ -247,7 +252,9 @@ impl MapManager {
                     own().is_some_and(|own| Some(own) != self.identity.lineage())
                 })
                 .await?;
-            own().inspect(|own| self.identity.set_lineage(*own));
+            if let Some(lineage) = own() {
+                self.identity.set_lineage(lineage);
+            }
         }
     }
 
@@ -319,6 +326,7 @@ impl MapManager {
 /// promptly, so without a snapshot a host that restarts while the map has no leader might not find
 /// the map.
 async fn take_snapshots(context: &HostContext, replica: &Node<MapMachine>) -> Result<(), Error> {
+    // The epoch of the map and the agreed version at the last snapshot.
     let mut saved = (0, 0);
     loop {
         context
@@ -340,6 +348,7 @@ pub const fn is_log_of_recovered_map(group: GroupId) -> bool {
     group.0 > LOG_BASE && group.0 - LOG_BASE <= Map::GENERATIONS_MAX
 }
 
+/// Returns the group number under which the host stores the log of `generation`.
 const fn log_of(generation: u32) -> GroupId {
     if generation == 0 {
         GroupId::ZERO

@@ -1,4 +1,5 @@
-//! [`MapReplica`]: this host's replica of group 0, and the state that outlives the replica when a recovery of the map replaces it.
+//! [`MapReplica`]: this host's replica of group 0, and the state that outlives the replica when a
+//! recovery of the map replaces it.
 
 use std::sync::{Arc, Weak};
 
@@ -63,9 +64,8 @@ impl MapReplica {
 
 fn register(node: &Node<MapMachine>, check: Weak<HealthCheck>) -> HealthCheckGuard {
     node.add_health_check(move |findings| {
-        check
-            .upgrade()
-            .into_iter()
-            .for_each(|check| check(findings))
+        if let Some(check) = check.upgrade() {
+            check(findings);
+        }
     })
 }

@@ -1,4 +1,5 @@
-//! [`ReplicaManager`]: starts the replicas that the map assigns to this host, and removes those that it no longer assigns.
+//! [`ReplicaManager`]: starts the replicas that the map assigns to this host, and removes those
+//! that it no longer assigns.
 //!
 //! Until this start is recorded in the map's log, the manager may have a map that is older than a
 //! map that it has acted on. With such a map it might remove a log that is needed again, or
@@ -168,6 +169,8 @@ impl ReplicaManager {
         }
     }
 
+    /// Starts, stops and removes replicas as `map` requires. `is_synced` is true if this start of
+    /// the host is recorded in the map's log, and `is_own` if `map` comes from this host's own log.
     async fn apply_map(&mut self, map: &Map, mut is_synced: bool, is_own: bool) {
         is_synced |= mutated("replica-manager/stale-map-removes-logs");
         let me = self.context.id;
@@ -192,16 +195,20 @@ impl ReplicaManager {
             match start {
                 Some(start) if has_log || is_synced => {
                     let outcome = self
-                        .run_replica(map, group, start, (has_log, is_synced))
+                        .run_replica(map, group, start, has_log, is_synced)
                         .await;
-                    failures.extend(outcome.err().map(|cause| (group, cause)));
+                    if let Err(cause) = outcome {
+                        failures.insert(group, cause);
+                    }
                 }
                 None if may_remove && map.has_allocated(group) => unassigned.push(group),
                 _ => self.stop(group).await,
             }
         }
         for group in unassigned {
-            failures.extend(self.remove(group).await.err().map(|cause| (group, cause)));
+            if let Err(cause) = self.remove(group).await {
+                failures.insert(group, cause);
+            }
         }
         for (group, cause) in failures
             .iter()
@@ -245,7 +252,8 @@ impl ReplicaManager {
         map: &Map,
         group: GroupId,
         start: Start,
-        (has_log, is_synced): (bool, bool),
+        has_log: bool,
+        is_synced: bool,
     ) -> Result<(), String> {
         if start == Start::Detached && !self.detached.contains(&group) {
             self.stop(group).await;
@@ -272,8 +280,9 @@ impl ReplicaManager {
             .start(self.context.map_replica().erased(), group, &start, has_log)
             .await?;
         self.context.replicas_mut().insert(group, replica);
-        self.detached
-            .extend((start == Start::Detached).then_some(group));
+        if start == Start::Detached {
+            self.detached.insert(group);
+        }
         // Thousands of starts must not starve the groups that already run.
         tokio::task::yield_now().await;
         Ok(())

@@ -24,8 +24,10 @@ pub(crate) trait Request: Sized + Send {
     /// Returns the partition of the request's first key, or `None` if it has no key.
     fn partition<'a>(&self, map: &'a Map) -> Option<&'a MapEntry>;
 
+    /// Returns true if the partition with the keys `span` is responsible for the whole request.
     fn is_within(&self, span: &Span) -> bool;
 
+    /// Returns false for a stale read, which any replica can serve.
     fn needs_leader(&self) -> bool;
 
     fn execute(

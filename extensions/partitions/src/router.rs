@@ -31,6 +31,7 @@ use crate::timer::{sleep, unless};
 /// The first backoff between 2 attempts. It doubles, up to a quarter of `probe_timeout`.
 const BACKOFF_MIN: Duration = Duration::from_millis(2);
 
+/// The result of sending a request to a group once.
 type Attempt<T> = Result<Reply<T>, Error>;
 
 /// The client side of a host: routes requests to local or remote replicas.
@@ -116,6 +117,8 @@ impl Router {
         upgraded.map(drop).ok_or_else(|| Error::unavailable(reason))
     }
 
+    /// Sends the encoded request to the group that `map` names for its keys, and then to the new
+    /// group of a split in progress if necessary.
     async fn attempt<R: Request>(
         &self,
         map: &Map,
@@ -132,20 +135,21 @@ impl Router {
         let reply = self
             .send_to_group(map, partition.group, request, bytes, deadline)
             .await?;
-        let split = partition
-            .split
-            .as_ref()
-            .filter(|_| matches!(reply, Reply::Elsewhere));
-        let Some((new_group, (lower, upper))) =
-            split.and_then(|it| Some((it.group, partition.span.cut(&it.at)?)))
-        else {
+        if !matches!(reply, Reply::Elsewhere) {
+            return Ok(reply);
+        }
+        // The group may have given up the keys in a split that the map shows as in progress.
+        let Some(split) = &partition.split else {
+            return Ok(reply);
+        };
+        let Some((lower, upper)) = partition.span.cut(&split.at) else {
             return Ok(reply);
         };
         let request = R::decode(bytes.clone()).map_err(Error::unreadable)?;
         if request.is_within(&upper) {
             // The new group of a split serves as soon as it has the upper half of the range, before
             // the map records that.
-            return Box::pin(self.send_to_group(map, new_group, request, bytes, deadline)).await;
+            return Box::pin(self.send_to_group(map, split.group, request, bytes, deadline)).await;
         }
         // The old group has stopped serving the upper half, so no group accepts a command for both
         // halves any more.
@@ -257,9 +261,11 @@ impl Router {
         Box::pin(async move {
             let rpc = &self.context.rpc;
             // A command sent to a dead host has an unknown outcome, so probe the host first.
-            let to = match rpc.recent_incarnation(host) {
-                Some(incarnation) => incarnation,
-                None => rpc.probe(host, group).await?.0,
+            let to = if let Some(incarnation) = rpc.recent_incarnation(host) {
+                incarnation
+            } else {
+                let (incarnation, _) = rpc.probe(host, group).await?;
+                incarnation
             };
             let response = if is_command {
                 rpc.call(host, Kind::Command { group, to }, bytes.clone(), deadline)
@@ -280,6 +286,7 @@ impl Router {
         })
     }
 
+    /// Probes `host` at an interval, and returns once a probe fails.
     pub(crate) async fn wait_until_unreachable(&self, host: NodeId, group: GroupId) {
         loop {
             sleep(&*self.context.clock, self.context.config.probe_timeout).await;
@@ -306,6 +313,8 @@ impl Router {
         })
     }
 
+    /// Asks one other host, in rotation, for a map newer than `map`. Returns at once if a fetch is
+    /// in progress.
     async fn fetch_newer(&self, map: &Map) {
         let context = &*self.context;
         let Ok(mut fetches) = self.fetching.try_lock() else {

@@ -81,16 +81,19 @@ impl ScanCursor {
     /// Moves past `span`, which [`next_span`](Self::next_span) has returned.
     fn advance(&mut self, span: &Span) {
         let Span::Range(done) = span else {
-            return self.slot += 1;
+            self.slot += 1;
+            return;
         };
-        let rest = self
-            .rest
-            .take()
-            .zip(done.end.clone())
-            .map(|(rest, start)| KeyRange {
+        if let Some(rest) = self.rest.take()
+            && let Some(start) = done.end.clone()
+        {
+            let rest = KeyRange {
                 start,
                 end: rest.end,
-            });
-        self.rest = rest.filter(|rest| !rest.is_empty());
+            };
+            if !rest.is_empty() {
+                self.rest = Some(rest);
+            }
+        }
     }
 }

@@ -1,4 +1,5 @@
-//! [`Server`]: the task that receives all RPC frames. It delivers responses to pending calls, and executes the calls of other hosts.
+//! [`Server`]: the task that receives all RPC frames. It delivers responses to pending calls, and
+//! executes the calls of other hosts.
 
 use std::collections::BTreeSet;
 use std::future::poll_fn;
@@ -43,8 +44,13 @@ struct Call {
     incarnation: Incarnation,
 }
 
-/// A completed call, its share of `served_bytes_max`, and its outcome.
-type CompletedCall = (Call, usize, Result<Bytes, Error>);
+/// A call whose response is ready.
+struct CompletedCall {
+    call: Call,
+    /// The call's share of `served_bytes_max`.
+    bytes: usize,
+    outcome: Result<Bytes, Error>,
+}
 
 /// The RPC server of a host.
 pub(crate) struct Server {
@@ -59,14 +65,13 @@ pub(crate) struct Server {
 
 impl Server {
     pub(crate) fn new(router: Arc<Router>) -> Self {
-        let (procedures, running) = Default::default();
         let dedup = ReceivedCommands::new(router.context.rpc.incarnation());
         Self {
             context: router.context.clone(),
             router,
             dedup,
-            procedures,
-            running,
+            procedures: BTreeSet::new(),
+            running: FuturesUnordered::new(),
             running_bytes: 0,
         }
     }
@@ -74,12 +79,11 @@ impl Server {
     pub(crate) async fn run(mut self) {
         loop {
             poll_fn(|cx| {
-                while let Poll::Ready(Some((call, bytes, outcome))) =
-                    self.running.poll_next_unpin(cx)
-                {
-                    self.running_bytes -= bytes;
+                while let Poll::Ready(Some(completed)) = self.running.poll_next_unpin(cx) {
+                    let call = completed.call;
+                    self.running_bytes -= completed.bytes;
                     self.procedures.remove(&(call.from, call.id));
-                    self.respond(call, outcome);
+                    self.respond(call, completed.outcome);
                 }
                 self.context
                     .rpc
@@ -129,11 +133,13 @@ impl Server {
                 );
             }
             None => {
-                tracing::debug!("host {from} has sent a frame that these partitions cannot read")
+                tracing::debug!("host {from} has sent a frame that these partitions cannot read");
             }
         }
     }
 
+    /// Responds to a call, or starts its execution. `floor` is the lowest call number for which the
+    /// caller still waits.
     fn serve(&mut self, call: Call, floor: u64, body: Bytes) {
         match call.kind {
             Kind::Probe(group) => self.respond(call, encoded(&self.context.presence(group), false)),
@@ -157,7 +163,7 @@ impl Server {
                         self.start_request(call, group, RequestKind::OnceCommand, body);
                     }
                     RequestState::New => {
-                        self.start_request(call, group, RequestKind::Command, body)
+                        self.start_request(call, group, RequestKind::Command, body);
                     }
                     RequestState::Ended(response) => self.send(call, response),
                     RequestState::InProgress | RequestState::Forgotten => {}
@@ -244,8 +250,15 @@ impl Server {
             return false;
         }
         self.running_bytes += bytes;
-        self.running
-            .push(outcome.map(move |outcome| (call, bytes, outcome)).boxed());
+        self.running.push(
+            outcome
+                .map(move |outcome| CompletedCall {
+                    call,
+                    bytes,
+                    outcome,
+                })
+                .boxed(),
+        );
         true
     }
 

@@ -40,17 +40,15 @@ pub struct PlannerReport {
 
 impl PlannerReport {
     pub(crate) fn new(host: NodeId) -> Self {
-        let (actions, waits, last_error, transfers, moves, splits, replacements) =
-            Default::default();
         Self {
             host,
-            actions,
-            waits,
-            last_error,
-            transfers,
-            moves,
-            splits,
-            replacements,
+            actions: Vec::new(),
+            waits: Vec::new(),
+            last_error: None,
+            transfers: 0,
+            moves: 0,
+            splits: 0,
+            replacements: 0,
         }
     }
 }
@@ -100,6 +98,7 @@ impl Statistics {
     pub(crate) fn new(host: NodeId, config: &NodeConfig) -> Self {
         let zone = config.labels.get(ZONE_LABEL);
         let is_preferred = zone.is_some() && zone == config.preferred_zone.as_ref();
+        // Each criterion has one byte. `leader_rank` adds the engine's priority above them.
         let rank = u32::from_be_bytes([0, 0, is_preferred.into(), config.leader_priority]);
         Self {
             configured_rank: (config.leader_placement == LeaderPlacement::Rank).then_some(rank),
@@ -127,11 +126,11 @@ impl Statistics {
     pub(crate) fn count_request(&self, group: GroupId, is_write: bool, now: Time) {
         let mut load = self.load_at(now);
         let requests = load.current.entry(group).or_default();
-        *(if is_write {
-            &mut requests.writes
+        if is_write {
+            requests.writes += 1;
         } else {
-            &mut requests.reads
-        }) += 1;
+            requests.reads += 1;
+        }
     }
 
     /// Returns the length of a period that ends at `now`, and the requests of each group in that
@@ -141,7 +140,8 @@ impl Statistics {
         let mut sums = load.previous.clone();
         for (group, requests) in &load.current {
             let sum = sums.entry(*group).or_default();
-            (sum.writes, sum.reads) = (sum.writes + requests.writes, sum.reads + requests.reads);
+            sum.writes += requests.writes;
+            sum.reads += requests.reads;
         }
         (LOAD_WINDOW + now.since(load.current_since), sums)
     }

@@ -114,6 +114,7 @@ async fn verify(from: &mut WithProgress<File>, file: &Path) -> Result<Summary, E
     })
 }
 
+/// Returns a backup's metadata as the output of a command.
 fn description(summary: &Summary, file: &Path, options: &Options) -> String {
     let file = file.display().to_string();
     if !options.json {

@@ -144,6 +144,7 @@ pub(super) async fn wait(cluster: &Cluster<'_>, timeout: Duration) -> Result<(),
     }
 }
 
+/// Describes the work that keeps `map` from being settled.
 fn work_in(map: &Map) -> String {
     if !map.is_ready() {
         return "the partitions are bootstrapping".to_owned();

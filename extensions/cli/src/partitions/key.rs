@@ -21,6 +21,7 @@ pub(super) fn parse(text: &str, is_hex: bool) -> Result<Key, String> {
 fn unescape(mut text: &[u8]) -> Option<Vec<u8>> {
     let mut key = Vec::new();
     loop {
+        // The next byte of the key, and the length of its notation in `text`.
         let (byte, len) = match text {
             [] => return Some(key),
             [b'\\', b'x', digits @ ..] => (hex_byte(digits.get(..2)?)?, 4),

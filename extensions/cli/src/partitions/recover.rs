@@ -15,6 +15,7 @@ use crate::failure::Failure;
 use crate::partitions::cluster::Cluster;
 use crate::text::{number, printable, printable_lines, table};
 
+/// Prints the oldest locks of the cluster's table.
 pub(super) async fn list_locks(cluster: &Cluster<'_>) -> Result<(), Failure> {
     let list = table_of(cluster)
         .await?
@@ -72,6 +73,7 @@ pub(super) async fn list_locks(cluster: &Cluster<'_>) -> Result<(), Failure> {
     Ok(print(&text)?)
 }
 
+/// Prints how the stuck locks would be resolved, and resolves them after a confirmation.
 pub(super) async fn resolve_locks(cluster: &Cluster<'_>) -> Result<(), Failure> {
     let table = table_of(cluster).await?;
     let plan = table
@@ -127,10 +129,10 @@ pub(super) async fn rebuild(cluster: &Cluster<'_>, lost: &[NodeId]) -> Result<()
     };
     print(&if cluster.options.json {
         let mut json = recovery_json(&plan);
-        json["locks"] = locks.as_ref().map_or_else(
-            |error| json!({ "error": error }),
-            |it| json!(it.as_ref().map(lock_plan_json)),
-        );
+        json["locks"] = match &locks {
+            Ok(locks) => json!(locks.as_ref().map(lock_plan_json)),
+            Err(error) => json!({ "error": error }),
+        };
         format!("{json}\n")
     } else {
         let locks = match &locks {
@@ -167,6 +169,8 @@ pub(super) async fn rebuild(cluster: &Cluster<'_>, lost: &[NodeId]) -> Result<()
     )
 }
 
+/// Returns what would become of the table's locks if the groups `rebuilt` were recovered. Returns
+/// `None` for plain partitions.
 async fn affected_locks(
     cluster: &Cluster<'_>,
     rebuilt: &[GroupId],

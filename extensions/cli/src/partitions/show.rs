@@ -23,6 +23,8 @@ const FAULTS_MAX: usize = 10;
 /// Maximum characters of a range in the text, without `--all` or `--key`.
 const KEYS_CHARS_MAX: usize = 64;
 
+/// Prints the hosts, and the partitions that `filter` selects. `is_hex` applies to the filter's
+/// key.
 pub(super) async fn run(
     cluster: &Cluster<'_>,
     filter: &Filter,
@@ -87,6 +89,7 @@ fn select(
     Ok(())
 }
 
+/// Formats the whole output as text. `total` is the number of partitions before filtering.
 fn describe(table: &PartitionTable, total: usize, filter: &Filter) -> String {
     let counted = |count: usize, noun| {
         format!(
@@ -108,11 +111,8 @@ fn describe(table: &PartitionTable, total: usize, filter: &Filter) -> String {
     )];
     parts.push(lines(table.problems.iter().cloned()));
     parts.push(host_table(&table.hosts));
-    let shown = &table.partitions[..table.partitions.len().min(if filter.all {
-        usize::MAX
-    } else {
-        ROWS_MAX
-    })];
+    let rows_max = if filter.all { usize::MAX } else { ROWS_MAX };
+    let shown = &table.partitions[..table.partitions.len().min(rows_max)];
     let keys_max = if filter.all || filter.key.is_some() {
         usize::MAX
     } else {
@@ -173,10 +173,12 @@ fn lines(lines: impl Iterator<Item = String>) -> String {
     lines.map(|line| printable(&line) + "\n").collect()
 }
 
+/// Turns a name of the JSON output, such as `no_quorum`, into words.
 fn words(name: &str) -> String {
     name.replace('_', " ")
 }
 
+/// Returns a line for each replica of `group` that has a problem.
 fn faults(group: &GroupRow) -> impl Iterator<Item = String> {
     group.replicas.iter().filter_map(|it| {
         Some(format!(
@@ -188,6 +190,7 @@ fn faults(group: &GroupRow) -> impl Iterator<Item = String> {
     })
 }
 
+/// Formats the hosts of a group's replicas, such as `1,2(down),3(joining)`.
 fn replicas(group: &GroupRow) -> String {
     let replica = |it: &ReplicaRow| match it.role.as_str() {
         role @ ("down" | "unknown") => format!("{}({role})", it.host),
@@ -235,6 +238,7 @@ fn host_table(hosts: &[HostRow]) -> String {
     )
 }
 
+/// Formats the partitions as a table. A range is cut off after `keys_max` characters.
 fn partition_table(partitions: &[PartitionRow], keys_max: usize) -> String {
     let heading = [
         "KEYS",
@@ -249,12 +253,12 @@ fn partition_table(partitions: &[PartitionRow], keys_max: usize) -> String {
         "STUCK LOCKS",
     ];
     let row = |row: &PartitionRow| {
-        let cut = row.keys.char_indices().nth(keys_max);
+        let keys = match row.keys.char_indices().nth(keys_max) {
+            Some((at, _)) => format!("{}…", &row.keys[..at]),
+            None => row.keys.clone(),
+        };
         vec![
-            printable(&cut.map_or_else(
-                || row.keys.clone(),
-                |(at, _)| format!("{}…", &row.keys[..at]),
-            )),
+            printable(&keys),
             row.group.group.to_string(),
             words(row.group.health),
             cell(row.group.leader.clone()),

@@ -87,6 +87,11 @@ async fn backup_to_standard_output_restores_from_standard_input() {
     );
     assert!(sent.status.success(), "{sent:?}");
 
+    check_restore_into_directory(directory, backup).await;
+}
+
+/// Checks the refusals of `restore - --into` in the empty `directory`, and then a restore.
+async fn check_restore_into_directory(directory: &Path, backup: Vec<u8>) {
     fs::create_dir_all(directory.join("volume/lost+found")).unwrap();
     let restore = async |options: &str, backup| {
         run_with_input(

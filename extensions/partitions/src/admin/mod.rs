@@ -1,4 +1,5 @@
-//! [`PartitionsAdmin`]: administers partitions of any state machine, in the same process or through the client ports of the hosts.
+//! [`PartitionsAdmin`]: administers partitions of any state machine, in the same process or through
+//! the client ports of the hosts.
 
 pub(crate) mod protocol;
 mod remote;

@@ -123,7 +123,7 @@ impl RemoteHosts {
                 Ok(true) => return Ok(true),
                 Ok(false) => has_any_responded = true,
                 Err(error) => {
-                    failures.remember(FailureKind::of(&error), Error::unavailable(cause_of(error)))
+                    failures.remember(FailureKind::of(&error), Error::unavailable(cause_of(error)));
                 }
             }
         }

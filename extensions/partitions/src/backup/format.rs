@@ -71,6 +71,7 @@ struct Progress {
     partial: Option<PartialImage>,
 }
 
+/// An image, and the number and total size of its chunks so far.
 #[derive(Debug)]
 struct PartialImage {
     /// The number of the image's first record.
@@ -118,9 +119,9 @@ impl Progress {
                     chunks: 0,
                     bytes: 0,
                 };
-                summary
-                    .superseded
-                    .extend(self.partial.replace(new).map(|old| old.record));
+                if let Some(old) = self.partial.replace(new) {
+                    summary.superseded.insert(old.record);
+                }
             }
             (Record::Chunk(chunk), false) => {
                 let partial = self.partial.as_mut()?;
@@ -142,7 +143,9 @@ impl Progress {
             .partial
             .take_if(|partial| partial.chunks == partial.image.chunks)
         {
-            (complete.bytes == complete.image.bytes).then_some(())?;
+            if complete.bytes != complete.image.bytes {
+                return None;
+            }
             summary.data_bytes += complete.bytes;
             push_span(&mut summary.spans, complete.image.span)?;
         }
@@ -169,7 +172,11 @@ fn push_span(spans: &mut Vec<Span>, span: Span) -> Option<()> {
         ) => count == expected && *index as usize == spans.len(),
         _ => false,
     };
-    (follows && spans.len() < Map::PARTITIONS_MAX).then(|| spans.push(span))
+    if !follows || spans.len() >= Map::PARTITIONS_MAX {
+        return None;
+    }
+    spans.push(span);
+    Some(())
 }
 
 fn covers_all_keys(spans: &[Span]) -> bool {
@@ -237,6 +244,7 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
         })
     }
 
+    /// Writes `bytes`, and then the checksum of all sections so far.
     async fn section(&mut self, bytes: &[u8]) -> Result<(), Error> {
         self.crc = crc32c::crc32c_append(self.crc, bytes);
         self.to.write_all(bytes).await.map_err(Error::write)?;
@@ -248,14 +256,12 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
 }
 
 fn encode(value: &impl Serialize) -> Result<Vec<u8>, Error> {
-    let encoded = postcard::to_stdvec(value)
-        .ok()
-        .filter(|encoded| encoded.len() <= RECORD_BYTES_MAX);
-    encoded.ok_or_else(|| {
-        Error::failed(format!(
+    match postcard::to_stdvec(value) {
+        Ok(encoded) if encoded.len() <= RECORD_BYTES_MAX => Ok(encoded),
+        _ => Err(Error::failed(format!(
             "a record of the backup exceeds {RECORD_BYTES_MAX} bytes"
-        ))
-    })
+        ))),
+    }
 }
 
 const fn length_of(encoded: &[u8]) -> [u8; 4] {

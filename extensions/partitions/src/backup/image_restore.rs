@@ -1,4 +1,5 @@
-//! [`ImageRestore`]: the steps of a restore for the images of plain partitions. A partition is stopped by a *fence*.
+//! [`ImageRestore`]: the steps of a restore for the images of plain partitions. A partition is
+//! stopped by a *fence*.
 //!
 //! Opening the first partition is the commit point. Until then no partition serves restored data,
 //! and the restore can be aborted. From then on all data is loaded, and a repetition only opens the
@@ -99,6 +100,8 @@ impl<'a> ImageRestore<'a> {
         error.into()
     }
 
+    /// Sends `step` to the first of `spans`. Returns true if this restore has opened that
+    /// partition.
     async fn fence_first(&self, spans: &[Span], step: FenceStep) -> Result<bool, crate::Error> {
         let first = spans
             .first()
@@ -106,6 +109,7 @@ impl<'a> ImageRestore<'a> {
         self.send(step(first.clone())).await
     }
 
+    /// Sends `step` to every partition of the current map.
     async fn fence_all(&self, step: FenceStep) -> Result<(), crate::Error> {
         for_each(self.admin.spans().await?, |span| {
             self.send::<bool>(step(span))

@@ -15,6 +15,13 @@ use crate::partition::Partition;
 /// Maximum number of exports of one partition. An export fails if its host does.
 const EXPORTS_MAX: usize = 5;
 
+/// The result of copying an export into a backup whose output works.
+enum Copied {
+    Completely,
+    /// The export has failed. The backup can continue with another export of the same keys.
+    Partly(crate::Error),
+}
+
 impl<S: Partition> Partitions<S> {
     /// Writes a backup of all partitions to `to`, while they keep serving. See
     /// [`PartitionsAdmin::backup`].
@@ -73,9 +80,12 @@ impl PartitionsAdmin {
                 .await;
             exports += 1;
             match copied? {
-                Ok(()) => (last, exports) = (Some(export.image.span), 0),
-                Err(crate::Error::Unavailable { .. }) if exports < EXPORTS_MAX => {}
-                Err(error) => return Err(error.into()),
+                Copied::Completely => {
+                    last = Some(export.image.span);
+                    exports = 0;
+                }
+                Copied::Partly(crate::Error::Unavailable { .. }) if exports < EXPORTS_MAX => {}
+                Copied::Partly(error) => return Err(error.into()),
             }
         }
         writer.finish().await
@@ -140,13 +150,12 @@ impl PartitionsAdmin {
         Ok((header, it.is_table))
     }
 
-    /// Copies an export into the backup. The inner error is that of the export, after which the
-    /// backup can continue.
+    /// Copies an export into the backup. Fails only if the backup cannot be written.
     async fn copy<W: AsyncWrite + Unpin>(
         &self,
         export: &Export,
         writer: &mut Writer<W>,
-    ) -> Result<Result<(), crate::Error>, Error> {
+    ) -> Result<Copied, Error> {
         writer.append(&Record::Image(export.image.clone())).await?;
         for number in 0..export.image.chunks {
             match self
@@ -157,9 +166,9 @@ impl PartitionsAdmin {
                 .await
             {
                 Ok(chunk) => writer.append(&Record::Chunk(chunk)).await?,
-                Err(error) => return Ok(Err(error)),
+                Err(error) => return Ok(Copied::Partly(error)),
             }
         }
-        Ok(Ok(()))
+        Ok(Copied::Completely)
     }
 }

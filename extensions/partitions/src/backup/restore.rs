@@ -74,6 +74,7 @@ pub struct Records<'a, R> {
     /// `None` after the last record.
     reader: Option<Reader<R>>,
     summary: &'a Summary,
+    /// True while the records belong to an incomplete image that a later image replaces.
     is_superseded: bool,
 }
 
@@ -173,7 +174,8 @@ impl PartitionsAdmin {
         Ok(Restored::Now)
     }
 
-    /// A split stays on the hosts of its range, and these may not have room for the whole backup.
+    /// Balances the empty partitions over the hosts. A split stays on the hosts of its range, and
+    /// these may not have room for the whole backup.
     async fn spread(&self) -> Result<(), crate::Error> {
         let plan = self.plan().await?;
         if plan.moves().is_empty() {
@@ -183,6 +185,7 @@ impl PartitionsAdmin {
         }
     }
 
+    /// Splits the ranges at all of the ascending `cuts`.
     pub(super) async fn split_at(&self, cuts: &[Key]) -> Result<(), crate::Error> {
         // A range has 1 split at a time, but its halves split concurrently. So the middle cut of
         // each part comes first.

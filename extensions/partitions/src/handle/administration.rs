@@ -221,6 +221,8 @@ impl<S: Partition> Partitions<S> {
         self.context().change(change).await
     }
 
+    /// Waits until the map satisfies `holds`. Fails with [`Error::Unfinished`] after
+    /// `change_deadline`, or if this host stops.
     pub(super) async fn wait_until(
         &self,
         timeout_reason: &str,

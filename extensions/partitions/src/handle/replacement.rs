@@ -71,10 +71,11 @@ impl<S: Partition> Partitions<S> {
             )));
         }
         if !map.has_host(old) {
-            return map
-                .has_host(new)
-                .then_some(())
-                .ok_or_else(|| Error::refused(format!("there is no host {old}")));
+            // An earlier call may have completed the replacement.
+            if map.has_host(new) {
+                return Ok(());
+            }
+            return Err(Error::refused(format!("there is no host {old}")));
         }
         if context.presence_at(old, GroupId::ZERO).await.is_some() {
             return Err(Error::refused(format!(
@@ -207,7 +208,8 @@ async fn check_vote<M: StateMachine>(replica: &Node<M>) -> Result<(), String> {
         return Err("it has no leader".to_owned());
     }
     let members = replica.members().await.map_err(|error| error.to_string())?;
-    (members.is_voter(replica.id()) && !members.is_joint())
-        .then_some(())
-        .ok_or_else(|| "it has no vote yet".to_owned())
+    if !members.is_voter(replica.id()) || members.is_joint() {
+        return Err("it has no vote yet".to_owned());
+    }
+    Ok(())
 }

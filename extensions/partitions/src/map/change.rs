@@ -22,13 +22,17 @@ use crate::mutation::mutated;
 pub(crate) enum Change {
     /// A host has started. Only the first layout that the map receives takes effect.
     Started(Option<Layout>),
+    /// Adds a host, or stops draining a known host.
     AddHost {
         host: NodeId,
         address: String,
     },
+    /// Marks a host as draining: it gets no new replicas, and plans move its replicas away.
     Drain(NodeId),
     RemoveHost(NodeId),
+    /// Starts all of these moves, or none.
     Move(Vec<Move>),
+    /// Starts to split the range that contains `at`. The `initial_members` bootstrap the new group.
     Split {
         at: Key,
         #[serde(rename = "founders")]
@@ -131,14 +135,7 @@ impl Map {
             Change::Abandoned(group) => self.abandon_split(group),
             Change::Settled { group, epoch } => self.mark_settled(group, epoch),
             Change::Recovery(step) => self.apply_recovery(step)?,
-            Change::Left { group, epoch, host } => {
-                let is_current =
-                    |it: &&mut Placement| it.epoch == epoch && it.stage != Stage::Frozen;
-                self.groups
-                    .get_mut(&group)
-                    .filter(is_current)
-                    .is_some_and(|it| it.drop_leaving(host))
-            }
+            Change::Left { group, epoch, host } => self.mark_left(group, epoch, host),
         };
         self.epoch += u64::from(has_changed);
         Ok(())
@@ -290,19 +287,16 @@ impl Map {
             .max()
             .unwrap_or_default();
         let left = self.active_hosts().filter(|other| *other != host).count();
-        let too_few = || {
-            format!(
-                "without host {host}, {left} hosts are left for {needed} replicas; add a host first, or use `replace_host`"
-            )
-        };
         if left < needed {
-            Err(Error::refused(too_few()))
-        } else {
-            Ok(())
+            return Err(Error::refused(format!(
+                "without host {host}, {left} hosts are left for {needed} replicas; add a host first, or use `replace_host`"
+            )));
         }
+        Ok(())
     }
 
     fn begin_moves(&mut self, moves: &[Move]) -> Outcome {
+        // Change a copy, so that a refused move also discards the moves before it.
         let mut groups = self.groups.clone();
         for &Move { group, from, to } in moves {
             let reject = |problem: &str| {
@@ -379,24 +373,31 @@ impl Map {
         let new = self.allocate_group(&hosts, initial_members)?;
         self.groups.remove(&old);
         for MapEntry { group, split, .. } in &mut self.partitions {
-            let group_ids = [group]
-                .into_iter()
-                .chain(split.as_mut().map(|split| &mut split.group));
-            group_ids
-                .filter(|group| **group == old)
-                .for_each(|group| *group = new);
+            if *group == old {
+                *group = new;
+            }
+            if let Some(split) = split
+                && split.group == old
+            {
+                split.group = new;
+            }
         }
         Ok(true)
     }
 
+    /// Moves `group` from the stage `from` to the stage `to`. Returns false if it is not in `from`.
     pub(super) fn advance(&mut self, group: GroupId, from: Stage, to: Stage) -> bool {
-        let placement = self
-            .groups
-            .get_mut(&group)
-            .filter(|placement| placement.stage == from);
-        placement.map(|placement| placement.stage = to).is_some()
+        match self.groups.get_mut(&group) {
+            Some(placement) if placement.stage == from => {
+                placement.stage = to;
+                true
+            }
+            _ => false,
+        }
     }
 
+    /// Records that `group` serves. If it is the new group of a split, the partition becomes two
+    /// partitions. Returns true if the map has changed.
     fn mark_opened(&mut self, group: GroupId) -> bool {
         if !self.advance(group, Stage::Opening, Stage::Serving) {
             return false;
@@ -427,26 +428,41 @@ impl Map {
         true
     }
 
+    /// Drops the split whose new group is `group`, unless that group serves. Returns true if the
+    /// map has changed.
     fn abandon_split(&mut self, group: GroupId) -> bool {
-        let is_opening = self.stage(group) == Some(Stage::Opening);
-        let abandon =
-            |old: &mut MapEntry| old.split.take_if(|split| split.group == group).is_some();
-        is_opening
-            && self.partitions.iter_mut().any(abandon)
-            && self.groups.remove(&group).is_some()
+        if self.stage(group) != Some(Stage::Opening) {
+            return false;
+        }
+        for old in &mut self.partitions {
+            if old.split.take_if(|split| split.group == group).is_some() {
+                return self.groups.remove(&group).is_some();
+            }
+        }
+        false
     }
 
+    /// Applies [`Change::Settled`]. Returns true if the map has changed.
     fn mark_settled(&mut self, group: GroupId, epoch: u64) -> bool {
-        let awaits_report = |placement: &&mut Placement| {
-            placement.epoch == epoch
-                && !matches!(placement.stage, Stage::Bootstrapping | Stage::Frozen)
-                && !placement.is_settled()
+        let Some(placement) = self.groups.get_mut(&group) else {
+            return false;
         };
-        self.groups
-            .get_mut(&group)
-            .filter(awaits_report)
-            .map(Placement::settle)
-            .is_some()
+        let awaits_report = placement.epoch == epoch
+            && !matches!(placement.stage, Stage::Bootstrapping | Stage::Frozen)
+            && !placement.is_settled();
+        if awaits_report {
+            placement.settle();
+        }
+        awaits_report
+    }
+
+    /// Applies [`Change::Left`]. Returns true if the map has changed.
+    fn mark_left(&mut self, group: GroupId, epoch: u64, host: NodeId) -> bool {
+        let Some(placement) = self.groups.get_mut(&group) else {
+            return false;
+        };
+        let is_current = placement.epoch == epoch && placement.stage != Stage::Frozen;
+        is_current && placement.drop_leaving(host)
     }
 }
 

@@ -11,6 +11,7 @@ use crate::span::Span;
 /// map.
 const MAP_VOTERS_MIN: usize = 3;
 
+/// The way in which keys are assigned to partitions.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Scheme {
     /// Hash partitioning, with the number of partitions.
@@ -19,10 +20,13 @@ pub(crate) enum Scheme {
     Range(Vec<Key>),
 }
 
+/// The settings from which a new cluster creates its first map.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Layout {
     pub(crate) scheme: Scheme,
+    /// The initial hosts, sorted by ID.
     pub(crate) hosts: Vec<NodeId>,
+    /// The replication factor.
     pub(crate) copies: usize,
 }
 

@@ -1,4 +1,5 @@
-//! [`MapMachine`]: the state machine of group 0, and [`LatestMap`], through which it publishes the map on its host.
+//! [`MapMachine`]: the state machine of group 0, and [`LatestMap`], through which it publishes the
+//! map on its host.
 
 use std::io::Read;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -63,7 +64,8 @@ impl LatestMap {
         self.version() >= UPGRADED_VERSION
     }
 
-    /// Returns true once all hosts have agreed on a version with lineages.
+    /// Returns true once all hosts have agreed on [`VERSION`]. From then on, each frame between
+    /// hosts names the lineage of its cluster, and a split can be abandoned.
     pub(crate) fn has_lineages(&self) -> bool {
         self.version() >= VERSION
     }
@@ -102,6 +104,7 @@ impl LatestMap {
         self.changed.notified()
     }
 
+    /// Completes the futures that [`changed`](Self::changed) has returned.
     pub(crate) fn wake(&self) {
         self.changed.notify_waiters();
     }

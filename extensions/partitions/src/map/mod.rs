@@ -175,6 +175,7 @@ impl Map {
             .is_some_and(|number| number < ALLOCATED_GROUPS_MAX)
     }
 
+    /// Returns the partition that `group` holds. The new group of a split in progress holds none.
     pub(crate) fn partition_in(&self, group: GroupId) -> Option<&MapEntry> {
         self.partitions
             .iter()
@@ -197,6 +198,7 @@ impl Map {
         range.is_some_and(|range| range.start == *at)
     }
 
+    /// Returns the index in `partitions` of the partition of `key`.
     fn position_of(&self, key: &[u8]) -> Option<usize> {
         if let Span::Slot { count, .. } = self.partitions.first()?.span {
             return slot_of(key, count).map(|slot| slot as usize);
@@ -222,19 +224,19 @@ impl Map {
 impl fmt::Display for Map {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "epoch {}", self.epoch)?;
-        self.placement(GroupId::ZERO)
-            .iter()
-            .try_for_each(|voters| write!(f, ", decided {voters}"))?;
+        if let Some(voters) = self.placement(GroupId::ZERO) {
+            write!(f, ", decided {voters}")?;
+        }
         for MapEntry { span, group, split } in &self.partitions {
             write!(f, "\n{span}: group {group}")?;
-            self.placement(*group)
-                .iter()
-                .try_for_each(|placement| write!(f, " {placement}"))?;
+            if let Some(placement) = self.placement(*group) {
+                write!(f, " {placement}")?;
+            }
             if let Some(Split { at, group }) = split {
                 write!(f, "; splits at {at} into group {group}")?;
-                self.placement(*group)
-                    .iter()
-                    .try_for_each(|placement| write!(f, " {placement}"))?;
+                if let Some(placement) = self.placement(*group) {
+                    write!(f, " {placement}")?;
+                }
             }
         }
         Ok(())

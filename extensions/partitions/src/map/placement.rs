@@ -158,13 +158,14 @@ impl Placement {
 
     /// Removes `host` from the leaving hosts. Returns false if it was not leaving.
     pub(super) fn drop_leaving(&mut self, host: NodeId) -> bool {
-        self.leaving
-            .iter()
-            .position(|other| *other == host)
-            .map(|at| self.leaving.remove(at))
-            .is_some()
+        let Some(at) = self.leaving.iter().position(|other| *other == host) else {
+            return false;
+        };
+        self.leaving.remove(at);
+        true
     }
 
+    /// Records that all moves are complete.
     pub(super) fn settle(&mut self) {
         self.joining.clear();
         self.leaving.clear();

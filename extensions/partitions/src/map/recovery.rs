@@ -1,4 +1,5 @@
-//! [`RecoveryStep`]: the changes by which an unsafe recovery replaces lost groups, and the first map of a new generation.
+//! [`RecoveryStep`]: the changes by which an unsafe recovery replaces lost groups, and the first
+//! map of a new generation.
 //!
 //! Between `Begin` and `End` no split or move begins, and no host removes a log. The map may then
 //! list groups that no partition names.
@@ -23,6 +24,7 @@ const SKIPPED_GROUPS: u32 = 1_000_000;
 /// A step of a recovery. Add new variants at the end: logs store the variant indexes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum RecoveryStep {
+    /// Marks the map as recovering.
     Begin,
     /// Ends a group that has lost its quorum. The `survivors` keep their replicas as sources for
     /// new groups.
@@ -90,13 +92,13 @@ impl Map {
     }
 
     fn freeze(&mut self, group: GroupId, survivors: &[NodeId]) -> bool {
-        let placement = self
-            .groups
-            .get_mut(&group)
-            .filter(|_| group != GroupId::ZERO);
-        placement
-            .map(|placement| placement.freeze(survivors, self.epoch + 1))
-            .is_some()
+        match self.groups.get_mut(&group) {
+            Some(placement) if group != GroupId::ZERO => {
+                placement.freeze(survivors, self.epoch + 1);
+                true
+            }
+            _ => false,
+        }
     }
 
     fn replace_partition(
@@ -114,9 +116,15 @@ impl Map {
                 .group
                 .is_none_or(|group| self.groups.contains_key(&group))
         };
-        let position = position.filter(|_| pieces.iter().all(is_known));
-        let position = position
-            .ok_or_else(|| Error::unavailable(format!("the partition {} has changed", old.span)))?;
+        let position = match position {
+            Some(position) if pieces.iter().all(is_known) => position,
+            _ => {
+                return Err(Error::unavailable(format!(
+                    "the partition {} has changed",
+                    old.span
+                )));
+            }
+        };
         self.check_group_ids(pieces.len())?;
         let preferred: Vec<NodeId> = self
             .placement(old.group)
@@ -204,10 +212,9 @@ impl Map {
         let epoch = Self::first_epoch_of(self.generation() + 1);
         map.epoch = epoch;
         for (host, entry) in &mut map.hosts {
-            members
-                .address(*host)
-                .into_iter()
-                .for_each(|address| address.clone_into(&mut entry.address));
+            if let Some(address) = members.address(*host) {
+                address.clone_into(&mut entry.address);
+            }
         }
         for (group, placement) in map
             .groups
@@ -220,6 +227,8 @@ impl Map {
             }
             placement.add_leaving(holders.get(group).map_or(&[], Vec::as_slice), epoch);
         }
+        // Keep the groups that were created after this map: they may have the only copy of a
+        // split's keys.
         for (group, holders) in holders
             .iter()
             .filter(|(group, _)| !self.has_allocated(**group))
@@ -241,6 +250,7 @@ impl Map {
         }
         map.check_group_ids(SKIPPED_GROUPS as usize)?;
         map.numbered += SKIPPED_GROUPS;
+        // Group 0 keeps its number of voters. Only `first` bootstraps it, and the others join.
         let old_voters = self
             .placement(GroupId::ZERO)
             .map_or(&[][..], Placement::hosts);

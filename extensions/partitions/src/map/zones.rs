@@ -1,4 +1,5 @@
-//! [`Zones`]: the zones of the initial hosts, and the initial layout that spreads each group over them.
+//! [`Zones`]: the zones of the initial hosts, and the initial layout that spreads each group over
+//! them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,15 +46,19 @@ impl Zones {
             zones.entry(zone).or_default().insert((0, *host));
         }
         std::iter::repeat_with(move || {
+            // The hosts of this group, each with its zone and its number of replicas. They stay out
+            // of `zones` until the group is complete, so that no host is chosen twice.
             let mut chosen: Vec<(&str, usize, NodeId)> = Vec::new();
             for _ in 0..copies {
                 let neighbors = |zone| chosen.iter().filter(|(other, ..)| *other == zone).count();
                 let best = zones.iter_mut().filter(|(_, hosts)| !hosts.is_empty());
                 let best =
                     best.min_by_key(|(zone, hosts)| (neighbors(**zone), hosts.first().copied()));
-                chosen.extend(best.and_then(|(zone, hosts)| {
-                    hosts.pop_first().map(|(count, host)| (*zone, count, host))
-                }));
+                if let Some((zone, hosts)) = best
+                    && let Some((count, host)) = hosts.pop_first()
+                {
+                    chosen.push((*zone, count, host));
+                }
             }
             for &(zone, count, host) in &chosen {
                 zones.entry(zone).or_default().insert((count + 1, host));

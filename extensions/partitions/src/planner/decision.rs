@@ -1,4 +1,5 @@
-//! [`Decisions`]: the planner's output. It holds the actions, and the reasons why the planner does not do more.
+//! [`Decisions`]: the planner's output. It holds the actions, and the reasons why the planner does
+//! not do more.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -27,36 +28,32 @@ pub(super) enum Action {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Wait {
     /// An unreachable host is replaced once `remaining` has passed.
-    Timeout {
-        host: NodeId,
-        remaining: Duration,
-    },
-    TooManyDead {
-        dead: usize,
-        max: usize,
-    },
+    Timeout { host: NodeId, remaining: Duration },
+    /// No host is replaced, because more than `dead_hosts_max` hosts are unreachable.
+    TooManyDead { dead: usize, max: usize },
+    /// Too few hosts are up to replace this unreachable host.
     NoSpareHost(NodeId),
     /// No host can take the replica of `group` from the draining `host`.
-    NoTarget {
-        group: GroupId,
-        host: NodeId,
-    },
+    NoTarget { group: GroupId, host: NodeId },
     /// The replica of `group` on the draining `host` cannot move in the group's current state.
-    DrainBlocked {
-        group: GroupId,
-        host: NodeId,
-    },
+    DrainBlocked { group: GroupId, host: NodeId },
     /// Balancing waits for a host.
     HostNotUp(NodeId),
     /// A complete plan ignores a host.
     HostExcluded(NodeId),
+    /// Balancing waits for the size of this group.
     SizeUnknown(GroupId),
+    /// The range of this group is too large, but the group is unhealthy or busy.
     SplitBlocked(GroupId),
+    /// The map has the maximum number of partitions.
     PartitionsMax,
+    /// An unsafe recovery is in progress.
     Recovery,
     /// The rate limit with this name is reached.
     Limit(&'static str),
+    /// An earlier action on this subject has failed or did not last.
     Backoff(Subject),
+    /// This host places leaders by latency, so the leaders of its groups are not balanced.
     LatencyPlacement(NodeId),
 }
 

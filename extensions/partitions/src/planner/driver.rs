@@ -57,15 +57,13 @@ pub(crate) async fn run(router: Arc<Router>) {
 
 /// Returns true as soon as a recovery ends, and false at `deadline` or when the partitions stop.
 async fn has_recovery_ended(context: &HostContext, deadline: Time) -> bool {
-    matches!(
-        context.map_where(deadline, Map::is_recovering).await,
-        Ok(Some(_))
-    ) && matches!(
-        context
-            .map_where(deadline, |map| !map.is_recovering())
-            .await,
-        Ok(Some(_))
-    )
+    let Ok(Some(_)) = context.map_where(deadline, Map::is_recovering).await else {
+        return false;
+    };
+    let ended = context
+        .map_where(deadline, |map| !map.is_recovering())
+        .await;
+    matches!(ended, Ok(Some(_)))
 }
 
 /// The state of the planner during one leadership of the map.
@@ -125,12 +123,12 @@ impl Driver {
                 .map(|action| execute(router, &map, &report, *action)),
         )
         .await;
-        actions
-            .into_iter()
-            .zip(outcomes)
-            .for_each(|(action, outcome)| self.record(action, outcome));
+        for (action, outcome) in actions.into_iter().zip(outcomes) {
+            self.record(action, outcome);
+        }
     }
 
+    /// Logs the outcome of an action, and adds it to the history and the status.
     fn record(&mut self, action: Action, outcome: Result<(), Error>) {
         let host = self.status.host.0;
         let Self {
@@ -155,12 +153,12 @@ impl Driver {
             Action::Split(_) | Action::Move(_) => tracing::info!(host, "{action}"),
             Action::Transfer(_) => tracing::debug!(host, "{action}"),
         }
-        *match action {
-            Action::ReplaceHost(_) => &mut status.replacements,
-            Action::Split(_) => &mut status.splits,
-            Action::Move(_) => &mut status.moves,
-            Action::Transfer(_) => &mut status.transfers,
-        } += 1;
+        match action {
+            Action::ReplaceHost(_) => status.replacements += 1,
+            Action::Split(_) => status.splits += 1,
+            Action::Move(_) => status.moves += 1,
+            Action::Transfer(_) => status.transfers += 1,
+        }
     }
 }
 

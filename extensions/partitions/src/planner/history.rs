@@ -76,6 +76,7 @@ impl History {
             .groups()
             .map(|group| (group.id, group.leader))
             .collect();
+        // For each host, the transfers to it that have lasted minus those that have not.
         let mut margins = BTreeMap::<NodeId, isize>::new();
         for Move { group, to, .. } in mem::take(&mut self.transfers) {
             let has_lasted = leaders.get(&group) == Some(&Some(to));

@@ -31,10 +31,9 @@ pub(super) fn balance(
         .rev()
         .filter_map(|partition| cluster.group(partition.group))
     {
-        group
-            .leader
-            .into_iter()
-            .for_each(|leader| led.entry(leader).or_default().push(group));
+        if let Some(leader) = group.leader {
+            led.entry(leader).or_default().push(group);
+        }
     }
     let counts = led
         .iter()
@@ -51,7 +50,7 @@ pub(super) fn balance(
         .filter(|host| cluster.state(**host) == HostState::Up);
     let mut queue: BTreeSet<_> = sources.map(|host| balancer.position(*host)).collect();
     let mut transfers = 0;
-    while let Some((.., from)) = queue.pop_first() {
+    while let Some(QueuePosition { host: from, .. }) = queue.pop_first() {
         let Some(group) = led.get_mut(&from).and_then(Vec::pop) else {
             continue;
         };
@@ -68,12 +67,24 @@ pub(super) fn balance(
             let is_queued = queue.remove(&balancer.position(to));
             balancer.counts.entry(from).and_modify(|count| *count -= 1);
             *balancer.counts.entry(to).or_default() += 1;
-            queue.extend(is_queued.then(|| balancer.position(to)));
+            if is_queued {
+                queue.insert(balancer.position(to));
+            }
         }
         queue.insert(balancer.position(from));
     }
 }
 
+/// The order in which hosts give leaders away. The lowest value goes first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct QueuePosition {
+    /// False for a draining host.
+    is_active: bool,
+    leaders: Reverse<usize>,
+    host: NodeId,
+}
+
+/// The state of one call of [`balance`].
 struct Balancer<'a> {
     cluster: &'a Cluster<'a>,
     history: &'a History,
@@ -88,12 +99,12 @@ impl Balancer<'_> {
     }
 
     /// Returns the host's position in the queue of sources.
-    fn position(&self, host: NodeId) -> (bool, Reverse<usize>, NodeId) {
-        (
-            !self.cluster.map.is_draining(host),
-            Reverse(self.count(host)),
+    fn position(&self, host: NodeId) -> QueuePosition {
+        QueuePosition {
+            is_active: !self.cluster.map.is_draining(host),
+            leaders: Reverse(self.count(host)),
             host,
-        )
+        }
     }
 
     /// Returns the follower that should lead `group` instead of `from`, if any.
@@ -119,6 +130,7 @@ impl Balancer<'_> {
             .clone()
             .filter_map(|voter| cluster.leader_rank(voter.host))
             .max();
+        // If the counts differ by only one, a transfer would merely exchange them.
         let mut gap = 2;
         if mutated("planner/leaders-exchanged") {
             gap = 1;
@@ -142,6 +154,7 @@ impl Balancer<'_> {
     }
 }
 
+/// Returns true if the voter could take over without a long pause of the writes.
 fn is_ready(voter: &ReplicaReport) -> bool {
     voter.role == ReplicaRole::Follower
         && voter.lag_entries.is_some_and(|lag| lag <= LAG_ENTRIES_MAX)

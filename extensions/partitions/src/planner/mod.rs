@@ -65,9 +65,10 @@ fn replace_dead_hosts(
     config: &PlannerConfig,
     decisions: &mut Decisions,
 ) {
-    let (Some(timeout), map) = (config.replace_after, cluster.map) else {
+    let Some(timeout) = config.replace_after else {
         return;
     };
+    let map = cluster.map;
     // A host that has been replaced no longer counts as dead, even if no operator has removed it
     // yet.
     let is_replaced =

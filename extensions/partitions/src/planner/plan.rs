@@ -46,19 +46,16 @@ impl Plan {
         let excluded = map
             .hosts()
             .find(|it| !map.is_draining(*it) && cluster.state(*it) == HostState::Unreachable);
-        excluded
-            .into_iter()
-            .for_each(|host| decisions.wait(Wait::HostExcluded(host)));
+        if let Some(host) = excluded {
+            decisions.wait(Wait::HostExcluded(host));
+        }
         let mut draft = Draft::new(cluster, Scope::Complete, &mut decisions);
         draft.drain();
         draft.spread();
         draft.balance();
-        let (mut moves, mut counts) = (
-            Vec::new(),
-            map.hosts()
-                .map(|host| (host, (0, 0)))
-                .collect::<BTreeMap<_, _>>(),
-        );
+        let mut moves = Vec::new();
+        let mut counts: BTreeMap<NodeId, (usize, usize)> =
+            map.hosts().map(|host| (host, (0, 0))).collect();
         // Derive the moves from the difference, so that a replica that the draft moved twice is
         // moved once.
         for ((group, placement), after) in map.groups().zip(draft.hosts.into_values()) {
@@ -71,12 +68,14 @@ impl Plan {
                     .map(|(from, to)| Move { group, from, to }),
             );
             if group != GroupId::ZERO {
-                before
-                    .iter()
-                    .for_each(|host| counts.entry(*host).or_default().0 += 1);
-                after
-                    .iter()
-                    .for_each(|host| counts.entry(*host).or_default().1 += 1);
+                for host in before {
+                    let (count_before, _) = counts.entry(*host).or_default();
+                    *count_before += 1;
+                }
+                for host in &after {
+                    let (_, count_after) = counts.entry(*host).or_default();
+                    *count_after += 1;
+                }
             }
         }
         Self {

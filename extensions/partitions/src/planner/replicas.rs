@@ -1,4 +1,5 @@
-//! [`Draft`]: chooses the hosts of replicas. It empties draining hosts, spreads each group over zones, and balances the hosts' loads.
+//! [`Draft`]: chooses the hosts of replicas. It empties draining hosts, spreads each group over
+//! zones, and balances the hosts' loads.
 //!
 //! A host's *load* is the sum of the weights of its replicas. A host without a zone shares a zone
 //! with no other host.
@@ -74,10 +75,9 @@ impl<'a> Draft<'a> {
         };
         for (group, placement) in cluster.map.groups() {
             let weight = draft.weight(group);
-            placement
-                .hosts()
-                .iter()
-                .for_each(|host| *draft.loads.entry(*host).or_default() += weight);
+            for host in placement.hosts() {
+                *draft.loads.entry(*host).or_default() += weight;
+            }
         }
         for host in cluster
             .map
@@ -91,11 +91,10 @@ impl<'a> Draft<'a> {
             };
             is_target |= mutated("planner/dead-host-gets-replicas");
             let entry = (draft.load(host), host);
-            draft
-                .targets
-                .entry(cluster.zone(host))
-                .or_default()
-                .extend(is_target.then_some(entry));
+            let in_zone = draft.targets.entry(cluster.zone(host)).or_default();
+            if is_target {
+                in_zone.insert(entry);
+            }
         }
         draft
     }
@@ -167,9 +166,9 @@ impl<'a> Draft<'a> {
             .filter(|(group, _)| **group != GroupId::ZERO)
         {
             let replica = (self.weight(*group), Reverse(*group));
-            hosts
-                .iter()
-                .for_each(|host| replicas.entry(*host).or_default().push(replica));
+            for host in hosts {
+                replicas.entry(*host).or_default().push(replica);
+            }
         }
         replicas
             .values_mut()
@@ -191,17 +190,22 @@ impl<'a> Draft<'a> {
                     return false;
                 }
                 has_moved = true;
-                queue.extend(is_queued.then(|| (Reverse(self.load(to)), to)));
+                if is_queued {
+                    queue.insert((Reverse(self.load(to)), to));
+                }
             }
             queue.insert((Reverse(self.load(from)), from));
         }
         has_moved
     }
 
+    /// Returns the host to which the replica of `group` should move from `from`. The move must keep
+    /// the spread over zones, and leave its target more than `tolerance` below the load of `from`.
     fn balancing_target(&self, group: GroupId, from: NodeId, tolerance: u128) -> Option<NodeId> {
-        let target = self
-            .best_target(group, from)
-            .filter(|_| self.may_optimize(group))?;
+        let target = self.best_target(group, from)?;
+        if !self.may_optimize(group) {
+            return None;
+        }
         let mut keeps_spread =
             target.neighbors <= self.neighbors(group, from, self.cluster.zone(from));
         keeps_spread |= mutated("planner/zones-ignored");
@@ -261,6 +265,7 @@ impl<'a> Draft<'a> {
             .count()
     }
 
+    /// Returns true if the replica of `group` may move off the draining `host` now.
     fn may_drain(&self, group: GroupId, host: NodeId) -> bool {
         let placement = self
             .cluster
@@ -310,12 +315,13 @@ impl<'a> Draft<'a> {
             *moves = rest;
         }
         self.decisions.act(Action::Move(step));
-        self.hosts
-            .get_mut(&group)
-            .into_iter()
-            .flatten()
-            .filter(|host| **host == from)
-            .for_each(|host| *host = to);
+        if let Some(hosts) = self.hosts.get_mut(&group) {
+            for host in hosts {
+                if *host == from {
+                    *host = to;
+                }
+            }
+        }
         self.set_load(from, self.load(from) - self.weight(group));
         self.set_load(to, self.load(to) + self.weight(group));
         true

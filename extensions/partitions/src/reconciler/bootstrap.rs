@@ -101,12 +101,12 @@ async fn check_hosts_reachable(
 /// Makes an initial partition serve its span, and reports that to the map.
 pub(super) async fn open(context: &HostContext, group: GroupId) -> Result<(), Error> {
     let map = context.latest.get();
-    let partition = map
-        .partition_in(group)
-        .filter(|_| map.stage(group) == Some(Stage::Opening) && !map.is_recovering());
-    let Some(partition) = partition else {
+    let Some(partition) = map.partition_in(group) else {
         return Ok(());
     };
+    if map.stage(group) != Some(Stage::Opening) || map.is_recovering() {
+        return Ok(());
+    }
     take_step(context, group, Step::Open(partition.span.clone())).await?;
     context.change(Change::Opened(group)).await
 }

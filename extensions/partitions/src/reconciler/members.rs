@@ -31,6 +31,7 @@ pub(super) fn steps(map: &Map, group: GroupId, members: &Membership) -> Vec<Memb
     let Some(voters) = map.placement(group).map(Placement::hosts) else {
         return Vec::new();
     };
+    // Every host is a member of group 0, as a learner if not as a voter.
     let wanted: Vec<NodeId> = if group == GroupId::ZERO {
         map.hosts().collect()
     } else {
@@ -136,11 +137,8 @@ pub(super) async fn reconcile(
                 !members.contains(**host)
             }
         };
-        if let Some(&host) = placement
-            .leaving()
-            .iter()
-            .find(has_left)
-            .filter(|_| context.is_upgraded())
+        if let Some(&host) = placement.leaving().iter().find(has_left)
+            && context.is_upgraded()
         {
             report(
                 context,
@@ -234,6 +232,7 @@ fn is_ready(presence: Presence, map: &Map, group: GroupId) -> bool {
     knows_the_move && (presence.runs || group == GroupId::ZERO)
 }
 
+/// Makes the membership change `step` through `replica`, whose membership is `members`.
 async fn change(
     map: &Map,
     group: GroupId,

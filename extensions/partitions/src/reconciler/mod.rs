@@ -1,4 +1,5 @@
-//! [`Reconciler`]: executes the bootstraps, splits and moves that the map records. The leader of the affected group executes each step.
+//! [`Reconciler`]: executes the bootstraps, splits and moves that the map records. The leader of
+//! the affected group executes each step.
 //!
 //! The reconciler has no essential state: its work follows from the map and the groups' logs. The
 //! next leader therefore continues after any crash, and the steps that a deposed leader repeats
@@ -93,13 +94,14 @@ impl Job {
         let is_opening = |group| map.stage(group) == Some(Stage::Opening);
         for partition in map.partitions() {
             // During a recovery, the partition may have to open with the keys of a survivor.
-            let opens = is_opening(partition.group) && !map.is_recovering();
-            jobs.extend(opens.then_some(Self::Open(partition.group)));
-            let splits = partition
-                .split
-                .as_ref()
-                .is_some_and(|split| is_opening(split.group));
-            jobs.extend(splits.then_some(Self::Split(partition.group)));
+            if is_opening(partition.group) && !map.is_recovering() {
+                jobs.insert(Self::Open(partition.group));
+            }
+            if let Some(split) = &partition.split
+                && is_opening(split.group)
+            {
+                jobs.insert(Self::Split(partition.group));
+            }
         }
         jobs
     }
@@ -143,6 +145,7 @@ pub(crate) struct Reconciler {
     /// The pending jobs, each with the earliest time of its next attempt.
     pending_jobs: BTreeMap<Job, Time>,
     running: BTreeSet<Job>,
+    /// The futures of the `running` jobs.
     work: FuturesUnordered<BoxFuture<'static, (Job, Result<(), Error>)>>,
     /// The last logged error of each failing job.
     last_errors: BTreeMap<Job, Error>,
@@ -150,13 +153,12 @@ pub(crate) struct Reconciler {
 
 impl Reconciler {
     pub(crate) fn new(router: Arc<Router>) -> Self {
-        let (pending_jobs, running, last_errors) = Default::default();
         Self {
             router,
-            pending_jobs,
-            running,
+            pending_jobs: BTreeMap::new(),
+            running: BTreeSet::new(),
             work: FuturesUnordered::new(),
-            last_errors,
+            last_errors: BTreeMap::new(),
         }
     }
 
@@ -257,6 +259,7 @@ impl Reconciler {
         due.sort_unstable_by_key(|&(due, job)| {
             (!matches!(job, Job::Split(_)) || due == Time::ZERO, due, job)
         });
+        // The number of jobs that may still start, indexed by `Queue`.
         let mut capacities = [
             context.config.changes_max,
             context.config.changes_max,

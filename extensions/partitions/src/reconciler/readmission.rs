@@ -48,10 +48,8 @@ pub(crate) async fn report_lost_logs(router: Arc<Router>) {
     let context = &*router.context;
     loop {
         sleep(&*context.clock, context.config.probe_timeout).await;
-        let (map, mut reports) = (
-            context.latest.get(),
-            BTreeMap::<NodeId, Vec<GroupId>>::new(),
-        );
+        let map = context.latest.get();
+        let mut reports = BTreeMap::<NodeId, Vec<GroupId>>::new();
         let is_refused = |group| {
             context.leader_of(group).is_none() && context.presence(group).lacks_log.is_some()
         };

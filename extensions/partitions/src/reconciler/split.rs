@@ -64,9 +64,9 @@ pub(super) async fn run(router: &Router, group: GroupId) -> Result<(), Error> {
     // The old group serves the upper half until the new group has all its voters. A sealed half is
     // unavailable, and must not wait.
     let is_sealed = span.is_some_and(|span| span.cut(&at).is_none());
-    if let Some(placement) = map
-        .placement(new_group)
-        .filter(|placement| !is_sealed && !placement.is_settled())
+    if let Some(placement) = map.placement(new_group)
+        && !is_sealed
+        && !placement.is_settled()
     {
         return Err(Error::unavailable(format!(
             "group {new_group} lacks a voter: it is {placement}"
@@ -79,28 +79,26 @@ pub(super) async fn run(router: &Router, group: GroupId) -> Result<(), Error> {
     }
     let has_opened = match take_step(context, group, Step::Seal { at, to: new_group }).await? {
         Progress::Sealed => {
-            let source = Source::SealedFor(new_group);
-            match (Transfer {
+            let transfer = Transfer {
                 router,
                 replica: &replica,
-                source,
+                source: Source::SealedFor(new_group),
                 span: &upper,
                 new_group,
-            })
-            .run()
-            .await
-            {
-                Ok(()) => take_step(context, group, Step::Release(new_group))
-                    .await
-                    .map(|_| true)?,
+            };
+            match transfer.run().await {
+                Ok(()) => {
+                    take_step(context, group, Step::Release(new_group)).await?;
+                    true
+                }
                 Err(TransferError::Impossible(cause)) if context.latest.has_lineages() => {
-                    abandon(router, partition, new_group, &cause)
-                        .await
-                        .map(|()| false)?
+                    abandon(router, partition, new_group, &cause).await?;
+                    false
                 }
                 Err(error) => return Err(error.into()),
             }
         }
+        // An earlier attempt has ended the split, and only its report to the map is missing.
         progress => progress != Progress::Abandoned,
     };
     context
@@ -219,7 +217,7 @@ impl Transfer<'_> {
         if let Some(responses) = responses {
             let chunks = divide(&responses, chunk_bytes);
             let manifest = Manifest::of(self.span.clone(), 0, &chunks);
-            let deliveries = with_offsets(chunks).map(|(offset, bytes, end)| {
+            let deliveries = with_offsets(chunks).map(|Chunk { offset, bytes, end }| {
                 Ok((
                     Step::TakeResponses {
                         manifest: manifest.clone(),
@@ -268,8 +266,8 @@ impl Transfer<'_> {
             return Ok(true);
         }
         let deliveries = with_offsets(chunks)
-            .filter(|(_, _, end)| *end > reached)
-            .map(|(offset, bytes, end)| {
+            .filter(|chunk| chunk.end > reached)
+            .map(|Chunk { offset, bytes, end }| {
                 // The earlier attempt may have had another chunk size.
                 let skipped = reached.saturating_sub(offset);
                 Ok((
@@ -336,16 +334,18 @@ impl Transfer<'_> {
             PageError::Unreadable(failure) => TransferError::Interrupted(self.unreadable(&failure)),
             PageError::Unencodable(failure) => TransferError::Impossible(self.unreadable(&failure)),
         })?;
-        let (command, version, next) = page.map_or((Bytes::new(), version, None), |it| {
-            (it.command, it.version.max(version), it.next)
-        });
+        let (command, version, next) = match page {
+            Some(page) => (page.command, page.version.max(version), page.next),
+            // The rest of the range has no keys. An empty last page opens the new group.
+            None => (Bytes::new(), version, None),
+        };
         let key_bytes = start.0.len() + next.as_ref().map_or(0, |next| next.0.len());
         let chunks = divide(
             &command,
             chunk_capacity(self.replica.command_bytes_max()).saturating_sub(key_bytes),
         );
         let manifest = Manifest::of(self.span.clone(), version, &chunks);
-        let deliveries = with_offsets(chunks).map(|(offset, bytes, end)| {
+        let deliveries = with_offsets(chunks).map(|Chunk { offset, bytes, end }| {
             let manifest = manifest.clone();
             let accepted = Progress::WantsPage(start.clone(), end);
             (
@@ -419,12 +419,24 @@ impl Transfer<'_> {
     }
 }
 
+/// A part of a byte string, with its position in that string.
+struct Chunk {
+    offset: u64,
+    bytes: Bytes,
+    /// The offset of the next chunk.
+    end: u64,
+}
+
 /// Returns each chunk with the offsets of its start and its end. The iterator drops each chunk that
 /// it has returned.
-fn with_offsets(chunks: Vec<Bytes>) -> impl Iterator<Item = (u64, Bytes, u64)> + Send {
-    chunks.into_iter().scan(0, |end, chunk| {
-        let start = *end;
-        *end += chunk.len() as u64;
-        Some((start, chunk, *end))
+fn with_offsets(chunks: Vec<Bytes>) -> impl Iterator<Item = Chunk> + Send {
+    chunks.into_iter().scan(0, |end, bytes| {
+        let offset = *end;
+        *end += bytes.len() as u64;
+        Some(Chunk {
+            offset,
+            bytes,
+            end: *end,
+        })
     })
 }

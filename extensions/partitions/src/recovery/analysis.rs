@@ -1,4 +1,5 @@
-//! [`Holdings`]: the keys that the surviving replicas hold, and the partitions that follow from them. Pure functions of a map and a survey.
+//! [`Holdings`]: the keys that the surviving replicas hold, and the partitions that follow from
+//! them. Pure functions of a map and a survey.
 //!
 //! A map and the groups' logs may disagree in both directions. A surviving map may lack splits that
 //! groups have completed, and the survivor of a group may lack splits that the map has recorded. 2
@@ -58,7 +59,7 @@ const fn survivor(host: NodeId, group: GroupId, state: &ReplicaState) -> Survivo
     Survivor {
         host,
         group,
-        last: state.position.1,
+        last: state.last_index(),
         committed: state.committed,
     }
 }
@@ -102,6 +103,7 @@ impl<'a> Holdings<'a> {
         holdings
     }
 
+    /// Returns the held spans that begin where `span` begins.
     fn starting_with(&self, span: &Span) -> impl Iterator<Item = &Holding> + use<'_> {
         self.by_start.get(&start_of(span)).into_iter().flatten()
     }
@@ -140,7 +142,10 @@ impl<'a> Holdings<'a> {
         let named = [old.group]
             .into_iter()
             .chain(old.split.as_ref().map(|split| split.group));
-        (!pieces.iter().map(|piece| piece.group).eq(named.map(Some))).then_some(pieces)
+        if pieces.iter().map(|piece| piece.group).eq(named.map(Some)) {
+            return None;
+        }
+        Some(pieces)
     }
 
     /// Returns the newest group that begins with `span`, a part of `old`. Returns `None` if there
@@ -266,14 +271,14 @@ pub(super) fn plan(
     if plan.is_empty() && freezes.is_empty() {
         return Ok(plan);
     }
-    [RecoveryStep::Begin]
-        .into_iter()
-        .chain(freezes)
-        .try_for_each(|step| draft.apply(Change::Recovery(step)))?;
+    draft.apply(Change::Recovery(RecoveryStep::Begin))?;
+    for step in freezes {
+        draft.apply(Change::Recovery(step))?;
+    }
     let replacements = replacements(&Holdings::of(&draft, survey), &survey.live);
-    replacements
-        .into_iter()
-        .try_for_each(|step| draft.apply(Change::Recovery(step)))?;
+    for step in replacements {
+        draft.apply(Change::Recovery(step))?;
+    }
     let holdings = Holdings::of(&draft, survey);
     let is_closed =
         |it: &&MapEntry| draft.stage(it.group) != Some(Stage::Serving) && !holdings.has_opened(it);
@@ -284,7 +289,7 @@ pub(super) fn plan(
         // A survivor may have received its keys in entries that it has not applied yet.
         let unapplied = survey
             .best(old)
-            .filter(|(_, it)| it.span.is_none() && it.committed < it.position.1);
+            .filter(|(_, it)| it.span.is_none() && it.committed < it.last_index());
         let unapplied = unapplied.map(|(host, state)| survivor(host, old, state));
         let source = holdings
             .source(span)

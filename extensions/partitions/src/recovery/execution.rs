@@ -27,6 +27,7 @@ pub(crate) struct Preparation {
     pub(crate) plan: RecoveryPlan,
     /// The first map of a new generation and the host that bootstraps it, if the map is rebuilt.
     first_map: Option<(NodeId, Map)>,
+    /// The steps that freeze the groups without a quorum.
     freezes: Vec<RecoveryStep>,
 }
 
@@ -117,11 +118,12 @@ impl Recovery<'_> {
             // The gossip would bring the new generation to this host only after a while.
             while context.latest.get().generation() < generation {
                 fetch_map(context, host, Map::first_epoch_of(generation) - 1).await;
-                let is_known = context.latest.get().generation() >= generation;
-                let silent = || Error::unavailable(format!("host {host} does not respond"));
-                attempts
-                    .is_over(is_known.then_some(()).ok_or_else(silent))
-                    .await?;
+                let outcome = if context.latest.get().generation() >= generation {
+                    Ok(())
+                } else {
+                    Err(Error::unavailable(format!("host {host} does not respond")))
+                };
+                attempts.is_over(outcome).await?;
             }
         }
         while !attempts.is_over(self.freeze(&freezes).await).await? {}
@@ -133,6 +135,7 @@ impl Recovery<'_> {
         Ok(())
     }
 
+    /// Marks the map as recovering, and freezes the groups without a quorum.
     async fn freeze(&self, freezes: &[RecoveryStep]) -> Result<(), Error> {
         let context = &*self.router.context;
         if !context.is_synced() {
@@ -147,6 +150,8 @@ impl Recovery<'_> {
         self.change(freezes.to_vec()).await
     }
 
+    /// Proposes all `steps` to the map concurrently, and returns the first error once all have
+    /// ended.
     async fn change(&self, steps: Vec<RecoveryStep>) -> Result<(), Error> {
         let changes =
             stream::iter(steps).map(|step| self.router.context.change(Change::Recovery(step)));

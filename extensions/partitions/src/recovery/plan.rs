@@ -117,9 +117,9 @@ impl fmt::Display for RecoveryPlan {
         if self.is_unfinished {
             writeln!(f, "an unfinished recovery is completed")?;
         }
-        self.map
-            .iter()
-            .try_for_each(|map| writeln!(f, "the map is rebuilt from epoch {}", map.epoch))?;
+        if let Some(map) = &self.map {
+            writeln!(f, "the map is rebuilt from epoch {}", map.epoch)?;
+        }
         self.partitions
             .iter()
             .try_for_each(|partition| writeln!(f, "{partition}"))?;

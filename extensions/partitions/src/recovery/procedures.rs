@@ -54,6 +54,7 @@ impl Procedure for FindResponding {
 /// The state of a replica that is relevant to a recovery.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct ReplicaState {
+    /// The store ID of the replica's log.
     pub(super) store: u128,
     /// The generation and the index of the last entry. The highest value marks the most advanced
     /// replica.
@@ -69,6 +70,13 @@ pub(crate) struct ReplicaState {
     /// True if `span` and `sealed` are final or were read linearizably. For group 0, true if the
     /// replica has a map of the newest generation.
     pub(super) is_current: bool,
+}
+
+impl ReplicaState {
+    /// Returns the index of the last entry of the replica's log.
+    pub(super) const fn last_index(&self) -> Index {
+        self.position.1
+    }
 }
 
 /// The state of a replica, or the reason why it cannot be read.

@@ -1,4 +1,5 @@
-//! [`Survey`]: the replicas of all live hosts, and the groups that they can no longer give a quorum.
+//! [`Survey`]: the replicas of all live hosts, and the groups that they can no longer give a
+//! quorum.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -47,18 +48,17 @@ pub(super) async fn newest_map(router: &Router, lost: &[NodeId]) -> Result<Arc<M
         .ok_or_else(no_map)?;
     // A newer map may list further hosts, and may no longer list a host that does not respond.
     let mut silent = Vec::new();
-    while let hosts @ [_, ..] = &map
-        .hosts()
-        .filter(|host| asked.insert(*host))
-        .collect::<Vec<_>>()[..]
-    {
+    loop {
+        let hosts: Vec<NodeId> = map.hosts().filter(|host| asked.insert(*host)).collect();
+        if hosts.is_empty() {
+            break;
+        }
         let responses = join_all(hosts.iter().map(|host| responds(context, *host))).await;
-        silent.extend(
-            hosts
-                .iter()
-                .zip(responses)
-                .filter_map(|(host, has)| (!has).then_some(*host)),
-        );
+        for (host, has_responded) in hosts.into_iter().zip(responses) {
+            if !has_responded {
+                silent.push(host);
+            }
+        }
         map = context.latest.get();
     }
     if let Some(host) = silent.into_iter().find(|host| map.has_host(*host)) {
@@ -165,10 +165,9 @@ impl Survey {
 
     /// Returns the hosts whose replicas of `group` have entries, or cannot be read.
     pub(super) fn holders(&self, group: GroupId) -> Vec<NodeId> {
-        let holds = |description: &Description| {
-            description
-                .as_ref()
-                .map_or(true, |it| it.position.1 > Index::ZERO)
+        let holds = |description: &Description| match description {
+            Ok(state) => state.last_index() > Index::ZERO,
+            Err(_) => true,
         };
         let replicas = self.replicas.get(&group).into_iter().flatten();
         replicas
@@ -203,12 +202,14 @@ impl Survey {
     /// Fails if a replica of `group` cannot be read. The replica may have more entries than the
     /// others.
     pub(super) fn check_readable(&self, group: GroupId) -> Result<(), Error> {
-        let mut replicas = self.replicas.get(&group).into_iter().flatten();
-        replicas.find_map(|(host, description)| Some((host, description.as_ref().err()?))).map_or(Ok(()), |(host, why)| {
-            Err(Error::unavailable(format!(
-                "the replica of group {group} on host {host} cannot be read ({why}); repair that host, or stop it and declare it lost"
-            )))
-        })
+        for (host, description) in self.replicas.get(&group).into_iter().flatten() {
+            if let Err(why) = description {
+                return Err(Error::unavailable(format!(
+                    "the replica of group {group} on host {host} cannot be read ({why}); repair that host, or stop it and declare it lost"
+                )));
+            }
+        }
+        Ok(())
     }
 
     /// Returns true if the group can never decide anything again with the live hosts alone.
@@ -237,10 +238,14 @@ impl Survey {
                 .replicas
                 .get(&group)
                 .and_then(|replicas| replicas.get(&voter)?.as_ref().ok());
-            state.is_some_and(|state| {
-                store.map_or(state.position.1 > Index::ZERO, |store| store == state.store)
-                    && state.position <= candidate.position
-            })
+            let Some(state) = state else {
+                return false;
+            };
+            let has_its_log = match store {
+                Some(recorded) => recorded == state.store,
+                None => state.last_index() > Index::ZERO,
+            };
+            has_its_log && state.position <= candidate.position
         };
         let has_majority =
             |voters: &Vec<_>| 2 * voters.iter().filter(would_vote).count() > voters.len();

@@ -90,9 +90,9 @@ impl<S: Partition> RemoteBuilder<S> {
                 credentials.clone(),
             ))
         });
-        let client_id = || getrandom::u64().map(u128::from);
-        let client_id = client_id()
-            .and_then(|high| Ok(high << 64 | client_id()?))
+        let random_half = || getrandom::u64().map(u128::from);
+        let client_id = random_half()
+            .and_then(|high| Ok(high << 64 | random_half()?))
             .map_err(|error| {
                 Error::refused(format!(
                     "the system gives no random numbers ({error}); allow the call getrandom"

@@ -1,4 +1,5 @@
-//! [`Connection`]: the channel from a remote client to a host. The simulation replaces the client port by its own connections.
+//! [`Connection`]: the channel from a remote client to a host. The simulation replaces the client
+//! port by its own connections.
 
 use std::sync::Arc;
 

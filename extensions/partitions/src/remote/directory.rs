@@ -1,4 +1,5 @@
-//! [`Directory`]: what a remote client knows about the cluster, and the choice of the host for each attempt. It does no I/O.
+//! [`Directory`]: what a remote client knows about the cluster, and the choice of the host for each
+//! attempt. It does no I/O.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -59,12 +60,13 @@ impl Directory {
             payload_bytes_max: 0,
             settings: Bytes::new(),
         };
-        seeds
-            .iter()
-            .for_each(|address| directory.endpoint(address).is_seed = true);
+        for address in seeds {
+            directory.endpoint(address).is_seed = true;
+        }
         directory
     }
 
+    /// Returns the endpoint of `address`, which is added if it is unknown.
     fn endpoint(&mut self, address: &str) -> &mut Endpoint {
         let address: Arc<str> = address.into();
         self.endpoints
@@ -159,15 +161,16 @@ impl Directory {
         description: Description,
     ) {
         if let Some(endpoint) = self.endpoints.get_mut(address) {
-            (endpoint.host, endpoint.is_healthy) = (Some(description.host), true);
+            endpoint.host = Some(description.host);
+            endpoint.is_healthy = true;
         }
         // A late response must not undo a newer ID.
         if self.cluster == sent {
             self.cluster = description.cluster.or(sent);
         }
         self.permission = description.role.into();
-        (self.payload_bytes_max, self.settings) =
-            (description.payload_bytes_max, description.settings);
+        self.payload_bytes_max = description.payload_bytes_max;
+        self.settings = description.settings;
         if let Some(map) = description.map.filter(|map| map.epoch() > self.map.epoch()) {
             let is_member = |host| map.hosts().any(|member| member == host);
             self.endpoints

@@ -1,4 +1,5 @@
-//! [`Dispatcher`]: sends a remote client's requests to hosts, retries them, and keeps the client's [`Directory`] current.
+//! [`Dispatcher`]: sends a remote client's requests to hosts, retries them, and keeps the client's
+//! [`Directory`] current.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -375,7 +376,8 @@ impl Dispatcher {
     }
 }
 
-/// Decodes the result of an operation.
+/// Decodes the result of an operation. `is_command` selects the error: a command has taken effect
+/// even if its response does not decode.
 pub(crate) fn decode<T: Payload>(result: Bytes, is_command: bool) -> Result<T, Error> {
     T::decode(result).map_err(|error| {
         let remedy = "build the client and the hosts with the same types";

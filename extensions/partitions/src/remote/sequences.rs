@@ -1,4 +1,5 @@
-//! [`Sequences`]: numbers a remote client's commands, so that a partition recognizes a command that is sent again.
+//! [`Sequences`]: numbers a remote client's commands, so that a partition recognizes a command that
+//! is sent again.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard};

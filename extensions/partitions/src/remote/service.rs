@@ -31,11 +31,18 @@ const ADDRESSES_MAX_AGE: Duration = Duration::from_secs(1);
 pub(crate) struct Service {
     partitions: AnyPartitions,
     policy: Option<Box<dyn AnyPolicy>>,
-    /// The addresses from the last health check, and their expiry. Locked during a check.
-    addresses: Mutex<(Addresses, Time)>,
+    /// Locked during a health check, so that concurrent requests share the check.
+    addresses: Mutex<CachedAddresses>,
     /// The check that reports the listener. The map's replica runs the check for as long as this
     /// service exists.
     _health_check: Option<Arc<HealthCheck>>,
+}
+
+/// The client addresses from the last health check.
+#[derive(Default)]
+struct CachedAddresses {
+    addresses: Addresses,
+    expires_at: Time,
 }
 
 impl Service {
@@ -171,13 +178,14 @@ impl Service {
     async fn addresses(&self) -> Addresses {
         let context = self.partitions.context();
         let mut cached = self.addresses.lock().await;
-        if context.clock.now() >= cached.1 {
+        if context.clock.now() >= cached.expires_at {
             let members = context.map_replica().health().await.members.into_iter();
             let addresses =
                 members.filter_map(|member| Some((member.node, member.client_address?)));
-            *cached = (addresses.collect(), context.after(ADDRESSES_MAX_AGE));
+            cached.addresses = addresses.collect();
+            cached.expires_at = context.after(ADDRESSES_MAX_AGE);
         }
-        cached.0.clone()
+        cached.addresses.clone()
     }
 }
 

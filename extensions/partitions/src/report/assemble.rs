@@ -17,6 +17,7 @@ use crate::report::{
 /// unreachable.
 pub(super) type Responses = BTreeMap<NodeId, Result<Page, HostState>>;
 
+/// Returns the report of the host `reporter`, which has collected `responses`.
 pub(super) fn assemble(reporter: NodeId, map: &Map, responses: &Responses) -> Report {
     let samples = Samples { map, responses };
     let partitions: Vec<_> = map
@@ -48,6 +49,7 @@ pub(super) fn assemble(reporter: NodeId, map: &Map, responses: &Responses) -> Re
     }
 }
 
+/// The responses of all hosts, with the map that says which replicas should exist.
 struct Samples<'a> {
     map: &'a Map,
     responses: &'a Responses,

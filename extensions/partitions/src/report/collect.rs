@@ -81,12 +81,12 @@ async fn sample_host(router: &Router, host: NodeId, with_sizes: bool) -> Result<
             .await
         {
             Ok((mut page, impediments)) => {
-                page.replicas
-                    .iter_mut()
-                    .zip(impediments)
-                    .for_each(|(replica, own)| replica.impediments = own);
+                for (replica, own) in page.replicas.iter_mut().zip(impediments) {
+                    replica.impediments = own;
+                }
                 Some(page)
             }
+            // A host of release 0.1.2 knows only the older procedure.
             Err(Error::Refused { .. }) => router.call(host, sample, deadline).await.ok(),
             Err(_) => None,
         };

@@ -211,11 +211,9 @@ impl Report {
 
     /// Reverses [`with_impediments_apart`](Self::with_impediments_apart).
     pub(crate) fn from_parts((mut report, impediments): (Self, Vec<Vec<Impediment>>)) -> Self {
-        report
-            .partitions
-            .iter_mut()
-            .zip(impediments)
-            .for_each(|(partition, own)| partition.impediments = own);
+        for (partition, own) in report.partitions.iter_mut().zip(impediments) {
+            partition.impediments = own;
+        }
         report
     }
 
@@ -342,9 +340,9 @@ impl fmt::Display for HostReport {
             ..
         } = self;
         write!(f, "host {id}")?;
-        self.zone
-            .iter()
-            .try_for_each(|zone| write!(f, " in zone {zone:?}"))?;
+        if let Some(zone) = &self.zone {
+            write!(f, " in zone {zone:?}")?;
+        }
         let draining = if self.is_draining { ", draining" } else { "" };
         write!(
             f,
@@ -373,9 +371,9 @@ impl fmt::Display for GroupReport {
 impl fmt::Display for PartitionReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.span, self.group)?;
-        self.bytes
-            .iter()
-            .try_for_each(|bytes| write!(f, ", {bytes} bytes"))?;
+        if let Some(bytes) = self.bytes {
+            write!(f, ", {bytes} bytes")?;
+        }
         write!(
             f,
             ", {:.1} writes/s, {:.1} reads/s",
@@ -384,9 +382,10 @@ impl fmt::Display for PartitionReport {
         if self.stuck_locks > 0 {
             write!(f, ", {} stuck locks", self.stuck_locks)?;
         }
-        self.work()
-            .iter()
-            .try_for_each(|work| write!(f, "; {work}"))
+        if let Some(work) = self.work() {
+            write!(f, "; {work}")?;
+        }
+        Ok(())
     }
 }
 

@@ -246,7 +246,9 @@ async fn read_states(
         let read = replica.read_at(ReadLevel::AtLeast(Index::ZERO), move |shard| {
             (shard.stuck_locks(wall), shard.impediments(wall))
         });
-        (sample.stuck_locks, sample.impediments) = read.await.unwrap_or_default();
+        let (stuck_locks, impediments) = read.await.unwrap_or_default();
+        sample.stuck_locks = stuck_locks;
+        sample.impediments = impediments;
         if with_sizes {
             sample.bytes = replica.size_bytes(now).await.ok();
         }

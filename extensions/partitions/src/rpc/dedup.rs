@@ -1,4 +1,5 @@
-//! [`ReceivedCommands`]: the commands that this incarnation of a host has received from other hosts.
+//! [`ReceivedCommands`]: the commands that this incarnation of a host has received from other
+//! hosts.
 //!
 //! Rejections are cached like any response: a rejected command must not execute when its frame
 //! arrives again. Eviction is safe, because an evicted call is ignored: at worst, its caller gets

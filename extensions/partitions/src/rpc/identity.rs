@@ -1,4 +1,5 @@
-//! [`IdentityCheck`]: keeps the hosts of another cluster of the same name off the channel between hosts.
+//! [`IdentityCheck`]: keeps the hosts of another cluster of the same name off the channel between
+//! hosts.
 //!
 //! The identity of a partitioned cluster is its [`Lineage`]. Once all hosts run a program that
 //! knows lineages, each frame begins with the sender's lineage, and all other frames are dropped.
@@ -139,9 +140,10 @@ impl IdentityCheck {
     pub(super) fn check(&self, from: NodeId, frame: Frame) -> Verdict {
         let state = &mut *self.state();
         let Some(lineage) = lineage_of(&frame) else {
-            return self
-                .required_in(state)
-                .map_or(Verdict::Accept(frame), |own| Verdict::Greet(hello(own)));
+            return match self.required_in(state) {
+                Some(own) => Verdict::Greet(hello(own)),
+                None => Verdict::Accept(frame),
+            };
         };
         // A host without any data belongs to no cluster yet.
         if state.lineage.is_none() && !self.has_logs && self.latest.get().epoch() == 0 {
@@ -166,9 +168,12 @@ impl IdentityCheck {
                  of this host with {own}"
             );
         }
-        self.required_in(state)
-            .filter(|_| !head.is_empty())
-            .map_or(Verdict::Drop, |own| Verdict::Greet(hello(own)))
+        match self.required_in(state) {
+            // A hello has an empty head. It gets no response, or two clusters would exchange hellos
+            // forever.
+            Some(own) if !head.is_empty() => Verdict::Greet(hello(own)),
+            _ => Verdict::Drop,
+        }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

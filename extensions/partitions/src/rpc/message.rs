@@ -122,7 +122,11 @@ impl Head {
         }
     }
 
+    /// Decodes the head of `frame`. Returns `None` for another version, and for an unknown head.
     pub(crate) fn of(frame: &Frame) -> Option<Self> {
-        (frame.head.first() == Some(&VERSION)).then(|| Self::decode(frame.head.slice(1..)).ok())?
+        if frame.head.first() != Some(&VERSION) {
+            return None;
+        }
+        Self::decode(frame.head.slice(1..)).ok()
     }
 }

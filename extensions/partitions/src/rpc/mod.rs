@@ -46,13 +46,21 @@ pub(crate) struct Rpc {
     calls: Mutex<Calls>,
 }
 
+/// The outgoing calls of a host.
 #[derive(Default)]
 struct Calls {
     last_number: u64,
+    /// The calls without a response, by the called host and the call's number.
     waiting: BTreeMap<(NodeId, u64), oneshot::Sender<Response>>,
-    /// For each host, the time at which the last call ended, and the incarnation that responded
-    /// (`None` after a timeout).
-    contacts: BTreeMap<NodeId, (Time, Option<Incarnation>)>,
+    contacts: BTreeMap<NodeId, Contact>,
+}
+
+/// The outcome of the last call to a host.
+#[derive(Clone, Copy)]
+struct Contact {
+    ended_at: Time,
+    /// The incarnation that has responded, or `None` after a timeout.
+    incarnation: Option<Incarnation>,
 }
 
 /// The response to a call.
@@ -154,10 +162,9 @@ impl Rpc {
                 }
             },
             TransportEvent::Connected(host) => {
-                self.identity
-                    .connected(host)
-                    .into_iter()
-                    .for_each(|hello| greet(host, hello));
+                if let Some(hello) = self.identity.connected(host) {
+                    greet(host, hello);
+                }
                 Some(event)
             }
             _ => Some(event),
@@ -171,9 +178,11 @@ impl Rpc {
             || self.recorded_incarnation.get() == Some(&id.incarnation))
             && let Some(caller) = calls.waiting.remove(&(from, id.number))
         {
-            calls
-                .contacts
-                .insert(from, (self.clock.now(), Some(response.incarnation)));
+            let contact = Contact {
+                ended_at: self.clock.now(),
+                incarnation: Some(response.incarnation),
+            };
+            calls.contacts.insert(from, contact);
             // The caller may have just been cancelled.
             let _ = caller.send(response);
         }
@@ -182,17 +191,24 @@ impl Rpc {
     /// Returns the incarnation of `host`, if the host has responded within the last
     /// `probe_timeout`.
     pub(crate) fn recent_incarnation(&self, host: NodeId) -> Option<Incarnation> {
-        let (at, incarnation) = *self.calls().contacts.get(&host)?;
-        incarnation.filter(|_| self.clock.now() < at + self.probe_timeout)
+        let contact = *self.calls().contacts.get(&host)?;
+        let incarnation = contact.incarnation?;
+        let is_recent = self.clock.now() < contact.ended_at + self.probe_timeout;
+        is_recent.then_some(incarnation)
     }
 
     /// Returns true if the last call to `host` timed out recently.
     pub(crate) fn is_suspected(&self, host: NodeId) -> bool {
         let is_recent =
             |at: Time| self.clock.now() < at + self.probe_timeout * SUSPECTED_FOR_TIMEOUTS;
-        matches!(self.calls().contacts.get(&host), Some((at, None)) if is_recent(*at))
+        self.calls()
+            .contacts
+            .get(&host)
+            .is_some_and(|contact| contact.incarnation.is_none() && is_recent(contact.ended_at))
     }
 
+    /// Asks `host` for its incarnation and for the state of its replica of `group`. Fails after
+    /// `probe_timeout`.
     pub(crate) async fn probe(
         &self,
         host: NodeId,
@@ -267,7 +283,13 @@ impl Rpc {
         }
         // A healthy host may be slow to execute a procedure, and an old host drops the call.
         if !matches!(kind, Kind::Procedure(_)) {
-            self.calls().contacts.insert(to, (self.clock.now(), None));
+            self.calls().contacts.insert(
+                to,
+                Contact {
+                    ended_at: self.clock.now(),
+                    incarnation: None,
+                },
+            );
         }
         let problem = if self.identity.is_foreign(to) {
             "belongs to another cluster of this name"

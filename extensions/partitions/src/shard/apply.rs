@@ -1,4 +1,5 @@
-//! [`Applying`]: applies a command to a shard. The rules are the same in memory and on disk; only [`UserState`] differs.
+//! [`Applying`]: applies a command to a shard. The rules are the same in memory and on disk; only
+//! [`UserState`] differs.
 
 use bytes::Bytes;
 use consensus_api::database::Execute;
@@ -18,6 +19,7 @@ use crate::shard::usage::Usage;
 
 /// The mutable parts of a shard while a command is applied.
 pub(super) struct Applying<'a, S: Partition> {
+    /// The log index and the log time of the command.
     pub(super) at: ApplyContext,
     pub(super) metadata: &'a mut Metadata,
     pub(super) responses: &'a mut Responses,
@@ -29,8 +31,11 @@ pub(super) struct Applying<'a, S: Partition> {
 pub(super) enum UserState<'a, S: Partition> {
     Memory {
         state: &'a mut S,
+        /// The state of the keys that a split has sealed: they are no longer served, and wait for
+        /// their new group.
         half: &'a mut Option<S>,
         empty: &'a Empty<S>,
+        /// The version of the user's state machine that the members have agreed on.
         version: u32,
     },
     /// An open transaction. The shard changes a database only through the user's commands.
@@ -83,10 +88,10 @@ impl<S: Partition> Applying<'_, S> {
         };
         let has_all_keys = span.contains_all(S::keys(&command));
         let outcome = match self.responses.admit(id, self.at.time) {
-            Admission::Applied(response) => {
-                let response = response.and_then(|response| S::Response::decode(response).ok());
-                response.map_or(Once::Forgotten, Once::Applied)
-            }
+            Admission::Applied(response) => match response.map(S::Response::decode) {
+                Some(Ok(response)) => Once::Applied(response),
+                Some(Err(_)) | None => Once::Forgotten,
+            },
             Admission::Untimely { now_ms } => Once::Untimely { now_ms },
             Admission::New if !has_all_keys => return Ok(Reply::Apart),
             Admission::New => {
@@ -99,8 +104,10 @@ impl<S: Partition> Applying<'_, S> {
         Ok(Reply::Once(outcome))
     }
 
+    /// Applies a command to the user's state. `bytes` is the size of its encoding.
     fn execute(&mut self, command: S::Command, bytes: usize) -> Result<S::Response, Failure> {
         self.usage.count_command(bytes);
+        // The state may no longer be empty, so an import that has not fenced it must begin again.
         self.metadata
             .import
             .take_if(|import| matches!(import, Import::Watching(_)));
@@ -128,7 +135,7 @@ impl<S: Partition> UserState<'_, S> {
         match self {
             Self::Memory { half, .. } => **half = None,
             Self::Disk { execute, disk } => {
-                _ = execute(at, disk.delete(KeyRange::starting_at(split_key)))?
+                _ = execute(at, disk.delete(KeyRange::starting_at(split_key)))?;
             }
         }
         Ok(())
@@ -181,6 +188,7 @@ impl<S: Partition> UserState<'_, S> {
     }
 }
 
+/// Returns the failure for a step that was made for the other kind of storage.
 fn other_storage() -> Failure {
     Failure(
         "some hosts keep their partitions in memory and others on disk; open them alike".to_owned(),

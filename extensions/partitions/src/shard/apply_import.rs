@@ -13,6 +13,8 @@ use crate::shard::transfer::Progress;
 use crate::span::Span;
 
 impl<S: Partition> Applying<'_, S> {
+    /// Applies a step of the import `id` into the partition `span`. A duplicate or late step
+    /// changes nothing, and returns the current stage.
     pub(super) fn import(
         &mut self,
         id: u64,

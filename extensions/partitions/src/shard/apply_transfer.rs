@@ -20,26 +20,25 @@ impl<S: Partition> Applying<'_, S> {
             Step::Open(span) => _ = self.metadata.span.get_or_insert(span),
             Step::Seal { at, to } => return Ok(self.seal(&at, to)),
             Step::Release(group) => self.release(group)?,
+            // An open group has all its keys, so these steps are duplicates or late.
             Step::Take { .. }
             | Step::TakeResponses { .. }
             | Step::TakePage { .. }
             | Step::Decline(_)
                 if is_open => {}
             Step::Decline(group) => {
-                (self.metadata.abandoned, self.metadata.incoming) = (Some(group), None);
+                self.metadata.abandoned = Some(group);
+                self.metadata.incoming = None;
                 return Ok(Progress::Abandoned);
             }
             Step::TakePage { .. } if self.metadata.abandoned.is_some() => {
                 return Ok(Progress::Abandoned);
             }
             Step::Unseal { to, span } => {
-                if self
-                    .metadata
-                    .outgoing
-                    .take_if(|group| *group == to)
-                    .is_some()
-                {
-                    (self.metadata.span, self.metadata.abandoned) = (Some(span), Some(to));
+                if self.metadata.outgoing == Some(to) {
+                    self.metadata.outgoing = None;
+                    self.metadata.span = Some(span);
+                    self.metadata.abandoned = Some(to);
                 }
             }
             Step::Take {
@@ -61,13 +60,14 @@ impl<S: Partition> Applying<'_, S> {
                 offset,
                 bytes,
             } => {
-                return self.take_page((start, next), manifest, offset, bytes);
+                return self.take_page(start, next, manifest, offset, bytes);
             }
             Step::Import { id, span, step } => return self.import(id, &span, step),
         }
         Ok(Progress::Done)
     }
 
+    /// Stops serving the keys from `at` on, and keeps their state for the group `to`.
     fn seal(&mut self, at: &Key, to: GroupId) -> Progress {
         let Some(span) = &self.metadata.span else {
             return Progress::Refused("the group has not opened".to_owned());
@@ -96,6 +96,7 @@ impl<S: Partition> Applying<'_, S> {
         }
     }
 
+    /// Drops the keys that are sealed for `group`, if there are any.
     fn release(&mut self, group: GroupId) -> Result<(), Failure> {
         let split_key = self
             .metadata
@@ -108,7 +109,8 @@ impl<S: Partition> Applying<'_, S> {
         }
     }
 
-    /// A failed restore stops this replica: it may succeed on another replica, so an error response
+    /// Receives a chunk of a sealed half in memory, and opens the shard after the last chunk. A
+    /// failed restore stops this replica: it may succeed on another replica, so an error response
     /// would let the replicas diverge.
     fn take_half(
         &mut self,
@@ -160,9 +162,12 @@ impl<S: Partition> Applying<'_, S> {
         }
     }
 
+    /// Receives a chunk of the page with the keys from `start` up to `next`, and opens the shard
+    /// after the last page.
     fn take_page(
         &mut self,
-        (start, next): (Key, Option<Key>),
+        start: Key,
+        next: Option<Key>,
         manifest: Manifest,
         offset: u64,
         bytes: Bytes,
@@ -189,16 +194,18 @@ impl<S: Partition> Applying<'_, S> {
                     self.user.insert_page(self.at, chunks.concat().into())?;
                 }
                 self.metadata.next_key.clone_from(&next);
-                Ok(next.map_or_else(
-                    || self.open(manifest.span),
-                    |next| Progress::WantsPage(next, 0),
-                ))
+                match next {
+                    Some(next) => Ok(Progress::WantsPage(next, 0)),
+                    None => Ok(self.open(manifest.span)),
+                }
             }
         }
     }
 
+    /// Starts to serve the keys `span`.
     fn open(&mut self, span: Span) -> Progress {
-        (self.metadata.span, self.metadata.incoming_responses) = (Some(span), None);
+        self.metadata.span = Some(span);
+        self.metadata.incoming_responses = None;
         Progress::Done
     }
 }

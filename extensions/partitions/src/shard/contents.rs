@@ -56,10 +56,9 @@ pub(crate) struct Contents {
 impl Metadata {
     /// Returns the new group of the sealed half, and a range that contains the half.
     fn sealed_to(&self) -> Option<(GroupId, Span)> {
-        Some((
-            self.outgoing?,
-            Span::Range(KeyRange::starting_at(self.span.as_ref()?.bounds().end?)),
-        ))
+        let group = self.outgoing?;
+        let split_key = self.span.as_ref()?.bounds().end?;
+        Some((group, Span::Range(KeyRange::starting_at(split_key))))
     }
 
     /// Returns true if the keys `span` of `source` are in the sealed half, and false if they are
@@ -185,6 +184,7 @@ impl<S: Partition> AnyShard for Shard<S> {
             Storage::Memory(memory) => memory,
             Storage::Disk(view) => {
                 return view.between_commits(|own, _| {
+                    // Only the error matters: a database keeps sealed keys in place.
                     own.metadata.is_sealed(source, span)?;
                     Ok(Contents {
                         version: own.version,
@@ -195,12 +195,12 @@ impl<S: Partition> AnyShard for Shard<S> {
             }
         };
         let is_sealed = self.metadata.is_sealed(source, span)?;
-        let snapshot = memory
-            .half
-            .as_ref()
-            .filter(|_| is_sealed)
-            .unwrap_or(&self.state)
-            .snapshot_at(version);
+        let state = match &memory.half {
+            Some(half) if is_sealed => half,
+            _ => &self.state,
+        };
+        let snapshot = state.snapshot_at(version);
+        // A survivor may have more keys than `span`, which the new group must not receive.
         let trimming =
             matches!(source, Source::Survivor).then(|| (memory.empty.clone(), span.bounds()));
         let encode = move || {

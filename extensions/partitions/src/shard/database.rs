@@ -1,5 +1,5 @@
-//! [`ShardDatabase`]: a shard whose state is on disk. It commits its own records in the transactions of the user's database, so a crash
-//! never separates them from the user's data.
+//! [`ShardDatabase`]: a shard whose state is on disk. It commits its own records in the
+//! transactions of the user's database, so a crash never separates them from the user's data.
 //!
 //! ```text
 //!  key u32::MAX            head: u8 format, then the agreed version, the metadata, and the times of the responses;
@@ -30,6 +30,7 @@ use crate::shard::responses::{self, BUCKETS, Responses, Times};
 use crate::shard::usage::Usage;
 use crate::shard::{Shard, Storage};
 
+/// The key of the head record.
 const HEAD_KEY: u32 = u32::MAX;
 const FORMAT: u8 = 1;
 /// The format of a shard that has abandoned a split.
@@ -58,6 +59,7 @@ pub(super) struct OwnState {
     pub(super) responses: Responses,
 }
 
+/// The shard's own state as readers see it.
 #[derive(Clone, Default)]
 struct Published {
     version: u32,
@@ -79,16 +81,15 @@ pub(crate) fn open<S: Partition>(state: S, disk: Arc<dyn Disk<S>>) -> Result<Sha
         .ok_or_else(|| Failure("the state is not on disk".to_owned()))?;
     let own = OwnState::load(&*user)?.unwrap_or_default();
     let published = Mutex::new(own.published(0));
-    let (usage, changes) = Default::default();
-    Ok(Handle(Arc::new(ShardDatabase {
+    let database = ShardDatabase {
         user,
         disk,
-        usage,
+        usage: Arc::default(),
         own: Mutex::new(own),
         published,
-        changes,
-    }))
-    .view())
+        changes: AtomicU64::new(0),
+    };
+    Ok(Handle(Arc::new(database)).view())
 }
 
 /// Returns true if the database of `state` has never been written. The transaction of a shard's
@@ -104,6 +105,7 @@ pub(crate) fn is_unused<S: Partition>(state: &S) -> bool {
 }
 
 impl<S: Partition> DiskView<S> {
+    /// Returns false if a transaction may have withdrawn keys since this view was taken.
     pub(super) fn is_current(&self) -> bool {
         let mut is_current = self.database.changes.load(Ordering::SeqCst) == self.changes;
         is_current |= mutated("shard/read-during-release");
@@ -156,10 +158,14 @@ impl OwnState {
             }
         };
         let mut responses = Responses::with_times(times);
-        for bucket in (0..BUCKETS).filter(|_| !times.is_unused()) {
-            user.record(bucket_key(bucket))?
-                .map_or(Ok(()), |bytes| responses.insert_bucket(&bytes))?;
+        if !times.is_unused() {
+            for bucket in 0..BUCKETS {
+                if let Some(bytes) = user.record(bucket_key(bucket))? {
+                    responses.insert_bucket(&bytes)?;
+                }
+            }
         }
+        // The loaded buckets are stored already, so they do not count as changed.
         drop(responses.take_changed_buckets());
         Ok(Some(Self {
             version,
@@ -246,7 +252,9 @@ impl<S: Partition> Database<Shard<S>> for Handle<S> {
             ..
         } = &*self.0;
         let own = &mut *lock(own);
-        let before = (own.version, own.metadata.clone(), own.responses.times());
+        let old_version = own.version;
+        let old_metadata = own.metadata.clone();
+        let old_times = own.responses.times();
         own.version = version;
         user.commit(version, &mut |execute| {
             let OwnState {
@@ -275,8 +283,11 @@ impl<S: Partition> Database<Shard<S>> for Handle<S> {
             if mutated("shard/buckets-not-stored") {
                 buckets.clear();
             }
-            let now = (own.version, &own.metadata, own.responses.times());
-            if !buckets.is_empty() || now != (before.0, &before.1, before.2) {
+            if !buckets.is_empty()
+                || own.version != old_version
+                || own.metadata != old_metadata
+                || own.responses.times() != old_times
+            {
                 records.extend(own.records(buckets.into_iter()));
             }
             Ok(records)

@@ -1,4 +1,5 @@
-//! [`ImportStep`]: the commands that load an [`Image`] into an empty partition. Each command may arrive twice and late.
+//! [`ImportStep`]: the commands that load an [`Image`] into an empty partition. Each command may
+//! arrive twice and late.
 //!
 //! A *fenced* shard serves nothing and does not split. The importer checks by a read that the state
 //! is empty, because a database cannot be read inside a command. `Watch` before that read and

@@ -38,6 +38,7 @@ impl Metadata {
         self.span.as_ref().filter(|_| !self.is_fenced())
     }
 
+    /// Returns true while an import keeps the shard from serving and from splitting.
     pub(super) fn is_fenced(&self) -> bool {
         self.import.as_ref().is_some_and(Import::is_fenced)
     }
@@ -48,6 +49,7 @@ impl Metadata {
         self.abandoned >= Some(group)
     }
 
+    /// Returns true while the shard sends or receives the keys of a split or an import.
     pub(super) fn is_transferring(&self) -> bool {
         self.outgoing.is_some() || self.incoming.is_some() || self.is_fenced()
     }
@@ -58,8 +60,9 @@ impl Metadata {
         &self,
         (due, command): (LogTime, S::Command),
     ) -> Option<(LogTime, ShardCommand<S::Command>)> {
-        self.served()?
-            .contains_all(S::keys(&command))
-            .then(|| (due, ShardCommand::of_timer(command)))
+        if !self.served()?.contains_all(S::keys(&command)) {
+            return None;
+        }
+        Some((due, ShardCommand::of_timer(command)))
     }
 }

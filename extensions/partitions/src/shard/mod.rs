@@ -1,4 +1,5 @@
-//! [`Shard`]: the state machine of a partition's group. It wraps the user's state machine, and decides by its own log which keys to serve.
+//! [`Shard`]: the state machine of a partition's group. It wraps the user's state machine, and
+//! decides by its own log which keys to serve.
 //!
 //! A split moves the state of the keys from the split key on (the *half*) to a new group. The old
 //! group first *seals* the half: it stops serving those keys, and keeps their state unchanged. A
@@ -96,16 +97,22 @@ impl<S: Partition> Shard<S> {
         &self.state
     }
 
+    /// Runs a query on the user's state, if the shard serves all keys of the query.
     pub(crate) fn query(&self, shard_query: ShardQuery<S::Query>) -> Reply<S::Answer> {
         let mut is_served = self
             .metadata
             .served()
             .is_some_and(|span| shard_query.is_within::<S>(span));
         is_served |= mutated("shard/reads-any-key");
-        let answer = is_served.then(|| self.state.query(shard_query.query));
-        answer
-            .filter(|_| self.is_current())
-            .map_or(Reply::Elsewhere, Reply::Done)
+        if !is_served {
+            return Reply::Elsewhere;
+        }
+        let answer = self.state.query(shard_query.query);
+        if self.is_current() {
+            Reply::Done(answer)
+        } else {
+            Reply::Elsewhere
+        }
     }
 
     /// Returns false if the state may no longer match the metadata. A read of a state on disk runs

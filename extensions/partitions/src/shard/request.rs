@@ -1,5 +1,10 @@
 //! The requests and responses of a [`Shard`]. The user's payload keeps its own encoding, after a
 //! short header.
+//!
+//! A shard's log has three kinds of commands, which [`Content`] lists: the user's plain commands,
+//! the user's exactly-once commands, and the internal steps of splits and imports. A sender encodes
+//! a command with [`command_bytes`], [`once_bytes`] or [`step_bytes`]. The shard decodes it as a
+//! [`ShardCommand`], and responds with a [`Reply`].
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use consensus_api::{Payload, PayloadError, PayloadSchema};
@@ -26,6 +31,7 @@ pub(crate) struct ShardCommand<C> {
 }
 
 impl<C: Payload> ShardCommand<C> {
+    /// Wraps the command of a timer of the user's state machine.
     pub(super) fn of_timer(command: C) -> Self {
         Self {
             bytes: command_bytes(&command),
@@ -63,12 +69,17 @@ impl<C: Payload> ShardCommand<C> {
     }
 }
 
+/// The decoded content of a [`ShardCommand`]. `C` is the user's command.
 pub(super) enum Content<C> {
+    /// A command that is applied each time that it is in the log.
     Command(C),
+    /// A command that is applied only if the shard has no record of its ID.
     Once(RequestId, C),
+    /// An internal command of a split or an import.
     Step(Step),
 }
 
+/// Encodes a plain command of the user.
 pub(crate) fn command_bytes(command: &impl Payload) -> Result<Bytes, PayloadError> {
     encode_with_header(&[USER], command)
 }
@@ -85,6 +96,7 @@ pub(crate) fn is_once(bytes: &[u8]) -> bool {
     bytes.first() == Some(&ONCE)
 }
 
+/// Encodes an internal step.
 pub(crate) fn step_bytes(step: &Step) -> Result<Bytes, PayloadError> {
     encode_with_header(&[STEP], step)
 }
@@ -101,6 +113,7 @@ pub(crate) fn query_bytes(
     )
 }
 
+/// Returns `header`, followed by the encoding of `value`.
 pub(crate) fn encode_with_header(
     header: &[u8],
     value: &impl Payload,
@@ -112,7 +125,8 @@ pub(crate) fn encode_with_header(
     Ok(bytes.freeze())
 }
 
-/// Encodes a response, or the answer to a query.
+/// Encodes a response, or the answer to a query. `is_command` selects the error: a command has
+/// taken effect even if its response cannot be encoded.
 pub(crate) fn encoded(response: &impl Payload, is_command: bool) -> Result<Bytes, Error> {
     let what = if is_command {
         "the command was applied, but its response"
@@ -124,6 +138,7 @@ pub(crate) fn encoded(response: &impl Payload, is_command: bool) -> Result<Bytes
     encode_with_header(&[], response).map_err(unsendable)
 }
 
+/// Returns the error for an unknown first byte.
 pub(crate) fn unknown_kind() -> PayloadError {
     PayloadError("unknown message type for partitions".to_owned())
 }
@@ -164,12 +179,15 @@ impl<C: Payload> Payload for ShardCommand<C> {
 
 /// A user's query with its consistency level and optional span.
 pub(crate) struct ShardQuery<Q> {
+    /// True if any replica may answer from its local state. Otherwise the read is linearizable.
     pub(crate) is_stale: bool,
+    /// The keys that a single partition must serve, in addition to the keys that the query names.
     pub(crate) span: Option<Span>,
     pub(crate) query: Q,
 }
 
 impl<Q> ShardQuery<Q> {
+    /// Returns true if `served` contains the span and all keys of the query.
     pub(crate) fn is_within<S: Partition<Query = Q>>(&self, served: &Span) -> bool {
         self.span.as_ref().is_none_or(|span| served.covers(span))
             && served.contains_all(S::query_keys(&self.query))
@@ -196,10 +214,13 @@ impl<Q: Payload> Payload for ShardQuery<Q> {
 /// A shard's response to a command or a query.
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) enum Reply<T> {
+    /// The user's response to a plain command, or the answer to a query.
     Done(T),
+    /// The response to an internal step.
     Step(Progress),
     /// The group does not serve all keys of the request. The request had no effect.
     Elsewhere,
+    /// The response to an exactly-once command.
     Once(Once<T>),
     /// A split has separated the keys of an exactly-once command, and no attempt was applied
     /// before.

@@ -1,4 +1,5 @@
-//! [`Responses`]: the replicated table by which a shard recognizes the retries of exactly-once commands.
+//! [`Responses`]: the replicated table by which a shard recognizes the retries of exactly-once
+//! commands.
 //!
 //! The table evicts whole clients, oldest first, and raises its *floor* to the newest request of an
 //! evicted client. A request at or below the floor is never applied, because its record may be
@@ -47,6 +48,7 @@ pub(super) struct Responses {
     clients: BTreeMap<u128, Client>,
     /// The clients, by the time of their newest request.
     by_age: BTreeSet<(u64, u128)>,
+    /// The size of all clients, for `TABLE_BYTES_MAX`.
     bytes: usize,
     /// A bit for each bucket that has changed since the last call of
     /// [`take_changed_buckets`](Self::take_changed_buckets).
@@ -59,15 +61,19 @@ pub(super) struct Times {
     /// A running maximum of log time, because the table continues in another log after a split. 0
     /// until the table is used.
     now_ms: u64,
+    /// The highest time up to which clients may have been evicted.
     floor_ms: u64,
 }
 
+/// The records of one client.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Client {
     /// The floor when this entry was created. The entry knows all requests of the client that were
     /// issued later.
     since_ms: u64,
+    /// The time at which the client's newest applied request was issued.
     newest_ms: u64,
+    /// The lowest sequence number for which the client may still wait.
     acknowledged: u64,
     /// The applied commands by sequence number, each with its response if that is kept.
     records: BTreeMap<u64, Option<Bytes>>,
@@ -75,6 +81,7 @@ struct Client {
     bytes: usize,
 }
 
+/// The result of looking up an exactly-once command.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) enum Admission {
     /// The command was never applied.
@@ -86,6 +93,7 @@ pub(super) enum Admission {
 }
 
 impl Times {
+    /// Returns true if the table has never seen a command or an import.
     pub(super) const fn is_unused(self) -> bool {
         self.now_ms == 0
     }
@@ -167,6 +175,7 @@ impl Responses {
             .max(self.times.floor_ms.saturating_add(1));
     }
 
+    /// Raises the floor to at least `floor_ms`, and evicts the clients without a later request.
     fn raise_floor(&mut self, floor_ms: u64) {
         self.times.floor_ms = self.times.floor_ms.max(floor_ms);
         while let Some(&(_, id)) = self

@@ -21,9 +21,11 @@ const PAGES_MIN: u64 = 32;
 /// The size of a shard's state in bytes.
 pub(crate) enum Size {
     Known(Result<u64, Failure>),
+    /// The work that measures the size.
     Unmeasured(Deferred<u64>),
 }
 
+/// Returns the size that the state machine reports, or else a cached or a new measurement.
 pub(super) fn measure<S: Partition>(shard: &Shard<S>, now: Time) -> Size {
     if let Some(bytes) = shard
         .state
@@ -40,7 +42,7 @@ pub(super) fn measure<S: Partition>(shard: &Shard<S>, now: Time) -> Size {
             bytes: *bytes,
             time: now,
             totals,
-        })
+        });
     };
     if let Storage::Disk(view) = &shard.storage {
         return Size::Known(bytes_on_disk(shard, view.disk()).inspect(cache));
@@ -49,6 +51,7 @@ pub(super) fn measure<S: Partition>(shard: &Shard<S>, now: Time) -> Size {
     Size::Unmeasured(Deferred::of(move || bytes_of(snapshot).inspect(cache)))
 }
 
+/// Returns a key near the middle of the served range, or `None` if the range cannot be split.
 pub(super) fn find_split_key<S: Partition>(shard: &Shard<S>) -> Result<Option<Key>, Failure> {
     let Some(span) = shard
         .metadata
@@ -76,7 +79,7 @@ fn bytes_of(snapshot: impl Snapshot) -> Result<u64, Failure> {
 }
 
 fn bytes_on_disk<S: Partition>(shard: &Shard<S>, disk: &dyn Disk<S>) -> Result<u64, Failure> {
-    Ok(read_pages(shard, disk, PAGE_BYTES, u64::MAX)?.0)
+    Ok(read_pages(shard, disk, PAGE_BYTES, u64::MAX)?.bytes)
 }
 
 fn middle_on_disk<S: Partition>(
@@ -85,19 +88,27 @@ fn middle_on_disk<S: Partition>(
 ) -> Result<Option<Key>, Failure> {
     let bytes = bytes_on_disk(shard, disk)?;
     let page_bytes = (bytes / PAGES_MIN).clamp(1, PAGE_BYTES as u64) as usize;
-    Ok(read_pages(shard, disk, page_bytes, bytes / 2)?.1)
+    Ok(read_pages(shard, disk, page_bytes, bytes / 2)?.boundary)
 }
 
-/// Reads pages until they have `bytes_max` bytes. Returns their size, and the last key at which a
-/// page began or will begin.
+/// The result of [`read_pages`].
+#[derive(Default)]
+struct PagesRead {
+    /// The total size of the pages.
+    bytes: u64,
+    /// The last key at which a page began or will begin. `None` if the first page has all keys.
+    boundary: Option<Key>,
+}
+
+/// Reads pages of about `page_bytes` bytes from the lowest key on, until they have `bytes_max`.
 fn read_pages<S: Partition>(
     shard: &Shard<S>,
     disk: &dyn Disk<S>,
     page_bytes: usize,
     bytes_max: u64,
-) -> Result<(u64, Option<Key>), Failure> {
+) -> Result<PagesRead, Failure> {
     let Some(span) = shard.span() else {
-        return Ok((0, None));
+        return Ok(PagesRead::default());
     };
     let mut rest = span.bounds();
     let mut bytes = 0;
@@ -113,7 +124,7 @@ fn read_pages<S: Partition>(
             end: rest.end,
         };
     }
-    Ok((bytes, boundary))
+    Ok(PagesRead { bytes, boundary })
 }
 
 /// A writer that only counts bytes.

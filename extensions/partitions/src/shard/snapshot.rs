@@ -25,13 +25,16 @@ use crate::shard::{Shard, Storage, read_only};
 /// Format byte of an empty shard. A node treats an all-zero snapshot as no state, so a new group
 /// need not write it.
 const BLANK: u8 = 0;
+/// Format byte of a shard that release 0.1.1 can read.
 const RELEASED: u8 = 1;
+/// Format byte of any other shard.
 const WITH_RESPONSES: u8 = 2;
 /// The first byte of the checkpoint that a node writes for a state on disk, in place of a snapshot.
 const CHECKPOINT: u8 = b'q';
 /// Size in bytes of the chunks in which a part is buffered.
 const BUFFER_BYTES: usize = 256 << 10;
 
+/// A snapshot of a shard. `T` is the snapshot of the user's state machine.
 pub(crate) struct ShardSnapshot<T> {
     metadata: Metadata,
     responses: Responses,
@@ -47,7 +50,8 @@ impl<T> ShardSnapshot<T> {
             Storage::Disk(_) => (None, Responses::default()),
         };
         if mutated("shard/snapshot-without-the-half") {
-            (half, metadata.outgoing) = (None, None);
+            half = None;
+            metadata.outgoing = None;
         }
         if mutated("shard/snapshot-without-responses") {
             responses = Responses::default();
@@ -87,7 +91,9 @@ impl<T: Snapshot> Snapshot for ShardSnapshot<T> {
                 write_chunks(&[self.responses.encode()], out)?;
             }
         }
-        self.half.map_or(Ok(()), |half| write_part(half, out))?;
+        if let Some(half) = self.half {
+            write_part(half, out)?;
+        }
         self.state.write_to(out)
     }
 
@@ -98,7 +104,9 @@ impl<T: Snapshot> Snapshot for ShardSnapshot<T> {
             return self.write_to(out);
         }
         write_part(SerdeSnapshot(self.metadata), out)?;
-        self.half.map_or(Ok(()), |half| half.write_canonical(out))?;
+        if let Some(half) = self.half {
+            half.write_canonical(out)?;
+        }
         self.state.write_canonical(out)
     }
 }
@@ -115,6 +123,7 @@ fn write_chunks(chunks: &[impl AsRef<[u8]>], out: &mut dyn Write) -> io::Result<
         .try_for_each(|chunk| out.write_all(chunk.as_ref()))
 }
 
+/// Passes the next part to `read`, and skips the bytes of the part that `read` leaves.
 fn read_part<T>(
     from: &mut dyn Read,
     read: impl FnOnce(&mut dyn Read) -> Result<T, Failure>,
@@ -178,16 +187,15 @@ pub(super) fn restore<S: Partition>(
     shard.state.restore_at(version, from)
 }
 
+/// Verifies a snapshot without restoring it.
 pub(super) fn proofread<S: Partition>(version: u32, from: &mut dyn Read) -> Result<(), Failure> {
     let mut format = [0];
     from.read_exact(&mut format)?;
-    if format != [CHECKPOINT]
-        && read_header(&mut format.chain(&mut *from))?
-            .0
-            .outgoing
-            .is_some()
-    {
-        read_part(from, |part| S::proofread(version, part))?;
+    if format != [CHECKPOINT] {
+        let (metadata, _) = read_header(&mut format.chain(&mut *from))?;
+        if metadata.outgoing.is_some() {
+            read_part(from, |part| S::proofread(version, part))?;
+        }
     }
     S::proofread(version, from)
 }

@@ -1,5 +1,5 @@
-//! [`Step`]: the commands by which a group receives its keys, or transfers some to another group. Each command may arrive twice, late,
-//! and from several hosts concurrently.
+//! [`Step`]: the commands by which a group receives its keys, or transfers some to another group.
+//! Each command may arrive twice, late, and from several hosts concurrently.
 //!
 //! A *sealed half* is the state of the keys from a split key on, which the old group has stopped
 //! serving and keeps for the new group.
@@ -148,7 +148,9 @@ pub(super) struct Incoming {
 pub(super) enum Received {
     /// The next chunk must start at this offset.
     Part(u64),
+    /// The byte string is complete, and matches its manifest.
     Whole(Incoming),
+    /// The byte string does not match its manifest, and was dropped.
     Damaged,
 }
 

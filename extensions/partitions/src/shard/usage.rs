@@ -1,4 +1,5 @@
-//! [`Usage`]: a replica's local counters of applied commands, and the last measurement of its size. Nothing here is replicated.
+//! [`Usage`]: a replica's local counters of applied commands, and the last measurement of its size.
+//! Nothing here is replicated.
 
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
@@ -20,6 +21,7 @@ pub(super) struct Totals {
     replacements: u64,
 }
 
+/// The size of a replica's state at some time.
 #[derive(Clone, Copy)]
 pub(super) struct Measurement {
     pub(super) bytes: u64,
@@ -30,30 +32,40 @@ pub(super) struct Measurement {
 
 /// The counters and the cached size of a replica.
 #[derive(Default)]
-pub(super) struct Usage(Mutex<(Totals, Option<Measurement>)>);
+pub(super) struct Usage(Mutex<State>);
+
+#[derive(Clone, Copy, Default)]
+struct State {
+    totals: Totals,
+    /// The last measurement, which may be stale.
+    measurement: Option<Measurement>,
+}
 
 impl Usage {
     pub(super) fn count_command(&self, bytes: usize) {
-        let totals = &mut self.lock().0;
+        let totals = &mut self.lock().totals;
         totals.commands += 1;
         totals.command_bytes += bytes as u64;
     }
 
     pub(super) fn count_replacement(&self) {
-        self.lock().0.replacements += 1;
+        self.lock().totals.replacements += 1;
     }
 
     pub(super) fn totals(&self) -> Totals {
-        self.lock().0
+        self.lock().totals
     }
 
     pub(super) fn cache(&self, measurement: Measurement) {
-        self.lock().1 = Some(measurement);
+        self.lock().measurement = Some(measurement);
     }
 
     /// Returns the cached size in bytes, unless it is stale.
     pub(super) fn cached_bytes(&self, now: Time) -> Option<u64> {
-        let (totals, measurement) = *self.lock();
+        let State {
+            totals,
+            measurement,
+        } = *self.lock();
         let Measurement {
             bytes,
             time,
@@ -67,7 +79,7 @@ impl Usage {
         is_fresh.then_some(bytes)
     }
 
-    fn lock(&self) -> MutexGuard<'_, (Totals, Option<Measurement>)> {
+    fn lock(&self) -> MutexGuard<'_, State> {
         lock(&self.0)
     }
 }

@@ -1,5 +1,5 @@
-//! [`Nemesis`]: injects random faults into machines and single replicas, also during splits and moves. The tests of transactions include
-//! this file.
+//! [`Nemesis`]: injects random faults into machines and single replicas, also during splits and
+//! moves. The tests of transactions include this file.
 //!
 //! An even seed and the next seed divide all fault kinds between them. Each seed retries its kinds
 //! until they have had their effect.

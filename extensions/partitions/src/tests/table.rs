@@ -1,4 +1,5 @@
-//! [`Table`]: a test state machine that keeps every value ever written, so that lost and duplicate writes are detected.
+//! [`Table`]: a test state machine that keeps every value ever written, so that lost and duplicate
+//! writes are detected.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

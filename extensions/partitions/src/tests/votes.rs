@@ -1,4 +1,5 @@
-//! [`VoteChecker`]: a storage wrapper that checks that each replica restarts with the votes that it has made durable.
+//! [`VoteChecker`]: a storage wrapper that checks that each replica restarts with the votes that it
+//! has made durable.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, OnceLock};

@@ -1,4 +1,5 @@
-//! [`World`]: real hosts with their partitions in the simulator, and the check of all properties at the end of a run.
+//! [`World`]: real hosts with their partitions in the simulator, and the check of all properties at
+//! the end of a run.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;

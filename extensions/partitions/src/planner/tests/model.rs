@@ -1,4 +1,5 @@
-//! [`Model`]: a cluster without consensus. It has a real map, produces reports, and executes the planner's actions.
+//! [`Model`]: a cluster without consensus. It has a real map, produces reports, and executes the
+//! planner's actions.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! [`Cluster`]: simulated hosts whose table is in memory or on disk, with clients that send exactly-once commands and take backups.
+//! [`Cluster`]: simulated hosts whose table is in memory or on disk, with clients that send
+//! exactly-once commands and take backups.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

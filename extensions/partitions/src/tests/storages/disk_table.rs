@@ -1,4 +1,5 @@
-//! [`DiskTable`]: the test table in redb. The database is never closed cleanly, so each stop loses the unflushed commits like `kill -9`.
+//! [`DiskTable`]: the test table in redb. The database is never closed cleanly, so each stop loses
+//! the unflushed commits like `kill -9`.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
