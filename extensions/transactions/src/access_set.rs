@@ -32,6 +32,7 @@ pub(crate) struct AccessSet {
 }
 
 impl AccessSet {
+    /// Returns the key that the run has used first, or the empty key if there is none.
     pub(crate) fn first_key(&self) -> Bytes {
         self.accesses
             .first()
@@ -80,6 +81,7 @@ pub(crate) fn check_key(key: &[u8]) -> Result<(), Error> {
     check_limit(key.len(), KEY_BYTES_MAX, "bytes in a key")
 }
 
+/// Fails with [`Error::TooLarge`] if `amount` exceeds `max`. The message names the `unit`.
 pub(crate) const fn check_limit(
     amount: usize,
     max: usize,

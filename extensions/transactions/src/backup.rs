@@ -93,6 +93,7 @@ impl Table {
         retry(|| load.abort()).await.map_err(refusal)
     }
 
+    /// Writes a [backup](Self::backup), with the given admin client.
     pub(crate) async fn backup_through(
         &self,
         admin: &PartitionsAdmin,
@@ -106,10 +107,10 @@ impl Table {
         let hold = HistoryHold::acquire(self.coordinator(), scope)
             .await
             .map_err(Error::failed)?;
+        // `timestamp_of` reverses this encoding.
+        let bits = hold.timestamp().wall().0 << u16::BITS | u64::from(hold.timestamp().counter());
         let header = Header {
-            timestamp: Some(
-                hold.timestamp().wall().0 << u16::BITS | u64::from(hold.timestamp().counter()),
-            ),
+            timestamp: Some(bits),
             ..header
         };
         let scan = hold.scan();
@@ -128,6 +129,7 @@ impl Table {
         written
     }
 
+    /// [Restores](Self::restore_with_outcome) a backup, with the given admin client.
     pub(crate) async fn restore_through(
         &self,
         admin: &PartitionsAdmin,
@@ -153,6 +155,7 @@ impl Table {
             .ok_or_else(|| Error::failed("this table has no admin client"))
     }
 
+    /// Writes the boundaries of the partitions and all pages of `scan`, and finishes the backup.
     async fn write_rows(
         &self,
         mut writer: Writer<impl AsyncWrite + Unpin>,
@@ -195,9 +198,10 @@ impl Table {
                         .collect();
                 }
                 span => {
-                    next = span
-                        .and_then(|span| span.range()?.end.clone())
-                        .filter(|_| spans.len() + 1 < Map::PARTITIONS_MAX);
+                    // After the maximum number of partitions, the last span takes all further keys.
+                    if spans.len() + 1 < Map::PARTITIONS_MAX {
+                        next = span.and_then(|span| span.range()?.end.clone());
+                    }
                     spans.push(Span::Range(KeyRange {
                         start,
                         end: next.clone(),
@@ -257,7 +261,8 @@ impl RestoreTarget for TableRestore<'_> {
                 retry(|| load.write(batch.clone()))
                     .await
                     .map_err(Error::after_failed_step)?;
-                (batch, bytes) = (Vec::new(), 0);
+                batch = Vec::new();
+                bytes = 0;
             }
         }
         Ok(count)

@@ -54,6 +54,7 @@ options! {
 }
 
 impl TableConfig {
+    /// Checks the options that depend on each other.
     fn fits(&self) -> Result<(), OptionError> {
         let Self {
             request_deadline,
@@ -82,6 +83,7 @@ impl TableConfig {
         self.request_deadline * 6
     }
 
+    /// Returns the options that each command carries to its tablet.
     pub(crate) fn limits(&self) -> Limits {
         Limits {
             clock_ahead_max_ms: millis(self.clock_ahead_max),

@@ -43,6 +43,8 @@ impl HistoryHold {
             let timestamp = coordinator.timestamp_of(range, deadline).await?;
             let id = coordinator.roll();
             let (keep, dropped) = oneshot::channel();
+            // The task starts first, so that it also releases a hold that only some partitions have
+            // granted.
             let task = coordinator.runtime().spawn(coordinator.clone().keep_hold(
                 id,
                 timestamp,

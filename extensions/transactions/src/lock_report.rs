@@ -187,7 +187,9 @@ impl fmt::Display for LockPlan {
                  numbers below count only the transactions that still hold locks"
             )?;
         }
-        if let Some(timestamp) = self.complete_until.filter(|_| self.unreachable.is_empty()) {
+        if self.unreachable.is_empty()
+            && let Some(timestamp) = self.complete_until
+        {
             writeln!(
                 f,
                 "the survivors may lack any transaction after timestamp {timestamp} ({})",

@@ -22,6 +22,7 @@ pub struct TransactionName {
     /// Creation timestamp. The first field, so that names sort by age.
     #[serde(rename = "born")]
     pub(crate) created_at: HybridTime,
+    /// A random number that tells apart names with the same timestamp.
     pub(crate) nonce: u64,
     /// The primary key: its partition decides the outcome. A key rather than a group, because
     /// partitions split.
@@ -78,13 +79,16 @@ fn unescape(text: &str) -> Option<Bytes> {
     let mut key = Vec::new();
     let digit = |byte: Option<u8>| char::from(byte?).to_digit(16).map(|digit| digit as u8);
     while let Some(byte) = bytes.next() {
-        key.push(match (byte == b'\\').then(|| bytes.next()) {
-            None => byte,
-            Some(Some(b'n')) => b'\n',
-            Some(Some(b'r')) => b'\r',
-            Some(Some(b't')) => b'\t',
-            Some(Some(b'x')) => digit(bytes.next())? << 4 | digit(bytes.next())?,
-            Some(escaped) => escaped?,
+        if byte != b'\\' {
+            key.push(byte);
+            continue;
+        }
+        key.push(match bytes.next()? {
+            b'n' => b'\n',
+            b'r' => b'\r',
+            b't' => b'\t',
+            b'x' => digit(bytes.next())? << 4 | digit(bytes.next())?,
+            escaped => escaped,
         });
     }
     Some(key.into())

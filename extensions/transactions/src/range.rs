@@ -30,6 +30,7 @@ impl RangePart {
         }
     }
 
+    /// Returns true if the part belongs to a hash partition, which needs only one routing key.
     pub(crate) fn is_slot(&self) -> bool {
         self.keys.len() == 1
     }
@@ -82,7 +83,8 @@ pub(crate) fn shorten_bounds(range: KeyRange) -> KeyRange {
     }
 }
 
-/// A cache with a key of each hash partition.
+/// A cache with a key of each hash partition, by slot. Requests are routed by key, so a request to
+/// a whole partition needs such a key.
 #[derive(Default)]
 pub(crate) struct SlotKeys(Mutex<Vec<Option<Bytes>>>);
 
@@ -95,6 +97,7 @@ impl SlotKeys {
         };
         let mut keys = lock(&self.0);
         if keys.len() != count {
+            // A hash cannot be inverted, so try candidates until each slot has a key.
             *keys = vec![None; count];
             let mut candidates = (0..u32::MAX).map(u32::to_le_bytes);
             let mut missing = count;
@@ -102,8 +105,10 @@ impl SlotKeys {
                 && let Some(key) = candidates.next()
             {
                 let slot = &mut keys[(stable_hash(&key) % count as u64) as usize];
-                missing -= usize::from(slot.is_none());
-                slot.get_or_insert_with(|| Bytes::copy_from_slice(&key));
+                if slot.is_none() {
+                    *slot = Some(Bytes::copy_from_slice(&key));
+                    missing -= 1;
+                }
             }
         }
         keys.get(index).cloned().flatten().unwrap_or_default()
@@ -133,7 +138,10 @@ impl Cursor {
 
     /// Returns the lowest unvisited key of the current partition, or `None` at the end.
     pub(crate) fn position(&self) -> Option<&Key> {
-        self.next.as_ref().filter(|_| !self.range.is_empty())
+        if self.range.is_empty() {
+            return None;
+        }
+        self.next.as_ref()
     }
 
     /// Lowers the end of the range.
@@ -155,13 +163,18 @@ impl Cursor {
             }
             Span::Slot { count, .. } => {
                 if range.is_empty() {
-                    (range.start, self.slot) = (self.range.start.clone(), self.slot + 1);
+                    // The current slot has no further key, so continue with the next slot.
+                    range.start = self.range.start.clone();
+                    self.slot += 1;
                     self.next = Some(range.start.clone());
                 }
-                let slot = (self.slot < *count).then_some(Span::Slot {
+                if self.slot >= *count {
+                    return None;
+                }
+                let slot = Span::Slot {
                     index: self.slot,
                     count: *count,
-                })?;
+                };
                 Some(RangePart {
                     range,
                     keys: smallvec![slot_keys.key_in(&slot)],

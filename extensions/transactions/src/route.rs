@@ -1,4 +1,5 @@
-//! [`Route`]: the coordinator's interface to the partitions. Tests wrap it to drop, duplicate and delay commands.
+//! [`Route`]: the coordinator's interface to the partitions. Tests wrap it to drop, duplicate and
+//! delay commands.
 
 use std::sync::Arc;
 
@@ -57,8 +58,10 @@ pub(crate) trait Route: Send + Sync + 'static {
         None
     }
 
+    /// Proposes `command` to the partition of its keys. The command is executed at most once.
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<Reply, Error>>;
 
+    /// Runs `query` in the partition of its keys.
     fn query(&self, query: Query, freshness: Freshness) -> BoxFuture<'_, Result<Answer, Error>>;
 }
 
@@ -132,16 +135,13 @@ impl Route for Router {
         let host = self.partitions.id();
         let is_here = |partition: &&MapEntry| {
             let placement = map.placement(partition.group);
-            placement.is_some_and(|it| it.hosts().contains(&host) || it.leaving().contains(&host))
+            placement.is_some_and(|placement| {
+                placement.hosts().contains(&host) || placement.leaving().contains(&host)
+            })
         };
-        Some((
-            host,
-            map.partitions()
-                .iter()
-                .filter(is_here)
-                .map(|it| self.slot_keys.key_in(&it.span))
-                .collect(),
-        ))
+        let hosted = map.partitions().iter().filter(is_here);
+        let keys = hosted.map(|partition| self.slot_keys.key_in(&partition.span));
+        Some((host, keys.collect()))
     }
 
     fn partitions(&self) -> Option<&Partitions<Tablet>> {

@@ -310,8 +310,11 @@ impl Table {
             .await
     }
 
-    /// Runs `work` and retries it. Clones the closure for each run: with `AsyncFnMut` the compiler
-    /// cannot prove that a caller's future is `Send`.
+    /// Runs `work` and retries it. The inner result is that of the closure, and the outer error is
+    /// a failure of the transaction.
+    ///
+    /// Clones the closure for each run: with `AsyncFnMut` the compiler cannot prove that a caller's
+    /// future is `Send`.
     async fn run<T: Payload, E>(
         &self,
         name: Option<&TransactionName>,
@@ -345,6 +348,7 @@ impl Table {
                     turns.record_run_time(coordinator.monotonic().since(started));
                     let (access_set, failure) = transaction.into_access_set();
                     probes = access_set.probes();
+                    // A failed read or write counts even if the closure has ignored the error.
                     let result = failure.map_or(Ok(result), Err);
                     self.commit_or_validate(name, access_set, result, &mut turns, deadline_of_run)
                         .await
@@ -371,7 +375,8 @@ impl Table {
     }
 
     /// Commits one run of the closure, or validates its reads if there is nothing to commit.
-    /// `result` is an error if a read or a write of the run has failed.
+    /// `result` is an error if a read or a write of the run has failed, and otherwise holds the
+    /// closure's result.
     async fn commit_or_validate<T: Payload, E>(
         &self,
         name: Option<&TransactionName>,
@@ -384,7 +389,8 @@ impl Table {
         if mutated("table/name-ignored") {
             name = None;
         }
-        let refusal = match result {
+        // The value to return if the run commits nothing, and its reads are valid.
+        let uncommitted = match result {
             Err(error @ (Error::TooLarge { .. } | Error::Encoding { .. })) => Err(error),
             Err(error) => return Err(error),
             Ok(Ok(result)) if name.is_some() || access_set.has_writes() => {
@@ -406,13 +412,17 @@ impl Table {
         Box::pin(self.coordinator.validate_reads(&access_set, deadline)).await?;
         turns.release();
         if mutated("table/excess-keeps-name") {
-            name = name.filter(|_| refusal.is_ok());
+            name = name.filter(|_| uncommitted.is_ok());
         }
-        let Some(name) = name else { return refusal };
-        let earlier = self.coordinator.withdraw(name, deadline).await?;
-        earlier.map_or(refusal, |commit| decode_result(commit).map(Ok))
+        let Some(name) = name else { return uncommitted };
+        match self.coordinator.withdraw(name, deadline).await? {
+            Some(earlier) => decode_result(earlier).map(Ok),
+            None => uncommitted,
+        }
     }
 
+    /// Commits a run under the `given` name, or under a new name. Returns `result`, or the result
+    /// of an earlier call that has committed under the same name.
     async fn commit<T: Payload>(
         &self,
         given: Option<&TransactionName>,
@@ -469,6 +479,7 @@ fn decode_result<T: Payload>(commit: Commit) -> Result<T, Error> {
     T::decode(commit.encoded_result).map_err(Error::of_result)
 }
 
+/// Copies `keys`, and checks their lengths.
 fn checked_keys(keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Result<Vec<Bytes>, Error> {
     let copy_key = |key: &[u8]| check_key(key).map(|()| Bytes::copy_from_slice(key));
     keys.into_iter().map(|key| copy_key(key.as_ref())).collect()

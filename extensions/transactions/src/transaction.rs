@@ -29,14 +29,17 @@ const SCAN_BYTES_MAX: usize = 16 << 20;
 /// locked before the commit.
 pub struct Transaction {
     coordinator: Arc<Coordinator>,
+    /// The values that the previous transactions in the queues of contended keys are committing.
     inheritance: Inheritance,
+    /// The consistency level of this run's reads.
     freshness: Freshness,
     deadline: Time,
     set: AccessSet,
     /// The positions in `set.accesses`, sorted by key.
     index: SmallVec<[usize; 4]>,
-    /// The values that were read, by position.
+    /// The value that was read for each position in `set.accesses`; `None` if the key was not read.
     values: SmallVec<[Option<Write>; 2]>,
+    /// The number of partitions that the scans have covered.
     scanned_parts: usize,
     /// The first failed read or write. The run cannot commit then, even if the closure ignores the
     /// error.
@@ -112,8 +115,14 @@ impl Transaction {
         self.record_failure(written)
     }
 
+    /// Remembers the first error of the run, and passes `result` on.
     fn record_failure<T>(&mut self, result: Result<T, Error>) -> Result<T, Error> {
-        result.inspect_err(|error| _ = self.failure.get_or_insert_with(|| error.clone()))
+        if let Err(error) = &result
+            && self.failure.is_none()
+        {
+            self.failure = Some(error.clone());
+        }
+        result
     }
 
     fn check_deadline(&self) -> Result<(), Error> {
@@ -138,13 +147,12 @@ impl Transaction {
     fn was_absent_in_scan(&self, key: &[u8]) -> bool {
         let mut is_scanned = self.set.ranges.iter().any(|range| range.contains(key));
         is_scanned &= !mutated("transaction/scan-not-repeatable");
-        is_scanned
-            && self
-                .position_of(key)
-                .ok()
-                .is_none_or(|position| self.values[position].is_none())
+        let was_read = |position: usize| self.values[position].is_some();
+        is_scanned && !self.position_of(key).is_ok_and(was_read)
     }
 
+    /// Returns the encoded value of `key`, and records the read. Asks the table only if the run
+    /// does not know the value.
     async fn value_of(&mut self, key: &Bytes) -> Result<Option<Bytes>, Error> {
         let position = self.find_or_add_access(key)?;
         if let Some(Write(value)) = self.known_value(position) {
@@ -179,6 +187,7 @@ impl Transaction {
         }
     }
 
+    /// Returns the first `limit` entries of `range`, and records the scan.
     async fn entries_of(&mut self, mut range: KeyRange, limit: usize) -> Result<Vec<Entry>, Error> {
         if range.is_empty() || limit == 0 {
             return Ok(Vec::new());
@@ -195,10 +204,8 @@ impl Transaction {
         let mut result: BTreeMap<Bytes, Bytes> = known
             .filter_map(|(at, access)| Some((access.key.clone(), self.known_value(at)?.0.clone()?)))
             .collect();
-        let (mut stored, mut cursor) = (
-            BTreeMap::<Bytes, Version>::new(),
-            Cursor::new(range.clone()),
-        );
+        let mut stored = BTreeMap::<Bytes, Version>::new();
+        let mut cursor = Cursor::new(range.clone());
         loop {
             // Each hash partition may have lower keys than the previous partitions, so the end of
             // the range moves down repeatedly.
@@ -236,12 +243,10 @@ impl Transaction {
                 let Some(value) = version.value.clone() else {
                     continue;
                 };
-                if self
+                let is_known = self
                     .position_of(&key)
-                    .ok()
-                    .and_then(|position| self.known_value(position))
-                    .is_none()
-                {
+                    .is_ok_and(|position| self.known_value(position).is_some());
+                if !is_known {
                     result.insert(key.clone(), value);
                 }
                 stored.insert(key, version);
@@ -275,14 +280,16 @@ impl Transaction {
         self.set.check_size_with(0)
     }
 
+    /// Buffers a write of `key`. A `value` of `None` deletes the key.
     fn write(&mut self, key: &[u8], value: Option<Bytes>) -> Result<(), Error> {
         let added = value.as_ref().map_or(0, Bytes::len);
         let position = self.find_or_add_access(key)?;
         let replaced = self.set.accesses[position].write.replace(Write(value));
-        self.set.bytes = self.set.bytes + added
-            - replaced
-                .and_then(|write| write.0)
-                .map_or(0, |value| value.len());
+        let removed = match replaced {
+            Some(Write(Some(value))) => value.len(),
+            _ => 0,
+        };
+        self.set.bytes = self.set.bytes + added - removed;
         self.set.check_size_with(0)
     }
 

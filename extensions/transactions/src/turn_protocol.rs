@@ -1,6 +1,9 @@
 //! The messages with which a remote table waits for contended keys in the queues of a host. They
 //! are not stored, but the versions of a client and a host may differ: add variants at the end, and
 //! change nothing else.
+//!
+//! A *turn* is the right to write a contended key next. A *run* is one execution of a transaction's
+//! closure.
 
 use std::time::Duration;
 
@@ -13,7 +16,7 @@ use crate::name::Attempt;
 use crate::protocol::{Commit, Reply, TicketUse, Write};
 use crate::time::HybridTime;
 
-/// A request about the turns of 1 run of a remote transaction.
+/// A request about the turns of one run of a remote transaction.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct TurnRequest {
     /// A random ID of the run. The host keeps the turns of the run under this ID.
@@ -39,6 +42,8 @@ pub(crate) enum TurnAction {
     /// that the client has got from a partition.
     Commit {
         proposal: Box<Proposal>,
+        /// If true, the commit is not pipelined: it waits for the previous commits, and keeps the
+        /// turns until it is decided.
         is_exclusive: bool,
         accepted: HybridTime,
     },
@@ -54,15 +59,18 @@ pub(crate) enum TurnResponse {
     NoTurn,
     /// The turn has not begun within the timeout.
     Waiting,
+    /// The turn has begun.
     Granted(Grant),
     /// True if the granted value is valid.
     Awaited(bool),
+    /// The result of the commit attempt.
     Attempted(Result<Commit, AttemptFailure>),
 }
 
 /// The properties of a transaction that a queue considers.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Claim {
+    /// True if the transaction writes the key.
     pub(crate) is_writer: bool,
     /// False if the transaction waits only because the queue existed.
     pub(crate) has_conflicted: bool,
@@ -73,6 +81,7 @@ pub(crate) struct Claim {
 /// A turn that a host holds for a remote transaction.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Grant {
+    /// The host's entry in the partition's queue, with which the commit passes that queue.
     pub(crate) ticket: TicketUse,
     /// The value that the key has once the commits of the previous turns have succeeded, if it is
     /// known.
@@ -88,6 +97,7 @@ pub(crate) struct Proposal {
     /// The timestamp that the commit must exceed.
     pub(crate) after: HybridTime,
     pub(crate) access_set: AccessSet,
+    /// The encoded result of the transaction's closure.
     pub(crate) encoded_result: Bytes,
 }
 

@@ -3,6 +3,9 @@
 //! All partitions except the primary prepare in parallel. Then a single entry in the primary's log
 //! validates and writes the primary's keys, and records the decision. The primary therefore takes
 //! no locks, and a single-partition transaction is that entry alone.
+//!
+//! A transaction may hold *turns*, the rights to write contended keys next. Its commit is then
+//! pipelined with the commits of the previous turns, whose written values it has *inherited*.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -34,6 +37,8 @@ struct Share {
 }
 
 impl Share {
+    /// Returns the share with `accesses`, and with the inherited values and the tickets of their
+    /// keys.
     fn new(accesses: Vec<Access>, inherited: &[(Bytes, Option<Bytes>)], turns: &Turns) -> Self {
         let has = |key: &Bytes| accesses.iter().any(|access| access.key == key);
         let values = inherited
@@ -56,6 +61,7 @@ impl Share {
         }
     }
 
+    /// Returns the step for a secondary. Its timestamp will exceed `after`.
     fn into_prepare(self, attempt: Attempt, after: HybridTime) -> Step {
         let Self {
             accesses,
@@ -76,6 +82,7 @@ impl Share {
         }
     }
 
+    /// Returns the step for the primary. The commit timestamp will exceed `after`.
     fn into_commit(
         self,
         attempt: Attempt,
@@ -120,6 +127,13 @@ struct Locked {
     ranges: Vec<KeyRange>,
 }
 
+/// An attempt, divided among its partitions.
+struct Shares {
+    primary: Share,
+    secondaries: ByGroup<Share>,
+    locked: Locked,
+}
+
 /// Returns the commit in the primary's response.
 fn commit_of(reply: Reply) -> Result<Commit, AttemptFailure> {
     match reply {
@@ -160,10 +174,10 @@ impl Coordinator {
             Ok(commit) => self.acknowledge(&name, commit, deadline).await,
             // Waiting for another lock cannot deadlock here, because the release of this attempt's
             // locks is already queued.
-            Err(AttemptFailure::Rejected(Reply::Conflict(Some(held_key)))) => self
-                .resolve_and_release(held_key, deadline)
-                .await
-                .and(Err(Error::Conflict)),
+            Err(AttemptFailure::Rejected(Reply::Conflict(Some(held_key)))) => {
+                self.resolve_and_release(held_key, deadline).await?;
+                Err(Error::Conflict)
+            }
             Err(AttemptFailure::Rejected(reply)) => Err(self.error_of(name, reply)),
             Err(AttemptFailure::Undelivered(error)) => Err(Error::of_route(error)),
             Err(AttemptFailure::Unknown) => Err(Error::OutcomeUnknown { name }),
@@ -189,7 +203,11 @@ impl Coordinator {
                 reason: NO_MAP.to_owned(),
             })
         };
-        let (primary, secondaries, locked) = self
+        let Shares {
+            primary,
+            secondaries,
+            locked,
+        } = self
             .divide(access_set, &attempt.name.primary, turns)
             .map_err(no_map)?;
         if let Some(pipeline) = &pipeline {
@@ -213,13 +231,8 @@ impl Coordinator {
             }
             let commit =
                 primary.into_commit(attempt.clone(), after, locked.clone(), encoded_result);
-            self.decide(
-                &attempt,
-                commit,
-                pipeline.as_mut().and_then(|it| it.sent.take()),
-                deadline,
-            )
-            .await
+            let sent = pipeline.as_mut().and_then(|pipeline| pipeline.sent.take());
+            self.decide(&attempt, commit, sent, deadline).await
         };
         let decided = decided.await;
 
@@ -233,6 +246,7 @@ impl Coordinator {
             }
             // The locks stay. A request that finds them asks the primary for the outcome.
             Err(AttemptFailure::Unknown) => {}
+            // The attempt has failed, or another attempt under the same name has committed.
             _ => self.finish_abort(&attempt, locked.keys, &locked.ranges),
         }
         decided
@@ -260,7 +274,7 @@ impl Coordinator {
         access_set: AccessSet,
         primary_key: &Bytes,
         turns: &Turns,
-    ) -> Result<(Share, ByGroup<Share>, Locked), Error> {
+    ) -> Result<Shares, Error> {
         let AccessSet {
             mut accesses,
             ranges,
@@ -276,7 +290,7 @@ impl Coordinator {
         let share = |accesses| Share::new(accesses, &inherited, turns);
         let mut secondaries: ByGroup<Share> = others
             .into_iter()
-            .map(|(group, it)| (group, share(it)))
+            .map(|(group, accesses)| (group, share(accesses)))
             .collect();
         let mut primary = share(accesses);
         let mut locked = Locked {
@@ -294,9 +308,15 @@ impl Coordinator {
                     is_locked = true;
                 }
             }
-            locked.ranges.extend(is_locked.then_some(range));
+            if is_locked {
+                locked.ranges.push(range);
+            }
         }
-        Ok((primary, secondaries, locked))
+        Ok(Shares {
+            primary,
+            secondaries,
+            locked,
+        })
     }
 
     /// Removes and returns the accesses outside the primary partition.
@@ -337,6 +357,7 @@ impl Coordinator {
         }
     }
 
+    /// Prepares one secondary partition, and returns the timestamp of its locks.
     async fn prepare(
         &self,
         attempt: &Attempt,
@@ -365,9 +386,12 @@ impl Coordinator {
         deadline: Time,
     ) -> Result<Commit, AttemptFailure> {
         let mut sending = pin!(self.send(commit, deadline));
+        // The first poll submits the command.
         let reply = poll_fn(|cx| {
             let polled = sending.as_mut().poll(cx);
-            sent.take().into_iter().for_each(|sent| _ = sent.send(()));
+            if let Some(sent) = sent.take() {
+                let _ = sent.send(());
+            }
             polled
         });
         match reply.await {
@@ -419,10 +443,10 @@ impl Coordinator {
         commit: Commit,
         deadline: Time,
     ) -> Result<Commit, Error> {
-        let is_past = self.wait_past(commit.time, deadline).await;
-        is_past
-            .then_some(commit)
-            .ok_or_else(|| Error::OutcomeUnknown { name: name.clone() })
+        if !self.wait_past(commit.time, deadline).await {
+            return Err(Error::OutcomeUnknown { name: name.clone() });
+        }
+        Ok(commit)
     }
 
     /// Returns the commit under `name`, if the nearest replica of the primary has applied it.
@@ -431,6 +455,7 @@ impl Coordinator {
         name: &TransactionName,
         deadline: Time,
     ) -> Result<Option<Commit>, Error> {
+        // The primary returns the commit under a name for any attempt number.
         let any = Attempt {
             name: name.clone(),
             number: 0,

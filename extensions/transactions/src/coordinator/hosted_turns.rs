@@ -1,5 +1,8 @@
 //! A host's side of the [turns of remote tables](super::remote_turns): it waits in its own queues
 //! for them, and runs their commits.
+//!
+//! A *turn* is the right to write a contended key next. A *run* is one execution of a transaction's
+//! closure, and has a random ID.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -19,10 +22,10 @@ use crate::turn_protocol::{
     AttemptFailure, Claim, Grant, Proposal, TurnAction, TurnRequest, TurnResponse,
 };
 
-/// Maximum number of remote transactions that wait for turns or hold turns on 1 host.
+/// Maximum number of remote transactions that wait for turns or hold turns on one host.
 const RUNS_MAX: usize = 1 << 16;
 
-/// The turns of 1 run. A request locks them while it waits for commits.
+/// The turns of one run. A request locks them while it waits for commits.
 type SharedTurns = Arc<AsyncMutex<Turns>>;
 
 /// The turns that a host holds for remote transactions.
@@ -31,11 +34,18 @@ pub(super) struct HostedTurns(Mutex<Runs>);
 
 #[derive(Default)]
 struct Runs {
-    /// The turns of each run, and the time by which they have expired.
-    by_id: BTreeMap<u64, (SharedTurns, Time)>,
+    by_id: BTreeMap<u64, HostedRun>,
     /// The time from which the next request removes the expired runs. A queue does not wait for
     /// that removal.
     purge_at: Time,
+}
+
+/// A run of a remote transaction that waits for turns or holds turns.
+#[derive(Default)]
+struct HostedRun {
+    turns: SharedTurns,
+    /// The time by which the turns have expired.
+    expires: Time,
 }
 
 impl HostedTurns {
@@ -43,11 +53,11 @@ impl HostedTurns {
         lock(&self.0)
             .by_id
             .get(&run)
-            .map(|(turns, _)| turns.clone())
+            .map(|hosted| hosted.turns.clone())
     }
 
     fn remove(&self, run: u64) -> Option<SharedTurns> {
-        lock(&self.0).by_id.remove(&run).map(|(turns, _)| turns)
+        lock(&self.0).by_id.remove(&run).map(|hosted| hosted.turns)
     }
 }
 
@@ -86,16 +96,18 @@ impl Coordinator {
         let now = self.clock.now();
         let runs = &mut *lock(&self.hosted_turns.0);
         if now >= runs.purge_at {
-            runs.by_id.retain(|_, (_, expires)| *expires > now);
+            runs.by_id.retain(|_, hosted| hosted.expires > now);
             runs.purge_at = now + self.config.lock_timeout;
         }
         let has_room = runs.by_id.len() < RUNS_MAX;
         if has_room {
-            runs.by_id.entry(run).or_default().1 = now + lifetime;
+            runs.by_id.entry(run).or_default().expires = now + lifetime;
         }
         has_room
     }
 
+    /// Waits up to `timeout` for the turn of `key`, for a remote transaction of the given `age`.
+    /// Returns `None` if the transaction gets no turn.
     async fn take_for(
         &self,
         run: u64,
@@ -109,7 +121,9 @@ impl Coordinator {
         claim.duration = claim.duration.min(self.config.outcome_retention);
         let now = self.clock.now();
         let timeout = timeout.min(self.config.lock_timeout);
-        self.keep_run(run, timeout + claim.duration).then_some(())?;
+        if !self.keep_run(run, timeout + claim.duration) {
+            return None;
+        }
         let granted = self.queues.push(&key, now - age, claim);
         let Some(turn) = within(&*self.clock, now + timeout, granted).await else {
             return Some(TurnResponse::Waiting);
@@ -132,10 +146,15 @@ impl Coordinator {
             pending,
         };
         let held = &mut turns.lock().await.held;
-        (held.len() < QUEUED_KEYS_MAX).then(|| held.push(turn))?;
+        if held.len() >= QUEUED_KEYS_MAX {
+            return None;
+        }
+        held.push(turn);
         Some(TurnResponse::Granted(grant))
     }
 
+    /// Waits for the commits of the turns before those of `run`, and responds whether the granted
+    /// value of `key` is still valid. Returns `None` if the run is unknown.
     async fn await_previous_for(&self, run: u64, key: &Bytes) -> Option<TurnResponse> {
         let turns = self.hosted_turns.get(run)?;
         let mut turns = turns.lock().await;
@@ -148,6 +167,9 @@ impl Coordinator {
         ))
     }
 
+    /// Runs a commit attempt with the turns of `run`, and gives them up. `accepted` is the highest
+    /// timestamp that the client has got from a partition. Returns `None` if the run is unknown or
+    /// the attempt exceeds a limit.
     async fn commit_for(
         &self,
         run: u64,

@@ -53,14 +53,17 @@ pub(super) fn signal() -> (oneshot::Sender<()>, Signal) {
 
 /// A commit of a transaction that has held a turn. The commit may be undecided.
 pub(super) struct PendingCommit {
+    /// The keys that the commit writes.
     pub(super) written: Vec<Bytes>,
     /// The commit was submitted to its partition.
     pub(super) sent: Signal,
+    /// The commit has succeeded.
     pub(super) committed: Signal,
 }
 
 /// The right to write a contended key next. Dropping a turn passes it on.
 pub(super) struct Turn {
+    /// The coordinator's ticket, with which the commit passes the partition's queue.
     pub(super) ticket: TicketUse,
     /// The time at which the next turn begins, even if this turn is still held.
     pub(super) expires: Time,
@@ -68,8 +71,15 @@ pub(super) struct Turn {
     pub(super) value: Option<Write>,
     /// The commits of earlier turns, oldest first.
     pub(super) pending: Vec<Arc<PendingCommit>>,
-    /// Passes the turn on, with the new `value` and the commit that writes it.
-    pub(super) handoff: oneshot::Sender<(Option<Write>, Arc<PendingCommit>)>,
+    /// Passes the turn on, with the commit of its holder.
+    pub(super) handoff: oneshot::Sender<Handoff>,
+}
+
+/// What a transaction passes on to the next turn.
+pub(super) struct Handoff {
+    /// The value that the key has once `commit` has succeeded, if it is known.
+    pub(super) value: Option<Write>,
+    pub(super) commit: Arc<PendingCommit>,
 }
 
 /// A transaction that waits for a turn.
@@ -96,6 +106,7 @@ struct State {
     by_key: BTreeMap<Bytes, Waiters>,
     /// The keys of the queues whose task has not started yet.
     unserved: Vec<Bytes>,
+    /// The number of waiters so far. It orders the waiters whose transactions started together.
     arrivals: u64,
 }
 
@@ -142,6 +153,7 @@ impl KeyQueues {
         work(waiters)
     }
 
+    /// Returns the number of waiters of `key`.
     fn len(&self, key: &Bytes) -> usize {
         self.with(key, |waiters| waiters.len())
     }
@@ -174,6 +186,8 @@ impl Coordinator {
         }
     }
 
+    /// Takes tickets for `key` and grants turns to its waiters, until the queue is no longer
+    /// needed.
     async fn serve_queue(self: Arc<Self>, key: Bytes) {
         let mut previous = None;
         loop {
@@ -211,35 +225,27 @@ impl Coordinator {
         }
     }
 
+    /// Proposes a change to the partition's queue, and returns the place of `ticket` afterwards.
+    /// Returns `None` if the command fails.
     async fn change_queue(&self, key: &Bytes, ticket: u64, action: QueueAction) -> Option<Place> {
-        match self
-            .send(
-                Step::Queue {
-                    key: key.clone(),
-                    ticket,
-                    action,
-                },
-                self.short_deadline(),
-            )
-            .await
-        {
+        let step = Step::Queue {
+            key: key.clone(),
+            ticket,
+            action,
+        };
+        match self.send(step, self.short_deadline()).await {
             Ok(Reply::Queued(place)) => Some(place),
             _ => None,
         }
     }
 
+    /// Returns the place of `ticket` in the partition's queue, or `None` if the query fails.
     async fn query_place(&self, key: &Bytes, ticket: u64, freshness: Freshness) -> Option<Place> {
-        match self
-            .query(
-                Query::Place {
-                    key: key.clone(),
-                    ticket,
-                },
-                freshness,
-                self.short_deadline(),
-            )
-            .await
-        {
+        let query = Query::Place {
+            key: key.clone(),
+            ticket,
+        };
+        match self.query(query, freshness, self.short_deadline()).await {
             Ok(Answer::Place(place)) => Some(place),
             _ => None,
         }
@@ -259,21 +265,20 @@ impl Coordinator {
         let is_writer = self.queues.with(key, |waiters| {
             waiters.values().any(|waiter| waiter.claim.is_writer)
         });
-        let mut place = self
-            .change_queue(
-                key,
-                ticket,
-                QueueAction::Join {
-                    is_writer,
-                    replaces,
-                },
-            )
-            .await?;
+        let join = QueueAction::Join {
+            is_writer,
+            replaces,
+        };
+        let mut place = self.change_queue(key, ticket, join).await?;
         let joined = self.clock.now();
         let first_position = place.position?;
         let mut renewed = joined;
-        let mut observed = (joined, place.sequence);
+        // A ticket whose last renewal is below `observed_sequence` has not been renewed since
+        // `observed_at`. After `lock_timeout`, this coordinator removes such tickets.
+        let mut observed_at = joined;
+        let mut observed_sequence = place.sequence;
         while let Some(position @ 1..) = place.position {
+            // Estimate the remaining wait from the rate at which the queue has advanced.
             let per_ticket =
                 self.clock.now().since(joined) / (first_position.saturating_sub(position) + 1);
             let backoff = (per_ticket.saturating_mul(position) / POLLS_PER_WAIT)
@@ -289,20 +294,22 @@ impl Coordinator {
                     self.query_place(key, ticket, Freshness::Any),
                 )
                 .await;
-                place = polled
-                    .flatten()
-                    .filter(|polled| polled.position.is_some())
-                    .unwrap_or(place);
+                if let Some(polled) = polled.flatten()
+                    && polled.position.is_some()
+                {
+                    place = polled;
+                }
                 continue;
             }
-            let is_due = now.since(observed.0) >= self.config.lock_timeout;
-            let expire_before = if is_due { observed.1 } else { 0 };
+            let is_due = now.since(observed_at) >= self.config.lock_timeout;
+            let expire_before = if is_due { observed_sequence } else { 0 };
             place = self
                 .change_queue(key, ticket, QueueAction::Renew { expire_before })
                 .await?;
             renewed = now;
             if is_due {
-                observed = (self.clock.now(), place.sequence);
+                observed_at = self.clock.now();
+                observed_sequence = place.sequence;
             }
         }
         Some(place)
@@ -332,6 +339,8 @@ impl Coordinator {
         let mut remaining = self.queues.len(key);
         let is_contended = place.len > 1;
         loop {
+            // Remove the decided commits. Also wait for the oldest commit if the pipeline is full,
+            // or if no transaction waits.
             while let Some(oldest) = pending.front()
                 && (pending.len() >= PIPELINE_MAX
                     || oldest.committed.clone().now_or_never().is_some()
@@ -342,6 +351,7 @@ impl Coordinator {
                 }
                 pending.pop_front();
             }
+            // Later waiters may use this ticket too, unless another coordinator waits.
             if remaining == 0 {
                 remaining = self.queues.len(key);
                 if is_contended || remaining == 0 || !self.is_only_ticket(key, ticket).await {
@@ -367,9 +377,9 @@ impl Coordinator {
                 handoff,
             };
             drop(waiter.grant.send(turn));
-            if let Some(Ok((written, commit))) = within(&*self.clock, expires, handed).await {
-                value = written;
-                pending.push_back(commit);
+            if let Some(Ok(passed_on)) = within(&*self.clock, expires, handed).await {
+                value = passed_on.value;
+                pending.push_back(passed_on.commit);
             }
         }
         for commit in pending {
@@ -377,6 +387,7 @@ impl Coordinator {
         }
     }
 
+    /// Returns true if no other coordinator waits for `key`.
     async fn is_only_ticket(&self, key: &Bytes, ticket: u64) -> bool {
         let place = self.query_place(key, ticket, Freshness::Linearizable).await;
         place.is_some_and(|place| place.position == Some(0) && place.len == 1)

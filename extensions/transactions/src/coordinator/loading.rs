@@ -20,12 +20,15 @@ const COMMANDS_IN_FLIGHT_MAX: usize = 16;
 /// limits the number of entries.
 const ENTRY_BYTES: usize = 128;
 
+/// Keys with their encoded values.
 type Entries = Vec<(Bytes, Bytes)>;
 /// The routing keys of each partition, with its number of loaded keys. The number is `None` if the
 /// partition has finished the load.
 type Counts = BTreeMap<Keys, Option<u64>>;
 
 impl Coordinator {
+    /// Stops all partitions from serving, and advances their clocks to `timestamp`. Aborts the load
+    /// if a partition refuses it.
     pub(crate) async fn begin_load(&self, id: u64, timestamp: HybridTime) -> Result<(), Error> {
         let deadline = self.deadline();
         self.wait_for(timestamp, deadline).await?;
@@ -70,14 +73,8 @@ impl Coordinator {
     pub(crate) async fn step_load(&self, id: u64, action: LoadAction) -> Result<(), Error> {
         let deadline = self.deadline();
         let send = |RangePart { keys, .. }| {
-            self.execute(
-                Step::Load {
-                    keys,
-                    id,
-                    action: action.clone(),
-                },
-                deadline,
-            )
+            let action = action.clone();
+            self.execute(Step::Load { keys, id, action }, deadline)
         };
         self.for_all_parts(&KeyRange::all(), deadline, send)
             .await
@@ -89,6 +86,7 @@ impl Coordinator {
         Ok(self.count_load(id).await?.values().all(Option::is_none))
     }
 
+    /// Asks all partitions for their number of loaded keys.
     async fn count_load(&self, id: u64) -> Result<Counts, Error> {
         let deadline = self.deadline();
         let count = |RangePart { keys, .. }| async move {
@@ -114,11 +112,9 @@ impl Coordinator {
     pub(crate) async fn finish_load_with(&self, id: u64, expected: u64) -> Result<(), Error> {
         let counts = self.count_load(id).await?;
         // Once a partition has finished, no abort succeeds, and clients change the number of keys.
-        if let Some(loaded) = counts
-            .values()
-            .copied()
-            .sum::<Option<u64>>()
-            .filter(|loaded| *loaded != expected)
+        let total: Option<u64> = counts.values().copied().sum();
+        if let Some(loaded) = total
+            && loaded != expected
         {
             let reason = format!(
                 "the table has {loaded} of the {expected} keys, because another caller has aborted the load"
@@ -130,17 +126,13 @@ impl Coordinator {
         let finish = |RangePart { keys, .. }| async move {
             match counts.get(&keys) {
                 Some(Some(count)) => {
-                    self.execute(
-                        Step::Load {
-                            keys,
-                            id,
-                            action: LoadAction::FinishWith(*count),
-                        },
-                        deadline,
-                    )
-                    .await
+                    let action = LoadAction::FinishWith(*count);
+                    self.execute(Step::Load { keys, id, action }, deadline)
+                        .await
                 }
+                // The partition has already finished the load.
                 Some(None) => Ok(()),
+                // The partition was split after the count.
                 None => Err(Error::of_refusal(Refusal::LoadChanged, HybridTime::ZERO)),
             }
         };
@@ -149,6 +141,7 @@ impl Coordinator {
             .map(drop)
     }
 
+    /// Writes `entries` to their partitions, in concurrent chunks.
     pub(crate) async fn write_load(&self, id: u64, entries: Entries) -> Result<(), Error> {
         let groups: ByGroup<Entries> = self.by_group(entries, |(key, _)| key)?;
         let chunks: Vec<Entries> = groups
@@ -167,7 +160,7 @@ impl Coordinator {
             .await
     }
 
-    /// Writes a chunk with 1 command, or with several if its partition was split.
+    /// Writes a chunk with one command, or with several if its partition was split.
     async fn write_chunk(&self, id: u64, chunk: &Entries, deadline: Time) -> Result<(), Error> {
         let groups: ByGroup<Entries> = self.by_group(chunk.iter().cloned(), |(key, _)| key)?;
         let send = |(_, entries)| {
@@ -190,9 +183,8 @@ fn into_chunks(entries: Entries) -> Vec<Entries> {
     let mut bytes = 0;
     for (key, value) in entries {
         let added = ENTRY_BYTES + key.len() + value.len();
-        if let Some(chunk) = chunks
-            .last_mut()
-            .filter(|_| bytes + added <= TRANSACTION_BYTES_MAX)
+        if bytes + added <= TRANSACTION_BYTES_MAX
+            && let Some(chunk) = chunks.last_mut()
         {
             chunk.push((key, value));
             bytes += added;

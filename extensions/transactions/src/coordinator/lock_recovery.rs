@@ -20,32 +20,51 @@ use crate::time::HybridTime;
 /// Maximum number of partitions whose locks are requested concurrently.
 const QUERIES_IN_FLIGHT_MAX: usize = 64;
 
+/// The response of one partition to a request for its locks.
+struct PartLocks {
+    part: RangePart,
+    response: Result<Answer, Error>,
+    /// True if the partition has no quorum, so that any replica was asked.
+    is_stale: bool,
+}
+
 impl Coordinator {
+    /// Lists the oldest locks of all partitions.
     pub(crate) async fn list_locks(&self) -> Result<LockList, Error> {
         let query = |part: RangePart| async move {
-            match self.query_locks(&part, Freshness::Linearizable).await {
-                Err(error) if error.is_transient() => {
-                    (self.query_locks(&part, Freshness::Any).await, true, part)
-                }
-                response => (response, false, part),
+            let mut response = self.query_locks(&part, Freshness::Linearizable).await;
+            let is_stale = response.as_ref().is_err_and(Error::is_transient);
+            if is_stale {
+                response = self.query_locks(&part, Freshness::Any).await;
+            }
+            PartLocks {
+                part,
+                response,
+                is_stale,
             }
         };
         let mut responses = stream::iter(self.parts(&KeyRange::all())?)
             .map(query)
             .buffered(QUERIES_IN_FLIGHT_MAX);
         let mut list = LockList::default();
-        while let Some((response, is_stale, part)) = responses.next().await {
+        while let Some(PartLocks {
+            part,
+            response,
+            is_stale,
+        }) = responses.next().await
+        {
             match response {
                 Ok(Answer::Locks(records)) => {
-                    list.locks
-                        .extend(records.into_iter().map(|it| self.lock_info(it, is_stale)));
+                    for record in records {
+                        list.locks.push(self.lock_info(record, is_stale));
+                    }
                     if is_stale {
                         list.stale.push(self.span_of(&part.key())?);
                     }
                 }
                 Ok(_) => return Err(Error::unexpected()),
                 Err(error) if error.is_transient() => {
-                    list.unreachable.push(self.span_of(&part.key())?)
+                    list.unreachable.push(self.span_of(&part.key())?);
                 }
                 Err(error) => return Err(error),
             }
@@ -87,6 +106,8 @@ impl Coordinator {
         }
     }
 
+    /// Finds the locks that need an operator, and what their resolution would do. `rebuilt` names
+    /// the groups that were rebuilt from a replica that may have been stale.
     pub(crate) async fn plan_lock_resolution(
         &self,
         rebuilt: &[GroupId],
@@ -103,15 +124,12 @@ impl Coordinator {
                 .iter()
                 .chain(&unreachable)
                 .any(|span| span.contains(&lock.primary.0));
-            self.plan_lock(
-                lock,
-                rebuilt,
-                if lacks_quorum {
-                    self.short_deadline()
-                } else {
-                    self.deadline()
-                },
-            )
+            let deadline = if lacks_quorum {
+                self.short_deadline()
+            } else {
+                self.deadline()
+            };
+            self.plan_lock(lock, rebuilt, deadline)
         };
         let mut locks = join_all(locks.into_iter().map(plan))
             .await
@@ -127,6 +145,7 @@ impl Coordinator {
             is_truncated,
             stale,
             unreachable,
+            // `None` sorts first, so one missing timestamp makes the result unknown.
             complete_until: timestamps.into_iter().min().flatten(),
         })
     }
@@ -152,6 +171,8 @@ impl Coordinator {
         }
     }
 
+    /// Asks the primary for the decision about the holder of `lock`, and determines whether the
+    /// resolution may lose atomicity.
     async fn plan_lock(
         &self,
         lock: LockInfo,
@@ -196,6 +217,7 @@ impl Coordinator {
         })
     }
 
+    /// Releases the locks of `plan`, and returns their number.
     pub(crate) async fn resolve_locks(&self, plan: &LockPlan) -> Result<usize, Error> {
         // A partition without a quorum accepts no resolution.
         let resolvable: Vec<&PlannedLock> = plan
@@ -221,11 +243,11 @@ impl Coordinator {
         let of_survivor = self.retry(deadline, || {
             self.query_decision(&held_key.holder, Freshness::Any, deadline)
         });
-        let mut verdicts = join(of_quorum, of_survivor).await;
+        let (quorum_verdict, mut survivor_verdict) = join(of_quorum, of_survivor).await;
         if mutated("recovery/survivor-ignored") {
-            verdicts.1 = Ok(None);
+            survivor_verdict = Ok(None);
         }
-        let committed = match verdicts {
+        let committed = match (quorum_verdict, survivor_verdict) {
             (Ok(verdict), _) | (_, Ok(Some(verdict))) => verdict.time_of(&held_key.holder),
             (Err(error), _)
                 if error.is_transient() && planned.decision == LockDecision::Unknown =>

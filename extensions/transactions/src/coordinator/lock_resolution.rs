@@ -19,6 +19,7 @@ use crate::time::HybridTime;
 pub(super) enum LockOutcome {
     /// The holder committed at this timestamp.
     Committed(HybridTime),
+    /// The holder never commits.
     Aborted,
     /// The lock no longer exists. The caller must read the key again, with at least this freshness.
     Gone(Freshness),
@@ -58,6 +59,7 @@ impl Coordinator {
         self.abort(&held_key.holder, deadline).await
     }
 
+    /// Proposes an `Abort` or a `Withdraw`, and returns the decision that the primary then has.
     pub(super) async fn ask_primary(&self, step: Step, deadline: Time) -> Result<Verdict, Error> {
         match self.send(step, deadline).await.map_err(Error::of_route)? {
             Reply::Decided(verdict) => Ok(verdict),
@@ -102,11 +104,8 @@ impl Coordinator {
             }
             // A coordinator that gives up releases its locks without recording an abort in the
             // primary.
-            if self
-                .query(Query::Holds(held_key.clone()), freshness, deadline)
-                .await?
-                == Answer::Holds(false)
-            {
+            let query = Query::Holds(held_key.clone());
+            if self.query(query, freshness, deadline).await? == Answer::Holds(false) {
                 return Ok(LockOutcome::Gone(freshness));
             }
             if self.clock.now() >= deadline {

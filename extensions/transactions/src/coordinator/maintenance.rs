@@ -37,23 +37,19 @@ fn fair_limit(mut sizes: Vec<u64>, mut budget: u64) -> Option<u64> {
     None
 }
 
+/// Returns true if the history or the outcomes of a tablet take more than `bytes_max`.
 const fn exceeds(status: &TabletStatus, bytes_max: u64) -> bool {
     status.history_bytes > bytes_max || status.outcome_bytes > bytes_max
 }
 
 impl Coordinator {
+    /// Returns the memory, leases and tickets of the partition of `key`, from the nearest replica.
     pub(crate) async fn usage(&self, key: Bytes, deadline: Time) -> Result<Usage, Error> {
-        match self
-            .query(
-                Query::Usage {
-                    key,
-                    now: self.wall(),
-                },
-                Freshness::Any,
-                deadline,
-            )
-            .await?
-        {
+        let query = Query::Usage {
+            key,
+            now: self.wall(),
+        };
+        match self.query(query, Freshness::Any, deadline).await? {
             Answer::Usage(usage) => Ok(usage),
             _ => Err(Error::unexpected()),
         }
@@ -79,7 +75,7 @@ impl Coordinator {
         let budget = self.config.host_retention_bytes_max / 4 * 3;
         let mut limit = fair_limit(
             statuses()
-                .flat_map(|it| [it.history_bytes, it.outcome_bytes])
+                .flat_map(|status| [status.history_bytes, status.outcome_bytes])
                 .collect(),
             budget,
         );
@@ -95,7 +91,9 @@ impl Coordinator {
             .is_some_and(|bytes_max| data_bytes > bytes_max);
 
         for (key, usage) in &tablets {
-            if let Some(limit) = limit.filter(|limit| exceeds(&usage.status, *limit)) {
+            if let Some(limit) = limit
+                && exceeds(&usage.status, limit)
+            {
                 jobs.start(
                     Job::Trim(key.clone()),
                     self.clone().trim(key.clone(), limit),
@@ -107,7 +105,7 @@ impl Coordinator {
             if let Some(step) = step {
                 let this = self.clone();
                 jobs.start(Job::Maintain(key.clone()), async move {
-                    _ = this.send(step, this.deadline()).await
+                    let _ = this.send(step, this.deadline()).await;
                 });
             }
         }
@@ -117,6 +115,7 @@ impl Coordinator {
             .collect()
     }
 
+    /// Returns the usage of the partition of each key. Omits the partitions that do not respond.
     async fn usages(&self, keys: &[Bytes]) -> Vec<(Bytes, Usage)> {
         let usages = join_all(
             keys.iter()
@@ -140,11 +139,10 @@ impl Coordinator {
         };
         let data = sum(|status| status.data_bytes);
         let held = sum(|status| status.held_bytes);
-        if !self
-            .config
-            .host_data_bytes_max
-            .is_some_and(|bytes_max| (data..data + held).contains(&bytes_max))
-        {
+        let Some(bytes_max) = self.config.host_data_bytes_max else {
+            return false;
+        };
+        if !(data..data + held).contains(&bytes_max) {
             return false;
         }
         let holding = tablets
@@ -163,12 +161,12 @@ impl Coordinator {
         let now = self.wall();
         let is_due = match usage.alarms.get(&host) {
             Some(lease) => {
-                !is_full
-                    || Lease {
-                        duration_ms: lease.duration_ms / 2,
-                        ..*lease
-                    }
-                    .is_expired(now)
+                // An alarm is renewed after half of its lease.
+                let half = Lease {
+                    duration_ms: lease.duration_ms / 2,
+                    ..*lease
+                };
+                !is_full || half.is_expired(now)
             }
             None => is_full,
         };
@@ -219,13 +217,17 @@ impl Coordinator {
 /// Returns the step that removes the tickets that were not renewed since the previous sweep, or the
 /// expired leases, if there are any.
 fn expiry_step(key: &Bytes, usage: &Usage, sequences: &Sequences) -> Option<Step> {
-    match sequences.get(key).zip(usage.oldest_renewal) {
-        Some((sequence, oldest)) if oldest <= *sequence => Some(Step::ExpireTickets {
+    if let Some(sequence) = sequences.get(key)
+        && let Some(oldest) = usage.oldest_renewal
+        && oldest <= *sequence
+    {
+        return Some(Step::ExpireTickets {
             key: key.clone(),
             before: sequence.saturating_add(1),
-        }),
-        _ => usage.has_expired_lease.then(|| Step::Collect(key.clone())),
+        });
     }
+    // Any command removes the expired leases.
+    usage.has_expired_lease.then(|| Step::Collect(key.clone()))
 }
 
 #[cfg(test)]

@@ -1,4 +1,8 @@
-//! [`Coordinator`]: a host's side of the transaction protocol. No other host needs its state, so its crash blocks no transaction.
+//! [`Coordinator`]: a host's side of the transaction protocol. No other host needs its state, so
+//! its crash blocks no transaction.
+//!
+//! This file has the coordinator's state, and the sending and retrying of requests. Each submodule
+//! adds the methods for one part of the protocol.
 
 mod commit;
 mod hosted_turns;
@@ -29,7 +33,7 @@ use tokio::runtime::Handle;
 
 use self::hosted_turns::HostedTurns;
 use self::key_queue::KeyQueues;
-use self::outbox::Outbox;
+use self::outbox::{Outbox, ResolutionBatch};
 use self::remote_turns::RemoteQueues;
 use self::timing::Timing;
 pub(crate) use self::turns::{Inheritance, Turns};
@@ -63,13 +67,19 @@ fn entry<L: Default>(groups: &mut ByGroup<L>, group: GroupId) -> &mut L {
 /// The driver of one host's transactions and reads, shared with its background tasks.
 pub(crate) struct Coordinator {
     route: Box<dyn Route>,
+    /// The monotonic clock and the wall clock.
     clock: Arc<dyn Clock>,
     config: TableConfig,
+    /// The state from which timestamps are issued.
     timing: Mutex<Timing>,
     prng: Mutex<Prng>,
+    /// The lock resolutions that wait to be sent.
     outbox: Outbox,
+    /// The transactions that wait here for contended keys.
     queues: KeyQueues,
+    /// On a host: the rights to write contended keys that it holds for remote transactions.
     hosted_turns: HostedTurns,
+    /// In a remote table: what is known about the queues on the hosts.
     remote_queues: RemoteQueues,
     slot_keys: SlotKeys,
     runtime: Handle,
@@ -85,18 +95,17 @@ impl Coordinator {
     ) -> Self {
         let prng = Mutex::new(Prng(seed));
         let timing = Mutex::new(Timing::new(clock.wall(), clock.now()));
-        let (outbox, queues, hosted_turns, remote_queues, slot_keys) = Default::default();
         Self {
             route,
             clock,
             config,
             timing,
             prng,
-            outbox,
-            queues,
-            hosted_turns,
-            remote_queues,
-            slot_keys,
+            outbox: Outbox::default(),
+            queues: KeyQueues::default(),
+            hosted_turns: HostedTurns::default(),
+            remote_queues: RemoteQueues::default(),
+            slot_keys: SlotKeys::default(),
             runtime,
         }
     }
@@ -113,6 +122,7 @@ impl Coordinator {
         &self.config
     }
 
+    /// Returns the deadline of a transaction or a read that begins now.
     pub(crate) fn deadline(&self) -> Time {
         self.clock.now() + self.config.request_deadline
     }
@@ -134,6 +144,7 @@ impl Coordinator {
         lock(&self.prng).roll()
     }
 
+    /// Returns a new transaction name, whose outcome the partition of `primary` decides.
     pub(crate) fn name(&self, primary: Bytes) -> TransactionName {
         TransactionName {
             created_at: self.now(),
@@ -146,6 +157,7 @@ impl Coordinator {
         self.route.group_of(key).ok_or_else(Error::no_map)
     }
 
+    /// Returns a key that routes a request to the partition of `span`.
     pub(crate) fn key_in(&self, span: &Span) -> Bytes {
         self.slot_keys.key_in(span)
     }
@@ -166,17 +178,21 @@ impl Coordinator {
 
     /// Proposes `step`, and piggybacks the pending lock resolutions of its partition.
     async fn send(&self, step: Step, deadline: Time) -> Result<Reply, RouteError> {
-        let key = step.keys().next().filter(|_| !self.outbox.is_empty());
-        let group = key.and_then(|key| self.route.group_of(key));
-        let batch = group
-            .map(|group| self.outbox.take(group))
-            .unwrap_or_default();
+        let mut batch = ResolutionBatch::default();
+        if !self.outbox.is_empty()
+            && let Some(key) = step.keys().next()
+            && let Some(group) = self.route.group_of(key)
+        {
+            batch = self.outbox.take(group);
+        }
         self.send_with(batch, step, deadline).await
     }
 
+    /// Proposes `step` together with the resolutions in `batch`, and advances the coordinator's
+    /// clock to the timestamp in the response.
     async fn send_with(
         &self,
-        batch: outbox::ResolutionBatch,
+        batch: ResolutionBatch,
         step: Step,
         deadline: Time,
     ) -> Result<Reply, RouteError> {
@@ -186,10 +202,9 @@ impl Coordinator {
             step,
         };
         let reply = self.propose(command, deadline).await?;
-        batch
-            .settlements
-            .iter()
-            .for_each(|settlement| self.count_finished(settlement));
+        for settlement in &batch.settlements {
+            self.count_finished(settlement);
+        }
         match &reply {
             Reply::Prepared(time) => self.observe_time(*time),
             Reply::Decided(verdict) => self.observe_verdict(verdict),
@@ -198,6 +213,7 @@ impl Coordinator {
         Ok(reply)
     }
 
+    /// Proposes `command`, and waits until `deadline`, but at least for `lock_timeout`.
     async fn propose(&self, command: Command, deadline: Time) -> Result<Reply, RouteError> {
         let timeout_error = || RouteError::OutcomeUnknown {
             reason: "the partition did not respond in time".into(),
@@ -214,6 +230,7 @@ impl Coordinator {
         self.execute_with(step, limits, deadline).await
     }
 
+    /// Calls [`execute`](Self::execute) with other limits than those of the options.
     async fn execute_with(&self, step: Step, limits: Limits, deadline: Time) -> Result<(), Error> {
         match self.reply_to(step, limits, deadline).await? {
             Reply::Done => Ok(()),
@@ -240,6 +257,7 @@ impl Coordinator {
         }
     }
 
+    /// Advances the coordinator's clock to the timestamp in a primary's decision.
     fn observe_verdict(&self, verdict: &Verdict) {
         if mutated("coordinator/own-commit-time-ignored") {
             return;
@@ -251,6 +269,8 @@ impl Coordinator {
         }
     }
 
+    /// Runs `query`, and advances the coordinator's clock to the timestamp in the answer. Waits
+    /// until `deadline`, but at least for `lock_timeout`.
     async fn query(
         &self,
         query: Query,

@@ -1,5 +1,5 @@
-//! [`Outbox`]: pending lock resolutions, piggybacked on the next command to their partition. Under load, finishing a transaction
-//! needs no log entry and no sync of its own.
+//! [`Outbox`]: pending lock resolutions, piggybacked on the next command to their partition. Under
+//! load, finishing a transaction needs no log entry and no sync of its own.
 //!
 //! Delivery is best effort. A resolution that is lost or dropped is recreated by the next request
 //! that finds the lock, or by a sweeper.
@@ -27,6 +27,7 @@ use crate::time::{HybridTime, within};
 /// Time that the resolutions of a commit wait to be piggybacked. Readers are not delayed meanwhile:
 /// they get the outcome from the primary.
 const FLUSH_DELAY: Duration = Duration::from_millis(10);
+/// Size of all queued resolutions from which further resolutions are dropped.
 const OUTBOX_BYTES_MAX: usize = 16 << 20;
 /// Size at which a command takes no further resolution.
 const BATCH_BYTES_MAX: usize = 64 << 10;
@@ -49,20 +50,30 @@ pub(super) struct Outbox {
 struct Queues {
     /// The queue of each partition. An empty queue is kept for reuse until the flush task runs.
     by_group: BTreeMap<GroupId, Queue>,
+    /// Approximate size of all queued resolutions.
     bytes: usize,
     /// Next wake-up of the flush task; `None` if the task waits for `Outbox::notify` only.
     flush_at: Option<Time>,
 }
 
+/// The pending resolutions of one partition, oldest first.
 struct Queue {
+    /// The time at which the flush task sends the resolutions.
     due: Time,
-    resolutions: VecDeque<(Resolution, Option<Arc<Settlement>>)>,
+    resolutions: VecDeque<QueuedResolution>,
+}
+
+struct QueuedResolution {
+    resolution: Resolution,
+    /// The counter to decrement once the partition has applied the resolution.
+    settlement: Option<Arc<Settlement>>,
 }
 
 /// The resolutions that are piggybacked on one command.
 #[derive(Default)]
 pub(super) struct ResolutionBatch {
     pub(super) resolutions: Vec<Resolution>,
+    /// The counters to decrement once the command has succeeded.
     pub(super) settlements: SmallVec<[Arc<Settlement>; 2]>,
 }
 
@@ -97,6 +108,8 @@ fn bytes_of(resolution: &Resolution) -> usize {
 }
 
 impl Outbox {
+    /// Queues `resolution`, to be sent by `due` at the latest. Drops the resolution if the outbox
+    /// is full, or if it repeats a recent resolution and has no `settlement`.
     fn push(
         &self,
         group: GroupId,
@@ -118,7 +131,7 @@ impl Outbox {
             resolutions: VecDeque::new(),
         });
         queue.due = queue.due.min(due);
-        let is_repeated = |(queued, _): &(Resolution, _)| match (queued, &resolution) {
+        let is_repeated = |queued: &QueuedResolution| match (&queued.resolution, &resolution) {
             (
                 Resolution::Finish { attempt: one, .. },
                 Resolution::Finish { attempt: other, .. },
@@ -134,7 +147,10 @@ impl Outbox {
                 .any(is_repeated)
         {
             *bytes += bytes_of(&resolution);
-            queue.resolutions.push_back((resolution, settlement));
+            queue.resolutions.push_back(QueuedResolution {
+                resolution,
+                settlement,
+            });
         }
         if flush_at.is_none_or(|flush_at| due < flush_at) {
             *flush_at = Some(due);
@@ -155,7 +171,10 @@ impl Outbox {
             return batch;
         };
         while bytes < BATCH_BYTES_MAX
-            && let Some((resolution, settlement)) = queue.resolutions.pop_front()
+            && let Some(QueuedResolution {
+                resolution,
+                settlement,
+            }) = queue.resolutions.pop_front()
         {
             bytes += bytes_of(&resolution);
             batch.resolutions.push(resolution);
@@ -261,6 +280,8 @@ impl Coordinator {
         }
     }
 
+    /// Records that a secondary has applied a commit. After the last secondary, queues the
+    /// notification of the primary.
     pub(super) fn count_finished(&self, Settlement { name, unfinished }: &Settlement) {
         let mut is_last = unfinished.fetch_sub(1, Ordering::AcqRel) == 1;
         is_last |= mutated("coordinator/settled-by-the-first");

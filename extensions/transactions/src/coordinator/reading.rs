@@ -3,6 +3,10 @@
 //! A timestamp is *closed* in a partition once the partition accepts no new write at or before it.
 //! Only transactions that already hold locks there can still commit at or before a closed
 //! timestamp.
+//!
+//! An *intent* is a prepared write. Its transaction may have committed, so a read that finds an
+//! intent asks the transaction's primary partition for the decision, the `Verdict`. The protocol
+//! calls a read timestamp a `moment`.
 
 use std::collections::BTreeMap;
 
@@ -24,6 +28,22 @@ use crate::view::View;
 /// KiB.
 const QUERY_KEYS_MAX: usize = 15;
 
+/// The newest versions of some keys of one partition.
+pub(super) struct NewestRows {
+    /// The partition's closed timestamp at the time of the read.
+    pub(super) closed: HybridTime,
+    pub(super) rows: Vec<Row>,
+}
+
+/// A row whose intent, if it had one, has been resolved.
+enum ResolvedRow {
+    /// The key has this version at the read timestamp.
+    Visible { key: Bytes, version: Version },
+    /// The lock was released after the read. The key must be read again, with at least the
+    /// freshness `needed`.
+    Stale { key: Bytes, needed: Freshness },
+}
+
 impl Coordinator {
     /// Returns the newest version of `key` on a replica. The version may be stale; the commit
     /// validates it.
@@ -34,7 +54,7 @@ impl Coordinator {
         deadline: Time,
     ) -> Result<Version, Error> {
         loop {
-            let (closed, mut rows) = self
+            let NewestRows { closed, mut rows } = self
                 .read_newest_rows(vec![key.clone()], freshness, deadline)
                 .await?;
             self.check_closed(closed)?;
@@ -66,12 +86,12 @@ impl Coordinator {
         keys: Vec<Bytes>,
         freshness: Freshness,
         deadline: Time,
-    ) -> Result<(HybridTime, Vec<Row>), Error> {
+    ) -> Result<NewestRows, Error> {
         match self
             .query(Query::Read { keys, moment: None }, freshness, deadline)
             .await?
         {
-            Answer::Rows { closed, rows } => Ok((closed, rows)),
+            Answer::Rows { closed, rows } => Ok(NewestRows { closed, rows }),
             _ => Err(Error::unexpected()),
         }
     }
@@ -97,10 +117,14 @@ impl Coordinator {
         }
         // The view may include a commit whose clock-bound wait has not ended. Every later read must
         // include that commit too.
-        let is_past = self.wait_past(view.moment(), deadline).await;
-        is_past.then_some(view).ok_or(Error::NoClockBound)
+        if !self.wait_past(view.moment(), deadline).await {
+            return Err(Error::NoClockBound);
+        }
+        Ok(view)
     }
 
+    /// Chooses a current timestamp, and reads `keys` at it. With the clock-bound wait, the
+    /// timestamp is the upper bound of the true time. Otherwise it comes from the partitions.
     async fn try_read(&self, keys: &[Bytes], deadline: Time) -> Result<View, Error> {
         let timestamp = if let Some(upper_bound) = self.time_upper_bound()? {
             upper_bound
@@ -109,15 +133,14 @@ impl Coordinator {
             let queries =
                 queries.map(|keys| self.read_newest_rows(keys, Freshness::Linearizable, deadline));
             let responses = try_join_all(queries).await?;
-            if let [(closed, rows)] = responses.as_slice()
+            // A single response without intents is already a consistent snapshot.
+            if let [NewestRows { closed, rows }] = responses.as_slice()
                 && rows.iter().all(|row| row.intent.is_none())
             {
-                return Ok(View::new(
-                    *closed,
-                    rows.iter()
-                        .map(|row| (row.key.clone(), row.version.clone()))
-                        .collect(),
-                ));
+                let versions = rows
+                    .iter()
+                    .map(|row| (row.key.clone(), row.version.clone()));
+                return Ok(View::new(*closed, versions.collect()));
             }
             self.current_timestamp(responses, deadline).await?
         };
@@ -135,29 +158,29 @@ impl Coordinator {
     /// they have prepared but not yet finished.
     pub(super) async fn current_timestamp(
         &self,
-        responses: Vec<(HybridTime, Vec<Row>)>,
+        responses: Vec<NewestRows>,
         deadline: Time,
     ) -> Result<HybridTime, Error> {
         let closed = responses
             .iter()
-            .map(|(closed, _)| *closed)
+            .map(|response| response.closed)
             .max()
             .unwrap_or_default();
-        let rows = responses.into_iter().flat_map(|(_, rows)| rows);
-        let mut holders: BTreeMap<_, _> = rows
-            .filter_map(|row| Some((row.intent?.0, row.key)))
-            .collect();
+        // One locked key for each attempt that has an intent.
+        let mut holders = BTreeMap::new();
+        for row in responses.into_iter().flat_map(|response| response.rows) {
+            if let Some((holder, _)) = row.intent {
+                holders.insert(holder, row.key);
+            }
+        }
         if mutated("coordinator/unfinished-commit-missed") {
             holders.clear();
         }
         let queries = holders
             .into_iter()
             .map(|(holder, key)| self.commit_time(HeldKey { key, holder }, deadline));
-        Ok(try_join_all(queries)
-            .await?
-            .into_iter()
-            .flatten()
-            .fold(closed, HybridTime::max))
+        let commit_times = try_join_all(queries).await?.into_iter().flatten();
+        Ok(commit_times.fold(closed, HybridTime::max))
     }
 
     /// Returns the commit timestamp of the lock's holder, or `None` if the holder has not
@@ -173,14 +196,15 @@ impl Coordinator {
         {
             // The primary's record has expired. Retry the read of the lock's partition once the
             // lock is gone.
-            Some(Verdict::Forgotten { .. }) => self
-                .resolve(&held_key, deadline)
-                .await
-                .and(Err(Error::Conflict)),
+            Some(Verdict::Forgotten { .. }) => {
+                self.resolve(&held_key, deadline).await?;
+                Err(Error::Conflict)
+            }
             verdict => Ok(verdict.and_then(|verdict| verdict.time_of(&held_key.holder))),
         }
     }
 
+    /// Reads `keys` at `timestamp`, and retries after transient errors.
     pub(crate) async fn read_at(
         &self,
         timestamp: HybridTime,
@@ -191,6 +215,7 @@ impl Coordinator {
             .await
     }
 
+    /// Reads `keys` at `timestamp`, in all their partitions concurrently.
     pub(super) async fn try_read_at(
         &self,
         timestamp: HybridTime,
@@ -230,10 +255,10 @@ impl Coordinator {
             let decided = rows
                 .into_iter()
                 .map(|row| self.resolve_row_at(timestamp, row, deadline));
-            for (key, version) in try_join_all(decided).await? {
-                match version {
-                    Ok(version) => versions.push((key, version)),
-                    Err(needed) => {
+            for row in try_join_all(decided).await? {
+                match row {
+                    ResolvedRow::Visible { key, version } => versions.push((key, version)),
+                    ResolvedRow::Stale { key, needed } => {
                         keys.push(key);
                         freshness = freshness.max(needed);
                     }
@@ -258,6 +283,7 @@ impl Coordinator {
         deadline: Time,
     ) -> Result<Answer, Error> {
         let mut answer = self.query(query.clone(), freshness, deadline).await?;
+        // `Open` means that the replica has not closed `timestamp` yet.
         if answer == Answer::Open {
             let key = query.keys().next().cloned().unwrap_or_default();
             self.close(key, timestamp, deadline).await?;
@@ -268,7 +294,7 @@ impl Coordinator {
             answer = self.query(query, Freshness::Linearizable, deadline).await?;
         }
         match answer {
-            // The `Close` reached only 1 half of a partition that was split meanwhile.
+            // The `Close` reached only one half of a partition that was split meanwhile.
             Answer::Open => Err(Error::unavailable("the partition was split")),
             Answer::Collected(oldest) => Err(Error::Collected {
                 moment: timestamp,
@@ -278,47 +304,44 @@ impl Coordinator {
         }
     }
 
+    /// Closes `timestamp` in the partition of `key`.
     async fn close(&self, key: Bytes, timestamp: HybridTime, deadline: Time) -> Result<(), Error> {
         self.wait_for(timestamp, deadline).await?;
-        match self
-            .send(
-                Step::Close {
-                    key,
-                    moment: timestamp,
-                },
-                deadline,
-            )
-            .await
-            .map_err(Error::of_route)?
-        {
+        let step = Step::Close {
+            key,
+            moment: timestamp,
+        };
+        match self.send(step, deadline).await.map_err(Error::of_route)? {
             Reply::Done => Ok(()),
             Reply::ClockAhead(refused) => Err(self.clock_error(refused)),
             _ => Err(Error::unexpected()),
         }
     }
 
-    /// Returns the row's key with its version at `timestamp`, or with the freshness at which the
-    /// key must be read again.
+    /// Determines the version of a row at `timestamp`. If the row has an intent, waits for the
+    /// decision about that intent.
     async fn resolve_row_at(
         &self,
         timestamp: HybridTime,
         row: Row,
         deadline: Time,
-    ) -> Result<(Bytes, Result<Version, Freshness>), Error> {
+    ) -> Result<ResolvedRow, Error> {
         let Row {
             key,
             version,
             intent,
         } = row;
         let Some((holder, write)) = intent else {
-            return Ok((key, Ok(version)));
+            return Ok(ResolvedRow::Visible { key, version });
         };
         let held_key = HeldKey { key, holder };
-        let version = match self.resolve(&held_key, deadline).await? {
-            LockOutcome::Committed(time) if time <= timestamp => Ok(Version::written(write, time)),
-            LockOutcome::Committed(_) | LockOutcome::Aborted => Ok(version),
-            LockOutcome::Gone(needed) => Err(needed),
+        let outcome = self.resolve(&held_key, deadline).await?;
+        let key = held_key.key;
+        let version = match outcome {
+            LockOutcome::Committed(time) if time <= timestamp => Version::written(write, time),
+            LockOutcome::Committed(_) | LockOutcome::Aborted => version,
+            LockOutcome::Gone(needed) => return Ok(ResolvedRow::Stale { key, needed }),
         };
-        Ok((held_key.key, version))
+        Ok(ResolvedRow::Visible { key, version })
     }
 }

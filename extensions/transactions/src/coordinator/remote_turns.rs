@@ -6,6 +6,9 @@
 //!
 //! The client chooses the ID of the attempt. If the host does not respond, the client learns the
 //! outcome from the primary partition.
+//!
+//! A *turn* is the right to write a contended key next. A *run* is one execution of a transaction's
+//! closure.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -40,6 +43,7 @@ pub(super) struct RemoteQueues {
     /// The keys whose last request for a turn was granted. A write to such a key asks for a turn
     /// without trying to commit first.
     keys: Mutex<BTreeSet<Bytes>>,
+    /// A permit for each transaction that may wait on a host.
     waiting: Arc<Semaphore>,
 }
 
@@ -62,20 +66,24 @@ impl RemoteQueues {
         self.waiting.clone().acquire_owned().await.ok()
     }
 
+    /// Remembers whether `key` has a queue. Forgets all keys once there are too many.
     fn record(&self, key: &Bytes, has_queue: bool) {
         let mut keys = lock(&self.keys);
         keys.remove(key);
         if keys.len() >= KEYS_MAX {
             keys.clear();
         }
-        keys.extend(has_queue.then(|| key.clone()));
+        if has_queue {
+            keys.insert(key.clone());
+        }
     }
 }
 
-/// The requests about 1 run of a transaction, which all go to the same host.
+/// The requests about one run of a transaction, which all go to the same host.
 #[derive(Clone)]
 struct Channel {
     host: Arc<dyn TurnHost>,
+    /// The random ID under which the host keeps the turns.
     run: u64,
     clock: Arc<dyn Clock>,
     /// The timeout of a request. The host waits for other commits for up to half of this time.
@@ -96,7 +104,8 @@ impl Channel {
     }
 }
 
-/// The turns that a host holds for 1 run of a remote transaction. Dropping the value releases them.
+/// The turns that a host holds for one run of a remote transaction. Dropping the value releases
+/// them.
 pub(super) struct RemoteRun {
     channel: Channel,
     /// The runtime that sends the release; `None` once the host has given up the turns.
@@ -145,16 +154,13 @@ impl Coordinator {
         let timeout = self.config.lock_timeout / RENEWALS_PER_TIMEOUT;
         let grant = loop {
             let age = self.clock.now().since(started);
-            match run
-                .channel
-                .request(TurnAction::Take {
-                    key: key.clone(),
-                    claim,
-                    age,
-                    timeout,
-                })
-                .await
-            {
+            let action = TurnAction::Take {
+                key: key.clone(),
+                claim,
+                age,
+                timeout,
+            };
+            match run.channel.request(action).await {
                 Ok(TurnResponse::Waiting) => {}
                 Ok(TurnResponse::Granted(grant)) => break Ok(Some(grant)),
                 other => break other.map(|_| None),
@@ -187,7 +193,8 @@ impl Coordinator {
             })
         });
         let expires = self.clock.now() + claim.duration;
-        let handoff = oneshot::channel().0;
+        // The host passes the turn on, so nothing receives this handoff.
+        let (handoff, _) = oneshot::channel();
         Ok(Some(Turn {
             ticket,
             expires,

@@ -12,6 +12,7 @@ use quorate_partitions::{KeyRange, Span};
 
 use crate::access_set::AccessSet;
 use crate::coordinator::Coordinator;
+use crate::coordinator::reading::NewestRows;
 use crate::error::Error;
 use crate::mutation::mutated;
 use crate::protocol::{Answer, HoldScope, PAGE_ROWS_MAX, Page, Query, Row, ScanQuery, Step};
@@ -19,7 +20,11 @@ use crate::range::{Cursor, RangePart};
 use crate::route::Freshness;
 use crate::time::{HybridTime, millis, within};
 
+/// Number of times that a hold is renewed within the duration of its lease.
+const RENEWALS_PER_LEASE: u32 = 4;
+
 impl Coordinator {
+    /// Returns the keys of the partition of `key`, by the current map.
     pub(super) fn span_of(&self, key: &[u8]) -> Result<Span, Error> {
         self.route.span_of(key).ok_or_else(Error::no_map)
     }
@@ -64,23 +69,21 @@ impl Coordinator {
         loop {
             let mut failed = Vec::new();
             let mut errors = Vec::new();
-            for (result, part) in join_all(parts.iter().cloned().map(&work))
-                .await
-                .into_iter()
-                .zip(parts)
-            {
+            let responses = join_all(parts.iter().cloned().map(&work)).await;
+            for (result, part) in responses.into_iter().zip(parts) {
                 match result {
                     Ok(result) => results.push(result),
                     Err(error) => {
                         errors.push(error);
-                        failed.extend(if part.is_slot() {
-                            vec![part]
+                        if part.is_slot() {
+                            failed.push(part);
                         } else {
-                            self.parts(&part.range)?
-                        });
+                            failed.extend(self.parts(&part.range)?);
+                        }
                     }
                 }
             }
+            // A permanent error sorts first, and ends the retries.
             let Some(error) = errors.into_iter().min_by_key(Error::is_transient) else {
                 return Ok(results);
             };
@@ -138,11 +141,10 @@ impl Coordinator {
         deadline: Time,
     ) -> Result<HybridTime, Error> {
         if let Some(upper_bound) = self.time_upper_bound()? {
-            return self
-                .wait_past(upper_bound, deadline)
-                .await
-                .then_some(upper_bound)
-                .ok_or(Error::NoClockBound);
+            if !self.wait_past(upper_bound, deadline).await {
+                return Err(Error::NoClockBound);
+            }
+            return Ok(upper_bound);
         }
         let timestamps = self.for_all_parts(range, deadline, |part| {
             self.timestamp_of_part(part, deadline)
@@ -150,6 +152,8 @@ impl Coordinator {
         Ok(timestamps.await?.into_iter().max().unwrap_or_default())
     }
 
+    /// Returns the highest of a partition's closed timestamp and the commit timestamps of the
+    /// prepared writes in `part`.
     async fn timestamp_of_part(
         &self,
         mut part: RangePart,
@@ -170,10 +174,8 @@ impl Coordinator {
             } = self
                 .query_page(query, Freshness::Linearizable, deadline)
                 .await?;
-            timestamp = timestamp.max(
-                self.current_timestamp(vec![(closed, rows)], deadline)
-                    .await?,
-            );
+            let responses = vec![NewestRows { closed, rows }];
+            timestamp = timestamp.max(self.current_timestamp(responses, deadline).await?);
             let Some(resume) = resume else {
                 return Ok(timestamp);
             };
@@ -219,6 +221,7 @@ impl Coordinator {
         else {
             return Err(Error::unexpected());
         };
+        // The keys with a prepared write are read again, which resolves their locks.
         let (in_doubt, decided): (Vec<Row>, Vec<Row>) =
             rows.into_iter().partition(|row| row.intent.is_some());
         let in_doubt: Vec<Bytes> = in_doubt.into_iter().map(|row| row.key).collect();
@@ -258,6 +261,8 @@ impl Coordinator {
             })
     }
 
+    /// Reads `keys` and the scanned ranges again at one current timestamp. Fails with
+    /// [`Error::Conflict`] if anything differs from `access_set`.
     async fn compare_with_snapshot(
         &self,
         access_set: &AccessSet,
@@ -278,12 +283,15 @@ impl Coordinator {
             .accesses
             .iter()
             .filter_map(|access| Some((&access.key, access.read?)));
-        let mut is_current = reads
-            .all(|(key, time)| versions.get(key).is_some_and(|it| it.time == time))
-            && access_set
-                .inherited
-                .iter()
-                .all(|(key, value)| versions.get(key).is_some_and(|it| it.value == *value));
+        let is_same_version = |(key, time): (&Bytes, HybridTime)| {
+            versions.get(key).is_some_and(|now| now.time == time)
+        };
+        let is_same_value = |(key, value): &(Bytes, Option<Bytes>)| {
+            versions.get(key).is_some_and(|now| now.value == *value)
+        };
+        let mut is_current =
+            reads.all(is_same_version) && access_set.inherited.iter().all(is_same_value);
+        // A key in a scanned range that the run has not read is a phantom.
         let read: BTreeSet<&Bytes> = keys.iter().collect();
         for range in &access_set.ranges {
             let mut cursor = Cursor::new(range.clone());
@@ -313,6 +321,8 @@ impl Coordinator {
             .await
     }
 
+    /// Sets the lease of the hold `id` in all partitions of `scope`. A lease of 0 releases the
+    /// hold.
     async fn send_hold(
         &self,
         id: u64,
@@ -323,32 +333,23 @@ impl Coordinator {
     ) -> Result<(), Error> {
         let send = |RangePart { keys, .. }| async move {
             let moment = timestamp;
-            let scope = scope.clone();
-            match self
-                .execute(
-                    Step::ScopedHold {
-                        keys: keys.clone(),
+            let step = Step::ScopedHold {
+                keys: keys.clone(),
+                id,
+                moment,
+                lease_ms,
+                scope: scope.clone(),
+            };
+            match self.execute(step, deadline).await {
+                // A host of release 0.1.2 knows only holds of whole partitions.
+                Err(Error::Refused { .. }) => {
+                    let step = Step::Hold {
+                        keys,
                         id,
                         moment,
                         lease_ms,
-                        scope,
-                    },
-                    deadline,
-                )
-                .await
-            {
-                // A host of release 0.1.2 knows only holds of whole partitions.
-                Err(Error::Refused { .. }) => {
-                    self.execute(
-                        Step::Hold {
-                            keys,
-                            id,
-                            moment,
-                            lease_ms,
-                        },
-                        deadline,
-                    )
-                    .await
+                    };
+                    self.execute(step, deadline).await
                 }
                 held => held,
             }
@@ -367,14 +368,11 @@ impl Coordinator {
         scope: HoldScope,
         mut dropped: oneshot::Receiver<()>,
     ) {
-        while within(
-            &*self.clock,
-            self.clock.now() + self.config.lease() / 4,
-            &mut dropped,
-        )
-        .await
-        .is_none()
-        {
+        loop {
+            let renew_at = self.clock.now() + self.config.lease() / RENEWALS_PER_LEASE;
+            if within(&*self.clock, renew_at, &mut dropped).await.is_some() {
+                break;
+            }
             if !mutated("holds/not-renewed") {
                 let _ = self
                     .renew_hold(id, timestamp, &scope, self.deadline())

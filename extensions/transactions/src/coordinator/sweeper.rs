@@ -92,15 +92,13 @@ impl Coordinator {
         seen
     }
 
-    async fn finish_unsettled(
-        &self,
-        Unsettled {
+    /// Queues the release of all locks of a commit whose coordinator has not finished it.
+    async fn finish_unsettled(&self, commit: Unsettled, deadline: Time) {
+        let Unsettled {
             attempt,
             time,
             keys,
-        }: Unsettled,
-        deadline: Time,
-    ) {
+        } = commit;
         let query = Query::PreparedRanges(attempt.name.clone());
         if let Ok(Answer::PreparedRanges(Some(ranges))) =
             self.query(query, Freshness::Any, deadline).await
@@ -120,16 +118,14 @@ impl Coordinator {
             let last = page.truncate_page();
             all.locks.append(&mut page.locks);
             all.unsettled.append(&mut page.unsettled);
-            all = Leftovers {
-                locks: all.locks,
-                unsettled: all.unsettled,
-                ..page
-            };
+            all.history_since_ms = page.history_since_ms;
+            all.outcomes_since_ms = page.outcomes_since_ms;
             let mut goes_on = self.clock.now() < deadline;
             goes_on &= !mutated("sweeper/first-page-only");
-            let Some(after) = last.filter(|_| goes_on) else {
+            if !goes_on {
                 break;
-            };
+            }
+            let Some(after) = last else { break };
             query = Query::MoreLeftovers {
                 key: key.clone(),
                 after,
@@ -154,12 +150,10 @@ impl Coordinator {
         }
     }
 
+    /// Aborts the holder of a lock unless it has committed, and queues the release of the lock.
     async fn break_lock(&self, held_key: HeldKey, deadline: Time) -> Result<(), Error> {
-        match self
-            .abort_holder(&held_key, deadline)
-            .await?
-            .time_of(&held_key.holder)
-        {
+        let verdict = self.abort_holder(&held_key, deadline).await?;
+        match verdict.time_of(&held_key.holder) {
             Some(time) => self.finish_foreign_commit(held_key, time),
             None => self.finish_abort(&held_key.holder, [held_key.key].into(), &[]),
         }

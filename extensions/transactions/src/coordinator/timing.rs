@@ -25,6 +25,7 @@ const LOG_LAG_MS_MAX: u64 = 24 * 3_600_000;
 /// Time within which the members of a partition compare their clocks. They do so every 20
 /// heartbeats.
 const COMPARED_WITHIN: Duration = Duration::from_secs(3);
+/// Backoff between retries while the members compare their clocks.
 const COMPARISON_BACKOFF: Duration = Duration::from_millis(250);
 /// Key of the partition that is asked for its log time. A host returns to its wall clock once that
 /// partition has caught up.
@@ -35,21 +36,33 @@ pub(super) struct Timing {
     /// The highest timestamp that a partition has accepted. Excludes the local wall clock, so
     /// correcting that clock takes effect at once.
     observed: HybridClock,
-    /// A time that partitions accept (log time, or the wall clock before a step), and the monotonic
-    /// time of that reading.
-    anchor: (LogTime, Time),
+    anchor: Anchor,
+}
+
+/// A time that partitions accept: log time, or the wall clock before a step. While the wall clock
+/// is too far ahead, the coordinator counts from the anchor on its monotonic clock.
+#[derive(Clone, Copy)]
+struct Anchor {
+    time: LogTime,
+    /// The monotonic time at which `time` was read.
+    read_at: Time,
 }
 
 impl Timing {
     pub(super) fn new(wall: LogTime, now: Time) -> Self {
         Self {
             observed: HybridClock::default(),
-            anchor: (wall, now),
+            anchor: Anchor {
+                time: wall,
+                read_at: now,
+            },
         }
     }
 }
 
 impl Coordinator {
+    /// Returns the current timestamp: the wall clock or its substitute, but at least every
+    /// timestamp that a partition has returned.
     pub(crate) fn now(&self) -> HybridTime {
         let wall = self.clock.wall();
         let mut timing = lock(&self.timing);
@@ -80,20 +93,19 @@ impl Coordinator {
         if mutated("timing/step-followed") {
             return None;
         }
-        let (anchor_time, since) = timing.anchor;
+        let anchor = timing.anchor;
         // The anchor is usually recent, which saves a read of the monotonic clock.
-        if !self.is_too_far(wall, anchor_time) || self.config.clock_bound_wait {
+        if !self.is_too_far(wall, anchor.time) || self.config.clock_bound_wait {
             return None;
         }
-        let steady = LogTime(
-            anchor_time
-                .0
-                .saturating_add(millis(self.clock.now().since(since))),
-        );
-        (self.is_too_far(wall, steady) && wall.millis_since(steady) < LOG_LAG_MS_MAX)
-            .then_some(steady)
+        let elapsed_ms = millis(self.clock.now().since(anchor.read_at));
+        let steady = LogTime(anchor.time.0.saturating_add(elapsed_ms));
+        let is_catching_up =
+            self.is_too_far(wall, steady) && wall.millis_since(steady) < LOG_LAG_MS_MAX;
+        is_catching_up.then_some(steady)
     }
 
+    /// Returns true if `time` is more than `clock_ahead_max` after `ahead_of`.
     fn is_too_far(&self, time: LogTime, ahead_of: LogTime) -> bool {
         Duration::from_millis(time.millis_since(ahead_of)) > self.config.clock_ahead_max
     }
@@ -106,7 +118,10 @@ impl Coordinator {
         let now = self.clock.now();
         let is_stepped = self.substitute_for(wall, &timing).is_some();
         if !is_stepped {
-            timing.anchor = (wall, now);
+            timing.anchor = Anchor {
+                time: wall,
+                read_at: now,
+            };
         }
         is_stepped
     }
@@ -119,7 +134,10 @@ impl Coordinator {
             moment: HybridTime::MAX,
         };
         if let Ok(Reply::ClockAhead(refused)) = self.send(step, self.deadline()).await {
-            lock(&self.timing).anchor = (refused.clock(), self.clock.now());
+            lock(&self.timing).anchor = Anchor {
+                time: refused.clock(),
+                read_at: self.clock.now(),
+            };
         }
     }
 
@@ -156,7 +174,10 @@ impl Coordinator {
     pub(super) fn clock_error(&self, refused: ClockAhead) -> Error {
         let mut timing = lock(&self.timing);
         if self.is_too_far(self.clock.wall(), refused.clock()) {
-            timing.anchor = (refused.clock(), self.clock.now());
+            timing.anchor = Anchor {
+                time: refused.clock(),
+                read_at: self.clock.now(),
+            };
         }
         if refused.time <= timing.observed.last() {
             Error::unavailable(refused)
@@ -190,16 +211,11 @@ impl Coordinator {
         if self.config.clock_bound_wait {
             return false;
         }
-        let is_accepted = self
-            .send(
-                Step::Close {
-                    key: REFERENCE_KEY,
-                    moment: timestamp,
-                },
-                deadline,
-            )
-            .await
-            == Ok(Reply::Done);
+        let step = Step::Close {
+            key: REFERENCE_KEY,
+            moment: timestamp,
+        };
+        let is_accepted = self.send(step, deadline).await == Ok(Reply::Done);
         if is_accepted {
             self.observe_time(timestamp);
         }

@@ -1,8 +1,12 @@
 //! [`Turns`]: a transaction's side of the queues of contended keys.
 //!
+//! A *turn* is the right to write a contended key next. A *run* is one execution of the
+//! transaction's closure. A run *inherits* the value that the previous turn writes, before that
+//! write has committed.
+//!
 //! A transaction first runs optimistically. It queues for a key that it writes if the key has a
-//! queue, and for any contended key after its second conflict. It waits between 2 runs of its
-//! closure, holds no lock meanwhile, and takes its turns in key order. So there are no deadlocks.
+//! queue, and for any contended key after its second conflict. It waits between two runs, holds no
+//! lock meanwhile, and takes its turns in key order. So there are no deadlocks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +18,7 @@ use futures::channel::oneshot;
 use futures::future::join_all;
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::coordinator::key_queue::{PendingCommit, Turn, signal};
+use crate::coordinator::key_queue::{Handoff, PendingCommit, Turn, signal};
 use crate::coordinator::remote_turns::RemoteRun;
 use crate::coordinator::{ByGroup, Coordinator};
 use crate::error::Error;
@@ -33,12 +37,14 @@ pub(super) const QUEUED_KEYS_MAX: usize = 64;
 pub(crate) struct Turns {
     /// The keys to queue for; true if the transaction writes the key.
     wanted: BTreeMap<Bytes, bool>,
+    /// The turns that the transaction holds, in key order.
     pub(super) held: Vec<Turn>,
     /// The host that has granted `held`, in a remote table.
     pub(super) remote: Option<RemoteRun>,
     /// The right to wait on a host. It is kept after a conflict, so that younger transactions do
     /// not overtake the retry.
     permit: Option<OwnedSemaphorePermit>,
+    /// The number of runs that have ended in a conflict.
     conflicts: u32,
     /// The number of the last commit attempt.
     pub(super) last_attempt: Option<u64>,
@@ -56,6 +62,7 @@ pub(crate) struct Turns {
 pub(crate) struct Inheritance {
     /// The keys whose turn is held, each with its expected value.
     values: BTreeMap<Bytes, Option<Write>>,
+    /// The commits of the previous turns, which may be undecided.
     pending: Vec<Arc<PendingCommit>>,
 }
 
@@ -71,8 +78,11 @@ impl Inheritance {
 pub(super) struct Pipeline {
     /// The commits whose values the transaction has inherited.
     pub(super) predecessors: Vec<Arc<PendingCommit>>,
+    /// The transaction's own commit, as the next turns see it.
     pub(super) commit: Arc<PendingCommit>,
+    /// Raises `commit.sent`. `None` once it has been taken for sending the commit.
     pub(super) sent: Option<oneshot::Sender<()>>,
+    /// Raises `commit.committed`.
     pub(super) committed: oneshot::Sender<()>,
 }
 
@@ -81,6 +91,7 @@ impl Turns {
         self.run_time_max = self.run_time_max.max(run_time);
     }
 
+    /// Returns what the next run inherits from the previous turns.
     pub(crate) fn inheritance(&self) -> Inheritance {
         Inheritance {
             values: self
@@ -133,22 +144,27 @@ impl Turns {
         self.release_held();
     }
 
+    /// Gives up the held turns, but remembers the keys to queue for.
     pub(super) fn release_held(&mut self) {
         self.held.clear();
         self.remote = None;
     }
 
+    /// Returns true if a host holds the turns for this transaction.
     pub(super) const fn is_remote(&self) -> bool {
         self.remote.is_some()
     }
 
+    /// Returns the tickets with which the commit passes the queues in the partitions.
     pub(super) fn tickets(&self) -> impl Iterator<Item = &TicketUse> {
         self.held.iter().map(|turn| &turn.ticket)
     }
 
     /// Returns the signals of a commit of `accesses`, or `None` if no turn is held.
     pub(super) fn begin_commit(&mut self, accesses: &[Access]) -> Option<Pipeline> {
-        self.held.first()?;
+        if self.held.is_empty() {
+            return None;
+        }
         let inheriting = self.held.iter().filter(|turn| turn.value.is_some());
         let predecessors = inheriting
             .filter_map(|turn| turn.pending.last().cloned())
@@ -178,7 +194,8 @@ impl Turns {
     /// Passes the turns and the written values on.
     pub(super) fn hand_off(&mut self, pipeline: &Pipeline) {
         for Turn { value, handoff, .. } in self.held.drain(..) {
-            drop(handoff.send((value, pipeline.commit.clone())));
+            let commit = pipeline.commit.clone();
+            drop(handoff.send(Handoff { value, commit }));
         }
     }
 
@@ -232,11 +249,10 @@ impl Coordinator {
     /// Fails with [`Error::Conflict`] if a run has written a key that is known to have a queue, and
     /// holds no turn for the key. The partition would reject the commit.
     pub(crate) fn check_queues(&self, turns: &mut Turns, accesses: &[Access]) -> Result<(), Error> {
-        for access in accesses
-            .iter()
-            .filter(|it| it.write.is_some() && self.has_queue(&it.key))
-        {
-            turns.is_diverted |= turns.want(&access.key, true);
+        for access in accesses {
+            if access.write.is_some() && self.has_queue(&access.key) {
+                turns.is_diverted |= turns.want(&access.key, true);
+            }
         }
         if turns.is_diverted {
             Err(Error::Conflict)
@@ -257,7 +273,10 @@ impl Coordinator {
         if self.clock.now() >= deadline {
             return Err(Error::Conflict);
         }
-        turns.held.iter_mut().for_each(|turn| turn.value = None);
+        // The conflict may have been caused by an inherited value, so the next run reads the keys.
+        for turn in &mut turns.held {
+            turn.value = None;
+        }
         if !std::mem::take(&mut turns.is_diverted) {
             turns.conflicts = turns.conflicts.saturating_add(1);
             turns.is_exclusive |= !turns.wanted.is_empty();
@@ -309,15 +328,11 @@ impl Coordinator {
             let Ok(Answer::Contended { queued, changed }) = answer else {
                 continue;
             };
-            for key in queued
-                .iter()
-                .chain(changed.iter().filter(|_| is_repeated))
-                .take(QUEUED_KEYS_MAX)
-            {
-                probes
-                    .iter()
-                    .filter(|probe| probe.key == key)
-                    .for_each(|probe| _ = turns.want(key, probe.is_write));
+            let changed = if is_repeated { changed } else { Vec::new() };
+            for key in queued.iter().chain(&changed).take(QUEUED_KEYS_MAX) {
+                for probe in probes.iter().filter(|probe| probe.key == key) {
+                    turns.want(key, probe.is_write);
+                }
             }
         }
     }
@@ -346,10 +361,13 @@ impl Coordinator {
                     duration,
                 };
                 let turn = match &turns.remote {
-                    Some(run) => self
-                        .take_remote_turn(run, key.clone(), started, claim)
-                        .await
-                        .ok()?,
+                    Some(run) => {
+                        let granted = self
+                            .take_remote_turn(run, key.clone(), started, claim)
+                            .await;
+                        let Ok(turn) = granted else { return false };
+                        turn
+                    }
                     None => self.queues.push(&key, started, claim).await.ok(),
                 };
                 match turn {
@@ -357,12 +375,11 @@ impl Coordinator {
                     None => _ = turns.wanted.remove(&key),
                 }
             }
-            turns.held.first().map(drop)
+            !turns.held.is_empty()
         };
         let holds_any = within(&*self.clock, deadline, take_all)
             .await
-            .ok_or(Error::Conflict)?
-            .is_some();
+            .ok_or(Error::Conflict)?;
         if !holds_any {
             turns.release();
         }

@@ -2,7 +2,9 @@
 //! end, and change nothing else.
 //!
 //! A tablet is the state machine of a partition. A transaction's *primary* partition records its
-//! decision; the others are *secondaries*.
+//! decision, the *verdict*; the others are *secondaries*. A commit is *settled* once all
+//! secondaries have applied it. A *ticket* is a coordinator's entry in the queue of a contended
+//! key. A field named `moment` is a read timestamp.
 
 mod version_1;
 
@@ -41,6 +43,7 @@ pub(crate) struct Access {
     /// The [`Version::time`] that the transaction read; `None` for a blind write, and for a read in
     /// [`Conditions::values`].
     pub(crate) read: Option<HybridTime>,
+    /// The write; `None` if the transaction only reads the key.
     pub(crate) write: Option<Write>,
 }
 
@@ -58,6 +61,7 @@ pub(crate) struct Version {
 }
 
 impl Version {
+    /// Returns the version that a write creates when it commits at `time`.
     pub(crate) fn written(Write(value): Write, time: HybridTime) -> Self {
         Self {
             time: if value.is_some() {
@@ -70,13 +74,15 @@ impl Version {
     }
 }
 
-/// The limits for applying a command. They are part of the command, so replicas stay equal even if
-/// their hosts' options differ.
+/// The options of [`TableConfig`](crate::TableConfig) that a tablet needs for applying a command.
+/// They are part of the command, so replicas stay equal even if their hosts' options differ.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Limits {
     pub(crate) clock_ahead_max_ms: u64,
+    /// Time for which a version is kept after it was replaced.
     pub(crate) history_ms: u64,
     pub(crate) history_bytes_max: u64,
+    /// Time for which the record of a decision is kept.
     pub(crate) outcome_ms: u64,
     pub(crate) outcome_bytes_max: u64,
 }
@@ -101,6 +107,7 @@ pub(crate) enum Resolution {
     Finish {
         attempt: Attempt,
         keys: Keys,
+        /// The commit timestamp; `None` if the attempt was aborted.
         committed: Option<HybridTime>,
     },
     /// Notifies the primary that all secondaries have finished. Only then may the commit record
@@ -108,7 +115,7 @@ pub(crate) enum Resolution {
     Settle(TransactionName),
 }
 
-/// The main operation of a command.
+/// The main operation of a command. The `keys` and `key` of a step also route it to its partition.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Step {
     /// To a secondary: validates the reads, locks the read and written keys, and returns a
@@ -208,6 +215,7 @@ impl Resolution {
         }
     }
 
+    /// Returns the keys that the partition must own to apply the resolution.
     pub(crate) fn keys(&self) -> &[Bytes] {
         match self {
             Self::Finish { keys, .. } => keys,
@@ -241,6 +249,7 @@ impl Step {
         }
     }
 
+    /// Returns the keys that the partition must own to apply the step.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Bytes> {
         let (keys, accesses): (&[Bytes], &[Access]) = match self {
             Self::Prepare { accesses, .. } | Self::PrepareIf { accesses, .. } => (&[], accesses),
@@ -362,6 +371,7 @@ pub enum Verdict {
 pub struct Commit {
     /// The [`Attempt::number`].
     pub(crate) number: u64,
+    /// The commit timestamp.
     pub(crate) time: HybridTime,
     /// The encoded result of the transaction's closure.
     #[serde(rename = "answer")]
@@ -433,6 +443,7 @@ pub enum Query {
 }
 
 impl Query {
+    /// Returns the keys that the partition must own to answer the query.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Bytes> {
         let (keys, probes): (&[Bytes], &[Probe]) = match self {
             Self::Read { keys, .. } => (keys, &[]),
@@ -518,6 +529,7 @@ impl Row {
 pub struct Leftovers {
     /// One key of each attempt that holds locks.
     pub(crate) locks: Vec<HeldKey>,
+    /// The commits whose secondaries may still hold locks.
     pub(crate) unsettled: Vec<Unsettled>,
     /// The log time at which the oldest retained version was replaced.
     pub(crate) history_since_ms: Option<u64>,
@@ -526,6 +538,7 @@ pub struct Leftovers {
 }
 
 impl Leftovers {
+    /// Returns the attempts that hold locks or have an unsettled commit.
     pub(crate) fn attempts(&self) -> impl Iterator<Item = &Attempt> {
         let holders = self.locks.iter().map(|held_key| &held_key.holder);
         holders.chain(self.unsettled.iter().map(|commit| &commit.attempt))
@@ -553,6 +566,8 @@ impl Leftovers {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Unsettled {
     pub(crate) attempt: Attempt,
+    /// The commit timestamp.
     pub(crate) time: HybridTime,
+    /// The keys that the secondaries have locked.
     pub(crate) keys: Keys,
 }

@@ -1,5 +1,9 @@
 //! The types within the commands, queries and responses that versions 1 and 2 of the tablet have
 //! added. Commands are stored in logs: add variants at the end, and change nothing else.
+//!
+//! A *ticket* is a coordinator's entry in the queue of a contended key. Each renewal of a ticket
+//! gets the next number of a sequence, by which tickets expire. A *hold* is a lease that keeps a
+//! timestamp readable. An *alarm* forbids growth of the data while a host is full.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -34,6 +38,7 @@ pub(crate) struct Conditions {
     /// Reads that are validated by value, because the value came from the previous transaction in a
     /// queue and had no timestamp yet.
     pub(crate) values: Vec<(Bytes, Option<Bytes>)>,
+    /// The tickets that let the transaction pass the queues of its keys.
     pub(crate) tickets: Vec<TicketUse>,
 }
 
@@ -42,11 +47,12 @@ impl Conditions {
         self.ranges.is_empty() && self.values.is_empty() && self.tickets.is_empty()
     }
 
+    /// Returns the keys that the partition must own to check the conditions.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Bytes> {
         let ranges = self.ranges.iter().flat_map(|part| &part.keys);
         ranges
             .chain(self.values.iter().map(|(key, _)| key))
-            .chain(self.tickets.iter().map(|it| &it.key))
+            .chain(self.tickets.iter().map(|ticket| &ticket.key))
     }
 }
 
@@ -65,13 +71,13 @@ pub(crate) struct TicketUse {
 pub(crate) enum QueueAction {
     /// Appends the ticket, and removes the coordinator's previous ticket.
     Join {
+        /// True if a transaction that waits behind the ticket writes the key.
         is_writer: bool,
         replaces: Option<u64>,
     },
     /// Removes the tickets whose last renewal has a number below `expire_before`.
-    Renew {
-        expire_before: u64,
-    },
+    Renew { expire_before: u64 },
+    /// Removes the ticket.
     Leave,
 }
 
@@ -80,15 +86,18 @@ pub(crate) enum QueueAction {
 pub struct Place {
     /// The number of tickets ahead; `None` if the ticket is not in the queue.
     pub(crate) position: Option<u32>,
+    /// The number of tickets in the queue.
     pub(crate) len: u32,
     /// The number of the tablet's last renewal of any ticket.
     pub(crate) sequence: u64,
 }
 
-/// An access of a failed attempt, without its value.
+/// An access of a failed attempt, without its value. The coordinator sends probes to find out which
+/// keys are contended.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Probe {
     pub(crate) key: Bytes,
+    /// The timestamp of the version that was read, if any.
     pub(crate) read: Option<HybridTime>,
     pub(crate) is_write: bool,
 }
@@ -100,7 +109,9 @@ pub(crate) enum LoadAction {
     Check,
     /// Stops serving, and advances the clock to the timestamp. The tablet must be empty.
     Begin(HybridTime),
+    /// Adds keys with their values.
     Write(Vec<(Bytes, Bytes)>),
+    /// Ends the load, and serves again.
     Finish,
     /// Changes nothing, and is rejected if `Abort` would be rejected.
     CheckAbort,
@@ -141,6 +152,7 @@ pub(crate) struct HoldScope {
 /// A period of log time after which a hold or an alarm ends unless it is renewed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Lease {
+    /// The log time of the last renewal.
     pub(crate) renewed_ms: u64,
     pub(crate) duration_ms: u64,
 }
@@ -200,6 +212,7 @@ pub struct Page {
 /// The locks of one attempt in one tablet.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct LockRecord {
+    /// The attempt, with one of its locked keys.
     pub(crate) held_key: HeldKey,
     /// Number of locked keys, without ranges.
     pub(crate) key_count: u64,
@@ -247,6 +260,7 @@ pub struct Usage {
     pub(crate) status: TabletStatus,
     /// True if a hold or an alarm has expired. Only a command removes it.
     pub(crate) has_expired_lease: bool,
+    /// The alarms, by the host that is full.
     pub(crate) alarms: BTreeMap<NodeId, Lease>,
     /// The number of the last renewal of any ticket.
     pub(crate) sequence: u64,

@@ -1,4 +1,5 @@
-//! [`TablePolicy`]: the permission that each command of a remote table requires, and the options that a host imposes on its clients.
+//! [`TablePolicy`]: the permission that each command of a remote table requires, and the options
+//! that a host imposes on its clients.
 
 use std::time::Duration;
 
@@ -119,13 +120,8 @@ impl ClientPolicy<Tablet> for TablePolicy {
         // A client's timeout is below `outcome_retention`, which limits the lease that it needs.
         if let Step::Hold { lease_ms, .. } | Step::ScopedHold { lease_ms, .. } = &mut command.step {
             let config = coordinator.config();
-            *lease_ms = millis(
-                config
-                    .clone()
-                    .request_deadline(config.outcome_retention)
-                    .lease(),
-            )
-            .min(*lease_ms);
+            let slowest_client = config.clone().request_deadline(config.outcome_retention);
+            *lease_ms = millis(slowest_client.lease()).min(*lease_ms);
         }
         Command { limits, ..command }
     }
@@ -136,6 +132,7 @@ impl ClientPolicy<Tablet> for TablePolicy {
             .unwrap_or_default()
     }
 
+    /// Serves a remote transaction that waits for a contended key in this host's queues.
     fn call(&self, request: Bytes) -> BoxFuture<'_, Result<Bytes, RouteError>> {
         Box::pin(async move {
             let request = TurnRequest::decode(request).map_err(|error| RouteError::Refused {

@@ -31,42 +31,25 @@ pub(super) struct Tablet0 {
 }
 
 impl From<Tablet> for Tablet0 {
-    fn from(
-        Tablet {
-            versions,
-            locks,
-            outcomes,
-            clock,
-            now_ms,
-            ..
-        }: Tablet,
-    ) -> Self {
+    fn from(tablet: Tablet) -> Self {
         Self {
-            versions,
-            locks,
-            outcomes,
-            clock,
-            now_ms,
+            versions: tablet.versions,
+            locks: tablet.locks,
+            outcomes: tablet.outcomes,
+            clock: tablet.clock,
+            now_ms: tablet.now_ms,
         }
     }
 }
 
 impl From<Tablet0> for Tablet {
-    fn from(
-        Tablet0 {
-            versions,
-            locks,
-            outcomes,
-            clock,
-            now_ms,
-        }: Tablet0,
-    ) -> Self {
+    fn from(old: Tablet0) -> Self {
         Self {
-            versions,
-            locks,
-            outcomes,
-            clock,
-            now_ms,
+            versions: old.versions,
+            locks: old.locks,
+            outcomes: old.outcomes,
+            clock: old.clock,
+            now_ms: old.now_ms,
             ..Self::default()
         }
     }
@@ -120,25 +103,15 @@ impl From<Tablet> for Tablet1 {
 }
 
 impl From<Tablet1> for Tablet {
-    fn from(
-        Tablet1 {
-            base,
-            range_locks,
-            prepared_ranges,
-            queues,
-            holds,
-            alarms,
-            load,
-        }: Tablet1,
-    ) -> Self {
+    fn from(old: Tablet1) -> Self {
         Self {
-            range_locks,
-            prepared_ranges,
-            queues,
-            holds: holds.into(),
-            alarms,
-            load,
-            ..base.into()
+            range_locks: old.range_locks,
+            prepared_ranges: old.prepared_ranges,
+            queues: old.queues,
+            holds: old.holds.into(),
+            alarms: old.alarms,
+            load: old.load,
+            ..old.base.into()
         }
     }
 }

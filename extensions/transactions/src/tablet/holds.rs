@@ -17,6 +17,7 @@ use crate::tablet::ord_map;
 use crate::tablet::version_map::{VersionMap, version_bytes};
 use crate::time::HybridTime;
 
+/// The held timestamps of a tablet. A *holder* is a long scan or a backup, and has a random ID.
 #[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
 pub(super) struct Holds {
     by_timestamp: BTreeMap<HybridTime, Hold>,
@@ -43,6 +44,7 @@ impl From<Holds1> for Holds {
     }
 }
 
+/// One held timestamp, which several holders may share.
 #[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
 struct Hold {
     /// The lease of each holder, by its random ID.
@@ -81,7 +83,8 @@ impl Holds {
     pub(super) fn renew(
         &mut self,
         timestamp: HybridTime,
-        (id, scope): (u64, Option<HoldScope>),
+        id: u64,
+        scope: Option<HoldScope>,
         lease: Lease,
     ) -> Result<(), Refusal> {
         // The range of an ID must not grow at a timestamp that was not checked.
@@ -127,6 +130,7 @@ impl Holds {
         for hold in self.by_timestamp.values_mut().filter(|hold| hold.bytes > 0) {
             hold.leases.retain(|id, _| is_backup(self.scopes.get(id)));
         }
+        // Remove the timestamps and the scopes that have no lease left.
         self.retain_leases(|_, _| true);
     }
 
@@ -138,6 +142,8 @@ impl Holds {
         self.retain_leases(|_, lease| !lease.is_expired(now));
     }
 
+    /// Removes the leases for which `keeps` is false, and the timestamps and scopes that then have
+    /// no lease.
     fn retain_leases(&mut self, keeps: impl Fn(u64, Lease) -> bool) {
         self.by_timestamp.retain(|_, hold| {
             hold.leases.retain(|id, lease| keeps(*id, *lease));
@@ -155,9 +161,8 @@ impl Holds {
     pub(super) fn keep(&mut self, values: &VersionMap, key: &Bytes, time: HybridTime) {
         for (timestamp, hold) in self.by_timestamp.range_mut(..time) {
             if hold.covers(&self.scopes, |range| range.contains(key))
-                && let Some((time, write)) = values
-                    .at(key, *timestamp)
-                    .filter(|(_, write)| write.0.is_some())
+                && let Some((time, write)) = values.at(key, *timestamp)
+                && write.0.is_some()
             {
                 hold.bytes += version_bytes(key, write.0.as_ref());
                 hold.versions
@@ -206,6 +211,7 @@ impl Holds {
 }
 
 impl Hold {
+    /// Returns true if a holder has all keys, or has a range for which `fits` is true.
     fn covers(&self, scopes: &BTreeMap<u64, HoldScope>, fits: impl Fn(&KeyRange) -> bool) -> bool {
         self.leases
             .keys()

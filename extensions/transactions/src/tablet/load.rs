@@ -24,13 +24,16 @@ impl Tablet {
         self.load.is_some_and(|load| !load.is_finished)
     }
 
+    /// Applies an action of the bulk load `id`. Every action can be repeated.
     pub(super) fn apply_load(
         &mut self,
         id: u64,
         action: LoadAction,
         limits: Limits,
     ) -> Result<Reply, Reply> {
-        match (action, self.load.filter(|load| load.id == id)) {
+        // `None` if this load has not begun here, or was aborted.
+        let this_load = self.load.filter(|load| load.id == id);
+        match (action, this_load) {
             (LoadAction::Check, None) => self.check_loadable()?,
             (LoadAction::Begin(timestamp), None) => self.begin_load(id, timestamp, limits)?,
             (LoadAction::BeginAndExpire(timestamp), load) => {
@@ -65,6 +68,7 @@ impl Tablet {
             ) => {
                 return Err(Reply::Refused(Refusal::LoadFinished));
             }
+            // Checks that pass, and repeated or late commands, change nothing.
             (LoadAction::CheckAbort, _)
             | (LoadAction::Abort, None)
             | (LoadAction::Check | LoadAction::Begin(_), Some(_))
@@ -76,9 +80,9 @@ impl Tablet {
             ) => {}
             (LoadAction::Write(entries), Some(Load { time, .. })) => {
                 self.check_alarms()?;
-                entries
-                    .into_iter()
-                    .for_each(|(key, value)| self.versions.load(key, value, time));
+                for (key, value) in entries {
+                    self.versions.load(key, value, time);
+                }
             }
             (LoadAction::FinishWith(count), Some(_))
                 if count != self.versions.key_count() as u64 =>
@@ -99,6 +103,7 @@ impl Tablet {
         Ok(Reply::Done)
     }
 
+    /// Checks that the tablet has no keys, no locks and no load in progress.
     fn check_loadable(&self) -> Result<(), Reply> {
         if self.is_loading() {
             return Err(Reply::Refused(Refusal::OtherLoad));

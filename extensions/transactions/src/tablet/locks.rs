@@ -22,6 +22,7 @@ const READERS_MAX: usize = 256;
 pub(super) struct Locks {
     #[serde(deserialize_with = "ord_map::deserialize")]
     by_key: OrdMap<Bytes, SmallVec<[Lock; 1]>>,
+    /// The keys that each attempt has locked.
     #[serde(deserialize_with = "ord_map::deserialize")]
     by_holder: OrdMap<Attempt, Keys>,
 }
@@ -31,6 +32,7 @@ struct Lock {
     holder: Attempt,
     /// Lower bound of the holder's commit timestamp.
     time: HybridTime,
+    /// The prepared write; `None` for a read lock.
     write: Option<Write>,
 }
 
@@ -39,6 +41,7 @@ impl Locks {
         self.by_key.get(key).map_or(&[], SmallVec::as_slice)
     }
 
+    /// Returns true if `holder` has locked `key`.
     pub(super) fn holds(&self, key: &Bytes, holder: &Attempt) -> bool {
         self.locks_on(key).iter().any(|lock| lock.holder == *holder)
     }
@@ -46,6 +49,7 @@ impl Locks {
     /// Returns the locks that conflict with a read or a write of `key`.
     fn conflicting_locks(&self, key: &Bytes, is_write: bool) -> impl Iterator<Item = &Lock> {
         let locks = self.locks_on(key);
+        // A read also conflicts with the read locks once the key has too many of them.
         let conflicts_with_readers = is_write || locks.len() >= READERS_MAX;
         locks
             .iter()
@@ -172,21 +176,23 @@ impl Locks {
             .filter_map(record)
     }
 
+    /// Removes and returns the locks on the keys at or above `at`.
     pub(super) fn split_off(&mut self, at: &[u8]) -> Self {
         let upper = Self::of_keys(ord_map::take_where(&mut self.by_key, |key| **key >= *at));
         *self = Self::of_keys(std::mem::take(&mut self.by_key));
         upper
     }
 
+    /// Builds the lock table, with its index by holder, from the locks of each key.
     fn of_keys(by_key: OrdMap<Bytes, SmallVec<[Lock; 1]>>) -> Self {
         let mut by_holder: OrdMap<Attempt, Keys> = OrdMap::default();
         for (key, locks) in &by_key {
-            locks.iter().for_each(|lock| {
+            for lock in locks {
                 by_holder
                     .entry(lock.holder.clone())
                     .or_default()
-                    .push(key.clone())
-            });
+                    .push(key.clone());
+            }
         }
         Self { by_key, by_holder }
     }

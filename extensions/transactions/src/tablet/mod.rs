@@ -1,4 +1,10 @@
-//! [`Tablet`]: the state machine of one partition of a table. It is deterministic: its only clock input is log time.
+//! [`Tablet`]: the state machine of one partition of a table. It is deterministic: its only clock
+//! input is log time.
+//!
+//! The tablet is a participant of two-phase commit. As a transaction's *primary* it records the
+//! decision, the *verdict*. As a *secondary* it locks keys until that decision. A function that
+//! returns `Result<_, Reply>` or `Result<_, Answer>` returns a rejection as its error, which is
+//! sent like any other response.
 
 pub(crate) mod collection;
 mod format;
@@ -58,33 +64,44 @@ const INLINE_HISTORY_BYTES_MAX: u64 = 80 << 20;
 /// commands.
 #[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
 pub struct Tablet {
+    /// The values of the keys, with their history.
     versions: Versions,
+    /// The locks on keys, with the prepared writes.
     locks: Locks,
+    /// The decisions about transactions.
     outcomes: Outcomes,
     /// The clock's last value is the *closed timestamp*: only existing locks can still write at or
     /// before it.
     clock: HybridClock,
     /// Log time. A running maximum, because the upper half of a split continues in another log.
     now_ms: u64,
+    /// The locks on scanned ranges.
     range_locks: RangeLocks,
     /// The ranges that the secondaries of unsettled commits may still have locked.
     #[serde(deserialize_with = "ord_map::deserialize")]
     prepared_ranges: OrdMap<TransactionName, Vec<KeyRange>>,
+    /// The coordinators that wait for contended keys.
     queues: Queues,
+    /// The timestamps that stay readable for long scans and backups.
     holds: Holds,
     /// The hosts that have a replica of this tablet and are full. The data does not grow while
     /// there is an alarm.
     alarms: BTreeMap<NodeId, Lease>,
+    /// The current or the last bulk load.
     load: Option<Load>,
 }
 
 /// The fields of a [`Step::Commit`] or a [`Step::CommitIf`].
 struct CommitRequest {
     attempt: Attempt,
+    /// The timestamp that the commit must exceed.
     after: HybridTime,
     accesses: Vec<Access>,
     conditions: Conditions,
-    prepared: (Keys, Vec<KeyRange>),
+    /// The keys that the secondaries have locked.
+    prepared: Keys,
+    /// The ranges that the secondaries have locked.
+    prepared_ranges: Vec<KeyRange>,
     encoded_result: Bytes,
 }
 
@@ -104,10 +121,12 @@ impl Tablet {
         self.clock.tick(LogTime::ZERO)
     }
 
+    /// Rejects an attempt that is already decided, with that decision.
     fn check_undecided(&self, attempt: &Attempt) -> Result<(), Reply> {
-        self.outcomes
-            .verdict_of(attempt)
-            .map_or(Ok(()), |verdict| Err(Reply::Decided(verdict)))
+        match self.outcomes.verdict_of(attempt) {
+            Some(verdict) => Err(Reply::Decided(verdict)),
+            None => Ok(()),
+        }
     }
 
     /// Applies a step. `now` is the log time of its entry, by which leases are measured.
@@ -135,19 +154,16 @@ impl Tablet {
                 prepared,
                 encoded_result,
             } => {
-                let conditions = Conditions::default();
-                let prepared = (prepared, Vec::new());
-                self.commit(
-                    CommitRequest {
-                        attempt,
-                        after,
-                        accesses,
-                        conditions,
-                        prepared,
-                        encoded_result,
-                    },
-                    limits,
-                )
+                let request = CommitRequest {
+                    attempt,
+                    after,
+                    accesses,
+                    conditions: Conditions::default(),
+                    prepared,
+                    prepared_ranges: Vec::new(),
+                    encoded_result,
+                };
+                self.commit(request, limits)
             }
             Step::CommitIf {
                 attempt,
@@ -158,29 +174,18 @@ impl Tablet {
                 conditions,
                 prepared_ranges,
             } => {
-                let conditions = *conditions;
-                let prepared = (prepared, prepared_ranges);
-                self.commit(
-                    CommitRequest {
-                        attempt,
-                        after,
-                        accesses,
-                        conditions,
-                        prepared,
-                        encoded_result,
-                    },
-                    limits,
-                )
+                let request = CommitRequest {
+                    attempt,
+                    after,
+                    accesses,
+                    conditions: *conditions,
+                    prepared,
+                    prepared_ranges,
+                    encoded_result,
+                };
+                self.commit(request, limits)
             }
-            Step::Abort(attempt) => {
-                if !mutated("tablet/commit-aborted") {
-                    self.admit(&attempt, limits)?;
-                }
-                if !mutated("tablet/abort-unrecorded") {
-                    self.outcomes.record_ended(attempt, self.now_ms);
-                }
-                Ok(Reply::Decided(Verdict::Aborted))
-            }
+            Step::Abort(attempt) => self.abort(attempt, limits),
             Step::Withdraw(name) => self.withdraw(name, limits),
             Step::Close {
                 moment: timestamp, ..
@@ -200,14 +205,14 @@ impl Tablet {
                 moment: timestamp,
                 lease_ms,
                 ..
-            } => self.hold((id, None), timestamp, lease(lease_ms), limits),
+            } => self.hold(id, None, timestamp, lease(lease_ms), limits),
             Step::ScopedHold {
                 id,
                 moment: timestamp,
                 lease_ms,
                 scope,
                 ..
-            } => self.hold((id, Some(scope)), timestamp, lease(lease_ms), limits),
+            } => self.hold(id, Some(scope), timestamp, lease(lease_ms), limits),
             Step::EvictHolds(_) => {
                 self.holds.evict_readers();
                 Ok(Reply::Done)
@@ -221,6 +226,8 @@ impl Tablet {
         }
     }
 
+    /// As a secondary, validates the attempt and locks its keys and ranges, at a timestamp above
+    /// `after`.
     fn prepare(
         &mut self,
         attempt: &Attempt,
@@ -241,23 +248,24 @@ impl Tablet {
             conditions.ranges.clear();
         }
         let time = self.tick();
-        accesses
-            .into_iter()
-            .for_each(|access| self.locks.acquire(attempt, access, time));
-        conditions
-            .ranges
-            .into_iter()
-            .for_each(|part| self.range_locks.acquire(attempt, part, time));
+        for access in accesses {
+            self.locks.acquire(attempt, access, time);
+        }
+        for part in conditions.ranges {
+            self.range_locks.acquire(attempt, part, time);
+        }
         Ok(Reply::Prepared(time))
     }
 
+    /// As the primary, validates the attempt, applies its writes and records the decision.
     fn commit(&mut self, request: CommitRequest, limits: Limits) -> Result<Reply, Reply> {
         let CommitRequest {
             attempt,
             after,
             accesses,
             conditions,
-            prepared: (keys, ranges),
+            prepared,
+            prepared_ranges,
             encoded_result,
         } = request;
         self.admit(&attempt, limits)?;
@@ -266,34 +274,41 @@ impl Tablet {
             .and_then(|()| self.validate(Phase::Commit, &attempt, &accesses, &conditions));
         // The coordinator releases the attempt's locks after this rejection, so the attempt must
         // never commit.
-        checked.inspect_err(|_| self.outcomes.record_ended(attempt.clone(), self.now_ms))?;
+        if let Err(rejection) = checked {
+            self.outcomes.record_ended(attempt, self.now_ms);
+            return Err(rejection);
+        }
         let commit = Commit {
             number: attempt.number,
             time: self.tick(),
             encoded_result,
         };
-        for (key, write) in accesses
-            .into_iter()
-            .filter_map(|access| Some((access.key, access.write?)))
-        {
-            self.versions.write(key, write, commit.time, self.now_ms);
+        for Access { key, write, .. } in accesses {
+            if let Some(write) = write {
+                self.versions.write(key, write, commit.time, self.now_ms);
+            }
         }
         for ticket in conditions.tickets.iter().filter(|ticket| ticket.is_last) {
             self.queues
                 .apply(&ticket.key, ticket.id, QueueAction::Leave);
         }
-        let prepared = (!keys.is_empty() || !ranges.is_empty()).then_some(keys);
-        if !ranges.is_empty() {
-            self.prepared_ranges.insert(attempt.name.clone(), ranges);
+        let has_secondaries = !prepared.is_empty() || !prepared_ranges.is_empty();
+        let prepared = has_secondaries.then_some(prepared);
+        if !prepared_ranges.is_empty() {
+            self.prepared_ranges
+                .insert(attempt.name.clone(), prepared_ranges);
         }
         self.outcomes
             .commit(attempt.name, commit.clone(), prepared, self.now_ms);
         Ok(Reply::Decided(Verdict::Committed(commit)))
     }
 
+    /// Creates or renews the hold `id`, which keeps `timestamp` readable in `scope`, or for all
+    /// keys if there is no scope. A lease without duration releases the hold.
     fn hold(
         &mut self,
-        (id, scope): (u64, Option<HoldScope>),
+        id: u64,
+        scope: Option<HoldScope>,
         timestamp: HybridTime,
         lease: Lease,
         limits: Limits,
@@ -313,7 +328,7 @@ impl Tablet {
         }
         self.observe(timestamp, limits)?;
         self.holds
-            .renew(timestamp, (id, scope), lease)
+            .renew(timestamp, id, scope, lease)
             .map(|()| Reply::Done)
             .map_err(Reply::Refused)
     }
@@ -326,6 +341,18 @@ impl Tablet {
         self.observe(attempt.name.created_at, limits)
     }
 
+    /// Aborts the attempt, unless it is decided.
+    fn abort(&mut self, attempt: Attempt, limits: Limits) -> Result<Reply, Reply> {
+        if !mutated("tablet/commit-aborted") {
+            self.admit(&attempt, limits)?;
+        }
+        if !mutated("tablet/abort-unrecorded") {
+            self.outcomes.record_ended(attempt, self.now_ms);
+        }
+        Ok(Reply::Decided(Verdict::Aborted))
+    }
+
+    /// Forbids all commits under `name`, unless an attempt has committed.
     fn withdraw(&mut self, name: TransactionName, limits: Limits) -> Result<Reply, Reply> {
         if let Some(verdict) = self.outcomes.verdict_of_name(&name) {
             return Ok(Reply::Decided(verdict));
@@ -335,6 +362,8 @@ impl Tablet {
         Ok(Reply::Decided(Verdict::Withdrawn))
     }
 
+    /// As a secondary, releases the attempt's locks. Applies its prepared writes if it has a
+    /// `committed` timestamp.
     fn finish(&mut self, attempt: Attempt, committed: Option<HybridTime>, limits: Limits) {
         self.locks.release(&attempt, |key, write| {
             if let Some(time) = committed {
@@ -353,6 +382,7 @@ impl Tablet {
         }
     }
 
+    /// As the primary, records that all secondaries have applied the commit under `name`.
     fn settle(&mut self, name: TransactionName) {
         self.prepared_ranges.remove(&name);
         self.outcomes.settle(name, self.now_ms);
@@ -367,6 +397,7 @@ impl StateMachine for Tablet {
         #[cfg(test)]
         crate::tests::trace::recorder::on_apply(self, at, &command);
         self.now_ms = self.now_ms.max(at.time.0);
+        // The number of expired versions, and of expired outcomes, that this command collects.
         let mut count = command.keys().count() * COLLECTED_PER_KEY;
         let Command {
             limits,
@@ -428,12 +459,16 @@ impl Queryable for Tablet {
             Query::Leftovers(_) => Answer::Leftovers(self.leftovers(None)),
             Query::MoreLeftovers { after, .. } => Answer::Leftovers(self.leftovers(Some(&after))),
             Query::PreparedRanges(name) => {
-                let ranges = || self.prepared_ranges.get(&name).cloned().unwrap_or_default();
-                Answer::PreparedRanges(self.outcomes.is_unsettled(&name).then(ranges))
+                if !self.outcomes.is_unsettled(&name) {
+                    return Answer::PreparedRanges(None);
+                }
+                let ranges = self.prepared_ranges.get(&name).cloned().unwrap_or_default();
+                Answer::PreparedRanges(Some(ranges))
             }
             Query::Contended { probes, attempt } => self.contended(probes, attempt),
             Query::Place { key, ticket } => Answer::Place(self.queues.place(&key, ticket)),
             Query::Usage { now, .. } => Answer::Usage(self.usage(now)),
+            // The additional record shows the caller that the list is truncated.
             Query::Locks(_) => Answer::Locks(self.lock_records(None, LISTED_LOCKS_MAX + 1)),
         }
     }
@@ -465,20 +500,19 @@ impl Partition for Tablet {
     }
 
     fn impediments(&self, now: LogTime) -> Vec<Impediment> {
-        let alarms = self
-            .alarms
-            .iter()
-            .filter(|(_, lease)| !lease.is_expired(now));
-        let loading = self.is_loading().then_some(Impediment::Restoring);
-        let exhausted = self
-            .holds
-            .are_exhausted(now)
-            .then_some(Impediment::HoldsExhausted);
-        alarms
-            .map(|(host, _)| Impediment::Full(*host))
-            .chain(loading)
-            .chain(exhausted)
-            .collect()
+        let mut impediments = Vec::new();
+        for (host, lease) in &self.alarms {
+            if !lease.is_expired(now) {
+                impediments.push(Impediment::Full(*host));
+            }
+        }
+        if self.is_loading() {
+            impediments.push(Impediment::Restoring);
+        }
+        if self.holds.are_exhausted(now) {
+            impediments.push(Impediment::HoldsExhausted);
+        }
+        impediments
     }
 
     fn split_off(&mut self, at: &[u8]) -> Self {

@@ -1,4 +1,7 @@
 //! [`Outcomes`]: a tablet's records of decided transactions.
+//!
+//! A *verdict* is the decision about an attempt. A commit is *settled* once all secondary
+//! partitions have applied it. A name is *withdrawn* if no attempt may ever commit under it.
 
 use std::ops::Bound;
 
@@ -39,6 +42,18 @@ pub(super) struct Outcomes {
     floor: HybridTime,
 }
 
+/// The position of a record in the order of expiry. The fields are compared in this order.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct RecordAge {
+    /// The creation timestamp of the record's name.
+    created_at: HybridTime,
+    /// The log time of the record.
+    at_ms: u64,
+    /// True if the record is in `Outcomes::settled`, false if it is in `Outcomes::ended`.
+    is_settled: bool,
+}
+
+/// Returns the approximate memory of a record.
 fn bytes_of(name: &TransactionName, commit: Option<&Commit>) -> u64 {
     RECORD_BYTES
         + (name.primary.len() + commit.map_or(0, |commit| commit.encoded_result.len())) as u64
@@ -51,17 +66,14 @@ impl Outcomes {
             return Some(Verdict::Committed(commit.clone()));
         }
         match self.settled.get(name) {
-            Some((_, commit)) => Some(
-                commit
-                    .clone()
-                    .map_or(Verdict::Withdrawn, Verdict::Committed),
-            ),
-            None => {
-                (name.created_at < self.floor).then_some(Verdict::Forgotten { floor: self.floor })
-            }
+            Some((_, Some(commit))) => Some(Verdict::Committed(commit.clone())),
+            Some((_, None)) => Some(Verdict::Withdrawn),
+            None if name.created_at < self.floor => Some(Verdict::Forgotten { floor: self.floor }),
+            None => None,
         }
     }
 
+    /// Returns the decision about `attempt`, or `None` if it is undecided.
     pub(super) fn verdict_of(&self, attempt: &Attempt) -> Option<Verdict> {
         self.verdict_of_name(&attempt.name)
             .or_else(|| self.ended.get(attempt).map(|_| Verdict::Aborted))
@@ -99,6 +111,7 @@ impl Outcomes {
         }
     }
 
+    /// Records that all secondaries have applied the commit under `name`, so that it may expire.
     pub(super) fn settle(&mut self, name: TransactionName, now_ms: u64) {
         if let Some((commit, _)) = self.unsettled.remove(&name) {
             self.record_settled(name, Some(commit), now_ms);
@@ -114,6 +127,7 @@ impl Outcomes {
         self.settled.insert(name, (now_ms, commit));
     }
 
+    /// Records that `attempt` was aborted or finished here. An expired name needs no record.
     pub(super) fn record_ended(&mut self, attempt: Attempt, now_ms: u64) {
         if attempt.name.created_at >= self.floor && !self.ended.contains_key(&attempt) {
             self.bytes += bytes_of(&attempt.name, None);
@@ -140,29 +154,35 @@ impl Outcomes {
         commits.filter(move |commit| Some(&commit.attempt) > after)
     }
 
-    /// Returns the next record to expire: its name's creation timestamp, its log time, and whether
-    /// it is in `settled`.
-    fn oldest(&self) -> Option<(HybridTime, u64, bool)> {
-        let settled = self
-            .settled
-            .get_min()
-            .map(|(name, (at_ms, _))| (name.created_at, *at_ms, true));
-        let ended = self
-            .ended
-            .get_min()
-            .map(|(attempt, at_ms)| (attempt.name.created_at, *at_ms, false));
+    /// Returns the next record to expire.
+    fn oldest(&self) -> Option<RecordAge> {
+        let settled = self.settled.get_min().map(|(name, (at_ms, _))| RecordAge {
+            created_at: name.created_at,
+            at_ms: *at_ms,
+            is_settled: true,
+        });
+        let ended = self.ended.get_min().map(|(attempt, at_ms)| RecordAge {
+            created_at: attempt.name.created_at,
+            at_ms: *at_ms,
+            is_settled: false,
+        });
         settled.into_iter().chain(ended).min()
     }
 
     /// Returns the log time of the next record to expire.
     pub(super) fn since_ms(&self) -> Option<u64> {
-        self.oldest().map(|(_, at_ms, _)| at_ms)
+        self.oldest().map(|oldest| oldest.at_ms)
     }
 
     /// Removes up to `count` expired records, and further records while the byte limit is exceeded.
     pub(super) fn collect(&mut self, now_ms: u64, limits: Limits, count: usize) {
         for removed in 0..count + EXCESS_COLLECTED_MAX {
-            let Some((created_at, at_ms, is_settled)) = self.oldest() else {
+            let Some(RecordAge {
+                created_at,
+                at_ms,
+                is_settled,
+            }) = self.oldest()
+            else {
                 return;
             };
             let is_due = removed < count && now_ms.saturating_sub(at_ms) >= limits.outcome_ms;

@@ -20,6 +20,7 @@ const QUEUES_MAX: usize = 1024;
 /// Maximum number of tickets in one queue. A coordinator has 1 ticket for all its transactions.
 const TICKETS_MAX: usize = 1024;
 
+/// The queues of all contended keys of a tablet.
 #[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
 pub(super) struct Queues {
     /// The non-empty queues.
@@ -29,6 +30,7 @@ pub(super) struct Queues {
     sequence: u64,
 }
 
+/// A coordinator's entry in the queue of a key.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 struct Ticket {
     id: u64,
@@ -53,6 +55,7 @@ impl Queues {
             .is_some_and(|first| (is_write || first.is_writer) && is_foreign(first))
     }
 
+    /// Returns the place of the ticket `id` in the queue of `key`.
     pub(super) fn place(&self, key: &Bytes, id: u64) -> Place {
         let tickets = self.tickets(key);
         let position = tickets
@@ -66,13 +69,13 @@ impl Queues {
         }
     }
 
+    /// Renews the ticket `id` if it exists, applies `action`, and returns the place of the ticket.
     pub(super) fn apply(&mut self, key: &Bytes, id: u64, action: QueueAction) -> Place {
         let mut tickets = self.by_key.remove(key).unwrap_or_default();
         self.sequence = self.sequence.saturating_add(1);
-        tickets
-            .iter_mut()
-            .filter(|ticket| ticket.id == id)
-            .for_each(|ticket| ticket.renewal = self.sequence);
+        for ticket in tickets.iter_mut().filter(|ticket| ticket.id == id) {
+            ticket.renewal = self.sequence;
+        }
         match action {
             QueueAction::Join {
                 is_writer,

@@ -1,4 +1,5 @@
-//! [`RangeLocks`]: the read locks on the ranges that prepared attempts have scanned. They prevent phantoms until the attempt is finished.
+//! [`RangeLocks`]: the read locks on the ranges that prepared attempts have scanned. They prevent
+//! phantoms until the attempt is finished.
 
 use std::ops::Bound;
 
@@ -53,12 +54,13 @@ impl RangeLocks {
     /// Returns a lock that `attempt` must wait for because there are too many holders.
     pub(super) fn excess_lock(&self, attempt: &Attempt) -> Option<HeldKey> {
         let is_full = self.by_holder.len() >= HOLDERS_MAX && !self.is_held_by(attempt);
-        self.holders(None)
-            .next()
-            .filter(|_| is_full)
-            .map(|record| record.held_key)
+        if !is_full {
+            return None;
+        }
+        self.holders(None).next().map(|record| record.held_key)
     }
 
+    /// Locks the range of `part`. Does nothing if `holder` already locks that range.
     pub(super) fn acquire(&mut self, holder: &Attempt, part: RangePart, time: HybridTime) {
         let locks = self.by_holder.entry(holder.clone()).or_default();
         if locks.iter().all(|lock| lock.range != part.range) {

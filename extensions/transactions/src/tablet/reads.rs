@@ -1,4 +1,8 @@
 //! A tablet's responses to reads of keys and scans of ranges.
+//!
+//! A timestamp is *open* while the tablet still accepts new writes at or before it, and *collected*
+//! once versions that are visible at it may have been removed. A *hold* keeps a timestamp readable
+//! in a key range. An *intent* is a prepared write.
 
 use bytes::Bytes;
 use quorate_partitions::KeyRange;
@@ -38,6 +42,8 @@ impl Tablet {
         }
     }
 
+    /// Returns true if `timestamp` is below the oldest readable timestamp, and no hold on it has a
+    /// range that `fits`.
     pub(super) fn is_collected(
         &self,
         timestamp: HybridTime,
@@ -46,6 +52,7 @@ impl Tablet {
         timestamp < self.versions.horizon() && !self.holds.covers(timestamp, fits)
     }
 
+    /// Returns the version of `key` at `timestamp`, and the intent that may replace that version.
     fn row(&self, key: Bytes, timestamp: HybridTime) -> Row {
         let mut intent = self.locks.intent(&key, timestamp);
         if mutated("tablet/intent-hidden") {
@@ -59,6 +66,7 @@ impl Tablet {
         }
     }
 
+    /// Reads `keys` at `timestamp`, or their newest versions if that is `None`.
     pub(super) fn read(
         &self,
         keys: Vec<Bytes>,
@@ -86,6 +94,7 @@ impl Tablet {
         } = query;
         let timestamp = self.readable(moment, |held| covers(held, &part.range))?;
         let rows_max = (rows_max as usize).clamp(1, PAGE_ROWS_MAX);
+        // Returns the lowest key of the range, at or above `from`, that has a version or a lock.
         let next_key = |from: &Bytes| {
             let mut locked = self.locks.next_key(from);
             if mutated("scan/prepared-insert-missed") {

@@ -17,6 +17,8 @@ impl Tablet {
         records
     }
 
+    /// Returns a page of the locks and unsettled commits of the attempts after `after`, for the
+    /// sweeper.
     pub(super) fn leftovers(&self, after: Option<&Attempt>) -> Leftovers {
         Leftovers {
             locks: self
@@ -45,6 +47,8 @@ impl Tablet {
         }
     }
 
+    /// Returns the state that a host checks periodically. `now` determines which leases have
+    /// expired.
     pub(super) fn usage(&self, now: LogTime) -> Usage {
         Usage {
             status: self.status(now),
@@ -52,7 +56,7 @@ impl Tablet {
                 .holds
                 .leases()
                 .chain(self.alarms.values().copied())
-                .any(|it| it.is_expired(now)),
+                .any(|lease| lease.is_expired(now)),
             alarms: self.alarms.clone(),
             sequence: self.queues.sequence(),
             oldest_renewal: self.queues.renewals().min(),

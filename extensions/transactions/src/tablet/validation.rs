@@ -19,6 +19,7 @@ use crate::time::HybridTime;
 pub(super) enum Phase {
     /// The step locks the keys and ranges that it has read.
     Prepare,
+    /// The step applies its writes at once, and takes no locks.
     Commit,
 }
 
@@ -56,21 +57,22 @@ impl Tablet {
         self.versions.at(key, HybridTime::MAX).value
     }
 
+    /// Returns true if the newest version of `key` is not the version with the timestamp `read`.
     fn has_changed(&self, key: &Bytes, read: Option<HybridTime>) -> bool {
         read.is_some_and(|read| read != self.versions.at(key, HybridTime::MAX).time)
     }
 
+    /// Returns a lock of another attempt that conflicts with a read or a write of `key`.
     fn conflicting_lock(&self, attempt: &Attempt, key: &Bytes, is_write: bool) -> Option<HeldKey> {
-        let on_range = || {
-            is_write
-                .then(|| self.range_locks.conflicting_lock(attempt, key))
-                .flatten()
-        };
-        self.locks
-            .conflicting_lock(attempt, key, is_write)
-            .or_else(on_range)
+        let on_key = self.locks.conflicting_lock(attempt, key, is_write);
+        // Range locks are read locks, so they conflict only with writes.
+        if on_key.is_some() || !is_write {
+            return on_key;
+        }
+        self.range_locks.conflicting_lock(attempt, key)
     }
 
+    /// Checks one key against its queue, its locks and its newest version.
     fn validate_access(
         &self,
         phase: Phase,
@@ -81,6 +83,7 @@ impl Tablet {
         if mutated("tablet/blind-write-ignores-locks") {
             let Some(_) = read else { return Ok(()) };
         }
+        // A read in the primary takes no lock, so it cannot delay the queue.
         let mut is_out_of_turn = (write.is_some() || phase == Phase::Prepare)
             && self
                 .queues
@@ -132,11 +135,12 @@ impl Tablet {
                 return Err(Reply::Conflict(None));
             }
         }
-        let excess_lock = self
-            .range_locks
-            .excess_lock(attempt)
-            .filter(|_| phase == Phase::Prepare);
-        excess_lock.map_or(Ok(()), |held_key| Err(Reply::Conflict(Some(held_key))))
+        if phase == Phase::Prepare
+            && let Some(held_key) = self.range_locks.excess_lock(attempt)
+        {
+            return Err(Reply::Conflict(Some(held_key)));
+        }
+        Ok(())
     }
 
     /// Returns the keys in `range` that currently have a value.
@@ -169,11 +173,12 @@ impl Tablet {
         }
     }
 
+    /// Fails while a host with a replica of this tablet is full.
     pub(super) fn check_alarms(&self) -> Result<(), Reply> {
-        self.alarms
-            .keys()
-            .next()
-            .map_or(Ok(()), |host| Err(Reply::Refused(Refusal::Full(*host))))
+        match self.alarms.keys().next() {
+            Some(host) => Err(Reply::Refused(Refusal::Full(*host))),
+            None => Ok(()),
+        }
     }
 
     /// Returns the keys of a failed attempt that would fail it again.

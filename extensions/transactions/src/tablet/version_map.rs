@@ -56,6 +56,7 @@ impl VersionMap {
         let mut found = None;
         for (((key, _), write), (next, _)) in self.versions.iter().zip(self.versions.keys().skip(1))
         {
+            // The last entry of a key is its newest version.
             if key != next {
                 below += version_bytes(key, write.0.as_ref());
                 found = Some(next);
@@ -93,6 +94,7 @@ impl VersionMap {
         self.at(key, HybridTime::MAX).is_some()
     }
 
+    /// Adds the version of `key` at `time`, or replaces the version at that timestamp.
     pub(super) fn insert(&mut self, key: Bytes, time: HybridTime, write: Write) {
         self.key_count += usize::from(!self.contains(&key));
         self.bytes += version_bytes(&key, write.0.as_ref());

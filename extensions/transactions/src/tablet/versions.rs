@@ -1,4 +1,5 @@
-//! [`Versions`]: multi-version storage of values. *Patterns of Distributed Systems*, "Versioned Value".
+//! [`Versions`]: multi-version storage of values. *Patterns of Distributed Systems*, "Versioned
+//! Value".
 
 use bytes::Bytes;
 use imbl::OrdMap;
@@ -12,7 +13,7 @@ use crate::tablet::ord_map;
 use crate::tablet::version_map::{VersionMap, version_bytes};
 use crate::time::HybridTime;
 
-/// All versions of all keys since the horizon.
+/// All versions of all keys since the horizon, which is the oldest readable timestamp.
 #[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
 pub(super) struct Versions {
     values: VersionMap,
@@ -26,11 +27,13 @@ pub(super) struct Versions {
     horizon: HybridTime,
 }
 
+/// The record of a write that has replaced a version, which can be collected later.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 struct Replacement {
     /// Log time of the replacement. The commit timestamp is not used, so a coordinator whose clock
     /// is behind does not shorten the history.
     at_ms: u64,
+    /// Approximate memory of the replaced version.
     bytes: u64,
 }
 
@@ -64,6 +67,7 @@ impl Versions {
                     },
                 );
             }
+            // The deletion of a key without a value changes nothing.
             _ if write.0.is_none() => return,
             // A tombstone is collected together with the value that it replaced, so overwriting it
             // needs no record.
@@ -106,11 +110,12 @@ impl Versions {
     /// exceeded.
     pub(super) fn collect(&mut self, now_ms: u64, limits: Limits, count: usize, holds: &mut Holds) {
         for removed in 0..count + EXCESS_COLLECTED_MAX {
-            let is_kept = |at_ms| {
-                (removed >= count || now_ms.saturating_sub(at_ms) < limits.history_ms)
-                    && self.history_bytes <= limits.history_bytes_max
+            let Some(replaced_at_ms) = self.history_since_ms() else {
+                return;
             };
-            if self.history_since_ms().is_some_and(is_kept) {
+            let is_due =
+                removed < count && now_ms.saturating_sub(replaced_at_ms) >= limits.history_ms;
+            if !is_due && self.history_bytes <= limits.history_bytes_max {
                 return;
             }
             let Some(((time, key), Replacement { bytes, .. })) =
@@ -134,6 +139,7 @@ impl Versions {
         }
     }
 
+    /// Removes and returns the keys at or above `at`, with their history.
     pub(super) fn split_off(&mut self, at: &[u8]) -> Self {
         let values = self.values.split_off(at);
         let replacements = ord_map::take_where(&mut self.replacements, |(_, key)| **key >= *at);

@@ -1,5 +1,5 @@
-//! [`Model`]: fake partitions without consensus. Like real partitions they lag, split, stall, and leave routers with stale maps. Runs on
-//! the model are fast, so tests can try many seeds.
+//! [`Model`]: fake partitions without consensus. Like real partitions they lag, split, stall, and
+//! leave routers with stale maps. Runs on the model are fast, so tests can try many seeds.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};

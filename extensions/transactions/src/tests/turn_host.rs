@@ -1,4 +1,5 @@
-//! [`SimulatedTurnHost`]: the connection from a remote table to the host that queues its transactions, with latency and faults.
+//! [`SimulatedTurnHost`]: the connection from a remote table to the host that queues its
+//! transactions, with latency and faults.
 
 use std::time::Duration;
 

@@ -36,6 +36,8 @@ pub struct BoundedClock {
     report: Arc<Mutex<Option<Report>>>,
 }
 
+/// The last measurement of the time service: the wall clock showed `wall`, and was within `error`
+/// of the true time.
 #[derive(Clone, Copy, Debug)]
 struct Report {
     /// The wall clock was read between `before` and `after`, even if the thread was paused.
@@ -94,30 +96,28 @@ impl Clock for BoundedClock {
         let before = self.clock.now();
         let wall = self.clock.wall();
         let after = self.clock.now();
+        // The bounds of the monotonic time between the two readings of the wall clock.
         let least = before.since(report.after);
         let most = after.since(report.before);
         // A slow clock has counted less than the elapsed time, so its error is a larger fraction of
         // its reading.
         let rate = 1_000_000_u32.checked_sub(self.drift_ppm_max)?;
         let drift = most.checked_mul(self.drift_ppm_max)?.checked_div(rate)?;
-        let error = report
-            .error
-            .checked_add(drift)
-            .filter(|error| *error <= self.error_max)?;
+        let error = report.error.checked_add(drift)?;
+        if error > self.error_max {
+            return None;
+        }
         // Wall clocks and durations are whole milliseconds here. An extra millisecond on each side
         // covers the truncation.
         let error = millis(error).saturating_add(1);
+        let LogTime(reported_ms) = report.wall;
         let earliest = LogTime(
-            report
-                .wall
-                .0
+            reported_ms
                 .saturating_add(millis(least))
                 .saturating_sub(error),
         );
         let latest = LogTime(
-            report
-                .wall
-                .0
+            reported_ms
                 .saturating_add(millis(most))
                 .saturating_add(error),
         );
