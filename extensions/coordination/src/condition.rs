@@ -113,6 +113,7 @@ impl Condition {
     }
 }
 
+/// Converts a version or a revision to the signed type of operands, which is that of etcd.
 fn signed(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }

@@ -1,4 +1,8 @@
 //! [`Contents`]: the multi-version (MVCC) key-value map.
+//!
+//! A *pair* is a [`KeyValue`]. A compaction makes old revisions unreadable at once, and later
+//! commands *reclaim* their memory. An *accounted size* includes a fixed overhead for each record,
+//! and is equal on all replicas.
 
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::ops::ControlFlow::{self, Break, Continue};
@@ -26,6 +30,7 @@ pub struct Contents {
     revision: Revision,
     /// The oldest revision that can be read.
     compacted: Revision,
+    /// The current pair of each key.
     keys: OrdMap<Bytes, Arc<KeyValue>>,
     history: History,
     /// The previous value of a key, by key and by the revision that replaced or deleted it. A
@@ -44,6 +49,7 @@ pub struct Contents {
     events_size_bytes: u64,
     /// The value of `events_size_bytes` before each revision in `history`.
     events_size_before: Vector<u64>,
+    /// The wrapping sum of the digests of the current pairs.
     digest: u64,
 }
 
@@ -92,14 +98,18 @@ impl Contents {
     /// Returns the accounted size of the current keys and the uncompacted history. It does not
     /// depend on how much is reclaimed.
     pub(crate) fn size_bytes(&self) -> u64 {
-        let compacted = self
-            .history
-            .oldest()
-            .map_or(0, |(oldest, _)| self.compacted.0.saturating_sub(oldest.0));
-        let before = usize::try_from(compacted)
-            .ok()
-            .and_then(|at| self.events_size_before.get(at));
-        self.keys_size_bytes + before.map_or(0, |before| self.events_size_bytes - before)
+        // The history begins with the compacted revisions that are not reclaimed yet.
+        let unreclaimed = match self.history.oldest() {
+            Some((oldest, _)) => self.compacted.0.saturating_sub(oldest.0),
+            None => 0,
+        };
+        let mut size = self.keys_size_bytes;
+        if let Ok(at) = usize::try_from(unreclaimed)
+            && let Some(before) = self.events_size_before.get(at)
+        {
+            size += self.events_size_bytes - before;
+        }
+        size
     }
 
     /// Returns a hash of the current keys, the revision and the compaction revision.
@@ -247,11 +257,13 @@ impl Contents {
         self.check_readable(Some(revision))?;
         let mut digest = 0_u64;
         self.visit(&KeyRange::all(), revision, |pair| {
-            digest = digest.wrapping_add(pair.digest())
+            digest = digest.wrapping_add(pair.digest());
         });
         Ok(digest)
     }
 
+    /// Checks that the revision `asked` is neither compacted nor in the future. `None` is the
+    /// current revision.
     pub(crate) fn check_readable(&self, asked: Option<Revision>) -> Result<(), Refusal> {
         match asked {
             Some(asked) if asked > self.revision => Err(Refusal::Future {
@@ -274,7 +286,9 @@ impl Contents {
         mut each: impl FnMut(&Arc<KeyValue>),
     ) {
         let _ = self.visit_while(range, revision, |pair| {
-            pair.into_iter().for_each(&mut each);
+            if let Some(pair) = pair {
+                each(pair);
+            }
             Continue(())
         });
     }
@@ -413,6 +427,7 @@ impl Contents {
         }
     }
 
+    /// Deletes `key`. Returns `None` if the key does not exist.
     pub(crate) fn delete(&mut self, key: &[u8]) -> Option<Event> {
         let before = self.keys.remove(key)?;
         self.remove_from_totals(&before);
@@ -509,6 +524,7 @@ impl Contents {
 
     /// Sets the current revision and the compaction revision, for restores and imports.
     pub(crate) fn set_revisions(&mut self, revision: Revision, compacted: Revision) {
-        (self.revision, self.compacted) = (revision, compacted);
+        self.revision = revision;
+        self.compacted = compacted;
     }
 }

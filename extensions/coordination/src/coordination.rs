@@ -203,6 +203,7 @@ impl Coordination {
 
 /// Helpers for leases, locks and observers.
 impl Coordination {
+    /// Proposes `command`, and converts a refusal by the store into an error.
     pub(crate) async fn execute(&self, command: Command) -> Result<Done, Error> {
         Ok(self.node().propose(command).await??)
     }

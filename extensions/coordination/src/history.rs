@@ -30,8 +30,9 @@ impl History {
     /// Updates this history to equal `ahead`, a later state of the same history. Copies only the
     /// difference: after a clone, the next write to `ahead` would copy a whole chunk of revisions.
     pub(crate) fn catch_up_to(&mut self, ahead: &Self) {
-        if !(self.oldest <= ahead.oldest && ahead.oldest < self.end() && self.end() <= ahead.end())
-        {
+        let overlaps =
+            self.oldest <= ahead.oldest && ahead.oldest < self.end() && self.end() <= ahead.end();
+        if !overlaps {
             return self.clone_from(ahead);
         }
         self.changes

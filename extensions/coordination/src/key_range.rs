@@ -37,15 +37,12 @@ impl KeyRange {
         let start = prefix.into();
         // The exclusive end is the prefix up to its last byte below 0xff, with that byte
         // incremented.
-        let end = start
-            .iter()
-            .rposition(|byte| *byte < u8::MAX)
-            .map_or(End::Open, |last| {
-                let mut end = start[..=last].to_vec();
-                end[last] += 1;
-                End::Before(end.into())
-            });
-        Self { start, end }
+        let Some(last) = start.iter().rposition(|byte| *byte < u8::MAX) else {
+            return Self::starting_at(start);
+        };
+        let mut end = start[..=last].to_vec();
+        end[last] += 1;
+        Self::between(start, end)
     }
 
     /// Creates the range from `start` (inclusive) to `end` (exclusive).

@@ -49,10 +49,12 @@ struct LeaseInner {
     /// Local time until which the lease is certainly valid. [`Time::ZERO`] once the lease is lost.
     valid_until: Arc<watch::Sender<Time>>,
     renewal_task: JoinHandle<()>,
+    /// The number for the next key that a lock or an election puts under this lease.
     queue_numbers: AtomicU64,
 }
 
 impl Lease {
+    /// Grants a lease whose TTL is `ttl`, rounded up to whole seconds, and starts its renewals.
     pub(crate) async fn grant(coordination: Coordination, ttl: Duration) -> Result<Self, Error> {
         let clock = SystemClock::new();
         let ttl_seconds = ttl
@@ -207,6 +209,7 @@ impl Drop for LeaseInner {
     }
 }
 
+/// Revokes the lease `id`. Succeeds also if the lease has already ended.
 async fn revoke(coordination: &Coordination, id: LeaseId) -> Result<(), Error> {
     match coordination.execute(Command::Revoke(id)).await {
         Ok(_) | Err(Error::Refused(Refusal::NoLease(_))) => Ok(()),
@@ -226,11 +229,10 @@ pub(crate) fn renewed_deadline(
     if mutated("lease/counted-from-the-answer") {
         sent_at = now;
     }
-    renewed_ttl
-        .filter(|_| now < valid_until)
-        .map_or(Time::ZERO, |renewed_ttl| {
-            valid_until.max(sent_at + renewed_ttl)
-        })
+    match renewed_ttl {
+        Some(ttl) if now < valid_until => valid_until.max(sent_at + ttl),
+        _ => Time::ZERO,
+    }
 }
 
 /// Renews the lease until it is lost.
@@ -256,10 +258,13 @@ async fn renew(
             }
             Some((sent_at, response)) = renewals.next() => {
                 let Ok(Done::Renewed { ttls_seconds, .. }) = response else { continue };
+                // A TTL of 0 means that the store has ended the lease.
                 let renewed_ttl = (ttls_seconds != [0]).then_some(ttl);
                 // Read the clock under the channel's lock, so that a lease that was observed as
                 // lost stays lost.
-                valid_until.send_modify(|valid_until| *valid_until = renewed_deadline(*valid_until, sent_at, renewed_ttl, clock.now()));
+                valid_until.send_modify(|until| {
+                    *until = renewed_deadline(*until, sent_at, renewed_ttl, clock.now());
+                });
             }
         }
         if clock.now() >= *valid_until.borrow() {

@@ -14,7 +14,9 @@ use crate::{Coordination, Error, KeyRange, KeyValue, Subscription};
 #[derive(Debug)]
 pub struct Observer {
     coordination: Coordination,
+    /// The observed keys. The value is that of the key with the lowest create revision.
     range: KeyRange,
+    /// True once `next` has returned a value.
     has_started: bool,
     last_value: Option<KeyValue>,
 }
@@ -47,7 +49,8 @@ impl Observer {
                 .pairs
                 .pop();
             if !self.has_started || self.last_value != first {
-                (self.has_started, self.last_value) = (true, first.clone());
+                self.has_started = true;
+                self.last_value.clone_from(&first);
                 return Ok(first);
             }
             let watch = watches.watch(self.range.clone(), Some(contents.revision().next()));

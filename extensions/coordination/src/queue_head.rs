@@ -27,6 +27,7 @@ pub(crate) struct QueueHead {
     pub(crate) own: QueueKey,
     /// Dropping this sender makes `key_task` delete the queue key.
     release: oneshot::Sender<()>,
+    /// The task that puts the queue key, and later deletes it.
     key_task: JoinHandle<Result<(), Error>>,
 }
 

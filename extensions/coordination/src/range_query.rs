@@ -19,10 +19,14 @@ use crate::revision::Revision;
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RangeQuery {
     pub(crate) range: KeyRange,
+    /// The revision to read at; `None` for the current revision.
     pub(crate) revision: Option<Revision>,
     pub(crate) limit: Option<u64>,
+    /// `None` for ascending key order, which needs no sorting.
     pub(crate) order: Option<(OrderBy, Direction)>,
+    /// The lowest and the highest `mod_revision` of the returned keys.
     pub(crate) mod_revisions: (Revision, Revision),
+    /// The lowest and the highest `create_revision` of the returned keys.
     pub(crate) create_revisions: (Revision, Revision),
     pub(crate) detail: Detail,
 }
@@ -95,8 +99,10 @@ impl RangeQuery {
     /// Sets the sort order.
     #[must_use]
     pub fn order(mut self, by: OrderBy, direction: Direction) -> Self {
-        self.order =
-            Some((by, direction)).filter(|order| *order != (OrderBy::Key, Direction::Ascending));
+        self.order = match (by, direction) {
+            (OrderBy::Key, Direction::Ascending) => None,
+            order => Some(order),
+        };
         self
     }
 

@@ -116,13 +116,18 @@ impl Ticker {
         let proposed = self.proposed.take();
         let clock = clock?;
         let LeaseClock { now_ms, tick } = clock;
-        let start = now
-            .saturating_sub(proposed.map_or(Duration::ZERO, |it| it.counted_latency(clock, now)));
-        let (since_ms, since) = seen
-            .filter(|(seen_ms, _)| *seen_ms == now_ms)
-            .unwrap_or((now_ms, start));
+        let latency = match proposed {
+            Some(proposed) => proposed.counted_latency(clock, now),
+            None => Duration::ZERO,
+        };
+        let (since_ms, since) = match seen {
+            Some((seen_ms, seen_at)) if seen_ms == now_ms => (seen_ms, seen_at),
+            _ => (now_ms, now.saturating_sub(latency)),
+        };
         let waited = now.saturating_sub(since);
-        if waited < tick * if leads { 1 } else { 2 } {
+        // A follower waits twice as long, so it ticks only if the leader does not.
+        let interval = if leads { tick } else { tick * 2 };
+        if waited < interval {
             self.seen = Some((since_ms, since));
             return None;
         }
@@ -142,13 +147,16 @@ impl Ticker {
 /// Compacts the history periodically, retaining between 1 and 2 times `retention` of changes.
 pub(crate) async fn compact_periodically<D: 'static>(node: Node<Store, D>, retention: Duration) {
     let revisions = |store: &Store| (store.contents().revision(), store.contents().compacted());
+    // The store's revision at the previous iteration, which is at least `retention` old.
     let mut before = None;
     while node.status().stopped.is_none() {
         sleep(retention).await;
         let Ok((newest, compacted)) = node.read_at(LOCAL_READ, revisions).await else {
             continue;
         };
-        if let Some(before) = before.replace(newest).filter(|before| *before > compacted) {
+        if let Some(before) = before.replace(newest)
+            && before > compacted
+        {
             // The command is rejected if another member has just compacted. After a failure, the
             // next iteration compacts.
             let _ = node.propose(Command::Compact(before)).await;

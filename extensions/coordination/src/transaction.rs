@@ -68,6 +68,7 @@ pub struct Put {
 pub(crate) enum PutLease {
     None,
     Some(LeaseId),
+    /// The key's current lease.
     Keep,
 }
 
@@ -122,6 +123,7 @@ impl Transaction {
         self
     }
 
+    /// Appends this transaction to `operations`, in the flat encoding of a nested transaction.
     fn append_to(self, operations: &mut Vec<Operation>) {
         let Self {
             conditions,

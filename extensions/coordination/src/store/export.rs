@@ -16,11 +16,14 @@ use crate::revision::Revision;
 pub struct Export {
     /// The keys as of the revision before the compaction revision, sorted by `mod_revision`.
     oldest: Arc<[Arc<KeyValue>]>,
+    /// The number of keys in `oldest` that were yielded.
     oldest_taken: usize,
     history: History,
     /// The events of the revision before `next`.
     events: Arc<[Event]>,
+    /// The number of `events` that were yielded.
     events_taken: usize,
+    /// The next revision to read from `history`.
     next: Revision,
 }
 
@@ -30,7 +33,7 @@ impl Contents {
     pub fn export(&self) -> Export {
         let mut oldest = Vec::new();
         self.visit(&KeyRange::all(), self.compacted().prev(), |pair| {
-            oldest.push(pair.clone())
+            oldest.push(pair.clone());
         });
         oldest.sort_by_key(|pair| pair.mod_revision);
         Export {
@@ -66,7 +69,9 @@ impl Iterator for Export {
         }
         while self.events_taken == self.events.len() {
             let (revision, events) = self.history.since(self.next).next()?;
-            (self.events, self.events_taken, self.next) = (events.clone(), 0, revision.next());
+            self.events = events.clone();
+            self.events_taken = 0;
+            self.next = revision.next();
         }
         self.events_taken += 1;
         Some(self.events[self.events_taken - 1].clone())

@@ -92,8 +92,10 @@ impl Import {
         contents.set_revisions(revision, compacted);
         contents.reclaim(usize::MAX);
         contents.visit(&KeyRange::all(), revision, |pair| {
-            if let Some(missing) = pair.lease.filter(|lease| leases.get(*lease).is_none()) {
-                leases.grant(missing, TTL_SECONDS_MAX);
+            if let Some(lease) = pair.lease
+                && leases.get(lease).is_none()
+            {
+                leases.grant(lease, TTL_SECONDS_MAX);
             }
             leases.move_key(&pair.key, None, pair.lease);
         });
@@ -112,6 +114,7 @@ impl Import {
         if revision > self.newest {
             self.commit();
             let contents = &mut self.store.contents;
+            // The history cannot have gaps, so missing revisions count as compacted.
             let gap_ends = if revision.prev() > self.newest {
                 revision.prev()
             } else {

@@ -104,6 +104,8 @@ impl LeaseTimer {
             .is_some_and(|(_, seen_at)| now.saturating_sub(seen_at) > STALL)
     }
 
+    /// Records whether the cluster has applied commands since the last poll, and accounts for a
+    /// stall that has ended.
     fn record_progress(&mut self, store: &Store, now: Duration) {
         let clock_ms = store.leases.clock_ms;
         let next_serial = store.leases.next_serial;
@@ -133,6 +135,8 @@ impl LeaseTimer {
         self.progress = Some((current, now));
     }
 
+    /// Sets a deadline for each grant and renewal since the last poll. `time` is the local time
+    /// without the stalls that do not count.
     fn record_renewals(&mut self, leases: &Leases, time: Duration) {
         for (serial, lease) in leases.renewals_from(self.next_serial) {
             // The lease clock never gains more than 1 step on real time.
@@ -165,17 +169,14 @@ impl LeaseTimer {
                 Some(_) if due.len() == LEASES_PER_COMMAND_MAX => break,
                 // Until the lease clock has advanced, the command could not tell this renewal from
                 // a later renewal.
-                Some(lease) => due.extend(
-                    leases
-                        .is_renewed_before(lease, leases.clock_ms)
-                        .then_some(lease),
-                ),
+                Some(lease) if !leases.is_renewed_before(lease, leases.clock_ms) => {}
+                Some(lease) => due.push(lease),
                 None => obsolete.push((deadline, serial)),
             }
         }
-        for entry in obsolete {
-            self.queue.remove(&entry);
-            self.deadlines.remove(&entry.1);
+        for (deadline, serial) in obsolete {
+            self.queue.remove(&(deadline, serial));
+            self.deadlines.remove(&serial);
         }
         due
     }

@@ -37,6 +37,8 @@ pub(crate) const STEP_MAX_MS: u64 = 1000;
 const SHORT_STEP_MAX_MS: u64 = 200;
 /// Time before an expiry, in milliseconds, from which the lease clock advances in short steps.
 const NEAR_EXPIRY_MS: u64 = 6000;
+/// Margin for each second of a TTL, in milliseconds. It covers a member's clock that runs fast.
+const DRIFT_MS_PER_SECOND: u64 = 100;
 /// The minimum TTL, in seconds.
 pub(crate) const TTL_SECONDS_MIN: u64 = 2;
 /// The maximum TTL: 285 years.
@@ -52,6 +54,7 @@ pub(crate) struct Leases {
     by_id: OrdMap<LeaseId, Lease>,
     /// The leases, ordered by expiry time.
     expiries: OrdSet<(u64, LeaseId)>,
+    /// The wrapping sum of the digests of the leases.
     digest: u64,
     /// The leases, by [`Lease::serial`].
     serials: OrdMap<u64, LeaseId>,
@@ -69,6 +72,7 @@ pub struct LeaseClock {
     pub(crate) tick: Duration,
 }
 
+/// Returns the hash of one lease, for comparing the states of replicas.
 fn digest(id: LeaseId, ttl_seconds: u64) -> u64 {
     let crc = crc32c::crc32c_append(
         crc32c::crc32c(&id.0.to_le_bytes()),
@@ -84,6 +88,7 @@ pub(crate) struct Lease {
     pub(crate) ttl_seconds: u64,
     /// The expiry time on the lease clock.
     pub(crate) end_ms: u64,
+    /// The keys that are deleted when the lease ends.
     pub(crate) keys: OrdSet<Bytes>,
     /// The serial number of the last grant or renewal. Not replicated: the numbers only rise on
     /// each member, also across a restore.
@@ -133,16 +138,17 @@ impl Leases {
         if mutated("lease/no-slack") {
             return 0;
         }
+        let drift_ms = ttl_seconds * DRIFT_MS_PER_SECOND;
         // A short lease is within `NEAR_EXPIRY_MS` of its expiry from its renewal on, so all its
         // steps are short.
-        let is_short =
-            self.is_measured() && ttl_seconds * 1100 + SHORT_STEP_MAX_MS <= NEAR_EXPIRY_MS;
-        ttl_seconds * 100
-            + if is_short {
-                SHORT_STEP_MAX_MS
-            } else {
-                STEP_MAX_MS
-            }
+        let is_short = self.is_measured()
+            && ttl_seconds * 1000 + drift_ms + SHORT_STEP_MAX_MS <= NEAR_EXPIRY_MS;
+        let step_ms = if is_short {
+            SHORT_STEP_MAX_MS
+        } else {
+            STEP_MAX_MS
+        };
+        drift_ms + step_ms
     }
 
     /// Returns the expiry time of a lease that is renewed now.
@@ -247,7 +253,8 @@ impl Leases {
         }
         self.expiries.remove(&(lease.end_ms, id));
         self.serials.remove(&lease.serial);
-        (lease.end_ms, lease.serial) = (end_ms, self.next_serial);
+        lease.end_ms = end_ms;
+        lease.serial = self.next_serial;
         self.expiries.insert((lease.end_ms, id));
         self.serials.insert(lease.serial, id);
         self.next_serial += 1;
@@ -270,10 +277,8 @@ impl Leases {
 
     /// Returns the expired lease with the earliest expiry time, if any.
     pub(crate) fn first_expired(&self) -> Option<LeaseId> {
-        self.expiries
-            .get_min()
-            .filter(|(end_ms, _)| *end_ms <= self.clock_ms)
-            .map(|(_, id)| *id)
+        let (end_ms, id) = self.expiries.get_min()?;
+        (*end_ms <= self.clock_ms).then_some(*id)
     }
 
     /// Detaches `key` from the lease `from`, and attaches it to the lease `to`.

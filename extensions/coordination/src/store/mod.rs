@@ -172,6 +172,7 @@ impl Store {
         response
     }
 
+    /// Advances the lease clock, ends the expired leases, and then executes `command`.
     fn execute(&mut self, at: ApplyContext, command: Command, operations_max: usize) -> Answer {
         match command {
             Command::Elapsed {
@@ -250,6 +251,7 @@ impl Store {
         self.leases.iter().map(|(id, _)| id)
     }
 
+    /// Grants the lease `lease`, or a lease with an unused ID if that is `None`.
     fn grant(&mut self, at: ApplyContext, lease: Option<LeaseId>, ttl_seconds: u64) -> Answer {
         if ttl_seconds > TTL_SECONDS_MAX {
             return Err(Refusal::LeaseTooLong {
@@ -285,6 +287,7 @@ impl Store {
         let mix = |mixed: u64, part: &u64| {
             (mixed.rotate_left(23) ^ part).wrapping_mul(0x9e37_79b9_7f4a_7c15)
         };
+        // Lease IDs are positive, so the sign bit stays clear.
         let mut id = parts.iter().fold(0, mix) >> 1;
         while id == 0 || self.leases.get(LeaseId(id.cast_signed())).is_some() {
             id = (id + 1) & i64::MAX.cast_unsigned();
@@ -310,6 +313,7 @@ impl Store {
         }
     }
 
+    /// Removes a lease and deletes its keys, in a single revision.
     fn end_lease(&mut self, lease: LeaseId) {
         let mut txn = WriteTxn::new(&mut self.contents, &mut self.leases);
         txn.end_lease(lease);

@@ -14,9 +14,9 @@ use crate::store::leases::Leases;
 use crate::transaction::steps::{Branches, Step, steps};
 use crate::transaction::{Put, PutLease, Transaction};
 
-/// Limits on the keys that a transaction scans and the bytes that it returns. Every replica does
-/// that work.
+/// Maximum number of keys that a transaction scans. Every replica does that work.
 const KEYS_MAX: u64 = 1_000_000;
+/// Maximum number of bytes that a transaction returns.
 const BYTES_MAX: u64 = 32 << 20;
 
 /// The outcomes of a transaction's conditions, and a copy of the contents for its historical reads.
@@ -43,15 +43,13 @@ impl Plan {
         operations_max: usize,
     ) -> Result<Self, Refusal> {
         transaction.check_with_limit(operations_max)?;
-        let keys_left = KEYS_MAX;
-        let bytes_left = BYTES_MAX;
         let mut planner = Planner {
             contents,
             leases,
             outcomes: Vec::new(),
             reads_earlier: false,
-            keys_left,
-            bytes_left,
+            keys_left: KEYS_MAX,
+            bytes_left: BYTES_MAX,
             puts: BTreeMap::new(),
         };
         planner.decide(Branches::of(transaction))?;
@@ -62,6 +60,7 @@ impl Plan {
         })
     }
 
+    /// Returns whether the conditions of the next transaction in execution order hold.
     pub(crate) fn next_outcome(&mut self) -> bool {
         self.outcomes.next().unwrap_or_default()
     }
@@ -81,6 +80,7 @@ struct Planner<'a> {
     contents: &'a Contents,
     leases: &'a Leases,
     outcomes: Vec<bool>,
+    /// True if a query reads at a given revision.
     reads_earlier: bool,
     keys_left: u64,
     bytes_left: u64,
@@ -89,6 +89,7 @@ struct Planner<'a> {
 }
 
 impl<'a> Planner<'a> {
+    /// Evaluates the conditions of `transaction`, and checks the operations of the chosen branch.
     fn decide(&mut self, transaction: Branches<'a>) -> Result<(), Refusal> {
         let mut succeeds = true;
         for condition in transaction.conditions {
@@ -96,14 +97,15 @@ impl<'a> Planner<'a> {
         }
         succeeds |= mutated("store/conditions-ignored");
         self.outcomes.push(succeeds);
-        steps(if succeeds {
+        let branch = if succeeds {
             transaction.success
         } else {
             transaction.failure
-        })
-        .try_for_each(|step| self.check(step))
+        };
+        steps(branch).try_for_each(|step| self.check(step))
     }
 
+    /// Checks that an operation will succeed, and charges its reads to the budgets.
     fn check(&mut self, step: Step<'a>) -> Result<(), Refusal> {
         match step {
             Step::Range(query) => {
@@ -126,6 +128,7 @@ impl<'a> Planner<'a> {
         }
     }
 
+    /// Evaluates `condition`, and charges the scanned keys to the key budget.
     fn holds(&mut self, condition: &Condition) -> Result<bool, Refusal> {
         let mut keys = 0;
         let scan = self
@@ -163,7 +166,9 @@ impl<'a> Planner<'a> {
         let revision = revision.unwrap_or_else(|| self.contents.revision());
         let _ = self.contents.visit_while(range, revision, |pair| {
             keys += 1;
-            if let Some(pair) = pair.filter(|_| returned_count < returned) {
+            if let Some(pair) = pair
+                && returned_count < returned
+            {
                 returned_count += 1;
                 bytes += pair.bytes();
             }
@@ -186,12 +191,12 @@ impl<'a> Planner<'a> {
 
     /// Returns the number of bytes that the transaction itself has put into `range`.
     fn puts_within(&self, range: &KeyRange) -> u64 {
-        let puts = if range.is_empty() {
-            None
-        } else {
-            Some(self.puts.range::<[u8], _>(range.bounds()))
-        };
-        puts.into_iter().flatten().map(|(_, bytes)| bytes).sum()
+        // `BTreeMap::range` panics if the end is below the start.
+        if range.is_empty() {
+            return 0;
+        }
+        let puts = self.puts.range::<[u8], _>(range.bounds());
+        puts.map(|(_, bytes)| bytes).sum()
     }
 
     fn check_put(&mut self, put: &'a Put) -> Result<(), Refusal> {

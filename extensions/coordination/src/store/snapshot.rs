@@ -34,8 +34,11 @@ const MAGIC: &[u8; 8] = b"QRCOORD1";
 const MAGIC_IMPORTED: &[u8; 8] = b"QRCOORD2";
 /// Tag that precedes each item of a list. In a list of events, the tag of a put.
 const MORE: u8 = 1;
+/// Tag of a delete in a list of events.
 const DELETE: u8 = 2;
+/// Tag of an imported put, which stores its create revision and its version.
 const PUT_VERBATIM: u8 = 3;
+/// Tag that ends a list.
 const END: u8 = 0;
 /// Maximum allocation for a key or value before its bytes are read.
 const RESERVED_BYTES_MAX: usize = 64 << 10;
@@ -106,6 +109,7 @@ fn write_numbers<const N: usize>(out: &mut impl Write, numbers: [u64; N]) -> io:
         .try_for_each(|number| out.write_all(&number.to_le_bytes()))
 }
 
+/// Writes an item of the list `keys`.
 fn write_pair(out: &mut impl Write, pair: &KeyValue) -> io::Result<()> {
     out.write_all(&[MORE])?;
     write_numbers(
@@ -115,6 +119,7 @@ fn write_pair(out: &mut impl Write, pair: &KeyValue) -> io::Result<()> {
     write_content(out, pair)
 }
 
+/// Writes the lease, the key and the value of `pair`.
 fn write_content(out: &mut impl Write, pair: &KeyValue) -> io::Result<()> {
     write_numbers(out, [pair.lease.map_or(0, |lease| lease.0.cast_unsigned())])?;
     out.write_all(&(pair.key.len() as u32).to_le_bytes())?;
@@ -148,7 +153,7 @@ pub(crate) fn read(from: &mut dyn Read, first_serial: u64) -> Result<Store, Fail
     }
     while read_tag(from)? != END {
         let [create, modified, version] = read_numbers(from)?;
-        let (lease, key, value) = read_content(from)?;
+        let Content { lease, key, value } = read_content(from)?;
         let create_revision = Revision(create);
         let mod_revision = Revision(modified);
         contents.insert_verbatim(Arc::new(KeyValue {
@@ -176,7 +181,7 @@ pub(crate) fn read(from: &mut dyn Read, first_serial: u64) -> Result<Store, Fail
             };
             let create_revision = Revision(create);
             let mod_revision = Revision(at);
-            let (lease, key, value) = read_content(from)?;
+            let Content { lease, key, value } = read_content(from)?;
             events.push(match kind {
                 DELETE => contents.delete_verbatim(key),
                 PUT_VERBATIM => {
@@ -194,17 +199,16 @@ pub(crate) fn read(from: &mut dyn Read, first_serial: u64) -> Result<Store, Fail
             });
         }
         if mutated("store/snapshot-without-previous") {
-            events
-                .iter_mut()
-                .filter(|event| !event.is_delete)
-                .for_each(|event| event.before = None);
+            for event in events.iter_mut().filter(|event| !event.is_delete) {
+                event.before = None;
+            }
         }
         contents.commit(events);
     }
     contents.set_revisions(revision, compacted);
     if !mutated("store/snapshot-detaches-keys") {
         contents.visit(&KeyRange::all(), revision, |pair| {
-            leases.move_key(&pair.key, None, pair.lease)
+            leases.move_key(&pair.key, None, pair.lease);
         });
     }
     if !from.fill_buf()?.is_empty() {
@@ -225,16 +229,22 @@ fn read_numbers<const N: usize>(from: &mut impl Read) -> io::Result<[u64; N]> {
     Ok(numbers)
 }
 
-fn read_content(from: &mut impl Read) -> io::Result<(Option<LeaseId>, Bytes, Bytes)> {
+/// The fields that a stored key and a stored event have in common.
+struct Content {
+    lease: Option<LeaseId>,
+    key: Bytes,
+    value: Bytes,
+}
+
+fn read_content(from: &mut impl Read) -> io::Result<Content> {
     let [lease] = read_numbers(from)?;
     let key_len = u32::from_le_bytes(read_array(from)?);
     let value_len = u32::from_le_bytes(read_array(from)?);
-    let lease = Some(LeaseId(lease.cast_signed())).filter(|lease| lease.0 != 0);
-    Ok((
-        lease,
-        read_bytes(from, key_len)?,
-        read_bytes(from, value_len)?,
-    ))
+    Ok(Content {
+        lease: (lease != 0).then_some(LeaseId(lease.cast_signed())),
+        key: read_bytes(from, key_len)?,
+        value: read_bytes(from, value_len)?,
+    })
 }
 
 fn read_array<const N: usize>(from: &mut impl Read) -> io::Result<[u8; N]> {

@@ -62,6 +62,7 @@ impl<'a> WriteTxn<'a> {
         }
     }
 
+    /// Executes the operations of one branch, and appends their responses to `answers`.
     fn execute(
         &mut self,
         operations: &[Operation],
@@ -71,6 +72,8 @@ impl<'a> WriteTxn<'a> {
         for step in steps(operations) {
             let response = match step {
                 Step::Range(query) => {
+                    // A historical read must not see the writes of this transaction. The plan has
+                    // checked that the query succeeds.
                     let contents = if query.revision.is_some() {
                         plan.before()
                     } else {
@@ -102,6 +105,7 @@ impl<'a> WriteTxn<'a> {
                     success, failure, ..
                 }) => {
                     let succeeded = plan.next_outcome();
+                    // The count of the nested responses is filled in after their execution.
                     let at = answers.len();
                     answers.push(OperationAnswer::Transaction {
                         succeeded,
@@ -130,6 +134,7 @@ impl<'a> WriteTxn<'a> {
         }
     }
 
+    /// Executes `put`, and returns the previous pair if it was requested.
     fn put(&mut self, put: &Put) -> Option<KeyValue> {
         let event = self.contents.put(&put.key, |before| {
             let lease = match put.lease {
@@ -146,7 +151,11 @@ impl<'a> WriteTxn<'a> {
             before.and_then(|before| before.lease),
             event.now.lease,
         );
-        let previous = before.filter(|_| put.returns_previous).cloned();
+        let previous = if put.returns_previous {
+            before.cloned()
+        } else {
+            None
+        };
         self.events.push(event);
         previous
     }
@@ -156,7 +165,7 @@ impl<'a> WriteTxn<'a> {
         let mut keys = Vec::new();
         self.contents
             .visit(range, self.contents.revision(), |pair| {
-                keys.push((pair.key.clone(), pair.lease))
+                keys.push((pair.key.clone(), pair.lease));
             });
         for (key, lease) in &keys {
             self.leases.move_key(key, *lease, None);

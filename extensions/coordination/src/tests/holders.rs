@@ -1,4 +1,5 @@
-//! [`Holders`]: simulated clients that renew a lease for a while and then revoke it or die. Checks the lease properties.
+//! [`Holders`]: simulated clients that renew a lease for a while and then revoke it or die. Checks
+//! the lease properties.
 //!
 //! Holders use the simulation's clock. No node's clock is slower, so a holder on a real node would
 //! consider its lease lost earlier.

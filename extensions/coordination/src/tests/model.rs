@@ -1,4 +1,5 @@
-//! [`Model`]: a naive reference store with a full copy of the keys for each revision. The model has no clock: the caller ends leases.
+//! [`Model`]: a naive reference store with a full copy of the keys for each revision. The model has
+//! no clock: the caller ends leases.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

@@ -1,4 +1,5 @@
-//! [`Order`]: replays the total order of commands through the model, and compares each replica with the result.
+//! [`Order`]: replays the total order of commands through the model, and compares each replica with
+//! the result.
 //!
 //! The first node that applies a command fixes its position. Commands with an unknown outcome
 //! therefore have a position too, and the checker needs no search.

@@ -1,4 +1,5 @@
-//! [`Watcher`]: a simulated client that watches a key range, stalls at times and moves between members. Checks the watch properties.
+//! [`Watcher`]: a simulated client that watches a key range, stalls at times and moves between
+//! members. Checks the watch properties.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

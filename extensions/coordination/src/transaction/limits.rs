@@ -34,10 +34,12 @@ impl Transaction {
     pub fn check_with_limit(&self, operations_max: usize) -> Result<(), Refusal> {
         check_length(Branches::of(self), operations_max, operations_max, 0)?;
         // A single operation cannot conflict.
-        let mut outcomes = [&self.success, &self.failure]
-            .into_iter()
-            .filter(|operations| operations.len() > 1);
-        outcomes.try_for_each(|operations| WriteSet::of(operations).map(drop))
+        for operations in [&self.success, &self.failure] {
+            if operations.len() > 1 {
+                WriteSet::of(operations)?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns true if [`check`](Self::check) rejects the transaction as too long.
@@ -131,6 +133,7 @@ impl<'a> WriteSet<'a> {
         Ok(changes)
     }
 
+    /// Adds a put. Fails if `key` is already put or deleted.
     fn put(&mut self, key: &'a [u8]) -> Result<(), Refusal> {
         let is_free = !self.deletes.contain(key) && self.puts.insert(key);
         if is_free {
@@ -196,17 +199,18 @@ impl<'a> Deletes<'a> {
         last.map(|(start, end)| (*start, *end))
     }
 
+    /// Adds the deletes of `other`. Moves the smaller set into the larger set.
     fn add_all(&mut self, mut other: Self) {
         if self.keys.len() + self.ranges.len() < other.keys.len() + other.ranges.len() {
             std::mem::swap(self, &mut other);
         }
         self.keys.extend(other.keys);
-        other
-            .ranges
-            .into_iter()
-            .for_each(|(start, end)| self.add_range(start, end));
+        for (start, end) in other.ranges {
+            self.add_range(start, end);
+        }
     }
 
+    /// Returns true if any of `keys` is deleted.
     fn contain_any(&self, keys: &BTreeSet<&[u8]>) -> bool {
         let next = |start: &[u8]| {
             keys.range::<[u8], _>((Included(start), Unbounded))

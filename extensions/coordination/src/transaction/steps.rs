@@ -1,4 +1,5 @@
-//! [`steps`]: parses the flat operation list of a transaction into operations and nested transactions.
+//! [`steps`]: parses the flat operation list of a transaction into operations and nested
+//! transactions.
 
 use crate::condition::Condition;
 use crate::range_query::RangeQuery;

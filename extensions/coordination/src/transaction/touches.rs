@@ -32,6 +32,7 @@ impl Transaction {
     }
 }
 
+/// Returns the read, the write and the lease attachment of `operation`, where it has them.
 fn touches(operation: &Operation) -> [Option<Touch>; 3] {
     let read =
         |range: &KeyRange, is_returned: bool| is_returned.then(|| Touch::Read(range.clone()));

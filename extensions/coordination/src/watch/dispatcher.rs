@@ -1,4 +1,5 @@
-//! [`Dispatcher`]: delivers each change to the matching watches. Runs on the apply path and never waits for a watch.
+//! [`Dispatcher`]: delivers each change to the matching watches. Runs on the apply path and never
+//! waits for a watch.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, Hasher};
@@ -44,7 +45,9 @@ impl Default for Dispatcher {
 pub(super) struct State {
     /// The latest dispatched revision.
     pub(super) revision: Revision,
+    /// The oldest revision that a watch can read from `changes`.
     pub(super) compacted: Revision,
+    /// A copy of the store's history.
     pub(super) changes: History,
     index: WatchIndex,
     inboxes: HashMap<WatchId, Arc<Inbox>, BuildHasherDefault<IdHasher>>,
@@ -116,7 +119,8 @@ impl Dispatcher {
         let mut state = self.state();
         let next = state.revision.next();
         state.changes = contents.history().clone();
-        (state.revision, state.compacted) = (contents.revision(), contents.compacted());
+        state.revision = contents.revision();
+        state.compacted = contents.compacted();
         if mutated("watch/snapshot-skipped") {
             return;
         }
@@ -155,6 +159,8 @@ impl Dispatcher {
 }
 
 impl Inbox {
+    /// Queues a revision, and wakes the watch. If the queue is full, the watch must catch up from
+    /// the history instead.
     fn receive(&self, changed: RevisionEvents) {
         let mut pending = lock(&self.pending);
         if pending.behind_from.is_some() {

@@ -14,10 +14,13 @@ pub(super) type WatchId = u64;
 /// hash lookup. Other ranges are scanned.
 #[derive(Default, Debug)]
 pub(super) struct WatchIndex {
+    /// The watches on a single key, by that key.
     keys: HashMap<Bytes, BTreeSet<WatchId>>,
+    /// The watches on all keys with a prefix, by that prefix.
     prefixes: HashMap<Bytes, BTreeSet<WatchId>>,
     /// The number of watched prefixes of each length.
     lengths: BTreeMap<usize, usize>,
+    /// The watches on any other range.
     others: BTreeMap<WatchId, KeyRange>,
 }
 

@@ -80,10 +80,12 @@ impl Watches {
         self.0.state().revision
     }
 
+    /// Delivers the revisions that `contents` has gained since the last call.
     pub(crate) fn dispatch(&self, contents: &Contents) {
         self.0.dispatch(contents);
     }
 
+    /// Switches to the history of a restored snapshot.
     pub(crate) fn reset(&self, contents: &Contents) {
         self.0.reset(contents);
     }
@@ -137,6 +139,8 @@ impl Watch {
                 }
             };
             let Some((revision, _)) = changed.last() else {
+                // This batch of the history had no match. Yield to other tasks before the next
+                // batch.
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             };
@@ -156,6 +160,7 @@ impl Watch {
         }
     }
 
+    /// Returns true if the watch delivers `event`.
     fn matches(&self, event: &Event) -> bool {
         let mut has_begun = event.now.mod_revision >= self.first;
         has_begun |= mutated("watch/begins-at-once");
@@ -173,17 +178,21 @@ impl Watch {
         if mutated("watch/progress-overtakes") {
             is_done = pending.behind_from.is_none();
         }
-        Some(state.revision).filter(|revision| is_done && *revision >= self.first.prev())
+        if !is_done || state.revision < self.first.prev() {
+            return None;
+        }
+        Some(state.revision)
     }
 
     /// Reads a batch of matching revisions from the history. Once the watch has caught up, the
     /// dispatcher queues further revisions for it.
     fn read_history(&self, first: Revision) -> Result<Vec<RevisionEvents>, Refusal> {
         let first = first.max(self.first);
-        let (changes, newest, compacted) = {
-            let state = self.dispatcher.state();
-            (state.changes.clone(), state.revision, state.compacted)
-        };
+        let state = self.dispatcher.state();
+        let changes = state.changes.clone();
+        let newest = state.revision;
+        let compacted = state.compacted;
+        drop(state);
         let mut is_gone = first < compacted;
         is_gone &= !mutated("watch/compaction-unnoticed");
         if mutated("watch/refused-at-the-compaction") {
@@ -215,7 +224,11 @@ impl Watch {
         // queue.
         let state = self.dispatcher.state();
         let mut pending = lock(&self.inbox.pending);
-        pending.behind_from = Some(read_upto.next()).filter(|_| read_upto < state.revision);
+        pending.behind_from = if read_upto < state.revision {
+            Some(read_upto.next())
+        } else {
+            None
+        };
         if mutated("watch/history-read-twice") {
             pending.behind_from = pending.behind_from.map(Revision::prev);
         }
