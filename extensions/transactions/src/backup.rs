@@ -172,7 +172,7 @@ impl Table {
             let rows: Vec<(Key, Bytes)> = match scan.next_page().await {
                 Ok(Some(page)) => page.into_iter().map(Entry::into_raw).collect(),
                 Ok(None) => return writer.finish().await,
-                Err(error) if may_pass(&error) && attempts < ATTEMPTS_MAX => continue,
+                Err(error) if is_retryable(&error) && attempts < ATTEMPTS_MAX => continue,
                 Err(error) => return Err(Error::failed(error)),
             };
             let last = rows.last().map(|(key, _)| key.clone()).unwrap_or_default();
@@ -288,7 +288,7 @@ fn refusal(error: crate::Error) -> Error {
 }
 
 /// Returns true if a later attempt may succeed.
-const fn may_pass(error: &crate::Error) -> bool {
+const fn is_retryable(error: &crate::Error) -> bool {
     matches!(
         error,
         crate::Error::Unavailable { .. } | crate::Error::Conflict
@@ -301,7 +301,7 @@ async fn retry<T, F: Future<Output = Result<T, crate::Error>>>(
 ) -> Result<T, crate::Error> {
     for _ in 1..ATTEMPTS_MAX {
         match step().await {
-            Err(error) if may_pass(&error) => {}
+            Err(error) if is_retryable(&error) => {}
             result => return result,
         }
     }

@@ -41,7 +41,7 @@ impl HistoryHold {
         let range = &scope.range;
         let try_acquire = || async {
             let timestamp = coordinator.timestamp_of(range, deadline).await?;
-            let id = coordinator.roll();
+            let id = coordinator.random();
             let (keep, dropped) = oneshot::channel();
             // The task starts first, so that it also releases a hold that only some partitions have
             // granted.

@@ -326,7 +326,7 @@ impl Table {
         let mut tries = 0;
         let mut earlier_error = None;
         loop {
-            let deadline_of_run = turns.extend(deadline);
+            let deadline_of_run = turns.extend_deadline(deadline);
             let mut probes = Probes::new();
             let earlier_commit = match name {
                 Some(name) => coordinator.find_commit(name, deadline_of_run).await,

@@ -74,7 +74,7 @@ impl LeaseTimer {
     /// after [`Ticker::EVERY`](crate::Ticker::EVERY).
     pub fn poll(&mut self, store: &Store, now: Duration, leads: bool) -> Option<Command> {
         let leases = &store.leases;
-        if leases.len() == 0 || !leases.is_measured() {
+        if leases.len() == 0 || !leases.is_monotonic() {
             *self = Self::default();
             return None;
         }

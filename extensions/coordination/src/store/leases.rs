@@ -141,7 +141,7 @@ impl Leases {
         let drift_ms = ttl_seconds * DRIFT_MS_PER_SECOND;
         // A short lease is within `NEAR_EXPIRY_MS` of its expiry from its renewal on, so all its
         // steps are short.
-        let is_short = self.is_measured()
+        let is_short = self.is_monotonic()
             && ttl_seconds * 1000 + drift_ms + SHORT_STEP_MAX_MS <= NEAR_EXPIRY_MS;
         let step_ms = if is_short {
             SHORT_STEP_MAX_MS
@@ -166,7 +166,7 @@ impl Leases {
     }
 
     /// Returns true if the lease clock uses monotonic time instead of log time.
-    pub(crate) fn is_measured(&self) -> bool {
+    pub(crate) fn is_monotonic(&self) -> bool {
         self.source == TimeSource::Monotonic
     }
 

@@ -23,7 +23,7 @@ use crate::store::leases::{LeaseClock, Leases, TTL_SECONDS_MAX, TTL_SECONDS_MIN}
 use crate::store::plan::Plan;
 pub use crate::store::snapshot::StoreSnapshot;
 use crate::store::write_txn::WriteTxn;
-use crate::transaction::limits::PARTS_MAX;
+use crate::transaction::limits::OPERATIONS_MAX;
 use crate::transaction::{Transaction, TransactionAnswer};
 use crate::watch::Watches;
 
@@ -59,7 +59,7 @@ impl StateMachine for Store {
     type Snapshot = StoreSnapshot;
 
     fn apply(&mut self, at: ApplyContext, command: Command) -> Answer {
-        self.apply_with_limit(at, command, PARTS_MAX)
+        self.apply_with_limit(at, command, OPERATIONS_MAX)
     }
 
     /// Returns a timer that is due at once while more leases have expired than the last command
@@ -71,7 +71,7 @@ impl StateMachine for Store {
     /// timer cannot carry a measurement.
     fn next_timer(&self) -> Option<(LogTime, Command)> {
         // A tick would advance a lease clock that still follows log time.
-        let has_backlog = self.leases.is_measured() && self.leases.first_expired().is_some();
+        let has_backlog = self.leases.is_monotonic() && self.leases.first_expired().is_some();
         has_backlog.then_some((LogTime::ZERO, Command::Tick))
     }
 
@@ -125,7 +125,7 @@ impl Store {
     /// # Errors
     /// The [`Refusal`] that the transaction would get if it were proposed.
     pub fn preview(&self, transaction: &Transaction) -> Result<TransactionAnswer, Refusal> {
-        self.preview_with_limit(transaction, PARTS_MAX)
+        self.preview_with_limit(transaction, OPERATIONS_MAX)
     }
 
     /// Returns the response like [`preview`](Self::preview), for a transaction of up to
@@ -243,7 +243,7 @@ impl Store {
 
     /// Returns true if the lease clock uses monotonic time instead of log time.
     pub(crate) fn uses_monotonic_time(&self) -> bool {
-        self.leases.is_measured()
+        self.leases.is_monotonic()
     }
 
     /// Returns the IDs of all leases that have not ended.

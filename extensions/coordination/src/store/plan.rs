@@ -11,7 +11,7 @@ use crate::range_query::Detail;
 use crate::refusal::Refusal;
 use crate::revision::Revision;
 use crate::store::leases::Leases;
-use crate::transaction::steps::{Branches, Step, steps};
+use crate::transaction::steps::{Branches, TransactionStep, steps};
 use crate::transaction::{Put, PutLease, Transaction};
 
 /// Maximum number of keys that a transaction scans. Every replica does that work.
@@ -106,9 +106,9 @@ impl<'a> Planner<'a> {
     }
 
     /// Checks that an operation will succeed, and charges its reads to the budgets.
-    fn check(&mut self, step: Step<'a>) -> Result<(), Refusal> {
+    fn check(&mut self, step: TransactionStep<'a>) -> Result<(), Refusal> {
         match step {
-            Step::Range(query) => {
+            TransactionStep::Range(query) => {
                 self.reads_earlier |= query.revision.is_some();
                 self.contents.check_readable(query.revision)?;
                 let returned = match query.detail {
@@ -118,13 +118,13 @@ impl<'a> Planner<'a> {
                 };
                 self.charge_scan(&query.range, query.revision, returned)
             }
-            Step::Put(put) => self.check_put(put),
-            Step::Delete(delete) => self.charge_scan(
+            TransactionStep::Put(put) => self.check_put(put),
+            TransactionStep::Delete(delete) => self.charge_scan(
                 &delete.range,
                 None,
                 if delete.returns_previous { u64::MAX } else { 0 },
             ),
-            Step::Transaction(inner) => self.decide(inner),
+            TransactionStep::Transaction(inner) => self.decide(inner),
         }
     }
 

@@ -8,7 +8,7 @@ use crate::lease_id::LeaseId;
 use crate::mutation::mutated;
 use crate::store::leases::Leases;
 use crate::store::plan::Plan;
-use crate::transaction::steps::{Branches, Step, steps};
+use crate::transaction::steps::{Branches, TransactionStep, steps};
 use crate::transaction::{
     Operation, OperationAnswer, Put, PutLease, Transaction, TransactionAnswer,
 };
@@ -71,7 +71,7 @@ impl<'a> WriteTxn<'a> {
     ) {
         for step in steps(operations) {
             let response = match step {
-                Step::Range(query) => {
+                TransactionStep::Range(query) => {
                     // A historical read must not see the writes of this transaction. The plan has
                     // checked that the query succeeds.
                     let contents = if query.revision.is_some() {
@@ -86,8 +86,8 @@ impl<'a> WriteTxn<'a> {
                     response.revision = self.revision();
                     OperationAnswer::Range(response)
                 }
-                Step::Put(put) => OperationAnswer::Put(self.put(put)),
-                Step::Delete(delete) => {
+                TransactionStep::Put(put) => OperationAnswer::Put(self.put(put)),
+                TransactionStep::Delete(delete) => {
                     let count = self.delete(&delete.range);
                     let deleted = self.events[self.events.len() - count..].iter();
                     let previous = deleted.filter_map(|event| event.before.as_deref().cloned());
@@ -101,7 +101,7 @@ impl<'a> WriteTxn<'a> {
                         previous,
                     }
                 }
-                Step::Transaction(Branches {
+                TransactionStep::Transaction(Branches {
                     success, failure, ..
                 }) => {
                     let succeeded = plan.next_outcome();

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::transaction::PutLease;
-use crate::transaction::steps::{Branches, Step, steps};
+use crate::transaction::steps::{Branches, TransactionStep, steps};
 use crate::{
     Condition, Event, KeyRange, KeyValue, LeaseId, OperationAnswer, Put, RangeAnswer, RangeQuery,
     Refusal, Revision, Transaction, TransactionAnswer,
@@ -217,7 +217,7 @@ impl Model {
             transaction.failure
         }) {
             let response = match step {
-                Step::Range(query) => {
+                TransactionStep::Range(query) => {
                     let revision = if pending.events.is_empty() {
                         self.revision()
                     } else {
@@ -231,10 +231,10 @@ impl Model {
                         None => range(&pending.keys, query, revision),
                     })
                 }
-                Step::Put(put) => {
+                TransactionStep::Put(put) => {
                     OperationAnswer::Put(self.put(put, pending)?.filter(|_| put.returns_previous))
                 }
-                Step::Delete(delete) => {
+                TransactionStep::Delete(delete) => {
                     let deleted = pending.delete(|pair| delete.range.contains(&pair.key));
                     let count = deleted.len() as u64;
                     let previous = if delete.returns_previous {
@@ -244,7 +244,7 @@ impl Model {
                     };
                     OperationAnswer::Delete { count, previous }
                 }
-                Step::Transaction(inner) => {
+                TransactionStep::Transaction(inner) => {
                     let at = answers.len();
                     answers.push(OperationAnswer::Transaction {
                         succeeded: true,

@@ -7,13 +7,13 @@ use crate::key_range::{End, KeyRange};
 use crate::refusal::Refusal;
 use crate::transaction::Operation;
 use crate::transaction::Transaction;
-use crate::transaction::steps::{Branches, Step, steps};
+use crate::transaction::steps::{Branches, TransactionStep, steps};
 
 /// Maximum number of conditions, and of operations per branch. A nested transaction may use what
 /// its parent leaves unused.
-pub(crate) const PARTS_MAX: usize = 128;
+pub(crate) const OPERATIONS_MAX: usize = 128;
 /// Maximum nesting depth, whatever the limit of operations is.
-const DEPTH_MAX: usize = PARTS_MAX;
+const DEPTH_MAX: usize = OPERATIONS_MAX;
 
 impl Transaction {
     /// Validates the transaction without accessing the store, so that an invalid transaction need
@@ -22,7 +22,7 @@ impl Transaction {
     /// # Errors
     /// The [`Refusal`] that every replica would return.
     pub fn check(&self) -> Result<(), Refusal> {
-        self.check_with_limit(PARTS_MAX)
+        self.check_with_limit(OPERATIONS_MAX)
     }
 
     /// Validates the transaction like [`check`](Self::check), with `operations_max` instead of 128
@@ -45,7 +45,7 @@ impl Transaction {
     /// Returns true if [`check`](Self::check) rejects the transaction as too long.
     pub fn exceeds_default_limit(&self) -> bool {
         matches!(
-            check_length(Branches::of(self), PARTS_MAX, PARTS_MAX, 0),
+            check_length(Branches::of(self), OPERATIONS_MAX, OPERATIONS_MAX, 0),
             Err(Refusal::TooLong { .. })
         )
     }
@@ -78,10 +78,14 @@ fn check_length(
     steps(success)
         .chain(steps(failure))
         .try_for_each(|step| match step {
-            Step::Transaction(inner) => check_length(inner, max, left - longest, depth + 1),
-            Step::Put(put) if put.key.is_empty() => Err(Refusal::EmptyKey),
-            Step::Delete(delete) if is_empty_key(&delete.range) => Err(Refusal::EmptyKey),
-            Step::Range(query) if is_empty_key(&query.range) => Err(Refusal::EmptyKey),
+            TransactionStep::Transaction(inner) => {
+                check_length(inner, max, left - longest, depth + 1)
+            }
+            TransactionStep::Put(put) if put.key.is_empty() => Err(Refusal::EmptyKey),
+            TransactionStep::Delete(delete) if is_empty_key(&delete.range) => {
+                Err(Refusal::EmptyKey)
+            }
+            TransactionStep::Range(query) if is_empty_key(&query.range) => Err(Refusal::EmptyKey),
             _ => Ok(()),
         })
 }
@@ -103,12 +107,12 @@ impl<'a> WriteSet<'a> {
     fn of(operations: &'a [Operation]) -> Result<Self, Refusal> {
         let mut changes = Self::default();
         for step in steps(operations) {
-            if let Step::Delete(delete) = step {
+            if let TransactionStep::Delete(delete) = step {
                 changes.deletes.add(&delete.range);
             }
         }
         for step in steps(operations) {
-            if let Step::Transaction(inner) = step {
+            if let TransactionStep::Transaction(inner) = step {
                 let success = Self::of(inner.success)?;
                 let failure = Self::of(inner.failure)?;
                 // Only a single branch is executed, so both branches may put the same key.
@@ -126,7 +130,7 @@ impl<'a> WriteSet<'a> {
             }
         }
         for step in steps(operations) {
-            if let Step::Put(put) = step {
+            if let TransactionStep::Put(put) = step {
                 changes.put(&put.key)?;
             }
         }
@@ -301,19 +305,22 @@ mod tests {
                 all.when(Condition::missing("a"))
             })
         };
-        assert_eq!(long(PARTS_MAX).check(), Ok(()));
+        assert_eq!(long(OPERATIONS_MAX).check(), Ok(()));
         assert_eq!(
-            long(PARTS_MAX + 1).check(),
-            Err(Refusal::TooLong { max: PARTS_MAX })
+            long(OPERATIONS_MAX + 1).check(),
+            Err(Refusal::TooLong {
+                max: OPERATIONS_MAX
+            })
         );
         let deep = |depth: usize| {
             (1..depth).fold(Transaction::new(), |inner, _| {
                 Transaction::new().then_transaction(inner)
             })
         };
-        assert_eq!(deep(PARTS_MAX).check(), Ok(()));
+        assert_eq!(deep(OPERATIONS_MAX).check(), Ok(()));
         assert!(
-            long(PARTS_MAX + 1).exceeds_default_limit() && !long(PARTS_MAX).exceeds_default_limit()
+            long(OPERATIONS_MAX + 1).exceeds_default_limit()
+                && !long(OPERATIONS_MAX).exceeds_default_limit()
         );
         assert_eq!(long(1000).check_with_limit(1000), Ok(()));
         assert_eq!(
@@ -324,6 +331,11 @@ mod tests {
             deep(1000).check_with_limit(usize::MAX),
             Err(Refusal::TooLong { max: usize::MAX })
         );
-        assert_eq!(deep(1000).check(), Err(Refusal::TooLong { max: PARTS_MAX }));
+        assert_eq!(
+            deep(1000).check(),
+            Err(Refusal::TooLong {
+                max: OPERATIONS_MAX
+            })
+        );
     }
 }

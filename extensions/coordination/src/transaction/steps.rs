@@ -7,7 +7,7 @@ use crate::transaction::{Delete, Operation, Put, Transaction};
 
 /// An operation, or a complete nested transaction.
 #[derive(Clone, Copy)]
-pub(crate) enum Step<'a> {
+pub(crate) enum TransactionStep<'a> {
     Range(&'a RangeQuery),
     Put(&'a Put),
     Delete(&'a Delete),
@@ -39,13 +39,13 @@ impl<'a> Branches<'a> {
 
 /// Returns the steps of `operations`. A nested transaction that declares more operations than
 /// remain takes all remaining operations.
-pub(crate) fn steps(mut operations: &[Operation]) -> impl Iterator<Item = Step<'_>> {
+pub(crate) fn steps(mut operations: &[Operation]) -> impl Iterator<Item = TransactionStep<'_>> {
     std::iter::from_fn(move || {
         let (first, mut rest) = operations.split_first()?;
         let step = match first {
-            Operation::Range(query) => Step::Range(query),
-            Operation::Put(put) => Step::Put(put),
-            Operation::Delete(delete) => Step::Delete(delete),
+            Operation::Range(query) => TransactionStep::Range(query),
+            Operation::Put(put) => TransactionStep::Put(put),
+            Operation::Delete(delete) => TransactionStep::Delete(delete),
             Operation::Transaction {
                 conditions,
                 success,
@@ -58,7 +58,7 @@ pub(crate) fn steps(mut operations: &[Operation]) -> impl Iterator<Item = Step<'
                 };
                 let success = take(*success);
                 let failure = take(*failure);
-                Step::Transaction(Branches {
+                TransactionStep::Transaction(Branches {
                     conditions,
                     success,
                     failure,

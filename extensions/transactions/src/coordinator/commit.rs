@@ -19,7 +19,7 @@ use quorate_partitions::{Error as RouteError, KeyRange};
 use crate::access_set::AccessSet;
 use crate::coordinator::key_queue::{PendingCommit, Signal};
 use crate::coordinator::turns::Pipeline;
-use crate::coordinator::{ByGroup, Coordinator, Turns, entry};
+use crate::coordinator::{ByGroup, Coordinator, Turns, group_entry};
 use crate::error::{Error, NO_MAP};
 use crate::mutation::mutated;
 use crate::name::{Attempt, TransactionName};
@@ -155,7 +155,7 @@ impl Coordinator {
     ) -> Result<Commit, Error> {
         let attempt = Attempt {
             name: name.clone(),
-            number: self.roll(),
+            number: self.random(),
         };
         turns.last_attempt = Some(attempt.number);
         let after = self.now().max(self.time_upper_bound()?.unwrap_or_default());
@@ -304,7 +304,10 @@ impl Coordinator {
                 if group == self.group_of(primary_key)? {
                     primary.conditions.ranges.push(part);
                 } else {
-                    entry(&mut secondaries, group).conditions.ranges.push(part);
+                    group_entry(&mut secondaries, group)
+                        .conditions
+                        .ranges
+                        .push(part);
                     is_locked = true;
                 }
             }

@@ -191,7 +191,7 @@ impl Coordinator {
     async fn serve_queue(self: Arc<Self>, key: Bytes) {
         let mut previous = None;
         loop {
-            let ticket = self.roll();
+            let ticket = self.random();
             let Some(place) = self
                 .wait_until_first(&key, ticket, previous.replace(ticket))
                 .await

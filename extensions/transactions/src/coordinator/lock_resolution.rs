@@ -22,7 +22,7 @@ pub(super) enum LockOutcome {
     /// The holder never commits.
     Aborted,
     /// The lock no longer exists. The caller must read the key again, with at least this freshness.
-    Gone(Freshness),
+    Released(Freshness),
 }
 
 impl Coordinator {
@@ -106,7 +106,7 @@ impl Coordinator {
             // primary.
             let query = Query::Holds(held_key.clone());
             if self.query(query, freshness, deadline).await? == Answer::Holds(false) {
-                return Ok(LockOutcome::Gone(freshness));
+                return Ok(LockOutcome::Released(freshness));
             }
             if self.clock.now() >= deadline {
                 return Err(Error::Conflict);

@@ -54,7 +54,7 @@ const BACKOFF_MAX: Duration = Duration::from_millis(128);
 type ByGroup<L> = SmallVec<[(GroupId, L); 2]>;
 
 /// Returns the list of `group`, and inserts an empty list if there is none.
-fn entry<L: Default>(groups: &mut ByGroup<L>, group: GroupId) -> &mut L {
+fn group_entry<L: Default>(groups: &mut ByGroup<L>, group: GroupId) -> &mut L {
     let at = groups
         .binary_search_by_key(&group, |(group, _)| *group)
         .unwrap_or_else(|at| {
@@ -140,7 +140,7 @@ impl Coordinator {
     }
 
     /// Returns a random number.
-    pub(crate) fn roll(&self) -> u64 {
+    pub(crate) fn random(&self) -> u64 {
         lock(&self.prng).roll()
     }
 
@@ -148,7 +148,7 @@ impl Coordinator {
     pub(crate) fn name(&self, primary: Bytes) -> TransactionName {
         TransactionName {
             created_at: self.now(),
-            nonce: self.roll(),
+            nonce: self.random(),
             primary,
         }
     }
@@ -171,7 +171,7 @@ impl Coordinator {
         let mut groups = ByGroup::<L>::new();
         for item in items {
             let group = self.group_of(key(&item))?;
-            entry(&mut groups, group).extend([item]);
+            group_entry(&mut groups, group).extend([item]);
         }
         Ok(groups)
     }

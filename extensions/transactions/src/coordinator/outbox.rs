@@ -41,13 +41,13 @@ const SEARCHED_MAX: usize = 32;
 /// The queues of pending lock resolutions, one for each partition.
 #[derive(Default)]
 pub(super) struct Outbox {
-    queues: Mutex<Queues>,
-    /// Wakes the flush task when a resolution is due before `Queues::flush_at`.
+    queues: Mutex<OutboxState>,
+    /// Wakes the flush task when a resolution is due before `OutboxState::flush_at`.
     notify: Notify,
 }
 
 #[derive(Default)]
-struct Queues {
+struct OutboxState {
     /// The queue of each partition. An empty queue is kept for reuse until the flush task runs.
     by_group: BTreeMap<GroupId, Queue>,
     /// Approximate size of all queued resolutions.
@@ -118,7 +118,7 @@ impl Outbox {
         due: Time,
     ) {
         let mut queues = lock(&self.queues);
-        let Queues {
+        let OutboxState {
             by_group,
             bytes,
             flush_at,

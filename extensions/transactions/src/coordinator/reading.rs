@@ -73,10 +73,10 @@ impl Coordinator {
                 LockOutcome::Committed(time) => return Ok(Version::written(write, time)),
                 LockOutcome::Aborted => return Ok(version),
                 // The lock was released meanwhile, so the row is stale. Read the key again.
-                LockOutcome::Gone(_) if self.clock.now() >= deadline => {
+                LockOutcome::Released(_) if self.clock.now() >= deadline => {
                     return Err(Error::Conflict);
                 }
-                LockOutcome::Gone(needed) => freshness = freshness.max(needed),
+                LockOutcome::Released(needed) => freshness = freshness.max(needed),
             }
         }
     }
@@ -340,7 +340,7 @@ impl Coordinator {
         let version = match outcome {
             LockOutcome::Committed(time) if time <= timestamp => Version::written(write, time),
             LockOutcome::Committed(_) | LockOutcome::Aborted => version,
-            LockOutcome::Gone(needed) => return Ok(ResolvedRow::Stale { key, needed }),
+            LockOutcome::Released(needed) => return Ok(ResolvedRow::Stale { key, needed }),
         };
         Ok(ResolvedRow::Visible { key, version })
     }

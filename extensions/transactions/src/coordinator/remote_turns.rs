@@ -130,7 +130,7 @@ impl Coordinator {
         let timeout = self.config.lock_timeout * 2;
         let channel = Channel {
             host,
-            run: self.roll(),
+            run: self.random(),
             clock,
             timeout,
         };

@@ -49,7 +49,7 @@ pub(crate) struct Turns {
     /// The number of the last commit attempt.
     pub(super) last_attempt: Option<u64>,
     /// True if the last run did not try to commit, because a key that it wrote has a queue.
-    is_diverted: bool,
+    has_skipped_commit: bool,
     /// True after a conflict during a turn. The transaction then leaves the pipeline, and keeps its
     /// turns until it has committed.
     pub(super) is_exclusive: bool,
@@ -125,7 +125,7 @@ impl Turns {
 
     /// Extends `deadline` to the end of the turns. Otherwise, in an overloaded queue, every
     /// transaction would time out during its turn.
-    pub(crate) fn extend(&self, deadline: Time) -> Time {
+    pub(crate) fn extend_deadline(&self, deadline: Time) -> Time {
         self.held
             .iter()
             .map(|turn| turn.expires)
@@ -251,10 +251,10 @@ impl Coordinator {
     pub(crate) fn check_queues(&self, turns: &mut Turns, accesses: &[Access]) -> Result<(), Error> {
         for access in accesses {
             if access.write.is_some() && self.has_queue(&access.key) {
-                turns.is_diverted |= turns.want(&access.key, true);
+                turns.has_skipped_commit |= turns.want(&access.key, true);
             }
         }
-        if turns.is_diverted {
+        if turns.has_skipped_commit {
             Err(Error::Conflict)
         } else {
             Ok(())
@@ -277,7 +277,7 @@ impl Coordinator {
         for turn in &mut turns.held {
             turn.value = None;
         }
-        if !std::mem::take(&mut turns.is_diverted) {
+        if !std::mem::take(&mut turns.has_skipped_commit) {
             turns.conflicts = turns.conflicts.saturating_add(1);
             turns.is_exclusive |= !turns.wanted.is_empty();
             self.find_contended(turns, probes).await;

@@ -33,13 +33,13 @@ pub struct BoundedClock {
     clock: Arc<dyn Clock>,
     drift_ppm_max: u32,
     error_max: Duration,
-    report: Arc<Mutex<Option<Report>>>,
+    report: Arc<Mutex<Option<Measurement>>>,
 }
 
 /// The last measurement of the time service: the wall clock showed `wall`, and was within `error`
 /// of the true time.
 #[derive(Clone, Copy, Debug)]
-struct Report {
+struct Measurement {
     /// The wall clock was read between `before` and `after`, even if the thread was paused.
     before: Time,
     after: Time,
@@ -64,7 +64,7 @@ impl BoundedClock {
         let before = self.clock.now();
         let wall = self.clock.wall();
         let after = self.clock.now();
-        *self.last_report() = Some(Report {
+        *self.last_report() = Some(Measurement {
             before,
             after,
             wall,
@@ -77,7 +77,7 @@ impl BoundedClock {
         *self.last_report() = None;
     }
 
-    fn last_report(&self) -> MutexGuard<'_, Option<Report>> {
+    fn last_report(&self) -> MutexGuard<'_, Option<Measurement>> {
         lock(&self.report)
     }
 }
