@@ -35,6 +35,7 @@ pub fn majority_reached<V: Ord + Copy>(
     scratch: &mut Vec<V>,
     mut reached: impl FnMut(NodeId) -> V,
 ) -> Option<V> {
+    // Three members are the common case, and are sorted without the buffer.
     if let &[a, b, c] = members {
         let a = reached(a);
         let b = reached(b);

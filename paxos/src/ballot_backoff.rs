@@ -83,9 +83,11 @@ impl BallotBackoff {
                 .unwrap_or_default()
         };
         let members = membership.members().count();
+        // The number of members after `owner` and before `node`, in cyclic order.
         let ahead = (position(node) + members)
             .saturating_sub(position(owner) + 1)
             .checked_rem(members);
+        // One period for each of those members, and two for the ballot of `owner`.
         let periods = u32::try_from(ahead.unwrap_or_default())
             .unwrap_or(u32::MAX)
             .saturating_add(2);

@@ -31,18 +31,9 @@ pub(crate) enum Phase {
 impl Quorums {
     /// Validates the configured sizes.
     pub(crate) fn of(phase_1: Option<usize>, phase_2: Option<usize>) -> Result<Self, OptionError> {
-        let size = |option, given: Option<usize>| {
-            let size = |given| {
-                let size = u16::try_from(given).ok().and_then(NonZeroU16::new);
-                size.ok_or_else(|| {
-                    OptionError::new(option, format!("is {given}; it may be 1 to 65_535"))
-                })
-            };
-            given.map(size).transpose()
-        };
         Ok(Self {
-            phase_1: size("phase_1_quorum", phase_1)?,
-            phase_2: size("phase_2_quorum", phase_2)?,
+            phase_1: checked_size("phase_1_quorum", phase_1)?,
+            phase_2: checked_size("phase_2_quorum", phase_2)?,
         })
     }
 
@@ -72,7 +63,7 @@ impl Quorums {
         size.map_or(quorum::majority(members), |size| size.get().into())
     }
 
-    /// Returns the larger quorum size of the 2 phases among `members` voters.
+    /// Returns the larger quorum size of the two phases among `members` voters.
     pub(crate) fn largest(self, members: usize) -> usize {
         self.size(Phase::One, members)
             .max(self.size(Phase::Two, members))
@@ -91,15 +82,14 @@ impl Quorums {
         scratch.clear();
         scratch.extend(voters.iter().map(|voter| reached(*voter)));
         scratch.sort_unstable_by(|a, b| b.cmp(a));
-        let incoming = *scratch.get(self.size(phase, voters.len()).checked_sub(1)?)?;
+        // In descending order, the first `size` voters have all reached the value of the last.
+        let size = self.size(phase, voters.len());
+        let incoming = *scratch.get(size.checked_sub(1)?)?;
         if !membership.is_joint() {
             return Some(incoming);
         }
-        Some(incoming.min(quorum::majority_reached(
-            membership.outgoing(),
-            scratch,
-            reached,
-        )?))
+        let outgoing = quorum::majority_reached(membership.outgoing(), scratch, reached)?;
+        Some(incoming.min(outgoing))
     }
 
     /// Returns true if `holds` is true for a quorum.
@@ -115,6 +105,21 @@ impl Quorums {
             && !voters.is_empty()
             && (!membership.is_joint() || quorum::majority_holds(membership.outgoing(), holds))
     }
+}
+
+/// Validates the value `given` for the quorum size `option`. `None` means a majority.
+fn checked_size(
+    option: &'static str,
+    given: Option<usize>,
+) -> Result<Option<NonZeroU16>, OptionError> {
+    let Some(given) = given else {
+        return Ok(None);
+    };
+    let Some(size) = u16::try_from(given).ok().and_then(NonZeroU16::new) else {
+        let problem = format!("is {given}; it may be 1 to 65_535");
+        return Err(OptionError::new(option, problem));
+    };
+    Ok(Some(size))
 }
 
 impl Wire for Quorums {

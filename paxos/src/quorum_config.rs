@@ -67,8 +67,9 @@ impl Mismatched {
         if local.matches(remote) {
             return Ok(true);
         }
-        self.0
-            .extend(Some(from).filter(|from| membership.is_voter(*from)));
+        if membership.is_voter(from) {
+            self.0.push(from);
+        }
         if membership.voters().is_empty()
             || membership.quorum_holds(|voter| !self.0.contains(&voter))
         {

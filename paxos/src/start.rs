@@ -45,6 +45,7 @@ pub(crate) fn recover_commit(summary: &LogSummary) -> Index {
     summary.watermark.min(contiguous).max(start)
 }
 
+/// Returns the error for a log that the engine of `node` cannot start from.
 pub(crate) fn refuse(node: NodeId, problem: String) -> StartError {
     StartError::Log { node, problem }
 }

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Each step is an entry, which the leader appends only after the previous step is committed, so no
-//! log holds 2 uncommitted memberships. The log determines the next step, so a new leader resumes
+//! log holds two uncommitted memberships. The log determines the next step, so a new leader resumes
 //! the change of its predecessor. Only the catch-up progress of the new voters is lost with the
 //! leader.
 //!
@@ -77,7 +77,7 @@ impl Raft {
 
     /// Returns whether the active membership is uncommitted.
     pub(crate) fn is_membership_uncommitted(&self) -> bool {
-        self.membership_at.0 > self.commit
+        self.membership_at.index > self.commit
     }
 
     /// Records the store of a member that has none in the membership yet, by appending a membership
@@ -130,6 +130,7 @@ impl Raft {
         {
             self.append_membership(proposal, &next, effects);
         }
+        // A leader that has lost its vote transfers leadership, or steps down if it has no target.
         if !self.membership.is_voter(self.node) && !self.is_membership_uncommitted() {
             let target = self.transfer_target();
             if self

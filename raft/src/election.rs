@@ -67,14 +67,14 @@ impl Raft {
             State::PreCandidate(tally) => tally.needs_all,
             _ => false,
         };
-        if let Some(position) = position.filter(|_| has_no_leader) {
+        if has_no_leader && let Some(position) = position {
             self.timers.campaign_early(position);
         }
     }
 
     /// Starts a pre-vote, which tests whether an election could be won before a new term disrupts
     /// the cluster (thesis, section 9.6). The member stops following its old leader first, so that
-    /// 2 simultaneous pre-candidates do not reject each other because of that leader (etcd#8334).
+    /// two simultaneous pre-candidates do not reject each other because of that leader (etcd#8334).
     fn pre_campaign(&mut self, needs_all: bool, effects: &mut Effects<Message>) {
         let Some(term) = self.term.next() else {
             effects.fatal = Some("terms are exhausted; the log's term is damaged".to_owned());
@@ -174,7 +174,10 @@ impl Raft {
             effects.send(from, After::Now, Message { term, body });
             // The candidate may have ignored this member's own pre-vote, which arrived before the
             // candidate had lost its leader.
-            let has_asked = matches!(&self.state, State::PreCandidate(tally) if !tally.needs_all && !tally.has(from));
+            let has_asked = match &self.state {
+                State::PreCandidate(tally) => !tally.needs_all && !tally.has(from),
+                _ => false,
+            };
             if is_behind && (has_asked || self.is_last_candidate(from)) {
                 self.on_election_due(effects);
             }
@@ -183,9 +186,10 @@ impl Raft {
         if term > self.term {
             self.enter_term(term, None, effects);
         }
-        let mut free = self.vote == Some(from) || (self.vote.is_none() && self.leader.is_none());
-        free |= mutated("raft/two-votes-in-a-term");
-        let granted = term == self.term && free && up_to_date;
+        let mut can_vote =
+            self.vote == Some(from) || (self.vote.is_none() && self.leader.is_none());
+        can_vote |= mutated("raft/two-votes-in-a-term");
+        let granted = term == self.term && can_vote && up_to_date;
         if granted && self.vote.is_none() {
             self.vote = Some(from);
             self.state = State::Follower { following: false };

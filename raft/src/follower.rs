@@ -136,14 +136,19 @@ impl Raft {
     fn is_well_formed(&self, prev: Index, prev_generation: Generation, entries: &[Entry]) -> bool {
         let mut index = prev;
         let mut generation = prev_generation;
-        let are_consecutive = entries.iter().all(|entry| {
+        for entry in entries {
             let follows = entry.index.0.checked_sub(1) == Some(index.0)
                 && (entry.generation == generation || entry.generation.round > generation.round);
-            (index, generation) = (entry.index, entry.generation);
-            follows
-                && (entry.kind != EntryKind::Membership || Membership::decode(&entry.body).is_ok())
-        });
-        are_consecutive && generation.round <= self.term.0
+            if !follows {
+                return false;
+            }
+            if entry.kind == EntryKind::Membership && Membership::decode(&entry.body).is_err() {
+                return false;
+            }
+            index = entry.index;
+            generation = entry.generation;
+        }
+        generation.round <= self.term.0
     }
 
     /// Stops the engine, because the leader has a different entry at the committed `index`.

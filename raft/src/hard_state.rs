@@ -14,10 +14,12 @@ pub(crate) struct HardState {
 }
 
 const VERSION: u8 = 1;
+/// The size of the encoding: the version, the term, whether there is a vote, and the candidate.
+const ENCODED_BYTES: usize = 1 + 8 + 1 + 8;
 
 impl HardState {
     pub(crate) fn encode(self) -> Bytes {
-        let mut out = BytesMut::with_capacity(18);
+        let mut out = BytesMut::with_capacity(ENCODED_BYTES);
         out.put_u8(VERSION);
         out.put_u64_le(self.term.0);
         out.put_u8(u8::from(self.vote.is_some()));
@@ -32,10 +34,14 @@ impl HardState {
         let term = Term(from.try_get_u64_le().ok()?);
         let voted = from.try_get_u8().ok()?;
         let vote = NodeId(from.try_get_u64_le().ok()?);
-        let is_valid = version == VERSION && voted <= 1 && from.is_empty();
-        is_valid.then_some(Self {
-            term,
-            vote: (voted == 1).then_some(vote),
-        })
+        if version != VERSION || !from.is_empty() {
+            return None;
+        }
+        let vote = match voted {
+            0 => None,
+            1 => Some(vote),
+            _ => return None,
+        };
+        Some(Self { term, vote })
     }
 }

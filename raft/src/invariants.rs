@@ -1,5 +1,5 @@
 //! Raft's invariants as assertions: on a single state, on a step, and on a whole cluster. They
-//! include the 5 safety properties of the thesis' figure 3.2.
+//! include the five safety properties of the thesis' figure 3.2.
 
 use consensus_api::{
     Engine, Generation, Index, Invariants, Membership, NodeId, ReadQueue, TrackedLog,
@@ -96,7 +96,8 @@ fn check_log(log: &TrackedLog, invariants: &mut Invariants) {
             run.generation.round > before.round || continues,
             "terms never decrease along the log, and each term has 1 leader",
         );
-        (next, before) = (run.last.next(), run.generation);
+        next = run.last.next();
+        before = run.generation;
     }
 }
 
@@ -355,9 +356,8 @@ fn check_leader_among(
                 "a leader has every entry that was committed before its term (leader completeness)",
             );
         }
-        if let Some(peer) = leading
-            .peer(member.node)
-            .filter(|_| member.term == leader.term)
+        if member.term == leader.term
+            && let Some(peer) = leading.peer(member.node)
         {
             invariants.hold(
                 peer.matched <= member.log.durable().max(member.log.compacted()),
@@ -393,21 +393,21 @@ fn check_leader_among(
     }
 }
 
-/// Returns whether 2 logs have the same entries up to `upto`, ignoring entries that either log has
-/// compacted or lacks.
+/// Returns whether two logs have the same entries up to `upto`, ignoring entries that either log
+/// has compacted or lacks.
 fn agree_up_to(one: &TrackedLog, other: &TrackedLog, upto: Index) -> bool {
     let from = one.compacted().max(other.compacted());
     let upto = upto.min(one.last()).min(other.last());
-    generation_changes(one, other, from, upto).all(|(_, one, other)| one == other)
+    generation_changes(one, other, from, upto).all(|(one, other)| one == other)
 }
 
-/// Returns whether 2 logs satisfy log matching: they are equal everywhere below the highest index
-/// at which they match.
+/// Returns whether two logs satisfy log matching: they are equal everywhere below the highest
+/// index at which they match.
 fn match_below_agreement(one: &TrackedLog, other: &TrackedLog) -> bool {
     let from = one.compacted().max(other.compacted());
     let upto = one.last().min(other.last());
     let mut have_diverged = false;
-    generation_changes(one, other, from, upto).all(|(_, one, other)| {
+    generation_changes(one, other, from, upto).all(|(one, other)| {
         have_diverged |= one != other;
         !have_diverged || one != other
     })
@@ -420,7 +420,7 @@ fn generation_changes<'a>(
     other: &'a TrackedLog,
     from: Index,
     upto: Index,
-) -> impl Iterator<Item = (Index, Option<Generation>, Option<Generation>)> + 'a {
+) -> impl Iterator<Item = (Option<Generation>, Option<Generation>)> + 'a {
     let starts = |log: &'a TrackedLog| log.runs().iter().map(|run| run.first);
     let mut at: Vec<Index> = starts(one)
         .chain(starts(other))
@@ -431,5 +431,5 @@ fn generation_changes<'a>(
     at.dedup();
     at.into_iter()
         .filter(move |index| *index <= upto)
-        .map(|index| (index, one.generation_at(index), other.generation_at(index)))
+        .map(|index| (one.generation_at(index), other.generation_at(index)))
 }

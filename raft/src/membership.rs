@@ -11,6 +11,13 @@ use crate::log::RaftLog as _;
 use crate::progress::Peer;
 use crate::raft::{Raft, State};
 
+/// The position of a log entry. The generation tells an entry from its replacement at that index.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct EntryPosition {
+    pub(crate) index: Index,
+    generation: Generation,
+}
+
 /// Returns the active membership: the newest membership in the log, committed or not, else the
 /// snapshot's membership, else `initial_members`. Truncating an uncommitted membership entry
 /// therefore rolls the membership back.
@@ -20,12 +27,13 @@ pub(crate) fn active(log: &TrackedLog, initial_members: &Membership) -> Result<M
 
 /// Returns the position of the active membership's entry, or of the snapshot's last entry, or 0 for
 /// the initial membership.
-pub(crate) fn recorded_at(log: &TrackedLog) -> (Index, Generation) {
-    match (log.memberships().last(), log.snapshot()) {
+pub(crate) fn recorded_at(log: &TrackedLog) -> EntryPosition {
+    let (index, generation) = match (log.memberships().last(), log.snapshot()) {
         (Some(entry), _) => (entry.index, entry.generation),
         (None, Some(mark)) => (mark.index, mark.generation),
         (None, None) => (Index::ZERO, Generation::ZERO),
-    }
+    };
+    EntryPosition { index, generation }
 }
 
 impl Raft {
@@ -44,7 +52,7 @@ impl Raft {
             || self.is_membership_uncommitted()
                 && self
                     .log
-                    .membership_as_of(self.membership_at.0.prev(), &self.initial_members)
+                    .membership_as_of(self.membership_at.index.prev(), &self.initial_members)
                     .is_ok_and(|before| before.is_voter(self.node))
     }
 
@@ -94,7 +102,8 @@ impl Raft {
             LogTime::ZERO,
             membership.encode(),
         );
-        (entry.generation, entry.index) = (self.generation(), self.log.last().next());
+        entry.generation = self.generation();
+        entry.index = self.log.last().next();
         self.log.append(self.timers.now, entry, effects);
         self.refresh_membership(effects);
     }
@@ -152,12 +161,13 @@ impl Raft {
             return;
         };
         let timeout = timers.timing.election_timeout_max;
-        let knows_removal =
-            |peer: &Peer| peer.matched >= membership_at.0 && peer.commit_sent >= membership_at.0;
+        let knows_removal = |peer: &Peer| {
+            peer.matched >= membership_at.index && peer.commit_sent >= membership_at.index
+        };
         let has_timed_out = |since: UnhashedTime| timers.now.since(since.0) >= timeout;
-        leading.peers.retain(|peer| {
-            peer.removed_at
-                .is_none_or(|since| !knows_removal(peer) && !has_timed_out(since))
+        leading.peers.retain(|peer| match peer.removed_at {
+            None => true,
+            Some(since) => !knows_removal(peer) && !has_timed_out(since),
         });
     }
 
@@ -172,6 +182,7 @@ impl Raft {
             .peers
             .iter()
             .filter(|peer| self.membership.voters().contains(&peer.id));
+        // Among equal voters, the lowest node ID wins.
         let best = voters
             .filter(alive)
             .max_by_key(|peer| (peer.priority, peer.matched, u64::MAX - peer.id.0));

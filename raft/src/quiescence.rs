@@ -65,16 +65,14 @@ impl Raft {
                         .reads
                         .begin_round(at, self.timers.timing.election_timeout_min);
                     let round = leading.reads.newest();
-                    leading
-                        .peer_mut(member)
-                        .into_iter()
-                        .for_each(|peer| peer.round = round);
+                    if let Some(peer) = leading.peer_mut(member) {
+                        peer.round = round;
+                    }
                 }
                 // The host of a lagging member may have no replica of this group. Counting the
                 // contact would prevent quiescence forever.
-                if let Some(peer) = leading
-                    .peer_mut(member)
-                    .filter(|peer| peer.matched == self.log.last())
+                if let Some(peer) = leading.peer_mut(member)
+                    && peer.matched == self.log.last()
                 {
                     peer.contact = UnhashedTime(peer.contact.0.max(at));
                 }

@@ -12,6 +12,7 @@ use consensus_api::{
 use crate::config::RaftConfig;
 use crate::election::Tally;
 use crate::hard_state::HardState;
+use crate::membership::EntryPosition;
 use crate::progress::Peer;
 use crate::replication::unsent_commit;
 use crate::{Body, Message, Term, invariants, recovery};
@@ -20,6 +21,7 @@ use crate::{Body, Message, Term, invariants, recovery};
 #[derive(Clone, Debug)]
 pub struct Raft {
     pub(crate) node: NodeId,
+    /// The members that apply while neither the log nor a snapshot holds a membership.
     pub(crate) initial_members: Membership,
     pub(crate) limits: FlowLimits,
     pub(crate) options: RaftConfig,
@@ -36,7 +38,7 @@ pub struct Raft {
     pub(crate) membership: Membership,
     /// The position of the active membership's entry, or of the snapshot's last entry, or 0 for the
     /// initial membership.
-    pub(crate) membership_at: (Index, Generation),
+    pub(crate) membership_at: EntryPosition,
 
     pub(crate) commit: Index,
     pub(crate) applied: Index,
@@ -46,6 +48,7 @@ pub struct Raft {
     pub(crate) state: State,
     /// The membership change that this leader is executing.
     pub(crate) change: MembershipChange,
+    /// The leadership transfer from this member to another member.
     pub(crate) handover: Handover,
     pub(crate) timers: ElectionTimers,
     /// A reusable buffer for quorum calculations.
@@ -76,9 +79,17 @@ pub(crate) struct Leadership {
     /// The index of the term's first entry. Earlier entries are never committed by counting
     /// replicas (thesis, section 3.6.2).
     pub(crate) start: Index,
+    /// The reads that wait for a quorum to confirm this leader.
     pub(crate) reads: ReadQueue,
     /// The time at which the next heartbeat is due.
     pub(crate) heartbeat_due: UnhashedTime,
+}
+
+impl Leadership {
+    /// Returns the time at which the next heartbeat is due.
+    const fn next_heartbeat(&self) -> Time {
+        self.heartbeat_due.0
+    }
 }
 
 impl Engine for Raft {
@@ -143,10 +154,11 @@ impl Engine for Raft {
                 self.refresh_membership(effects);
             }
             Event::SnapshotReceived { from, mark } => {
-                self.on_snapshot_received(from, mark, effects)
+                self.on_snapshot_received(from, mark, effects);
             }
             Event::SnapshotSent { to, upto } => self.on_snapshot_sent(to, upto),
             Event::Tick => self.on_tick(effects),
+            // No proposal has come that could carry the new commit index.
             Event::Lull => self.send_commit(effects),
         }
         self.drive_change(effects);
@@ -157,7 +169,7 @@ impl Engine for Raft {
 
     fn deadline(&self) -> Time {
         match &self.state {
-            State::Leader(leading) => leading.heartbeat_due.0.min(self.handover.deadline()),
+            State::Leader(leading) => leading.next_heartbeat().min(self.handover.deadline()),
             // Even a member that may not campaign must detect the loss of its leader.
             State::Follower { following: true } => self.timers.election_due(),
             _ if self.may_campaign() => self.timers.election_due(),
@@ -165,6 +177,7 @@ impl Engine for Raft {
         }
     }
 
+    /// Returns whether a message that has waited for its write may still be sent.
     fn still_true(&self, message: &Message) -> bool {
         // Within a term, a vote never changes and entries accepted from the leader are never
         // replaced, so comparing the term suffices.
@@ -173,6 +186,7 @@ impl Engine for Raft {
             && (candidate || !matches!(message.body, Body::RequestVote { .. }))
     }
 
+    /// Returns whether this leader has a commit index that it has not sent to every peer.
     fn has_news(&self) -> bool {
         let Self {
             log,
@@ -189,6 +203,7 @@ impl Engine for Raft {
             .any(|peer| unsent_commit(log, *commit, peer).is_some())
     }
 
+    /// Returns the engine's status. A pre-candidate counts as a candidate.
     fn standing(&self) -> EngineStatus {
         let role = match self.state {
             State::Leader(_) => Role::Leader,
@@ -217,11 +232,12 @@ impl Engine for Raft {
         let may_be_truncated = last > Index::ZERO
             && last == self.log.compacted()
             && self.log.last_generation().round < self.term.0;
-        Some(self.term.durable_at(if may_be_truncated {
+        let index = if may_be_truncated {
             Index(u64::MAX)
         } else {
             last
-        }))
+        };
+        Some(self.term.durable_at(index))
     }
 
     fn membership(&self) -> &Membership {
@@ -238,6 +254,7 @@ impl Engine for Raft {
         }
     }
 
+    /// Returns whether `member` is reachable from this leader, or `None` if that is not known.
     fn hears(&self, member: NodeId) -> Option<bool> {
         let State::Leader(leading) = &self.state else {
             return None;
@@ -254,6 +271,7 @@ impl Engine for Raft {
         self.options.priority
     }
 
+    /// Returns whether this replica may quiesce.
     fn may_rest(&self) -> bool {
         self.is_idle()
     }
@@ -262,6 +280,7 @@ impl Engine for Raft {
         self.heartbeat_to(member)
     }
 
+    /// Records a heartbeat from the host of `member`, which replaces a quiescent group's heartbeat.
     fn hear_pulse(&mut self, member: NodeId, at: Time) {
         self.on_host_heartbeat(member, at);
     }
@@ -278,6 +297,7 @@ impl Engine for Raft {
         self.change.record_applied(member, applied);
     }
 
+    /// Campaigns early if `is_first` and there is no leader. Otherwise cancels an early election.
     fn hasten_election(&mut self, now: Time, is_first: bool) {
         let has_no_leader = matches!(self.state, State::Follower { following: false });
         self.timers
@@ -386,7 +406,7 @@ impl Raft {
             return;
         }
         match &self.state {
-            State::Leader(leading) if leading.heartbeat_due.0 <= self.timers.now => {
+            State::Leader(leading) if leading.next_heartbeat() <= self.timers.now => {
                 self.on_heartbeat_due(effects);
             }
             State::Leader(_) => {} // a transfer has timed out; `drive_transfer` handles that at the end of the step

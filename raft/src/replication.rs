@@ -225,10 +225,14 @@ impl Raft {
         let newest = leading.reads.newest();
         let mut is_of_this_term = term == current;
         is_of_this_term |= mutated("raft/ack-of-another-term");
-        let Some(peer) = leading.peer_mut(from).filter(|_| is_of_this_term) else {
+        if !is_of_this_term {
+            return false;
+        }
+        let Some(peer) = leading.peer_mut(from) else {
             return false;
         };
-        (peer.contact, peer.last_response) = (UnhashedTime(now), UnhashedTime(now));
+        peer.contact = UnhashedTime(now);
+        peer.last_response = UnhashedTime(now);
         if round > peer.round {
             peer.round = round.min(newest);
             self.complete_reads(effects);
@@ -268,12 +272,13 @@ impl Raft {
         let Some(peer) = self.peer_mut(from) else {
             return;
         };
-        let current = match peer.state {
+        // A delayed rejection of an earlier append must not move the probe.
+        let is_current = match peer.state {
             ProgressState::Probe { .. } => prev == peer.next.prev(),
             ProgressState::Replicate(_) => prev > peer.matched,
             ProgressState::Snapshot => false,
         };
-        if current {
+        if is_current {
             peer.become_probe(found.next().min(prev), false);
         }
     }
@@ -380,14 +385,19 @@ impl Raft {
         else {
             return false;
         };
-        let contact = |member| {
-            if member == *node {
-                return timers.now.0;
-            }
-            leading.peer(member).map_or(0, |peer| peer.contact.0.0)
+        // `scratch` holds plain numbers, so the times are compared in nanoseconds.
+        let contact_nanos = |member| {
+            let Time(nanos) = if member == *node {
+                timers.now
+            } else {
+                leading
+                    .peer(member)
+                    .map_or(Time::ZERO, |peer| peer.contact.0)
+            };
+            nanos
         };
-        let reached = membership.quorum_reached(scratch, contact);
-        reached.is_some_and(|contact| !timers.is_long_ago(Time(contact)))
+        let reached = membership.quorum_reached(scratch, contact_nanos);
+        reached.is_some_and(|nanos| !timers.is_long_ago(Time(nanos)))
     }
 
     /// Returns whether the followers have uncommitted entries that need only the leader's own write
@@ -479,12 +489,13 @@ fn append_message(
 /// Returns the commit index capped at the peer's match index, with the generation of that entry.
 fn commit_known_to(log: &TrackedLog, commit: Index, peer: &Peer) -> (Index, Generation) {
     let commit = commit.min(peer.matched);
-    log.generation_at(commit)
-        .map_or((Index::ZERO, Generation::ZERO), |generation| {
-            (commit, generation)
-        })
+    match log.generation_at(commit) {
+        Some(generation) => (commit, generation),
+        None => (Index::ZERO, Generation::ZERO), // the entry is compacted
+    }
 }
 
+/// Returns the heartbeat for `peer`, which also asks the peer to confirm the read round `round`.
 pub(crate) fn heartbeat_message(
     term: Term,
     log: &TrackedLog,
@@ -513,5 +524,10 @@ pub(crate) fn unsent_commit(
     if commit <= peer.commit_sent || peer.is_send_pending {
         return None;
     }
-    Some(commit_known_to(log, commit, peer)).filter(|(commit, _)| *commit > peer.commit_sent)
+    let (commit, generation) = commit_known_to(log, commit, peer);
+    if commit > peer.commit_sent {
+        Some((commit, generation))
+    } else {
+        None
+    }
 }

@@ -85,10 +85,10 @@ impl Raft {
                 },
             );
             if mutated("raft/transfer-done-once-requested") {
-                handover
-                    .take_request()
-                    .into_iter()
-                    .for_each(|it| it.end(self.node, target, effects));
+                let Some(request) = handover.take_request() else {
+                    return;
+                };
+                request.end(self.node, target, effects);
             }
         }
     }
@@ -119,10 +119,9 @@ impl Raft {
         let own_priority = self.options.priority;
         let last = self.log.last();
         let is_preferred = |peer: &Peer| peer.priority > own_priority && peer.matched == last;
-        let target = self
-            .transfer_target()
-            .filter(|target| leading.peer(*target).is_some_and(is_preferred));
-        if let Some(target) = target {
+        if let Some(target) = self.transfer_target()
+            && leading.peer(target).is_some_and(is_preferred)
+        {
             self.handover.begin(target, now, timing);
         }
     }

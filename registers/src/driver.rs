@@ -48,6 +48,7 @@ impl DriverStatus {
 
 /// The task of a register node. It owns the state machine, the log and the transport.
 pub(crate) struct Driver<L, T> {
+    /// The pure state machine, which makes all decisions.
     core: Registers,
     node: NodeId,
     /// The id of this node's disk, sent with every message.
@@ -62,7 +63,9 @@ pub(crate) struct Driver<L, T> {
     waiting: BTreeMap<RequestId, oneshot::Sender<Result<Answer, RegisterError>>>,
     /// The last request id assigned.
     last_request: u64,
+    /// The queued journal writes, and the messages that wait for them.
     writes: WritePipeline<Message>,
+    /// A reusable buffer for encoding frames.
     scratch: BytesMut,
     /// The log's free space when it was last checked.
     disk_space: DiskSpace,
@@ -83,6 +86,7 @@ enum StopCause {
 const BATCH_MAX: usize = 256;
 /// Maximum number of loop iterations per poll, after which the driver yields to other tasks.
 const ITERATIONS_MAX: usize = 16;
+/// Maximum number of distinct warnings about frames that are logged.
 const WARNINGS_MAX: usize = 64;
 
 impl<L: LogStorage, T: Transport> Driver<L, T> {
@@ -147,10 +151,7 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
     /// Runs the event loop. Returns `Ready` with the cause once the node stops.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<StopCause> {
         for _ in 0..ITERATIONS_MAX {
-            let progressed = match self
-                .receive_inputs(cx)
-                .and_then(|progressed| self.execute_effects().map(|()| progressed))
-            {
+            let progressed = match self.run_iteration(cx) {
                 Ok(progressed) => progressed,
                 Err(cause) => return Poll::Ready(cause),
             };
@@ -161,6 +162,14 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
         }
         cx.waker().wake_by_ref();
         Poll::Pending
+    }
+
+    /// Feeds the pending inputs to the state machine and executes its effects. Returns true if
+    /// there were any inputs.
+    fn run_iteration(&mut self, cx: &mut Context<'_>) -> Result<bool, StopCause> {
+        let progressed = self.receive_inputs(cx)?;
+        self.execute_effects()?;
+        Ok(progressed)
     }
 
     fn publish_connections(&self) {
@@ -239,7 +248,8 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
             } else {
                 RegisterError::StorageFull
             };
-            return drop(response.send(Err(error))); // the caller may have been cancelled
+            drop(response.send(Err(error))); // the caller may have been cancelled
+            return;
         }
         self.last_request += 1;
         let request = RequestId(self.last_request);
@@ -265,12 +275,13 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
                 if self.disk_space == DiskSpace::Spent && may_write_entry(&message.body) => {}
             Ok((store, message)) => {
                 self.core
-                    .message(now, (from, store), message, &mut self.effects)
+                    .message(now, (from, store), message, &mut self.effects);
             }
             Err(error) => self.warn_once(format!("node {from} sent an invalid frame: {error}")),
         }
     }
 
+    /// Submits writes, sends the messages whose writes are durable, and responds to requests.
     fn execute_effects(&mut self) -> Result<(), StopCause> {
         if let Some((seq, batch)) = self.effects.take_batch() {
             self.writes.queue(seq, batch);
@@ -278,7 +289,7 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
         for outgoing in std::mem::take(&mut self.effects.sends) {
             match outgoing.after {
                 After::Durable(seq) if !self.writes.is_durable(seq) => {
-                    self.writes.hold(seq, outgoing)
+                    self.writes.hold(seq, outgoing);
                 }
                 _ => self.send(outgoing),
             }

@@ -191,10 +191,9 @@ impl Registers {
         };
         let recovered = log.attach(&identity)?;
         identity.store = recovered.store;
-        recovered
-            .notes
-            .iter()
-            .for_each(|warning| tracing::warn!(node = node.0, "{warning}"));
+        for warning in &recovered.notes {
+            tracing::warn!(node = node.0, "{warning}");
+        }
         let recorded = recovered
             .outline
             .snapshot
@@ -208,19 +207,16 @@ impl Registers {
         let first = recovered.outline.compacted.next();
         let last = recovered.outline.last();
         let entries = log.reader().read(first..last.next(), usize::MAX).await?;
-        let start = (
-            Timeouts {
-                retry_after,
-                deadline,
-            },
-            clock.now(),
-            seed,
-        );
+        let timeouts = Timeouts {
+            retry_after,
+            deadline,
+        };
+        let now = clock.now();
         let core = Core::recover(
             (node, recovered.store),
             membership,
             (&recovered.outline, &entries),
-            start,
+            (timeouts, now, seed),
         );
         let core = core.map_err(|error| StartError::Log {
             node,
@@ -318,6 +314,8 @@ impl Registers {
         self.submit(key.into(), id, true, change).await
     }
 
+    /// Checks the sizes, passes a change to the node's task, and waits for the outcome. `again`
+    /// states that the change may have been requested before under `id`.
     async fn submit(
         &self,
         key: Bytes,
@@ -366,6 +364,7 @@ impl Registers {
     }
 }
 
+/// Fails if `what`, the key or the value, is longer than `bytes_max`.
 const fn check(what: &'static str, bytes: usize, bytes_max: usize) -> Result<(), RegisterError> {
     if bytes > bytes_max {
         Err(RegisterError::TooLarge {

@@ -125,7 +125,7 @@ fn requests_in_random_order_are_admitted_at_most_once() {
             let number = step / 5 + prng.below(8);
             match record.admit(number) {
                 RequestState::New => {
-                    assert!(admitted.insert(number), "seed {seed}: {number} again")
+                    assert!(admitted.insert(number), "seed {seed}: {number} again");
                 }
                 RequestState::Ended(response) => assert_eq!(response, number),
                 RequestState::InProgress | RequestState::Forgotten => {}

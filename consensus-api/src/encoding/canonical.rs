@@ -92,6 +92,7 @@ fn is_hash_set<T: ?Sized>() -> bool {
 /// The serializer for the items, fields or entries of a compound value.
 struct Parts<'a> {
     parent: &'a mut Hasher,
+    /// Set for a map or a hash set, whose parts are hashed separately and then summed.
     unordered: Option<Box<Unordered>>,
 }
 
@@ -99,21 +100,26 @@ struct Parts<'a> {
 #[derive(Default)]
 struct Unordered {
     sum: [u128; 2],
+    /// The hasher of the current item or entry.
     part: Hasher,
 }
 
 impl Parts<'_> {
+    /// Returns the hasher that receives the current part.
     fn hasher(&mut self) -> &mut Hasher {
-        self.unordered
-            .as_mut()
-            .map_or(&mut *self.parent, |unordered| &mut unordered.part)
+        match &mut self.unordered {
+            Some(unordered) => &mut unordered.part,
+            None => &mut *self.parent,
+        }
     }
 
+    /// Hashes `value` and leaves the part open, so that a map's key and value form one part.
     fn begin_part<T: Serialize + ?Sized>(&mut self, value: &T) -> HashResult {
         self.hasher().tag(Tag::Item);
         self.hasher().value(value)
     }
 
+    /// Hashes `value` and ends the part.
     fn part<T: Serialize + ?Sized>(&mut self, value: &T) -> HashResult {
         self.begin_part(value)?;
         if let Some(unordered) = &mut self.unordered {
@@ -133,8 +139,10 @@ impl Parts<'_> {
 
     fn finish(self) {
         self.parent.tag(Tag::End);
-        for word in self.unordered.iter().flat_map(|unordered| unordered.sum) {
-            self.parent.sha.update(word.to_le_bytes());
+        if let Some(unordered) = &self.unordered {
+            for word in unordered.sum {
+                self.parent.sha.update(word.to_le_bytes());
+            }
         }
     }
 }

@@ -26,31 +26,42 @@ use crate::{Failure, Payload, PayloadError, SerdeForm, StateFormat};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct Json<T>(pub T);
 
+/// The result of comparing a value with its schema, which is the structure that the type's
+/// `Deserialize` implementation requests.
+enum SchemaCheck {
+    /// `Serialize` emits what `Deserialize` requests.
+    Matches,
+    /// The two differ. Only decoding the value shows whether the difference matters.
+    Differs(Mismatch),
+    /// The value cannot be serialized, or certainly does not decode.
+    Failed(CheckError),
+}
+
 /// Compares a value with the schema of its type, without output.
-fn check<T: Serialize + DeserializeOwned + 'static>(
-    value: &T,
-) -> Result<Option<Mismatch>, CheckError> {
-    write_checked(
-        value,
-        Schema::of::<T>(Format::Json),
-        Format::Json,
-        &mut io::sink(),
-        &mut None,
-    )
+fn check<T: Serialize + DeserializeOwned + 'static>(value: &T) -> SchemaCheck {
+    let schema = Schema::of::<T>(Format::Json);
+    match write_checked(value, schema, Format::Json, &mut io::sink(), &mut None) {
+        Ok(None) => SchemaCheck::Matches,
+        Ok(Some(mismatch)) => SchemaCheck::Differs(mismatch),
+        Err(error) => SchemaCheck::Failed(error),
+    }
 }
 
 /// Returns the error message for a value that failed the round trip. `error` is the error of
 /// `serde_json`, if any.
-fn explain<T>(
-    checked: Result<Option<Mismatch>, CheckError>,
-    error: Option<serde_json::Error>,
-) -> String {
+fn explain<T>(checked: SchemaCheck, error: Option<serde_json::Error>) -> String {
     let reason = match (checked, error) {
-        (Err(stop), _) => stop.to_string(),
-        (Ok(Some(mismatch)), Some(error)) => format!("{mismatch} ({error})"),
-        (Ok(Some(mismatch)), None) => mismatch.to_string(),
-        (Ok(None), Some(error)) => format!("{error}; JSON needs strings or numbers as map keys, and values that `Deserialize` accepts"),
-        (Ok(None), None) => "the decoded value differs; give fields with `skip` their default value, and make conversions lossless".to_owned(),
+        (SchemaCheck::Failed(failure), _) => failure.to_string(),
+        (SchemaCheck::Differs(mismatch), Some(error)) => format!("{mismatch} ({error})"),
+        (SchemaCheck::Differs(mismatch), None) => mismatch.to_string(),
+        (SchemaCheck::Matches, Some(error)) => format!(
+            "{error}; JSON needs strings or numbers as map keys, and values that `Deserialize` \
+             accepts"
+        ),
+        (SchemaCheck::Matches, None) => String::from(
+            "the decoded value differs; give fields with `skip` their default value, and make \
+             conversions lossless",
+        ),
     };
     refusal(type_name::<T>(), &reason)
 }
@@ -88,6 +99,7 @@ impl<T: Serialize + DeserializeOwned + PartialEq + Send + 'static> Payload for J
         if written.as_ref().is_err_and(serde_json::Error::is_io) {
             return Err(too_large());
         }
+        // The schema check runs only after a failure, to name the cause.
         match written.and_then(|()| serde_json::from_slice::<T>(&out[start..])) {
             Ok(decoded) if decoded == self.0 => Ok(()),
             decoded => Err(PayloadError(explain::<T>(check(&self.0), decoded.err()))),
@@ -107,15 +119,34 @@ fn write<T: Serialize + DeserializeOwned + 'static>(
     state: T,
     out: &mut dyn Write,
 ) -> io::Result<()> {
-    let refused = |checked, error| io::Error::other(explain::<T>(checked, error));
-    let Some(mismatch) = check(&state).map_err(|stop| refused(Err(stop), None))? else {
-        let mut out = BufWriter::new(out);
-        return match serde_json::to_writer(&mut out, &state) {
-            Err(error) if !error.is_io() => Err(refused(Ok(None), Some(error))),
-            written => written.map_err(io::Error::from).and_then(|()| out.flush()),
-        };
-    };
-    let refused = |error| refused(Ok(Some(mismatch)), error);
+    match check(&state) {
+        SchemaCheck::Matches => write_streaming(&state, out),
+        SchemaCheck::Differs(mismatch) => write_verified(state, mismatch, out),
+        failed @ SchemaCheck::Failed(_) => Err(io::Error::other(explain::<T>(failed, None))),
+    }
+}
+
+/// Writes a state that matches its schema, without holding the JSON in memory.
+fn write_streaming<T: Serialize>(state: &T, out: &mut dyn Write) -> io::Result<()> {
+    let mut out = BufWriter::new(out);
+    match serde_json::to_writer(&mut out, state) {
+        Ok(()) => out.flush(),
+        Err(error) if error.is_io() => Err(io::Error::from(error)),
+        Err(error) => {
+            let message = explain::<T>(SchemaCheck::Matches, Some(error));
+            Err(io::Error::other(message))
+        }
+    }
+}
+
+/// Writes a state that differs from its schema, provided that its JSON decodes to a state with the
+/// same fingerprint. Holds the JSON in memory.
+fn write_verified<T: Serialize + DeserializeOwned>(
+    state: T,
+    mismatch: Mismatch,
+    out: &mut dyn Write,
+) -> io::Result<()> {
+    let refused = |error| io::Error::other(explain::<T>(SchemaCheck::Differs(mismatch), error));
     let bytes = serde_json::to_vec(&state).map_err(|error| refused(Some(error)))?;
     let original = fingerprint(&state, Format::Json);
     // Drop the original first, so that only a single copy is in memory.

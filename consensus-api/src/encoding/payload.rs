@@ -12,7 +12,9 @@ use thiserror::Error;
 
 use crate::PayloadSchema;
 use crate::encoding::round_trip::fingerprint::fingerprint;
-use crate::encoding::round_trip::mismatch::{Cause, CheckError, CheckErrorKind, Mismatch, refusal};
+use crate::encoding::round_trip::mismatch::{
+    Cause, CheckError, CheckErrorKind, Location, Mismatch, refusal,
+};
 use crate::encoding::round_trip::schema::Schema;
 use crate::encoding::round_trip::{Format, checker};
 use crate::record::BODY_BYTES_MAX;
@@ -107,13 +109,10 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Payload for T {
             out,
             end: start.saturating_add(BODY_BYTES_MAX),
         };
-        match checker::write(
-            self,
-            Schema::of::<Self>(Format::Postcard),
-            Format::Postcard,
-            appender,
-        ) {
+        let schema = Schema::of::<Self>(Format::Postcard);
+        match checker::write(self, schema, Format::Postcard, appender) {
             Ok(None) => Ok(()),
+            // A mismatch with the schema may be harmless, so decoding decides.
             Ok(Some(mismatch)) => decode_equal(self, &out[start..], mismatch).map(drop),
             Err(error) => Err(to_payload_error(type_name::<Self>(), error)),
         }
@@ -130,15 +129,13 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Payload for T {
     fn round_trip(self) -> Result<Self, PayloadError> {
         let mut bytes = BytesMut::new();
         self.encode(&mut bytes)?;
-        decode_equal(
-            &self,
-            &bytes,
-            Mismatch {
-                cause: Cause::Unverified,
-                location: ("", ""),
-                format: Format::Postcard,
-            },
-        )
+        // The cause to report if the decoded value differs although the schema check has passed.
+        let mismatch = Mismatch {
+            cause: Cause::Unverified,
+            location: Location::UNKNOWN,
+            format: Format::Postcard,
+        };
+        decode_equal(&self, &bytes, mismatch)
     }
 
     fn form() -> PayloadSchema {
@@ -173,6 +170,7 @@ fn to_payload_error(name: &str, error: CheckError) -> PayloadError {
     }
 }
 
+/// Returns the error for a value whose encoding exceeds the capacity of an entry.
 pub(crate) fn too_large() -> PayloadError {
     PayloadError(format!("it takes more than {BODY_BYTES_MAX} bytes"))
 }

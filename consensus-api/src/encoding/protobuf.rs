@@ -19,6 +19,7 @@ use crate::{Failure, Payload, PayloadError, SerdeForm, StateFormat};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct Protobuf<T>(pub T);
 
+/// Returns the error message for a message of the type `T` that does not decode again.
 fn explain<T>(error: &DecodeError) -> String {
     refusal(
         type_name::<T>(),
@@ -49,6 +50,7 @@ impl<T: Message + Default + 'static> Payload for Protobuf<T> {
     }
 }
 
+/// Writes `state`, after verifying that its encoding decodes again.
 fn write<T: Message + Default>(state: T, out: &mut dyn Write) -> io::Result<()> {
     let bytes = Bytes::from(state.encode_to_vec());
     // Drop the original first, so that only a single copy is in memory.
@@ -59,8 +61,9 @@ fn write<T: Message + Default>(state: T, out: &mut dyn Write) -> io::Result<()> 
 
 impl<S: Send + 'static, T: From<S> + Into<S> + Message + Default> StateFormat<S> for Protobuf<T> {
     fn snapshot(state: S) -> SerdeForm<S> {
-        let write = |state, out: &mut dyn Write| write(T::from(state), out);
-        SerdeForm::new(state, write, write)
+        let write_state = |state, out: &mut dyn Write| write(T::from(state), out);
+        // The same bytes serve as the canonical encoding.
+        SerdeForm::new(state, write_state, write_state)
     }
 
     fn read(from: &mut dyn Read) -> Result<S, Failure> {

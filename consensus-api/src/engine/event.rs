@@ -189,7 +189,9 @@ pub enum Outcome {
 /// them. In the steady state a step therefore allocates nothing.
 #[derive(Clone, Debug)]
 pub struct Effects<M> {
+    /// The sequence number of the last batch that was taken.
     seq: WriteSeq,
+    /// The changes to the log that have not been taken yet.
     batch: Batch,
     /// The messages to send.
     pub sends: Vec<Outgoing<M>>,

@@ -303,7 +303,7 @@ impl Timing {
 /// entries accumulate for the next frame.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FlowLimits {
-    /// The maximum number of unacknowledged frames with entries. 4 by default.
+    /// The maximum number of unacknowledged frames with entries. 4,096 by default.
     pub inflight_frames_max: usize,
     /// The maximum size of unacknowledged entries, in bytes. 8 MiB by default.
     pub inflight_bytes_max: usize,

@@ -293,7 +293,9 @@ impl Wire for Bytes {
 impl<T: Wire> Wire for Option<T> {
     fn put(&self, out: &mut BytesMut) {
         self.is_some().put(out);
-        self.iter().for_each(|it| it.put(out));
+        if let Some(value) = self {
+            value.put(out);
+        }
     }
 
     fn take(from: &mut Bytes) -> Result<Self, MessageError> {
@@ -309,7 +311,9 @@ impl<T: Wire> Wire for Option<T> {
 impl<T: Wire> Wire for Vec<T> {
     fn put(&self, out: &mut BytesMut) {
         out.put_u32_le(self.len() as u32);
-        self.iter().for_each(|it| it.put(out));
+        for element in self {
+            element.put(out);
+        }
     }
 
     fn take(from: &mut Bytes) -> Result<Self, MessageError> {

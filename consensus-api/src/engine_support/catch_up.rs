@@ -14,6 +14,7 @@ pub struct CatchUp {
     future_voters: Vec<FutureVoter>,
     /// The future voters that were not members before this change.
     added: Vec<NodeId>,
+    /// The start time of the catch-up.
     began: UnhashedTime,
 }
 
@@ -25,6 +26,7 @@ struct FutureVoter {
     id: NodeId,
     /// The last index of the current round.
     goal: Index,
+    /// The start time of the current round.
     began: UnhashedTime,
     caught_up: bool,
 }
@@ -87,13 +89,16 @@ impl CatchUp {
     /// Returns the membership that rolls back an aborted change: `current` without the added
     /// learners. Returns `None` if none were added.
     pub fn dismissed(&self, current: &Membership) -> Option<Membership> {
+        if self.added.is_empty() {
+            return None;
+        }
         let learners = current
             .learners()
             .iter()
             .filter(|learner| !self.added.contains(learner));
         let former =
             Membership::new(current.voters().iter().copied(), [], learners.copied()).ok()?;
-        Some(former.with_member_info_of(current)).filter(|_| !self.added.is_empty())
+        Some(former.with_member_info_of(current))
     }
 
     /// Returns whether all future voters have caught up.
@@ -129,8 +134,11 @@ impl CatchUp {
             |member| current.store(leader).is_none() || current.store(member).is_some();
         for voter in &mut self.future_voters {
             let voter_progress = progress(voter.id);
-            let silence =
-                now.since(voter_progress.map_or(began, |(_, contact)| contact.max(began)));
+            let last_contact = match voter_progress {
+                Some((_, contact)) => contact.max(began),
+                None => began,
+            };
+            let silence = now.since(last_contact);
             let is_responsive = silence < timing.election_timeout_min;
             if voter.caught_up && is_responsive {
                 continue;
@@ -140,7 +148,8 @@ impl CatchUp {
                 let is_round_short =
                     is_responsive && now.since(voter.began.0) < timing.election_timeout_min;
                 voter.caught_up = is_round_short && is_store_recorded(voter.id);
-                (voter.began, voter.goal) = (UnhashedTime(now), goal);
+                voter.began = UnhashedTime(now);
+                voter.goal = goal;
             }
             let is_silent = silence >= timing.election_timeout_max * Self::SILENT_TIMEOUTS_MAX;
             if !voter.caught_up && (is_silent || now.since(began) >= timeout) {

@@ -40,7 +40,9 @@ pub struct ElectionTimers {
 /// The position of a voter among the voters that may succeed a leader.
 #[derive(Clone, Copy, Debug)]
 struct Succession {
+    /// The voter's place in the order of campaigns, from 0.
     position: u32,
+    /// The number of voters other than the leader, and at least one.
     count: u32,
 }
 
@@ -51,10 +53,11 @@ impl Succession {
         let others = || members.voters().iter().filter(|voter| **voter != leader);
         let count = others().count().max(1) as u32;
         let position = others().position(|voter| *voter == node);
-        let first =
-            Prng(members.store(leader).unwrap_or_default().0 as u64).below(count.into()) as u32;
+        // All members compute the same rotation, because they seed it with the same store ID.
+        let seed = members.store(leader).unwrap_or_default().0 as u64;
+        let rotation = Prng(seed).below(count.into()) as u32;
         Self {
-            position: (position.unwrap_or_default() as u32 + first) % count,
+            position: (position.unwrap_or_default() as u32 + rotation) % count,
             count,
         }
     }
@@ -112,16 +115,18 @@ impl ElectionTimers {
     pub fn campaign_early(&mut self, position: usize) {
         let heartbeat = self.timing.heartbeat;
         let stagger = (heartbeat / 2).saturating_mul(u32::try_from(position).unwrap_or(u32::MAX));
+        // `contact` keeps its initial value until a leader sends a message.
         if self.contact == self.started {
             let at = self.now.max(self.votes_from) + heartbeat / 5 + stagger;
-            self.early = Some(self.early.map_or(at, |early| early.min(at)));
+            self.early = Some(self.early.unwrap_or(Time::MAX).min(at));
         }
     }
 
     /// Cancels a scheduled early election. If `is_first`, schedules a new early election in the
     /// first voter's position.
     pub fn campaign_early_if_first(&mut self, now: Time, is_first: bool) {
-        (self.now, self.early) = (self.now.max(now), None);
+        self.now = self.now.max(now);
+        self.early = None;
         if is_first {
             self.campaign_early(0);
         }
@@ -129,8 +134,10 @@ impl ElectionTimers {
 
     /// Returns the time at which this member campaigns next.
     pub fn election_due(&self) -> Time {
-        self.early
-            .map_or(self.election, |early| early.min(self.election))
+        match self.early {
+            Some(early) => early.min(self.election),
+            None => self.election,
+        }
     }
 
     /// Clears the scheduled early election, and returns whether the election that is due now is an
@@ -152,19 +159,23 @@ impl ElectionTimers {
             ..
         } = self.timing;
         self.timeout = self.random.between(min, max);
-        (self.election, self.early, self.succession) = (self.now + self.timeout, None, None);
+        self.election = self.now + self.timeout;
+        self.early = None;
+        self.succession = None;
     }
 
     /// Records a message from the leader, and restarts the election timer with the same timeout.
     pub fn record_leader_contact(&mut self) {
-        (self.contact, self.early, self.is_leader_down) = (self.now, None, false);
+        self.contact = self.now;
+        self.early = None;
+        self.is_leader_down = false;
         self.election = self.now + self.timeout;
     }
 
     /// Records a message from `leader` on the follower `node`, and restarts the election timer.
     ///
     /// The first election after the loss of a leader needs no random timeout. The followers
-    /// campaign in a fixed order, 2 heartbeats apart. The first follower waits half a heartbeat
+    /// campaign in a fixed order, two heartbeats apart. The first follower waits half a heartbeat
     /// beyond the minimum timeout, so that the other followers have timed out too. If no follower
     /// wins, the next timeouts are random.
     #[inline]
@@ -173,9 +184,9 @@ impl ElectionTimers {
         let Succession { position, count } = match self.succession {
             Some((known, succession)) if known == leader => succession,
             _ => {
-                self.succession
-                    .insert((leader, Succession::of(node, leader, members)))
-                    .1
+                let succession = Succession::of(node, leader, members);
+                self.succession = Some((leader, succession));
+                succession
             }
         };
         let Timing {
@@ -196,7 +207,8 @@ impl ElectionTimers {
         let Some((_, Succession { position, .. })) = self.succession else {
             return;
         };
-        (self.now, self.is_leader_down) = (self.now.max(now), true);
+        self.now = self.now.max(now);
+        self.is_leader_down = true;
         let heartbeat = self.timing.heartbeat;
         self.election = self
             .election
@@ -233,11 +245,13 @@ impl ElectionTimers {
             election_timeout_max: max,
             ..
         } = self.timing;
-        (self.contact, self.early, self.is_leader_down) = (at, None, false);
-        self.election = at
-            + min
-            + max.saturating_sub(min) / count * slice
-            + self.timeout.saturating_sub(min) / (2 * count);
+        self.contact = at;
+        self.early = None;
+        self.is_leader_down = false;
+        let slice_start = max.saturating_sub(min) / count * slice;
+        // The random part of the timeout is scaled to the first half of the slice.
+        let jitter = self.timeout.saturating_sub(min) / (2 * count);
+        self.election = at + min + slice_start + jitter;
     }
 
     /// Returns whether at least the minimum election timeout has elapsed since `since`.
@@ -261,8 +275,10 @@ impl ElectionTimers {
     /// and whose last response or host heartbeat arrived at `contact`. A host outlives its
     /// replicas, so host heartbeats alone yield `None`.
     pub fn is_replica_reachable(&self, responded: Time, contact: Time) -> Option<bool> {
-        self.is_reachable(responded)
-            .filter(|reachable| *reachable || self.is_long_ago(contact))
+        match self.is_reachable(responded) {
+            Some(false) if !self.is_long_ago(contact) => None,
+            reachable => reachable,
+        }
     }
 }
 

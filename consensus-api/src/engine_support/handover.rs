@@ -152,12 +152,12 @@ impl Handover {
     /// `is_ready` reports that the target's log is up to date, and the message was not yet sent
     /// since the last heartbeat.
     pub fn ask(&mut self, is_ready: impl FnOnce(NodeId) -> bool) -> Option<NodeId> {
-        let transfer = self
-            .transfer
-            .as_mut()
-            .filter(|transfer| !transfer.is_campaign_requested)?;
-        transfer.is_campaign_requested = is_ready(transfer.target);
-        transfer.is_campaign_requested.then_some(transfer.target)
+        let transfer = self.transfer.as_mut()?;
+        if transfer.is_campaign_requested || !is_ready(transfer.target) {
+            return None;
+        }
+        transfer.is_campaign_requested = true;
+        Some(transfer.target)
     }
 
     /// Ends the transfer because this member lost leadership. The request stays pending until the

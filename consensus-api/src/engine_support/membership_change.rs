@@ -151,10 +151,10 @@ impl MembershipChange {
         let progress = |member| {
             let (reached, contact) = progress(member)?;
             let applied = self.applied.iter().find(|(learner, _)| *learner == member);
-            Some((
-                applied.map_or(reached, |(_, applied)| reached.min(*applied)),
-                contact,
-            ))
+            match applied {
+                Some((_, applied)) => Some((reached.min(*applied), contact)),
+                None => Some((reached, contact)),
+            }
         };
         self.in_progress
             .as_mut()?
@@ -225,13 +225,14 @@ impl MembershipChange {
             removal,
             ..
         } = std::mem::take(self);
-        let aborted = in_progress.filter(|change| !is_resumed || change.catch_up.is_some());
-        effects
-            .proposals
-            .extend(aborted.map(|change| (change.request, Outcome::Unknown)));
-        effects
-            .proposals
-            .extend(removal.map(|request| (request, Outcome::Completed)));
+        if let Some(change) = in_progress
+            && (!is_resumed || change.catch_up.is_some())
+        {
+            effects.proposals.push((change.request, Outcome::Unknown));
+        }
+        if let Some(request) = removal {
+            effects.proposals.push((request, Outcome::Completed));
+        }
     }
 }
 

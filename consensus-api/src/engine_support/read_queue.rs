@@ -27,6 +27,7 @@ pub struct ReadRound(pub u64);
 /// terms. A delayed or duplicated echo therefore cannot confirm a later read (etcd-io/raft#397).
 #[derive(Clone, Hash, Default, Debug)]
 pub struct ReadQueue {
+    /// The number of the newest read or lease round.
     newest: ReadRound,
     /// The newest number sent to a quorum.
     sent: ReadRound,
@@ -124,7 +125,8 @@ impl ReadQueue {
     pub fn begin_anew(&mut self, commit: Index) {
         for read in &mut self.waiting {
             self.newest.0 += 1;
-            (read.round, read.index) = (self.newest, read.index.max(commit));
+            read.round = self.newest;
+            read.index = read.index.max(commit);
         }
     }
 

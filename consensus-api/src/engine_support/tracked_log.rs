@@ -35,6 +35,7 @@ struct PendingWrite {
     /// lowers the index, because the late completion of an overwritten write proves nothing
     /// (etcd-io/raft#8).
     last: Index,
+    /// The time at which the write was queued, by which a stalled disk is detected.
     since: UnhashedTime,
 }
 
@@ -189,7 +190,9 @@ impl TrackedLog {
         if mark.index > self.snapshot_index() {
             self.write(now, Op::SnapshotMark(mark), effects);
         }
-        if let Some(generation) = generation.filter(|_| upto > self.compacted()) {
+        if let Some(generation) = generation
+            && upto > self.compacted()
+        {
             self.write(now, Op::Compact { upto, generation }, effects);
         }
     }

@@ -76,8 +76,9 @@ impl TransferRequest {
                 self.respond(Outcome::Accepted(generation), effects);
                 if transfer_target == leader {
                     self.respond(Outcome::Completed, effects);
+                    return None;
                 }
-                Some(transfer_target).filter(|transfer_target| *transfer_target != leader)
+                Some(transfer_target)
             }
             Err(refusal) => {
                 self.respond(Outcome::Refused(refusal), effects);
@@ -95,15 +96,12 @@ impl TransferRequest {
     /// request fails unless `leader` is another member that matches the requested target.
     pub fn end<M>(self, this: NodeId, leader: NodeId, effects: &mut Effects<M>) {
         let is_requested_leader = leader != this && self.to.is_none_or(|to| to == leader);
-        let another = Refusal::Invalid("another member was elected; ask again");
-        self.respond(
-            if is_requested_leader {
-                Outcome::Completed
-            } else {
-                Outcome::Refused(another)
-            },
-            effects,
-        );
+        let outcome = if is_requested_leader {
+            Outcome::Completed
+        } else {
+            Outcome::Refused(Refusal::Invalid("another member was elected; ask again"))
+        };
+        self.respond(outcome, effects);
     }
 
     fn respond<M>(self, outcome: Outcome, effects: &mut Effects<M>) {

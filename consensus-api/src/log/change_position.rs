@@ -108,9 +108,10 @@ impl FromStr for ChangeCursor {
 
     fn from_str(text: &str) -> Result<Self, ParsePositionError> {
         let parse = |(position, digits): (&str, &str)| {
-            let id = u128::from_str_radix(digits, 16)
-                .ok()
-                .filter(|_| digits.len() == 32)?;
+            if digits.len() != 32 {
+                return None;
+            }
+            let id = u128::from_str_radix(digits, 16).ok()?;
             Some(Self {
                 cluster: ClusterId(id.to_be_bytes()),
                 position: position.parse().ok()?,

@@ -161,6 +161,9 @@ impl fmt::Debug for Entry {
     }
 }
 
+/// The size of the length that precedes each command in a body, in bytes.
+const LENGTH_BYTES: usize = 4;
+
 /// A zero-copy iterator over the commands of an entry. The associated `push` functions build an
 /// entry's body.
 ///
@@ -180,14 +183,14 @@ impl Iterator for Commands {
             return None;
         }
         self.remaining -= 1;
-        let len = match self.body.first_chunk::<4>() {
+        let len = match self.body.first_chunk::<LENGTH_BYTES>() {
             Some(len) => u32::from_le_bytes(*len) as usize,
             None => return Some(Err(self.fail_truncated())),
         };
-        if self.body.len() - 4 < len {
+        if self.body.len() - LENGTH_BYTES < len {
             return Some(Err(self.fail_truncated()));
         }
-        self.body.advance(4);
+        self.body.advance(LENGTH_BYTES);
         Some(Ok(self.body.split_to(len)))
     }
 }
@@ -237,7 +240,7 @@ impl Commands {
                 .split_at_mut_checked(start)
                 .ok_or_else(shrunk_buffer_error)?;
             let (head, bytes) = tail
-                .split_first_chunk_mut::<4>()
+                .split_first_chunk_mut::<LENGTH_BYTES>()
                 .ok_or_else(shrunk_buffer_error)?;
             let len = checked_len(bytes.len()).map_err(|error| PayloadError(error.to_string()))?;
             *head = len.to_le_bytes();
@@ -277,12 +280,14 @@ fn shrunk_buffer_error() -> PayloadError {
     )
 }
 
+/// Returns the length prefix for a command of `bytes` bytes. Fails if the command and its prefix
+/// exceed the capacity of an entry.
 fn checked_len(bytes: usize) -> Result<u32, RecordError> {
-    let fits = u32::try_from(bytes)
-        .ok()
-        .filter(|_| bytes + 4 <= record::BODY_BYTES_MAX);
-    fits.ok_or(RecordError::TooLarge {
-        bytes,
-        bytes_max: record::BODY_BYTES_MAX,
-    })
+    match u32::try_from(bytes) {
+        Ok(len) if bytes + LENGTH_BYTES <= record::BODY_BYTES_MAX => Ok(len),
+        _ => Err(RecordError::TooLarge {
+            bytes,
+            bytes_max: record::BODY_BYTES_MAX,
+        }),
+    }
 }

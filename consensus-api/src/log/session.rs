@@ -66,6 +66,11 @@ pub enum SessionOp {
     },
 }
 
+// The tag bytes of the encoded headers.
+const OPEN: u8 = 1;
+const COMMAND: u8 = 2;
+const CLOSE: u8 = 3;
+
 impl SessionOp {
     /// The maximum size of an encoded header, in bytes.
     pub const BYTES_MAX: usize = 1 + 12 + 16;
@@ -80,7 +85,7 @@ impl SessionOp {
     pub fn encode(&self, out: &mut impl BufMut) {
         match *self {
             Self::Open { idle_max_ms } => {
-                out.put_u8(1);
+                out.put_u8(OPEN);
                 out.put_u64_le(idle_max_ms);
             }
             Self::Command {
@@ -88,13 +93,13 @@ impl SessionOp {
                 sequence,
                 acknowledged,
             } => {
-                out.put_u8(2);
+                out.put_u8(COMMAND);
                 put_session(session, out);
                 out.put_u64_le(sequence);
                 out.put_u64_le(acknowledged);
             }
             Self::Close { session } => {
-                out.put_u8(3);
+                out.put_u8(CLOSE);
                 put_session(session, out);
             }
         }
@@ -110,15 +115,15 @@ impl SessionOp {
         };
         let mut decode = || {
             Ok(match from.try_get_u8()? {
-                1 => Some(Self::Open {
+                OPEN => Some(Self::Open {
                     idle_max_ms: from.try_get_u64_le()?,
                 }),
-                2 => Some(Self::Command {
+                COMMAND => Some(Self::Command {
                     session: get_session(from)?,
                     sequence: from.try_get_u64_le()?,
                     acknowledged: from.try_get_u64_le()?,
                 }),
-                3 => Some(Self::Close {
+                CLOSE => Some(Self::Close {
                     session: get_session(from)?,
                 }),
                 _ => None,

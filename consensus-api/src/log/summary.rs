@@ -155,6 +155,7 @@ impl LogSummary {
         }
     }
 
+    /// Inserts `run` in place of the entries at its indices, and merges it with its neighbours.
     fn insert_range(&mut self, run: Run) {
         // The common case: the run continues the last one.
         if let Some(last) = self.runs.last_mut()
@@ -186,6 +187,7 @@ impl LogSummary {
         }
     }
 
+    /// Removes the entries in `range`. The runs at both ends keep their parts outside the range.
     fn remove_range(&mut self, range: Range<Index>) {
         let start = self.runs.partition_point(|run| run.last < range.start);
         let end = self.runs.partition_point(|run| run.first < range.end);

@@ -214,7 +214,8 @@ impl Membership {
             learners,
             infos,
         } = Arc::make_mut(&mut self.sets);
-        (*outgoing, self.effective_from) = (Box::default(), None);
+        *outgoing = Box::default();
+        self.effective_from = None;
         infos.retain(|details| voters.contains(&details.node) || learners.contains(&details.node));
         self
     }
@@ -366,11 +367,8 @@ impl Membership {
         if self.sets.outgoing.is_empty() {
             return Some(incoming);
         }
-        Some(incoming.min(quorum::majority_reached(
-            &self.sets.outgoing,
-            scratch,
-            reached,
-        )?))
+        let outgoing = quorum::majority_reached(&self.sets.outgoing, scratch, reached)?;
+        Some(incoming.min(outgoing))
     }
 
     /// Returns whether `other` is an unmodified clone of this membership. Unlike `==`, this method
@@ -384,12 +382,9 @@ impl Membership {
     /// Returns whether both memberships have the same voters, outgoing voters and learners.
     /// Addresses and stores are ignored.
     pub fn has_same_members(&self, other: &Self) -> bool {
-        (&self.sets.voters, &self.sets.outgoing, &self.sets.learners)
-            == (
-                &other.sets.voters,
-                &other.sets.outgoing,
-                &other.sets.learners,
-            )
+        self.sets.voters == other.sets.voters
+            && self.sets.outgoing == other.sets.outgoing
+            && self.sets.learners == other.sets.learners
     }
 }
 

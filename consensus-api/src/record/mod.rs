@@ -181,7 +181,7 @@ pub fn check(bytes: &[u8]) -> Result<(Entry, usize), RecordError> {
 /// Returns whether `bytes` is a single record with a correct checksum, even if this version cannot
 /// interpret its content.
 pub fn is_whole(bytes: &[u8]) -> bool {
-    let stored = bytes.get(4..8);
+    let stored = bytes.get(4..8); // the header's checksum field
     bytes.len() >= HEADER_BYTES
         && stored == Some(&crc32c::crc32c(&bytes[CHECKSUMMED_FROM..]).to_le_bytes())
 }

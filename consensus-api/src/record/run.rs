@@ -60,14 +60,16 @@ pub fn encode<'a>(
     let mut bytes = first.record_len();
     while let Some(next) = following.peek() {
         bytes += DELTA_HEADER_BYTES + next.body.len();
-        let Some(head) =
-            delta_header(previous, next).filter(|_| bytes <= bytes_max && delta_count < u16::MAX)
-        else {
+        if bytes > bytes_max || delta_count == u16::MAX {
+            break;
+        }
+        let Some(head) = delta_header(previous, next) else {
             break;
         };
         out.put_slice(&head);
         out.put_slice(&next.body);
-        (previous, delta_count) = (next, delta_count + 1);
+        previous = *next;
+        delta_count += 1;
         following.next();
     }
     delta_count
@@ -201,7 +203,8 @@ impl<'a> Run<'a> {
                 let Some((head, tail)) = bodies.split_first_chunk() else {
                     return Some(Err(TRUNCATED));
                 };
-                (delta_count, bodies) = (delta_count - 1, tail);
+                delta_count -= 1;
+                bodies = tail;
                 next = Some(decode_delta(&entry, *head));
             } else if !bodies.is_empty() {
                 return Some(Err(TRAILING_BYTES));

@@ -43,6 +43,7 @@ pub trait SimpleLog: Send + Sync + 'static {
     -> Result<Vec<Entry>, StorageError>;
 }
 
+/// A write in progress, which yields its sequence number and its result.
 type Writing = Pin<Box<dyn Future<Output = (WriteSeq, Result<(), StorageError>)> + Send>>;
 
 /// The adapter that implements [`LogStorage`] for a [`SimpleLog`].
@@ -52,9 +53,12 @@ type Writing = Pin<Box<dyn Future<Output = (WriteSeq, Result<(), StorageError>)>
 /// (group commit).
 pub struct Simple<S> {
     log: Arc<S>,
+    /// The merged batches that wait for the next write, with the newest sequence number.
     queued: Option<(WriteSeq, Batch)>,
     writing: Option<Writing>,
+    /// Whether a write has failed, after which every call fails.
     poisoned: bool,
+    /// The task to wake when a batch is submitted.
     waker: Option<Waker>,
 }
 
@@ -83,11 +87,12 @@ impl<S: SimpleLog> LogStorage for Simple<S> {
     type Reader = SimpleReader<S>;
 
     fn attach(&mut self, identity: &Identity) -> Result<Recovered, StorageError> {
-        let log = Arc::get_mut(&mut self.log);
-        log.ok_or(StorageError::Unsupported {
-            what: "a storage is attached once, before it is read",
-        })?
-        .open(identity)
+        let Some(log) = Arc::get_mut(&mut self.log) else {
+            return Err(StorageError::Unsupported {
+                what: "a storage is attached once, before it is read",
+            });
+        };
+        log.open(identity)
     }
 
     fn submit(&mut self, seq: WriteSeq, batch: Batch) -> Result<(), StorageError> {

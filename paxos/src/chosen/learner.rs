@@ -25,7 +25,8 @@ impl Learner {
     /// Records the commit index that member `from` has reported.
     pub(crate) fn observe_commit(&mut self, from: NodeId, commit: Index) {
         if commit >= self.chosen_elsewhere {
-            (self.chosen_elsewhere, self.source) = (commit, from);
+            self.chosen_elsewhere = commit;
+            self.source = from;
         }
     }
 

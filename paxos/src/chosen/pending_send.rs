@@ -27,8 +27,11 @@ pub(crate) struct PendingSend<A> {
 /// The kind of entries in a requested range.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Purpose {
+    /// This member's own proposals, for phase 2.
     Proposed,
+    /// Values that this member has accepted, for a proposer's phase 1.
     Accepted,
+    /// Chosen values, for a member that catches up.
     Chosen,
 }
 

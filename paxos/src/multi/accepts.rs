@@ -48,6 +48,8 @@ impl MultiPaxos {
         }
     }
 
+    /// Sends each peer the proposals that it has not been sent yet. No-op ranges go out at once.
+    /// Entries are requested from the node, one range for each peer at a time.
     #[inline(never)] // most steps have nothing to send
     fn send_unsent(&mut self, effects: &mut Effects<Message>) {
         let Self {
@@ -60,7 +62,7 @@ impl MultiPaxos {
             return;
         };
         let info = leading.info(self.commit, self.acceptor.quorum_config());
-        let end = self.commit.plus(self.window);
+        let window_end = self.commit.plus(self.window);
         let Leadership {
             ballot,
             peers,
@@ -74,11 +76,10 @@ impl MultiPaxos {
             let pending = self.pending_sends.get_or_insert(peer.id);
             while pending.loading.is_none()
                 && peer.may_send(limits)
-                && let Some((first, last)) = peer
-                    .next_range(log, *ballot)
-                    .filter(|(first, _)| *first <= end)
+                && let Some((first, last)) = peer.next_range(log, *ballot)
+                && first <= window_end
             {
-                let last = last.min(end);
+                let last = last.min(window_end);
                 let (cut, are_noops) = noops.cut(first, last, NOOPS_MIN);
                 if are_noops {
                     let mut last_noop = cut;
@@ -101,13 +102,11 @@ impl MultiPaxos {
                     );
                     // The receiver expands the range into entries, so flow control counts the size
                     // of those entries.
-                    peer.record_sent(
-                        first,
-                        last,
-                        last.next().since(first) as usize * HEADER_BYTES,
-                    );
+                    let bytes = last.next().since(first) as usize * HEADER_BYTES;
+                    peer.record_sent(first, last, bytes);
                 } else {
-                    (pending.loading, peer.loading) = (Some(Purpose::Proposed), true);
+                    pending.loading = Some(Purpose::Proposed);
+                    peer.loading = true;
                     let message = Message {
                         ballot: *ballot,
                         body: Body::Accept(info),

@@ -11,7 +11,7 @@
 //! membership would record the wrong previous voters. So at most one undecided slot holds a
 //! membership at any time.
 //!
-//! Only one change is in progress at a time. So at most 2 memberships govern open slots, and the
+//! Only one change is in progress at a time. So at most two memberships govern open slots, and the
 //! membership entry records both ([`super::configurations`]). A change that keeps the voters is
 //! complete as soon as it is chosen. If the leader fails, the next leader fills the window; only
 //! the catch-up progress of new voters and the pending request are lost.
@@ -27,7 +27,7 @@ use consensus_api::{
     Refusal, StoreId, UnhashedTime,
 };
 
-use super::peer::Peer;
+use super::peer::{Peer, Removal};
 use super::{Message, MultiPaxos, State};
 use crate::quorum::Phase;
 
@@ -55,6 +55,7 @@ impl MultiPaxos {
         }
     }
 
+    /// Checks that this member is a leader that can start a change to `target` now.
     fn admit_change(&self, target: &Membership) -> Result<(), Refusal> {
         let State::Proposing(leading) = &self.state else {
             return Err(Refusal::NotLeader);
@@ -135,10 +136,10 @@ impl MultiPaxos {
         if !is_all_chosen || leading.next > leading.free_upto {
             return;
         }
-        let Some(waiting) = leading.queued_membership.take() else {
+        let Some(queued) = leading.queued_membership.take() else {
             return;
         };
-        let (proposal, membership) = *waiting;
+        let (proposal, membership) = *queued;
         let newest = self.configurations.newest();
         let body = if membership.voters() == newest.voters() {
             membership.encode()
@@ -181,7 +182,8 @@ impl MultiPaxos {
                         peers[at] = fresh;
                         leading.phase_one.forget(id);
                     }
-                    (peers[at].store, peers[at].leaving) = (store, None);
+                    peers[at].store = store;
+                    peers[at].leaving = None;
                 }
                 Err(at) => peers.insert(at, fresh),
             }
@@ -191,13 +193,17 @@ impl MultiPaxos {
             .iter_mut()
             .filter(|peer| !members.contains(&peer.id))
         {
-            peer.leaving = Some((UnhashedTime(now), commit));
+            peer.leaving = Some(Removal {
+                at: UnhashedTime(now),
+                commit,
+            });
         }
         leading.phase_one.set_voters(&voters);
         let mut takes_effect_at = self.configurations.takes_effect_at();
         if mutated("paxos/new-voters-not-asked") {
             takes_effect_at = None;
         }
+        // The slots of the new voters are not free until a quorum of those voters has reported.
         if let Some(first) = takes_effect_at
             && leading.free_upto >= first
             && leading.next <= first
@@ -247,6 +253,7 @@ impl MultiPaxos {
             self.propose_membership(proposal, next);
             self.place_membership(effects);
         }
+        // A leader that has lost its vote transfers leadership, or steps down if it has no target.
         if !self.change.is_in_progress() && !is_voter && !self.is_change_open() {
             let target = self.transfer_target();
             if self
@@ -295,14 +302,14 @@ impl MultiPaxos {
         let newest = self.configurations.newest();
         let effective_from = self.configurations.effective_from();
         let has_persisted = |voter| {
-            let reported = leading
-                .peer(voter)
-                .map_or(Index::ZERO, |peer| peer.durable_commit);
-            (if voter == self.node {
+            let durable_commit = if voter == self.node {
                 self.watermark.durable()
             } else {
-                reported
-            }) >= effective_from
+                leading
+                    .peer(voter)
+                    .map_or(Index::ZERO, |peer| peer.durable_commit)
+            };
+            durable_commit >= effective_from
         };
         effective_from == Index::ZERO
             || self.quorums.holds(Phase::One, newest, has_persisted)

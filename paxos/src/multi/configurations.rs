@@ -73,12 +73,12 @@ impl Configurations {
     /// Returns the membership that governs `slot`. The slot must be open, or be the newest chosen
     /// slot.
     pub(super) fn at(&self, slot: Index) -> &Membership {
-        let mut decide = slot < self.effective_from;
-        decide &= !mutated("paxos/change-in-force-at-once");
-        self.previous
-            .as_deref()
-            .filter(|_| decide)
-            .unwrap_or(&self.newest)
+        let mut is_before_change = slot < self.effective_from;
+        is_before_change &= !mutated("paxos/change-in-force-at-once");
+        match self.previous.as_deref() {
+            Some(previous) if is_before_change => previous,
+            _ => &self.newest,
+        }
     }
 
     /// Returns the last slot that is known to be governed by the same membership as `slot`.
@@ -107,7 +107,8 @@ impl Configurations {
     pub(super) fn advance_commit(&mut self, commit: Index) -> bool {
         let is_over = self.previous.is_some() && self.effective_from <= commit;
         if is_over {
-            (self.previous, self.in_force) = (None, self.newest.clone());
+            self.previous = None;
+            self.in_force = self.newest.clone();
             self.has_vote = self.keeps_vote;
         }
         is_over

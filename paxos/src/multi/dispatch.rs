@@ -4,12 +4,13 @@
 //! were replaced could never learn the new membership. This is safe, because a promise or an
 //! acceptance counts only if its sender is a voter for the slot concerned.
 
-use consensus_api::{After, Effects, Entry, NodeId};
+use consensus_api::{After, Effects, Entry, Generation, NodeId};
 
 use super::phase_one::ReportPart;
-use super::{Body, Message, MultiPaxos};
+use super::{Body, LeaderInfo, Message, MultiPaxos};
 
 impl MultiPaxos {
+    /// Passes a message, with the entries that came with it, to its handlers.
     pub(super) fn on_message(
         &mut self,
         from: NodeId,
@@ -79,19 +80,8 @@ impl MultiPaxos {
                     self.follow_commit(effects);
                 }
             }
-            Body::Heartbeat(info) => {
-                if self.on_leader_message(from, ballot, info, effects) {
-                    self.follow_commit(effects);
-                    self.catch_up(effects);
-                    let body = self.heartbeat_response(info.round);
-                    effects.send(from, After::Now, Message { ballot, body });
-                }
-            }
-            Body::Commit(info) => {
-                if self.on_leader_message(from, ballot, info, effects) {
-                    self.follow_commit(effects);
-                }
-            }
+            Body::Heartbeat(info) => self.on_heartbeat(from, ballot, info, effects),
+            Body::Commit(info) => self.on_commit(from, ballot, info, effects),
             Body::Accepted {
                 first,
                 last,
@@ -117,6 +107,35 @@ impl MultiPaxos {
                     .on_ask(from, slot, &self.log, self.commit, effects);
             }
             Body::Learn { commit } => self.on_learn(from, ballot, commit, entries, effects),
+        }
+    }
+
+    /// Handles a leader's heartbeat: follows its commit index, requests lost entries, and responds.
+    fn on_heartbeat(
+        &mut self,
+        from: NodeId,
+        ballot: Generation,
+        info: LeaderInfo,
+        effects: &mut Effects<Message>,
+    ) {
+        if self.on_leader_message(from, ballot, info, effects) {
+            self.follow_commit(effects);
+            self.catch_up(effects);
+            let body = self.heartbeat_response(info.round);
+            effects.send(from, After::Now, Message { ballot, body });
+        }
+    }
+
+    /// Handles a commit index that a leader has sent without entries.
+    fn on_commit(
+        &mut self,
+        from: NodeId,
+        ballot: Generation,
+        info: LeaderInfo,
+        effects: &mut Effects<Message>,
+    ) {
+        if self.on_leader_message(from, ballot, info, effects) {
+            self.follow_commit(effects);
         }
     }
 }

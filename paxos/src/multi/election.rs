@@ -73,7 +73,7 @@ impl MultiPaxos {
             State::PreVote(pre_vote) => pre_vote.needs_all,
             State::Proposing(_) => false,
         };
-        if let Some(position) = position.filter(|_| has_no_leader) {
+        if has_no_leader && let Some(position) = position {
             self.timers.campaign_early(position);
         }
     }
@@ -140,12 +140,13 @@ impl MultiPaxos {
     ) -> bool {
         let local = self.acceptor.quorum_config();
         let newest = self.configurations.newest();
-        self.mismatched
-            .check(from, remote, local, newest)
-            .unwrap_or_else(|problem| {
+        match self.mismatched.check(from, remote, local, newest) {
+            Ok(is_same) => is_same,
+            Err(problem) => {
                 effects.fatal = Some(problem);
                 false
-            })
+            }
+        }
     }
 
     /// Returns true if a leader's message arrived within the minimum election timeout. On the
@@ -158,6 +159,8 @@ impl MultiPaxos {
         }
     }
 
+    /// Counts a granted pre-vote. Also records the ballot that the voter has `promised`, which this
+    /// member's next ballot must exceed.
     pub(super) fn on_pre_vote_response(
         &mut self,
         from: NodeId,
@@ -200,11 +203,12 @@ impl MultiPaxos {
     /// durable, so no ballot is started twice, even after a crash (phxpaxos #145). `after` is the
     /// ballot whose leader transfers leadership to this member, or zero.
     pub(super) fn begin_ballot(&mut self, after: Generation, effects: &mut Effects<Message>) {
-        let ballot = self
-            .acceptor
-            .next_ballot(self.node)
-            .filter(|_| self.may_promise(self.node, after));
-        let Some(ballot) = ballot else { return };
+        let Some(ballot) = self.acceptor.next_ballot(self.node) else {
+            return;
+        };
+        if !self.may_promise(self.node, after) {
+            return; // a lease that this member has granted is still valid
+        }
         self.promise(ballot, effects);
         self.timers.draw_election();
         let now = self.timers.now;

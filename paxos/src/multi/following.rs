@@ -7,7 +7,8 @@ use consensus_api::mutation::mutated;
 use consensus_api::{After, Effects, Entry, Generation, Index, NodeId, ReadRound};
 
 use super::messages::NOOPS_MAX;
-use super::phase_one::ReportPart;
+use super::pending_send::ReportRequest;
+use super::phase_one::{LAST_SLOT, ReportPart};
 use super::{Body, LeaderInfo, Message, MultiPaxos, State};
 use crate::log::{Ballots as _, is_well_formed};
 use crate::quorum_config::mismatch_error;
@@ -37,7 +38,8 @@ impl Following {
 
 impl MultiPaxos {
     /// Handles a phase 1 request for a promise, or for the next part of the report of accepted
-    /// values.
+    /// values, from `slot` on. `after` is the ballot whose leader has transferred leadership to the
+    /// proposer, or zero.
     ///
     /// The promise covers all slots. The reported entries need not be durable. They are read after
     /// the promise is made, and from then on only the promised ballot can change them.
@@ -67,8 +69,12 @@ impl MultiPaxos {
             self.timers.draw_election();
         }
         let part = self.report(slot);
-        match (self.acceptor.unsynced(), part.accepted == Generation::ZERO) {
-            (None, false) => self.pending_sends.get_or_insert(from).accepted = Some((ballot, slot)),
+        let is_hole = part.accepted == Generation::ZERO;
+        match (self.acceptor.unsynced(), is_hole) {
+            (None, false) => {
+                let request = ReportRequest { ballot, from: slot };
+                self.pending_sends.get_or_insert(from).accepted = Some(request);
+            }
             // A message with entries cannot wait for a write, so the first response has none, and
             // the proposer asks again.
             (Some(seq), false) => {
@@ -111,7 +117,7 @@ impl MultiPaxos {
             },
             None => ReportPart {
                 from,
-                upto: Index(u64::MAX),
+                upto: LAST_SLOT,
                 accepted: Generation::ZERO,
                 last,
             },
@@ -146,6 +152,7 @@ impl MultiPaxos {
         self.commit
     }
 
+    /// Rejects a request at `ballot`, and tells the sender the higher ballot that is promised.
     fn nack(&self, to: NodeId, ballot: Generation, effects: &mut Effects<Message>) {
         let body = Body::Nack {
             promised: self.acceptor.promised(),
@@ -249,6 +256,7 @@ impl MultiPaxos {
                 acknowledged = true;
             }
         }
+        // The leader still needs the commit index and the read round.
         if !acknowledged {
             effects.send(
                 from,
@@ -289,6 +297,7 @@ impl MultiPaxos {
         }
     }
 
+    /// Returns true if the slot of `entry` holds a value that was accepted at `ballot`.
     fn holds_at(&self, entry: &Entry, ballot: Generation) -> bool {
         self.log.ballot_at(entry.index) == Some(ballot)
     }

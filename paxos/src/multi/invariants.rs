@@ -5,7 +5,7 @@
 use consensus_api::{Index, Invariants, Membership, ReadQueue};
 
 use super::peer::Peer;
-use super::proposer::Leadership;
+use super::proposer::{Leadership, OwnWrite};
 use super::{MultiPaxos, State};
 use crate::chosen::invariants::{ChosenState, check_quorums};
 use crate::log::Ballots as _;
@@ -119,13 +119,13 @@ fn check_leading(paxos: &MultiPaxos, leading: &Leadership, invariants: &mut Inva
         log.range_at_ballot(first, ballot)
             .is_some_and(|(from, upto)| from == first && last <= upto)
     };
-    for range in leading.own_votes.ranges() {
+    for &(first, last) in leading.own_votes.ranges() {
         invariants.hold(
-            range.0 > commit,
+            first > commit,
             "votes are kept only for slots above the commit index",
         );
         invariants.hold(
-            accepted(*range),
+            accepted((first, last)),
             "a leader votes only for values in its own log",
         );
     }
@@ -137,7 +137,7 @@ fn check_leading(paxos: &MultiPaxos, leading: &Leadership, invariants: &mut Inva
         );
     }
     let mut newest = None;
-    for (seq, first, last) in leading.pending_writes() {
+    for OwnWrite { seq, first, last } in leading.pending_writes() {
         invariants.hold(newest <= Some(seq), "writes become durable in order");
         invariants.hold(
             first <= last && last < leading.next,
@@ -310,6 +310,7 @@ fn check_configurations(one: &MultiPaxos, other: &MultiPaxos, invariants: &mut I
     }
 }
 
+/// Checks that `member` holds the promise and the values that the proposer has counted for it.
 fn check_votes(leading: &Leadership, member: &MultiPaxos, invariants: &mut Invariants) {
     let Some(peer) = leading.peer(member.node) else {
         return;

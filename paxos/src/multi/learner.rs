@@ -39,6 +39,7 @@ impl MultiPaxos {
         self.request_chosen(source, effects);
     }
 
+    /// Asks `source`, if any, for the chosen entries above this member's commit index.
     fn request_chosen(&self, source: Option<NodeId>, effects: &mut Effects<Message>) {
         if let Some(source) = source {
             let body = Body::Ask {
@@ -62,9 +63,10 @@ impl MultiPaxos {
         let State::Proposing(leading) = &mut self.state else {
             return;
         };
-        let (ballot, Some(barrier)) = (leading.ballot, leading.barrier()) else {
+        let Some(barrier) = leading.barrier() else {
             return;
         };
+        let ballot = leading.ballot;
         let log = &self.log;
         let known = self.commit.min(barrier.prev());
         if leading.peers.iter().all(|peer| peer.commit >= known) {
@@ -80,9 +82,9 @@ impl MultiPaxos {
                 lacking.push((peer.id, slot));
             }
         }
-        lacking
-            .into_iter()
-            .for_each(|(peer, slot)| self.pending_sends.get_or_insert(peer).chosen = Some(slot));
+        for (peer, slot) in lacking {
+            self.pending_sends.get_or_insert(peer).chosen = Some(slot);
+        }
     }
 
     /// Stores chosen entries, as far as they extend the commit index without a gap.

@@ -1,4 +1,14 @@
 //! [`MultiPaxos`]: the engine's state, and the dispatch of events.
+//!
+//! | term | meaning |
+//! |---|---|
+//! | slot | a log index, which is decided by a Paxos instance of its own |
+//! | ballot | a round number with its proposer, like a Raft term |
+//! | chosen | accepted by a quorum at the same ballot; a slot is *open* until then |
+//! | report | the values that a voter has accepted, which it sends in phase 1 |
+//! | barrier | a new leader's no-op after all recovered values, like the first entry of a term |
+//! | serving | a leader that has proposed its barrier, and so accepts proposals |
+//! | watermark | the commit index that was written to disk |
 
 mod accepts;
 mod change;
@@ -38,6 +48,7 @@ pub use messages::{Body, LeaderInfo, Message, NOOPS_MAX};
 use self::configurations::Configurations;
 use self::election::PreVote;
 use self::following::Following;
+use self::pending_send::ReportRequest;
 use self::proposer::Leadership;
 use self::watermark::Watermark;
 use crate::acceptor::Acceptor;
@@ -50,6 +61,7 @@ use crate::quorum_config::Mismatched;
 #[derive(Clone, Debug)]
 pub struct MultiPaxos {
     node: NodeId,
+    /// The members that apply while neither the log nor a snapshot holds a membership.
     initial_members: Membership,
     /// The voters of each open slot.
     configurations: Configurations,
@@ -62,6 +74,7 @@ pub struct MultiPaxos {
     /// Maximum time for new voters to catch up.
     catch_up_timeout: Duration,
 
+    /// The promised ballot. The accepted values are in `log`.
     acceptor: Acceptor,
     /// Voters whose quorum configuration differs from this member's.
     mismatched: Mismatched,
@@ -70,18 +83,20 @@ pub struct MultiPaxos {
     /// compacted.
     commit: Index,
     applied: Index,
+    /// The catch-up on slots that other members know to be chosen.
     learner: Learner,
     /// The outcome of proposals at ballots below this ballot has been reported as unknown.
     forgotten_below: Generation,
+    /// The persisted commit index.
     watermark: Watermark,
 
     state: State,
     /// The membership change that this leader is executing.
     change: MembershipChange,
+    /// The leadership transfer from this member to another member.
     transfer: Handover,
-    /// Entries to send. A request for a phase 1 report consists of the proposer's ballot and the
-    /// first slot.
-    pending_sends: PendingSends<(Generation, Index)>,
+    /// The entries that other members are waiting for.
+    pending_sends: PendingSends<ReportRequest>,
     timers: ElectionTimers,
     /// Expiry of the lease granted to the current leader. Until then, only that leader gets a
     /// promise. The next promise ends the grant, because a proposer that gets the promise, or has a
@@ -172,6 +187,7 @@ impl Engine for MultiPaxos {
             Event::SnapshotSent { .. } => {} // a member that still lacks entries asks again
             Event::StoreMet { member, store } => self.record_store(member, store),
             Event::Tick => self.on_tick(effects),
+            // No proposal has come that could carry the new commit index.
             Event::Lull => self.send_commit(effects),
         }
         if matches!(self.state, State::Proposing(_)) {
@@ -185,7 +201,7 @@ impl Engine for MultiPaxos {
     #[inline]
     fn deadline(&self) -> Time {
         match &self.state {
-            State::Proposing(leading) => leading.heartbeat_due.0.min(self.transfer.deadline()),
+            State::Proposing(leading) => leading.next_heartbeat().min(self.transfer.deadline()),
             _ if self.configurations.has_vote() || self.knows_others() => {
                 self.timers.election_due()
             }
@@ -193,6 +209,7 @@ impl Engine for MultiPaxos {
         }
     }
 
+    /// Returns true if a message that has waited for its write may still be sent.
     fn still_true(&self, message: &Message) -> bool {
         match message.body {
             Body::Prepare { .. } => self.leads(message.ballot),
@@ -212,6 +229,7 @@ impl Engine for MultiPaxos {
         }
     }
 
+    /// Returns true if this leader has a commit index that it has not sent to every peer.
     fn has_news(&self) -> bool {
         let State::Proposing(leading) = &self.state else {
             return false;
@@ -223,6 +241,7 @@ impl Engine for MultiPaxos {
             && self.has_promises()
     }
 
+    /// Returns the engine's status. A proposer counts as a candidate until it accepts proposals.
     #[inline]
     fn standing(&self) -> EngineStatus {
         let (role, leader) = match &self.state {
@@ -236,10 +255,11 @@ impl Engine for MultiPaxos {
                 } else {
                     Role::Learner
                 };
-                (
-                    role,
-                    following.serving().then_some(self.acceptor.promised().node),
-                )
+                if following.serving() {
+                    (role, Some(self.acceptor.promised().node))
+                } else {
+                    (role, None)
+                }
             }
         };
         EngineStatus {
@@ -270,6 +290,7 @@ impl Engine for MultiPaxos {
         }
     }
 
+    /// Returns whether `member` is reachable from this proposer, or `None` if that is not known.
     fn hears(&self, member: NodeId) -> Option<bool> {
         let State::Proposing(leading) = &self.state else {
             return None;
@@ -287,6 +308,7 @@ impl Engine for MultiPaxos {
             .size(Phase::Two, self.membership().voters().len())
     }
 
+    /// Returns true if this replica may quiesce.
     fn may_rest(&self) -> bool {
         self.is_idle()
     }
@@ -295,6 +317,7 @@ impl Engine for MultiPaxos {
         self.heartbeat_to(member)
     }
 
+    /// Records a heartbeat from the host of `member`, which replaces a quiescent group's heartbeat.
     fn hear_pulse(&mut self, member: NodeId, at: Time) {
         self.on_host_heartbeat(member, at);
     }
@@ -311,9 +334,12 @@ impl Engine for MultiPaxos {
         self.change.record_applied(member, applied);
     }
 
+    /// Campaigns early if `is_first` and there is no leader. Otherwise cancels an early campaign.
     fn hasten_election(&mut self, now: Time, is_first: bool) {
-        let waits = matches!(&self.state, State::Following(following) if !following.leader_active);
-        self.timers.campaign_early_if_first(now, is_first && waits);
+        let has_no_leader =
+            matches!(&self.state, State::Following(following) if !following.leader_active);
+        self.timers
+            .campaign_early_if_first(now, is_first && has_no_leader);
     }
 
     fn check(&self) -> u64 {
@@ -351,6 +377,7 @@ impl MultiPaxos {
     /// change, transfer and replication.
     fn finish_proposer_step(&mut self, effects: &mut Effects<Message>) {
         self.propose_open_slots(effects);
+        // Each call covers the slots of one set of voters.
         while self.advance_chosen(effects) {}
         self.complete_reads(effects);
         self.drive_change(effects);
@@ -363,7 +390,7 @@ impl MultiPaxos {
             return;
         }
         match &self.state {
-            State::Proposing(leading) if leading.heartbeat_due.0 <= self.timers.now => {
+            State::Proposing(leading) if leading.next_heartbeat() <= self.timers.now => {
                 self.on_heartbeat_due(effects);
             }
             State::Proposing(_) => {} // a leadership transfer has timed out; `drive_transfer` handles that

@@ -29,7 +29,7 @@ pub(super) struct Peer {
     pub(super) window: Window,
     /// The first slot of the oldest frame in flight at the last heartbeat.
     oldest_at_heartbeat: Option<Index>,
-    /// True if the oldest frame in flight was unacknowledged at the last 2 heartbeats.
+    /// True if the oldest frame in flight was unacknowledged at the last two heartbeats.
     stalled: bool,
     /// True while the peer is unreachable. No entries are sent until the peer responds to a
     /// heartbeat.
@@ -48,14 +48,23 @@ pub(super) struct Peer {
     pub(super) contact: UnhashedTime,
     /// Arrival time of the peer's last message.
     pub(super) last_response: UnhashedTime,
-    /// For a removed member: the time of the removal, and the commit index at which the member
-    /// knows of the removal.
-    pub(super) leaving: Option<(UnhashedTime, Index)>,
+    /// Set for a removed member, which stays a peer until it has learnt of its removal.
+    pub(super) leaving: Option<Removal>,
+}
+
+/// The removal of a peer from the membership.
+#[derive(Clone, Copy, Hash, Debug)]
+pub(super) struct Removal {
+    /// The time of the removal.
+    pub(super) at: UnhashedTime,
+    /// The commit index at which the peer knows of its removal.
+    pub(super) commit: Index,
 }
 
 /// Progress of a peer's catch-up on entries that were chosen before the leader's ballot.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) enum PastEntries {
+    /// The peer has not reported its commit index yet.
     Unknown,
     /// The peer has reported its commit index.
     Reported,
@@ -90,6 +99,12 @@ impl Peer {
     /// Returns true if this progress belongs to a known disk other than `store`.
     pub(super) fn has_another_disk(&self, store: Option<StoreId>) -> bool {
         self.store.is_some() && self.store != store
+    }
+
+    /// Records that a message from the peer has arrived at `now`.
+    pub(super) fn record_response(&mut self, now: Time) {
+        self.contact = UnhashedTime(now);
+        self.last_response = UnhashedTime(now);
     }
 
     /// Returns true if the peer is reachable and flow control allows another frame.
@@ -138,14 +153,12 @@ impl Peer {
         }
         self.acked.insert(first.max(commit.next()), last);
         // The peer does not acknowledge the slots of a frame that it knows to be chosen.
-        self.window.free_range(
-            if first <= self.commit.next() {
-                Index::ZERO
-            } else {
-                first
-            },
-            last,
-        );
+        let freed_from = if first <= self.commit.next() {
+            Index::ZERO
+        } else {
+            first
+        };
+        self.window.free_range(freed_from, last);
     }
 
     /// Records the peer's commit index. Slots up to that index need no acknowledgement.
@@ -163,7 +176,10 @@ impl Peer {
     /// Returns the slot after the peer's commit index, unless that index is unknown or catch-up
     /// entries were already sent.
     pub(super) fn past_from(&self) -> Option<Index> {
-        (self.past == PastEntries::Reported).then_some(self.commit.next())
+        match self.past {
+            PastEntries::Reported => Some(self.commit.next()),
+            PastEntries::Unknown | PastEntries::Sent => None,
+        }
     }
 
     /// Records that a periodic heartbeat is being sent.
@@ -193,19 +209,22 @@ impl Peer {
         self.rewind();
     }
 
+    /// Treats all frames in flight as lost, so that their slots are sent again.
     fn rewind(&mut self) {
-        self.next = self
-            .window
-            .lose_all()
-            .map_or(self.next, |first| first.min(self.next));
-        (self.oldest_at_heartbeat, self.stalled) = (None, false);
+        if let Some(first_lost) = self.window.lose_all() {
+            self.next = first_lost.min(self.next);
+        }
+        self.oldest_at_heartbeat = None;
+        self.stalled = false;
     }
 
     /// Returns true if the peer was removed, and either knows that or has had `timeout` to learn
     /// it.
     pub(super) fn may_be_dropped(&self, now: Time, timeout: Duration) -> bool {
-        self.leaving
-            .is_some_and(|(since, removal)| self.commit >= removal || now.since(since.0) >= timeout)
+        let Some(removal) = self.leaving else {
+            return false;
+        };
+        self.commit >= removal.commit || now.since(removal.at.0) >= timeout
     }
 
     /// Returns true if the peer is reachable and holds all of this ballot's proposals below `next`.

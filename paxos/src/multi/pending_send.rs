@@ -6,6 +6,15 @@ use consensus_api::{Effects, EntryRange, Generation, Index, NodeId, Sent};
 use super::{Body, Message, MultiPaxos};
 use crate::chosen::{PendingSend, Purpose};
 
+/// A proposer's phase 1 request for the values that this member has accepted.
+#[derive(Clone, Copy, Hash, Debug)]
+pub(super) struct ReportRequest {
+    /// The proposer's ballot.
+    pub(super) ballot: Generation,
+    /// The first slot to report.
+    pub(super) from: Index,
+}
+
 impl MultiPaxos {
     /// Records that the node has sent a requested range.
     pub(super) fn on_sent(&mut self, sent: &Sent) {
@@ -34,6 +43,7 @@ impl MultiPaxos {
         }
     }
 
+    /// Requests one range for each waiting member: a part of a report, or else chosen entries.
     #[cold]
     fn request_ranges(&mut self, effects: &mut Effects<Message>) {
         let mut pending_sends = std::mem::take(&mut self.pending_sends);
@@ -52,12 +62,14 @@ impl MultiPaxos {
         self.pending_sends = pending_sends;
     }
 
+    /// Asks the node to send the requested part of this member's report. Returns `None` if no part
+    /// is requested, or the part cannot be sent now.
     fn send_report(
         &self,
-        pending: &mut PendingSend<(Generation, Index)>,
+        pending: &mut PendingSend<ReportRequest>,
         effects: &mut Effects<Message>,
     ) -> Option<Purpose> {
-        let (ballot, from) = pending.accepted?;
+        let ReportRequest { ballot, from } = pending.accepted?;
         let part = self.report(from);
         let nothing_left = part.accepted == Generation::ZERO;
         if ballot != self.acceptor.promised() || self.acceptor.unsynced().is_some() || nothing_left

@@ -10,10 +10,14 @@ use std::collections::BTreeMap;
 use consensus_api::mutation::mutated;
 use consensus_api::{After, Effects, Entry, Generation, Index, NodeId};
 
+use super::pending_send::ReportRequest;
 use super::proposer::Leadership;
 use super::{Body, Message, MultiPaxos, State};
 use crate::log::is_well_formed;
 use crate::quorum::Phase;
+
+/// The highest possible slot. A report that covers this slot is complete.
+pub(super) const LAST_SLOT: Index = Index(u64::MAX);
 
 /// The voters' reports of the values that they have accepted in open slots.
 #[derive(Clone, Hash, Debug)]
@@ -92,6 +96,7 @@ impl PhaseOne {
             .is_some_and(|report| report.covered.is_some())
     }
 
+    /// Returns the last slot that the report of `voter` covers, or 0 before the voter's promise.
     fn covered(&self, voter: NodeId) -> u64 {
         self.report(voter)
             .and_then(|report| report.covered)
@@ -133,9 +138,9 @@ impl PhaseOne {
 
     /// Marks all requests in flight as lost, so that they are repeated. Called at every heartbeat.
     pub(super) fn ask_again(&mut self) {
-        self.reports
-            .iter_mut()
-            .for_each(|report| report.is_requested = false);
+        for report in &mut self.reports {
+            report.is_requested = false;
+        }
     }
 
     /// Keeps a reported value unless its slot has a value of a higher ballot. Only the highest
@@ -156,10 +161,8 @@ impl PhaseOne {
 
     /// Removes and returns the value to propose in `slot`, and discards the values of lower slots.
     fn take(&mut self, slot: Index) -> Option<Entry> {
-        while let Some(first) = self
-            .values
-            .first_entry()
-            .filter(|first| *first.key() <= slot)
+        while let Some(first) = self.values.first_entry()
+            && *first.key() <= slot
         {
             let entry = first.remove();
             self.bytes -= entry.record_len();
@@ -208,7 +211,10 @@ impl MultiPaxos {
                 .iter()
                 .all(|entry| entry.generation == part.accepted && entry.generation <= ballot)
             && entries.first().is_none_or(|first| first.index == part.from);
-        let Some(report) = phase_one.report_mut(from).filter(|_| is_valid) else {
+        if !is_valid {
+            return;
+        }
+        let Some(report) = phase_one.report_mut(from) else {
             return;
         };
         report.is_requested = false;
@@ -216,24 +222,22 @@ impl MultiPaxos {
         let upto = entries.last().map_or(part.upto, |last| last.index);
         // A part that does not continue the previous part leaves the slots between uncovered.
         let continues = part.from <= covered.next();
-        let upto = if upto >= part.last && continues {
-            Index(u64::MAX)
+        report.covered = if !continues {
+            Some(covered)
+        } else if upto >= part.last {
+            Some(LAST_SLOT) // the voter has accepted nothing above this part
         } else {
-            upto
+            Some(covered.max(upto))
         };
-        report.covered = Some(if continues {
-            covered.max(upto)
-        } else {
-            covered
-        });
         phase_one.chosen = phase_one.chosen.max(commit);
         phase_one.last = phase_one.last.max(part.last);
         // Values below the next slot, and values of this ballot, were already adopted from earlier
         // reports.
-        let open = entries
-            .iter()
-            .filter(|entry| entry.index >= next && entry.generation < ballot);
-        open.for_each(|entry| phase_one.adopt(entry));
+        for entry in entries {
+            if entry.index >= next && entry.generation < ballot {
+                phase_one.adopt(entry);
+            }
+        }
     }
 
     /// Requests the missing parts of the reports, within the slot window and a budget in bytes. The
@@ -269,9 +273,10 @@ impl MultiPaxos {
                 .max(commit)
                 .max(next.prev())
                 .next();
-            let wanted = report.covered.is_none_or(|covered| {
-                covered < Index(u64::MAX) && from <= end && (!is_full || from <= next)
-            });
+            let wanted = match report.covered {
+                None => true, // the voter has not promised yet
+                Some(covered) => covered < LAST_SLOT && from <= end && (!is_full || from <= next),
+            };
             if !wanted || report.is_requested {
                 continue;
             }
@@ -305,7 +310,8 @@ impl MultiPaxos {
         if part.accepted == Generation::ZERO {
             self.on_promise(self.node, ballot, part, self.commit, &[]);
         } else {
-            self.pending_sends.get_or_insert(self.node).accepted = Some((ballot, from));
+            let request = ReportRequest { ballot, from };
+            self.pending_sends.get_or_insert(self.node).accepted = Some(request);
         }
     }
 
@@ -386,31 +392,31 @@ impl MultiPaxos {
             let Some(covered) = covered.filter(|covered| *covered >= slot) else {
                 return;
             };
-            let mut left = phase_one.take(slot);
+            let mut adopted = phase_one.take(slot);
             if mutated("paxos/nothing-adopted") {
-                left = None;
+                adopted = None;
             }
-            let mut is_free = left.is_none() && slot > phase_one.last;
+            let mut is_free = adopted.is_none() && slot > phase_one.last;
             is_free |= mutated("paxos/window-frees-slots") && slot > Index(*window);
             let noop = Entry::noop(Generation::ZERO, slot);
-            // A free slot needs complete reports from a quorum. The first free slot gets the
-            // barrier; later free slots are left to clients.
-            let entry = match left {
-                _ if is_free && covered < Index(u64::MAX) => return,
-                _ if is_free
-                    && leading.mark_free(slot, configurations.last_with_same_voters(slot)) =>
-                {
-                    noop
+            let entry = if is_free {
+                if covered < LAST_SLOT {
+                    return; // a free slot needs complete reports from a quorum
                 }
-                _ if is_free => continue,
-                Some(entry) => entry,
-                None => {
-                    if mutated("paxos/holes-left-open") {
-                        leading.next = slot.next();
-                        continue;
-                    }
-                    noop
+                let free_upto = configurations.last_with_same_voters(slot);
+                let is_barrier = leading.mark_free(slot, free_upto);
+                if !is_barrier {
+                    continue; // later free slots are left to clients
                 }
+                noop
+            } else if let Some(entry) = adopted {
+                entry
+            } else {
+                if mutated("paxos/holes-left-open") {
+                    leading.next = slot.next();
+                    continue;
+                }
+                noop
             };
             self.propose(entry, effects);
             self.complete_transfer(effects);

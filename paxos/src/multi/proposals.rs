@@ -57,6 +57,8 @@ impl MultiPaxos {
             && self.is_in_window(leading.next)
     }
 
+    /// Returns true if `slot` is at most one window above the commit index, so that its voters are
+    /// known.
     pub(super) fn is_in_window(&self, slot: Index) -> bool {
         if mutated("paxos/beyond-the-window") {
             return true;

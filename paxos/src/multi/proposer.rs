@@ -35,9 +35,9 @@ pub(super) struct Leadership {
     pub(super) free_upto: Index,
     /// The slots above the commit index that this member has durably accepted at this ballot.
     pub(super) own_votes: Slots,
-    /// This member's pending writes as (write, first slot, last slot), oldest first. Each write
-    /// counts as a vote once it is durable.
-    pending_writes: VecDeque<(WriteSeq, Index, Index)>,
+    /// This member's pending writes, oldest first.
+    pending_writes: VecDeque<OwnWrite>,
+    /// The reads that wait for a quorum to confirm this leader.
     pub(super) reads: ReadQueue,
     /// The uncompacted slots in which this ballot has proposed no-ops.
     pub(super) noops: Slots,
@@ -55,7 +55,18 @@ pub(super) struct Leadership {
     pub(super) queue: VecDeque<Entry>,
 }
 
+/// A write of the proposer's own proposals in `first..=last`. The write counts as the proposer's
+/// vote for those slots once it is durable.
+#[derive(Clone, Copy, Hash, Debug)]
+pub(super) struct OwnWrite {
+    pub(super) seq: WriteSeq,
+    pub(super) first: Index,
+    pub(super) last: Index,
+}
+
 impl Leadership {
+    /// Creates the state of the proposer `node` at the start of phase 1. `last` is the highest slot
+    /// in which `node` has accepted a value.
     pub(super) fn new(
         node: NodeId,
         ballot: Generation,
@@ -96,6 +107,11 @@ impl Leadership {
     /// proposals.
     pub(super) const fn barrier(&self) -> Option<Index> {
         self.barrier
+    }
+
+    /// Returns the time at which the next heartbeat is due.
+    pub(super) const fn next_heartbeat(&self) -> Time {
+        self.heartbeat_due.0
     }
 
     /// Marks the slots `slot..=upto` as free. Returns `true` on the first call, when the caller
@@ -145,9 +161,9 @@ impl Leadership {
     pub(super) fn discard_votes_upto(&mut self, index: Index, compacted: Index) {
         self.noops.drop_upto(compacted);
         self.own_votes.drop_upto(index);
-        self.peers
-            .iter_mut()
-            .for_each(|peer| peer.acked.drop_upto(index));
+        for peer in &mut self.peers {
+            peer.acked.drop_upto(index);
+        }
     }
 
     /// Returns true if `commit` covers a slot in which this leader has not proposed, which proves
@@ -156,6 +172,7 @@ impl Leadership {
         self.barrier().is_some() && commit >= self.next
     }
 
+    /// Returns the leader state that heartbeats and phase 2 requests carry.
     pub(super) fn info(&self, commit: Index, sizes: QuorumConfig) -> LeaderInfo {
         LeaderInfo {
             commit,
@@ -166,7 +183,7 @@ impl Leadership {
     }
 
     /// Returns this member's pending writes, for the invariant checks.
-    pub(super) fn pending_writes(&self) -> impl Iterator<Item = (WriteSeq, Index, Index)> + '_ {
+    pub(super) fn pending_writes(&self) -> impl Iterator<Item = OwnWrite> + '_ {
         self.pending_writes.iter().copied()
     }
 }
@@ -197,8 +214,12 @@ impl MultiPaxos {
             leading.own_votes.insert(slot, slot);
         }
         match leading.pending_writes.back_mut() {
-            Some((newest, _, last)) if *newest == seq && last.next() == slot => *last = slot,
-            _ => leading.pending_writes.push_back((seq, slot, slot)),
+            Some(newest) if newest.seq == seq && newest.last.next() == slot => newest.last = slot,
+            _ => leading.pending_writes.push_back(OwnWrite {
+                seq,
+                first: slot,
+                last: slot,
+            }),
         }
     }
 
@@ -208,7 +229,7 @@ impl MultiPaxos {
         let State::Proposing(leading) = &mut self.state else {
             return;
         };
-        while let Some((seq, first, last)) = leading.pending_writes.front().copied()
+        while let Some(OwnWrite { seq, first, last }) = leading.pending_writes.front().copied()
             && seq <= durable
         {
             leading.pending_writes.pop_front();
@@ -283,7 +304,7 @@ impl MultiPaxos {
         if leading.ballot == ballot
             && let Some(peer) = leading.peers.iter_mut().find(|peer| peer.id == from)
         {
-            (peer.contact, peer.last_response) = (UnhashedTime(now), UnhashedTime(now));
+            peer.record_response(now);
             peer.round = peer.round.max(round.min(newest));
             peer.update_commit(commit);
         }
@@ -293,7 +314,7 @@ impl MultiPaxos {
     pub(super) fn record_contact(&mut self, from: NodeId) {
         let now = self.timers.now;
         if let Some(peer) = self.peer_mut(from) {
-            (peer.contact, peer.last_response) = (UnhashedTime(now), UnhashedTime(now));
+            peer.record_response(now);
         }
     }
 
@@ -324,9 +345,9 @@ impl MultiPaxos {
                 .peers
                 .iter_mut()
                 .find(|peer| is_repeated && !peer.acked.contains(first));
-            other
-                .into_iter()
-                .for_each(|other| other.acked.insert(first, last));
+            if let Some(other) = other {
+                other.acked.insert(first, last);
+            }
         }
         if let Some(peer) = self.peer_mut(from) {
             peer.record_accepted(first, last, commit);
@@ -334,16 +355,17 @@ impl MultiPaxos {
     }
 
     /// Handles a heartbeat response, which may show that entries in flight are lost.
+    /// `durable_commit` is the commit index that the peer has persisted.
     pub(super) fn on_heartbeat_response(
         &mut self,
         from: NodeId,
         ballot: Generation,
-        remembered: Index,
+        durable_commit: Index,
     ) {
         if self.leads(ballot)
             && let Some(peer) = self.peer_mut(from)
         {
-            peer.durable_commit = peer.durable_commit.max(remembered);
+            peer.durable_commit = peer.durable_commit.max(durable_commit);
             peer.on_heartbeat_response();
         }
     }
@@ -411,7 +433,7 @@ impl MultiPaxos {
 
     /// Returns true if a slot that a member reported as chosen has been missing for an election
     /// timeout. Nothing can be applied without the slot, while this proposer's heartbeats keep the
-    /// other members from electing a new leader. There are 2 causes:
+    /// other members from electing a new leader. There are two causes:
     ///
     /// * No member knows any more that the slot is chosen, because the commit index is kept in
     ///   memory and lost in crashes. The values are still in the logs, and a new ballot adopts
@@ -449,6 +471,7 @@ impl MultiPaxos {
             .holds(Phase::One, members, |voter| phase_one.has_promised(voter))
     }
 
+    /// Sends a heartbeat to every peer, which also confirms pending reads and renews the lease.
     pub(super) fn send_heartbeats(&mut self, effects: &mut Effects<Message>) {
         if !self.has_promises() {
             return;
@@ -494,9 +517,12 @@ impl MultiPaxos {
             let contact = leading.peer(member).map(|peer| peer.contact.0);
             member == self.node || contact.is_some_and(|contact| !self.timers.is_long_ago(contact))
         };
-        let active =
-            |phase| move |membership: &Membership| self.quorums.holds(phase, membership, is_active);
-        self.configurations.in_use().all(active(Phase::Two))
-            && (leading.barrier().is_some() || self.configurations.in_use().all(active(Phase::One)))
+        let has_active_quorum = |phase| {
+            self.configurations
+                .in_use()
+                .all(|membership| self.quorums.holds(phase, membership, is_active))
+        };
+        has_active_quorum(Phase::Two)
+            && (leading.barrier().is_some() || has_active_quorum(Phase::One))
     }
 }

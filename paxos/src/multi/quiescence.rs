@@ -38,19 +38,23 @@ impl MultiPaxos {
         }
     }
 
+    /// Returns the heartbeat that this leader would send to `member` now.
     pub(super) fn heartbeat_to(&self, member: NodeId) -> Option<Message> {
         let State::Proposing(leading) = &self.state else {
             return None;
         };
         // Only a serving leader, which has proposed its first no-op (the barrier), sends
         // heartbeats, and only to its peers.
-        leading.barrier().and(leading.peer(member))?;
+        if leading.barrier().is_none() || leading.peer(member).is_none() {
+            return None;
+        }
         Some(Message {
             ballot: leading.ballot,
             body: Body::Heartbeat(leading.info(self.commit, self.acceptor.quorum_config())),
         })
     }
 
+    /// Records that the host of `member` was alive at time `at`.
     pub(super) fn on_host_heartbeat(&mut self, member: NodeId, at: Time) {
         self.timers.now = self.timers.now.max(at);
         match &mut self.state {

@@ -63,8 +63,8 @@ impl MultiPaxos {
             return false;
         };
         let members = configurations.at(commit.next());
-        let is_settled = leading.barrier().is_some_and(|barrier| barrier <= commit);
-        if !is_settled || has_transferred {
+        let is_barrier_chosen = leading.barrier().is_some_and(|barrier| barrier <= commit);
+        if !is_barrier_chosen || has_transferred {
             return false;
         }
         let round_of = |member| leading.round_of(node, member);

@@ -28,12 +28,14 @@ impl Slots {
         let upto = self
             .ranges
             .partition_point(|(start, _)| *start <= last.next());
-        let joined = self.ranges[from..upto]
-            .iter()
-            .fold((first, last), |(start, end), range| {
-                (start.min(range.0), end.max(range.1))
-            });
-        self.ranges.splice(from..upto, [joined]);
+        let mut joined_first = first;
+        let mut joined_last = last;
+        for (start, end) in &self.ranges[from..upto] {
+            joined_first = joined_first.min(*start);
+            joined_last = joined_last.max(*end);
+        }
+        self.ranges
+            .splice(from..upto, [(joined_first, joined_last)]);
     }
 
     /// Returns the last of the consecutive slots that follow `after`, or `after` if the set lacks
@@ -44,9 +46,10 @@ impl Slots {
             [only] => Some(only).filter(|(_, end)| *end > after),
             ranges => ranges.get(ranges.partition_point(|(_, end)| *end <= after)),
         };
-        range
-            .filter(|(start, _)| *start <= after.next())
-            .map_or(after, |(_, end)| *end)
+        match range {
+            Some((start, end)) if *start <= after.next() => *end,
+            _ => after,
+        }
     }
 
     pub(super) const fn is_empty(&self) -> bool {
@@ -81,8 +84,8 @@ impl Slots {
             return;
         }
         self.ranges.retain(|(_, end)| *end > upto);
-        if let Some(first) = self.ranges.first_mut() {
-            first.0 = first.0.max(upto.next());
+        if let Some((start, _)) = self.ranges.first_mut() {
+            *start = upto.next().max(*start);
         }
     }
 

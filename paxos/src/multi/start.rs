@@ -88,6 +88,7 @@ pub(super) fn recover(
     Ok(engine)
 }
 
+/// Derives the voters of the open slots from the newest membership up to `commit`.
 fn load_configurations(
     node: NodeId,
     log: &TrackedLog,

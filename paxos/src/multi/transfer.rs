@@ -27,6 +27,7 @@ impl MultiPaxos {
             .on_request(request, self.acceptor.promised(), target, now, effects);
     }
 
+    /// Checks that this member is a leader that can start a transfer now, and returns the target.
     fn admit_transfer(&self, request: TransferRequest) -> Result<NodeId, Refusal> {
         let State::Proposing(leading) = &self.state else {
             return Err(Refusal::NotLeader);
@@ -53,6 +54,7 @@ impl MultiPaxos {
             .iter()
             .filter(|peer| !self.timers.is_long_ago(peer.contact.0));
         let voters = active.filter(|peer| self.configurations.newest().is_voter(peer.id));
+        // Among equal match indices, the lowest node id wins.
         voters
             .max_by_key(|peer| (peer.matched(self.commit), u64::MAX - peer.id.0))
             .map(|peer| peer.id)

@@ -42,8 +42,10 @@ impl Watermark {
 
     /// Records that all writes up to `seq` are durable.
     pub(super) fn made_durable(&mut self, seq: WriteSeq) {
-        while let Some((_, index)) = self.pending.front().filter(|(written, _)| *written <= seq) {
-            self.durable = *index;
+        while let Some(&(written, index)) = self.pending.front()
+            && written <= seq
+        {
+            self.durable = index;
             self.pending.pop_front();
         }
     }

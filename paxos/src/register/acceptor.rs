@@ -50,6 +50,7 @@ impl Cell {
 /// are only sequence numbers.
 #[derive(Clone, Hash, Debug)]
 pub(super) struct Journal {
+    /// The index of the next entry to write.
     next: Index,
     /// The last removed index. The cells of all removed entries were rewritten later.
     compacted: Index,
@@ -116,7 +117,8 @@ impl Journal {
         effects: &mut Effects<Message>,
     ) -> WriteSeq {
         let mut entry = encode(key, cell);
-        (entry.index, entry.generation) = (self.next, JOURNAL_GENERATION);
+        entry.index = self.next;
+        entry.generation = JOURNAL_GENERATION;
         self.next = self.next.next();
         self.since_bytes += entry.body.len();
         effects.write(Op::Put(entry))
@@ -132,14 +134,16 @@ impl Journal {
     ) {
         let last = self.next.prev();
         let is_long = last.since(self.compacted) > 2 * cells.len() as u64 + JOURNAL_SLACK_ENTRIES;
-        let begun = is_long.then_some(Compaction {
-            upto: last,
-            next: Bytes::new(),
-        });
+
         let bytes_max =
             std::mem::take(&mut self.since_bytes).clamp(COMPACTION_BYTES_MIN, COMPACTION_BYTES_MAX);
-        let Some(Compaction { upto, next }) = self.compaction.take().or(begun) else {
-            return;
+        let Compaction { upto, next } = match self.compaction.take() {
+            Some(in_progress) => in_progress,
+            None if is_long => Compaction {
+                upto: last,
+                next: Bytes::new(),
+            },
+            None => return,
         };
         for (key, cell) in cells.range(next..) {
             if self.since_bytes >= bytes_max {
@@ -176,6 +180,7 @@ impl Journal {
     }
 }
 
+/// Returns the journal entry for a cell, without an index.
 fn encode(key: &Bytes, cell: &Cell) -> Entry {
     let mut record = BytesMut::new();
     put_cell(&mut record, key, cell);

@@ -34,9 +34,11 @@ pub(super) struct Admission {
     warn_at: Time,
     /// The last rejected disk of each member, so that each disk causes only one warning.
     refused: BTreeMap<NodeId, StoreId>,
+    /// The operator warnings that the caller has not taken yet.
     pub(super) warnings: Vec<String>,
 }
 
+/// The stage of a disk's admission.
 #[derive(Clone, Debug)]
 pub(super) enum Stage {
     /// Bootstrap, step 1: no other member is known to vote yet. Holds the members that have
@@ -54,6 +56,7 @@ pub(super) enum Stage {
     Replaced(StoreId),
 }
 
+// The first byte of the hard state, which encodes the stage.
 const REJOINING: u8 = 1;
 const MEMBER: u8 = 2;
 const CONFIRMING: u8 = 3;
@@ -182,8 +185,10 @@ impl Registers {
         if mutated("paxos/register-any-disk-is-believed") {
             return true;
         }
-        let known = self.membership.store(from).filter(|known| *known != store);
-        let Some(known) = known else { return true };
+        let known = match self.membership.store(from) {
+            Some(known) if known != store => known,
+            _ => return true,
+        };
         self.send_known(from, store, effects);
         if self.admission.refused.insert(from, store) != Some(store) {
             self.admission.warnings.push(format!(
@@ -201,15 +206,17 @@ impl Registers {
             return;
         }
         self.admission.retry_at = self.now + self.timeouts.retry_after;
-        self.missing_members()
-            .into_iter()
-            .for_each(|member| self.send_admission_request(member, effects));
+        for member in self.missing_members() {
+            self.send_admission_request(member, effects);
+        }
         if self.admission.warn_at <= self.now {
             self.admission.warn_at = Time::MAX;
             self.admission.warnings.extend(self.non_voting_reason());
         }
     }
 
+    /// Asks `member` for the next part of its registers during a rejoin, and otherwise for the
+    /// store id that it has recorded for this node.
     pub(super) fn send_admission_request(&self, member: NodeId, effects: &mut Effects<Message>) {
         let (key, body) = match &self.admission.stage {
             Stage::Rejoining(transfers) => {
@@ -260,7 +267,8 @@ impl Registers {
                     self.node
                 ));
             }
-            (self.admission.stage, self.admission.retry_at) = (next, self.now);
+            self.admission.stage = next;
+            self.admission.retry_at = self.now;
             self.write_members(effects);
             if self.admission.can_vote() {
                 self.restart_attempts(effects);

@@ -94,11 +94,14 @@ pub struct Registers {
     /// The members and their recorded store ids.
     membership: Membership,
     admission: Admission,
+    /// The acceptor state of each key.
     cells: BTreeMap<Bytes, Cell>,
     journal: Journal,
     /// For each key whose cell is not durable yet, the pending write.
     unsynced: BTreeMap<Bytes, WriteSeq>,
+    /// The proposer state of each key that has requests.
     tasks: BTreeMap<Bytes, Task>,
+    /// The finished requests that the caller has not taken yet.
     outcomes: Vec<(RequestId, RequestOutcome)>,
     /// The id of the last quorum read. Starts at a random value.
     last_read_id: u64,
@@ -214,6 +217,7 @@ impl Registers {
             return;
         }
         let Message { key, ballot, body } = message;
+        // In the admission messages, the round is the sequence number of a rejoin.
         let number = ballot.round;
         let own_store = self.admission.store;
         match body {
@@ -232,6 +236,7 @@ impl Registers {
                 self.on_state_transfer(from, number, key, keepers, cells, effects);
             }
             Body::New { .. } | Body::KnownBy { .. } | Body::Supply { .. } => {}
+            // The remaining messages count only between disks that may vote.
             _ if !self.admission.can_vote() || !self.admits(from, store, effects) => {}
             Body::Prepare => self.on_prepare(from, key, ballot, effects),
             Body::Accept(state) => self.on_accept(from, key, ballot, state, effects),
@@ -242,10 +247,7 @@ impl Registers {
                 let accepted = self.cells.get(&key).and_then(|cell| cell.accepted.clone());
                 // A state that is not durable may be lost, so the reader must not count it as
                 // chosen.
-                let after = self
-                    .unsynced
-                    .get(&key)
-                    .map_or(After::Now, |seq| After::Durable(*seq));
+                let after = self.once_cell_is_durable(&key);
                 effects.send(
                     from,
                     after,
@@ -422,11 +424,15 @@ impl Registers {
             self.unsynced.insert(key.clone(), seq);
             self.on_promise_raised(key, before, ballot);
         }
-        Some(
-            self.unsynced
-                .get(key)
-                .map_or(After::Now, |seq| After::Durable(*seq)),
-        )
+        Some(self.once_cell_is_durable(key))
+    }
+
+    /// Returns the condition for sending a message that depends on the cell of `key`.
+    fn once_cell_is_durable(&self, key: &Bytes) -> After {
+        match self.unsynced.get(key) {
+            Some(seq) => After::Durable(*seq),
+            None => After::Now,
+        }
     }
 
     /// Accepts a state at a ballot that is not below the promise.

@@ -27,6 +27,7 @@ pub(super) struct Task {
     is_preempted: bool,
 }
 
+/// A client's request that has no outcome yet.
 #[derive(Clone, Debug)]
 struct QueuedRequest {
     id: RequestId,
@@ -40,6 +41,7 @@ struct QueuedRequest {
     expires: Time,
 }
 
+/// The progress of the attempt for a task's first request.
 #[derive(Clone, Debug)]
 enum Stage {
     /// No attempt is in progress. The next attempt starts at `Task::due`.
@@ -63,7 +65,9 @@ enum Stage {
     Accepting {
         ballot: Generation,
         accepted: Vec<NodeId>,
+        /// The write of this member's own acceptance. `None` once that write is durable.
         writing: Option<WriteSeq>,
+        /// The response to give once a quorum has accepted.
         answer: Answer,
     },
 }
@@ -129,6 +133,7 @@ impl Hash for Task {
 }
 
 impl Registers {
+    /// Queues a request behind the other requests for `key`, and starts its timeout.
     pub(super) fn enqueue(&mut self, key: &Bytes, request: Request) {
         let Request {
             request: id,
@@ -186,7 +191,9 @@ impl Registers {
         let keys: Vec<Bytes> = self.tasks.keys().cloned().collect();
         for key in keys {
             if let Some(task) = self.tasks.get_mut(&key) {
-                (task.stage, task.due, task.ballot_started_at) = (Stage::Idle, self.now, None);
+                task.stage = Stage::Idle;
+                task.due = self.now;
+                task.ballot_started_at = None;
             }
             self.proceed(&key, effects);
         }
@@ -222,6 +229,7 @@ impl Registers {
         self.count_read_responses(key, effects);
     }
 
+    /// Counts a response to a quorum read, or starts phase 1 if the response has another ballot.
     pub(super) fn on_read_response(
         &mut self,
         from: NodeId,
@@ -254,6 +262,7 @@ impl Registers {
         }
     }
 
+    /// Completes a quorum read once a quorum has reported the same ballot.
     fn count_read_responses(&mut self, key: &Bytes, effects: &mut Effects<Message>) {
         let Some(task) = self.tasks.get_mut(key) else {
             return;
@@ -307,6 +316,7 @@ impl Registers {
         self.send_to_others(key, ballot, &Body::Prepare, after, effects);
     }
 
+    /// Counts a promise, and keeps the reported state `remote` if it has the highest ballot so far.
     pub(super) fn on_promise(
         &mut self,
         from: NodeId,
@@ -364,13 +374,12 @@ impl Registers {
                 promised.contains(&voter)
             }
         };
-        let Some(request) = task
-            .requests
-            .first_mut()
-            .filter(|_| self.membership.quorum_holds(holds))
-        else {
+        let Some(request) = task.requests.first_mut() else {
             return;
         };
+        if !self.membership.quorum_holds(holds) {
+            return;
+        }
         let state = highest
             .clone()
             .map(|highest| highest.state)
@@ -449,6 +458,7 @@ impl Registers {
         }
     }
 
+    /// Completes the first request once a quorum has accepted the proposed state.
     fn count_acceptances(&mut self, key: &Bytes, effects: &mut Effects<Message>) {
         let Some(task) = self.tasks.get(key) else {
             return;
@@ -483,7 +493,9 @@ impl Registers {
         let Some(task) = self.tasks.get_mut(key) else {
             return;
         };
-        (task.stage, task.due, task.is_preempted) = (Stage::Idle, self.now, false);
+        task.stage = Stage::Idle;
+        task.due = self.now;
+        task.is_preempted = false;
         if let Some(ballot_started_at) = task.ballot_started_at.take() {
             self.backoff
                 .record_success(self.now.since(ballot_started_at));
@@ -495,6 +507,7 @@ impl Registers {
         self.proceed(key, effects);
     }
 
+    /// Backs off if a member has rejected the current attempt for the higher ballot `promised`.
     pub(super) fn on_nack(
         &mut self,
         key: &Bytes,
@@ -532,14 +545,13 @@ impl Registers {
         let Some(task) = self.tasks.get_mut(key) else {
             return;
         };
-        (task.stage, task.is_preempted) = (Stage::Idle, true);
-        self.backoff.record_latency(
-            task.ballot_started_at
-                .take()
-                .map_or(Duration::ZERO, |ballot_started_at| {
-                    self.now.since(ballot_started_at)
-                }),
-        );
+        task.stage = Stage::Idle;
+        task.is_preempted = true;
+        let elapsed = match task.ballot_started_at.take() {
+            Some(started_at) => self.now.since(started_at),
+            None => Duration::ZERO,
+        };
+        self.backoff.record_latency(elapsed);
         task.due = self.now
             + self
                 .backoff
@@ -559,7 +571,8 @@ impl Registers {
         {
             if Some(late.id) == first_id {
                 // Any member may still finish what was proposed for this request.
-                (task.stage, task.due) = (Stage::Idle, now);
+                task.stage = Stage::Idle;
+                task.due = now;
             }
             // A retry may have taken effect in an earlier attempt.
             let outcome = if late.proposed || late.again {

@@ -3,8 +3,8 @@
 //! A new disk starts a rejoin when the other members have recorded a different disk for its node.
 //! The new disk asks *every* other member to record it. It can vote once each of those members has
 //! durably done so and has transferred its registers. For each register, the new disk adopts the
-//! highest promised ballot and the highest accepted ballot of any member. That is sufficient for 2
-//! reasons:
+//! highest promised ballot and the highest accepted ballot of any member. That is sufficient for
+//! two reasons:
 //!
 //! * An acceptance of the lost disk matters only if the proposer counted it before recording the
 //!   new disk. That proposer had durably accepted the same state before sending it, and transfers
@@ -92,7 +92,8 @@ impl Registers {
             let Ok(members) = self.membership.clone().with_store(from, store) else {
                 return;
             };
-            (self.membership, self.admission.rejoin_number) = (members, number);
+            self.membership = members;
+            self.admission.rejoin_number = number;
             self.write_members(effects);
             if known != Some(store) {
                 self.on_disk_replaced(from, store, known, effects);
@@ -173,7 +174,7 @@ impl Registers {
         let differs = |(node, store)| {
             stores
                 .iter()
-                .any(|known| known.0 == node && known.1 != store)
+                .any(|&(known_node, known_store)| known_node == node && known_store != store)
         };
         let before = transfers.len();
         transfers.retain(|_, progress| !progress.stores().any(differs));
@@ -187,6 +188,7 @@ impl Registers {
         }
         progress.stores = stores;
         match cells.last() {
+            // Appending a zero byte gives the lowest key above `last`.
             Some((last, _)) => progress.next = [last, &[0][..]].concat().into(),
             None => progress.done = true,
         }

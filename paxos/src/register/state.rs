@@ -69,6 +69,14 @@ impl Change {
             Self::Read | Self::Put(_) | Self::Delete => None,
         }
     }
+
+    /// Returns the value that this change writes if it succeeds.
+    const fn written_value(&self) -> Option<&Bytes> {
+        match self {
+            Self::Init(value) | Self::Put(value) | Self::CompareAndSet { value, .. } => Some(value),
+            Self::Read | Self::Delete => None,
+        }
+    }
 }
 
 /// The response to a [`Change`].
@@ -110,18 +118,15 @@ impl State {
         {
             return Err(Forgotten);
         }
-        let value = match change {
-            Change::Read => None,
-            Change::Init(value) => (self.version == 0).then(|| Some(value.clone())),
-            Change::Put(value) => Some(Some(value.clone())),
-            Change::CompareAndSet { version, value } => {
-                (self.version == *version).then(|| Some(value.clone()))
-            }
-            Change::Delete => self.value.is_some().then_some(None),
+        let changed = match change {
+            Change::Read => false,
+            Change::Init(_) => self.version == 0,
+            Change::Put(_) => true,
+            Change::CompareAndSet { version, .. } => self.version == *version,
+            Change::Delete => self.value.is_some(),
         };
-        let changed = value.is_some();
-        if let Some(value) = value {
-            self.value = value;
+        if changed {
+            self.value = change.written_value().cloned();
             self.version += 1;
             self.remember(RecentChange {
                 id,
@@ -146,7 +151,7 @@ impl State {
             let has_newer_by_same_member = |at: usize| {
                 self.recent[at + 1..]
                     .iter()
-                    .any(|it| it.by == self.recent[at].by)
+                    .any(|newer| newer.by == self.recent[at].by)
             };
             if let Some(at) = (0..self.recent.len()).find(|at| has_newer_by_same_member(*at)) {
                 self.recent.remove(at);

@@ -215,7 +215,7 @@ fn check_order(members: &[&Paxos], invariants: &mut Invariants) {
         .membership
         .voters()
         .iter()
-        .all(|id| members.iter().any(|it| it.node == *id));
+        .all(|id| members.iter().any(|member| member.node == *id));
     let below = last.prev();
     if !has_all_members || below == Index::ZERO {
         return;

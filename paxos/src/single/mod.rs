@@ -30,6 +30,7 @@ pub use messages::{Body, Message, PollRound, Won};
 #[allow(deprecated, reason = "re-exports a deprecated name")]
 pub use crate::compat::SingleOptions as Options;
 
+use self::pending_send::FetchRequest;
 use self::proposer::{Attempt, HeldBallot, Promised};
 use self::reads::Reads;
 use self::timers::Timers;
@@ -58,20 +59,22 @@ pub struct Paxos {
     applied: Index,
     /// The proposal ids of the values that this incarnation has accepted above the commit index.
     proposal_ids: BTreeMap<Index, ProposalId>,
+    /// The catch-up on slots that other members know to be chosen.
     learner: Learner,
 
     /// This member's own proposal, until the member learns that it is chosen.
     own_proposal: Option<Entry>,
+    /// The attempt in progress to get a value chosen in the first open slot.
     attempt: Option<Attempt>,
+    /// This member's ballot that a quorum has promised, with which it may skip phase 1.
     held_ballot: Option<HeldBallot>,
     /// This member's newest ballot that got values chosen.
     won_ballot: Generation,
     /// The slots in which `won_ballot` got its values chosen.
     won: Won,
     reads: Reads,
-    /// Entries to send. A fetch request consists of the proposer's ballot, the slot, and the ballot
-    /// at which the value was accepted.
-    pending_sends: PendingSends<(Generation, Index, Generation)>,
+    /// The entries that other members are waiting for.
+    pending_sends: PendingSends<FetchRequest>,
     /// Arrival time of the last message from each other member.
     contacts: BTreeMap<NodeId, UnhashedTime>,
     timers: Timers,
@@ -106,7 +109,7 @@ impl Engine for Paxos {
             Event::Propose(entry) => self.on_propose(entry, effects),
             Event::Read(id) | Event::LeaseRead(id) => self.on_read(id, effects),
             Event::ChangeMembership { proposal, .. } => {
-                refuse(proposal, "a change of membership", effects)
+                refuse(proposal, "a change of membership", effects);
             }
             Event::TransferLeadership { proposal, .. } => {
                 refuse(
@@ -124,10 +127,13 @@ impl Engine for Paxos {
                 assert!(index <= self.commit, "only committed entries are applied");
                 self.applied = self.applied.max(index);
             }
-            Event::Sent(sent) => sent
-                .iter()
-                .for_each(|sent| _ = self.pending_sends.record_sent(sent.to)),
-            Event::Loaded { to } => self.pending_sends.get_or_insert(to).loading = None, // this step requests the range again if it is still needed
+            Event::Sent(ranges) => {
+                for sent in ranges {
+                    self.pending_sends.record_sent(sent.to);
+                }
+            }
+            // This step requests the range again if it is still needed.
+            Event::Loaded { to } => self.pending_sends.get_or_insert(to).loading = None,
             Event::Connected(peer) => self.on_connected(peer, effects),
             Event::SnapshotTaken { mark, keep_from } => {
                 self.log
@@ -149,12 +155,14 @@ impl Engine for Paxos {
     }
 
     fn deadline(&self) -> Time {
-        let retry = self.attempt.as_ref().map(|_| self.timers.retry);
-        let attempt = self.attempt_due();
-        [retry, attempt]
-            .into_iter()
-            .flatten()
-            .fold(self.timers.status_at, Time::min)
+        let mut deadline = self.timers.status_at;
+        if self.attempt.is_some() {
+            deadline = deadline.min(self.timers.retry);
+        }
+        if let Some(attempt_due) = self.attempt_due() {
+            deadline = deadline.min(attempt_due);
+        }
+        deadline
     }
 
     fn still_true(&self, message: &Message) -> bool {
@@ -189,6 +197,7 @@ impl Engine for Paxos {
         self.own_proposal.is_none() && !is_disk_hung && active(Phase::One) && active(Phase::Two)
     }
 
+    /// Returns the engine's status. Every member proposes for itself, so it is its own leader.
     fn standing(&self) -> EngineStatus {
         let role = if self.membership.is_voter(self.node) {
             Role::Peer
@@ -269,7 +278,10 @@ impl Paxos {
         ) {
             Ok(true) => {}
             Ok(false) => return,
-            Err(problem) => return effects.fatal = Some(problem),
+            Err(problem) => {
+                effects.fatal = Some(problem);
+                return;
+            }
         }
         self.contacts.insert(from, UnhashedTime(self.timers.now));
         let ballot = message.ballot;
@@ -293,7 +305,12 @@ impl Paxos {
             }
             Body::Nack { promised } => self.on_nack(ballot, promised, effects),
             Body::Fetch { slot, accepted } => {
-                self.pending_sends.get_or_insert(from).accepted = Some((ballot, slot, accepted));
+                let request = FetchRequest {
+                    ballot,
+                    slot,
+                    accepted,
+                };
+                self.pending_sends.get_or_insert(from).accepted = Some(request);
             }
             Body::Value { .. } => self.on_value(ballot, entries, effects),
             Body::Accept { won } => {
@@ -363,6 +380,7 @@ impl Paxos {
     }
 }
 
+/// Rejects a request for the feature `what`, which this engine does not support.
 fn refuse(proposal: ProposalId, what: &'static str, effects: &mut Effects<Message>) {
     effects
         .proposals

@@ -7,7 +7,18 @@ use super::{Body, Message, Paxos};
 use crate::chosen::{PendingSend, Purpose};
 use crate::log::Ballots as _;
 
-type SlotSend = PendingSend<(Generation, Index, Generation)>;
+/// A proposer's request for the value that this member has reported in its promise.
+#[derive(Clone, Copy, Hash, Debug)]
+pub(super) struct FetchRequest {
+    /// The proposer's ballot.
+    pub(super) ballot: Generation,
+    pub(super) slot: Index,
+    /// The ballot at which the value was accepted.
+    pub(super) accepted: Generation,
+}
+
+/// The entries that are waiting to be sent to one member.
+type SlotSend = PendingSend<FetchRequest>;
 
 impl Paxos {
     /// Asks the node to send the ranges that other members are waiting for.
@@ -31,16 +42,20 @@ impl Paxos {
         self.pending_sends = pending_sends;
     }
 
+    /// Asks the node to send this member's current proposal, if the receiver has not accepted it.
     fn send_proposed(
         &self,
         pending: &mut SlotSend,
         effects: &mut Effects<Message>,
     ) -> Option<Purpose> {
         let lacks = |accepting: &Accepting| !accepting.acks.contains(&pending.to);
-        let proposed = self.attempt.as_ref().filter(
+        let unacknowledged = self.attempt.as_ref().filter(
             |attempt| matches!(&attempt.stage, Stage::Accepting(accepting) if lacks(accepting)),
         );
-        let Some(attempt) = proposed.filter(|_| pending.proposed) else {
+        if !pending.proposed {
+            return None;
+        }
+        let Some(attempt) = unacknowledged else {
             pending.proposed = false;
             return None;
         };
@@ -54,12 +69,17 @@ impl Paxos {
         Some(Purpose::Proposed)
     }
 
+    /// Asks the node to send the value that a proposer has requested, if the log still holds it.
     fn send_accepted(
         &self,
         pending: &mut SlotSend,
         effects: &mut Effects<Message>,
     ) -> Option<Purpose> {
-        let (ballot, slot, accepted) = pending.accepted?;
+        let FetchRequest {
+            ballot,
+            slot,
+            accepted,
+        } = pending.accepted?;
         if self.log.ballot_at(slot) != Some(accepted) {
             pending.accepted = None; // the value was overwritten at a higher ballot, or compacted
             return None;

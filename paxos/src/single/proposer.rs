@@ -12,6 +12,7 @@ use consensus_api::{
 };
 
 use super::acceptor::is_valid_proposal;
+use super::pending_send::FetchRequest;
 use super::{Body, Message, Paxos, Won};
 use crate::log::Ballots as _;
 use crate::quorum::Phase;
@@ -245,6 +246,7 @@ impl Paxos {
         };
         let all = || promises.iter().copied().chain([own_promise]);
         let last = all().map(|promise| promise.last).fold(slot, Index::max);
+        // Among equal ballots, prefer this member's own value, which needs no round trip.
         let highest = all()
             .max_by_key(|promise| (promise.accepted, promise.voter == self.node))
             .unwrap_or(own_promise);
@@ -296,7 +298,12 @@ impl Paxos {
             self.held_ballot = None;
             self.back_off_for(from);
         } else if from == self.node {
-            self.pending_sends.get_or_insert(from).accepted = Some((ballot, slot, accepted));
+            let request = FetchRequest {
+                ballot,
+                slot,
+                accepted,
+            };
+            self.pending_sends.get_or_insert(from).accepted = Some(request);
         } else {
             effects.send(
                 from,
@@ -337,7 +344,8 @@ impl Paxos {
         let Some(attempt) = &mut self.attempt else {
             return;
         };
-        (entry.generation, entry.index) = (attempt.ballot, attempt.slot);
+        entry.generation = attempt.ballot;
+        entry.index = attempt.slot;
         let proposal = entry.proposal;
         self.accept(entry, effects);
         let writing = Some(effects.newest_write());
@@ -354,9 +362,9 @@ impl Paxos {
     /// Queues the proposal for all other members, including learners.
     fn queue_proposal(&mut self) {
         let others: Vec<NodeId> = self.others().collect();
-        others
-            .into_iter()
-            .for_each(|member| self.pending_sends.get_or_insert(member).proposed = true);
+        for member in others {
+            self.pending_sends.get_or_insert(member).proposed = true;
+        }
     }
 
     /// Records that a voter has durably accepted this ballot's proposal in `slot`.
@@ -424,7 +432,8 @@ impl Paxos {
         } else {
             slot
         };
-        (self.won_ballot, self.won) = (ballot, Won { first, last: slot });
+        self.won_ballot = ballot;
+        self.won = Won { first, last: slot };
         self.timers.record_success();
         self.commit_upto(slot, effects);
         // Finish higher slots that an earlier incarnation or another member left open at once,

@@ -29,7 +29,17 @@ pub(super) struct Reads {
     /// The polls in flight, oldest first. Their numbers are consecutive, and end at `polls`.
     polling: VecDeque<Poll>,
     /// Reads that wait until the commit index reaches their slot.
-    waiting: Vec<(Index, ReadId, UnhashedTime)>,
+    waiting: Vec<WaitingRead>,
+}
+
+/// A read to whose poll a quorum has responded.
+#[derive(Clone, Hash, Debug)]
+struct WaitingRead {
+    /// The highest slot that the quorum has reported, which is the read index.
+    slot: Index,
+    id: ReadId,
+    /// The arrival time of the read.
+    since: UnhashedTime,
 }
 
 /// A poll in flight: its read with the arrival time, the voters that have responded, and the
@@ -64,7 +74,7 @@ impl Reads {
     pub(super) fn target(&self) -> Index {
         self.waiting
             .iter()
-            .map(|(slot, ..)| *slot)
+            .map(|read| read.slot)
             .max()
             .unwrap_or_default()
     }
@@ -73,6 +83,7 @@ impl Reads {
         self.polling.is_empty() && self.waiting.is_empty()
     }
 
+    /// Returns the id of the newest poll.
     const fn round(&self) -> PollRound {
         PollRound(self.base.0.wrapping_add(self.polls))
     }
@@ -82,7 +93,7 @@ impl Reads {
         let polled = self.polling.front().map(|poll| poll.since.0);
         polled
             .into_iter()
-            .chain(self.waiting.iter().map(|(.., since)| since.0))
+            .chain(self.waiting.iter().map(|read| read.since.0))
             .min()
     }
 }
@@ -170,7 +181,11 @@ impl Paxos {
                 return;
             }
             self.reads.polling.pop_front();
-            self.reads.waiting.push((last, read, since));
+            self.reads.waiting.push(WaitingRead {
+                slot: last,
+                id: read,
+                since,
+            });
             if last > self.commit {
                 self.timers.schedule_finish(true);
             }
@@ -180,11 +195,11 @@ impl Paxos {
     /// Completes the reads whose slots are committed.
     pub(super) fn complete_reads(&mut self, effects: &mut Effects<Message>) {
         let commit = self.commit;
-        self.reads.waiting.retain(|(slot, id, _)| {
-            if *slot <= commit {
-                effects.reads.push((*id, Ok(*slot)));
+        self.reads.waiting.retain(|read| {
+            if read.slot <= commit {
+                effects.reads.push((read.id, Ok(read.slot)));
             }
-            *slot > commit
+            read.slot > commit
         });
     }
 
@@ -198,7 +213,7 @@ impl Paxos {
         }
         let reads = &mut self.reads;
         let unconfirmed = reads.polling.drain(..).map(|poll| poll.read);
-        let waiting = reads.waiting.drain(..).map(|(_, id, _)| id);
+        let waiting = reads.waiting.drain(..).map(|read| read.id);
         effects.reads.extend(
             unconfirmed
                 .chain(waiting)

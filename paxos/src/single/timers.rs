@@ -91,11 +91,11 @@ impl Paxos {
             prng,
             ..
         } = &mut self.timers;
-        backoff.record_latency(
-            begun
-                .take()
-                .map_or(Duration::ZERO, |begun| now.since(begun)),
-        );
+        let elapsed = match begun.take() {
+            Some(begun) => now.since(begun),
+            None => Duration::ZERO,
+        };
+        backoff.record_latency(elapsed);
         self.timers.not_before = *now + backoff.wait(&self.membership, member, self.node, prng);
     }
 }

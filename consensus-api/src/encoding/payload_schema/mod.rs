@@ -3,7 +3,7 @@
 //!
 //! [`recorder`] derives the schema. A schema has neither names nor the grouping of fields into
 //! structs, because the encoding has neither. A newer program may have appended variants to an
-//! enum, so 2 schemas are compared by their common variants. To find out whether a value holds a
+//! enum, so two schemas are compared by their common variants. To find out whether a value holds a
 //! variant that another program lacks, the value's bytes are parsed with that program's schema.
 
 mod draft;
@@ -17,8 +17,8 @@ use serde::{Deserialize, Serialize};
 /// The grammar of a type's postcard encoding, as far as it could be derived.
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize, Debug)]
 pub struct PayloadSchema {
-    /// The grammar's rules; rule 0 describes the whole value. A rule has 1 sequence per variant for
-    /// an enum, and otherwise a single sequence. An empty rule is unknown.
+    /// The grammar's rules; rule 0 describes the whole value. A rule has one sequence per variant
+    /// for an enum, and otherwise a single sequence. An empty rule is unknown.
     rules: Vec<Vec<Sequence>>,
 }
 
@@ -72,7 +72,9 @@ const DEPTH_MAX: u32 = 64;
 
 /// The reason why parsing a value stopped early.
 enum ParseStop {
+    /// The value holds an enum variant that the schema lacks.
     UnknownVariant,
+    /// The schema is unknown at this position, the value is nested too deeply, or the bytes end.
     Undetermined,
 }
 
@@ -112,6 +114,7 @@ impl PayloadSchema {
     pub fn reads(&self, other: &Self) -> Reads {
         let mut reads = Reads::All;
         let mut seen = BTreeSet::new();
+        // Pairs of a reader's rule and a writer's rule that describe the same position.
         let mut pending = vec![(0, 0)];
         while let Some((reader, writer)) = pending.pop() {
             let (Some(variants), Some(written)) = (self.rule(reader), other.rule(writer)) else {
@@ -140,6 +143,7 @@ impl PayloadSchema {
         )
     }
 
+    /// Returns the sequences of a rule, or `None` if the rule is unknown.
     fn rule(&self, rule: u16) -> Option<&[Sequence]> {
         self.rules
             .get(usize::from(rule))
@@ -155,17 +159,16 @@ impl PayloadSchema {
         bytes: &mut &[u8],
         depth: u32,
     ) -> Result<(), ParseStop> {
-        let variants = self
-            .rule(rule)
-            .filter(|_| depth <= DEPTH_MAX)
-            .ok_or(ParseStop::Undetermined)?;
-        let variant = usize::try_from(variant)
-            .ok()
-            .and_then(|variant| variants.get(variant));
-        variant
-            .ok_or(ParseStop::UnknownVariant)?
-            .iter()
-            .try_for_each(|part| self.skip(*part, bytes, depth + 1))
+        if depth > DEPTH_MAX {
+            return Err(ParseStop::Undetermined);
+        }
+        let variants = self.rule(rule).ok_or(ParseStop::Undetermined)?;
+        let variant = usize::try_from(variant).map_err(|_| ParseStop::UnknownVariant)?;
+        let sequence = variants.get(variant).ok_or(ParseStop::UnknownVariant)?;
+        for part in sequence {
+            self.skip(*part, bytes, depth + 1)?;
+        }
+        Ok(())
     }
 
     /// Advances `bytes` past `part`.
@@ -197,13 +200,14 @@ impl PayloadSchema {
                 self.skip_rule(rule, variant, bytes, depth)
             }
             Part::Unknown => Err(ParseStop::Undetermined),
+            // Integers of more than eight bits are varints.
             _ => read_varint(bytes).map(drop),
         }
     }
 }
 
-/// Returns whether the known parts of 2 sequences are equal. Adds the rules that the parts refer to
-/// to `pending`, for later comparison.
+/// Returns whether the known parts of two sequences are equal. Adds each pair of rules that the
+/// parts refer to, the reader's rule first, to `pending` for later comparison.
 fn sequences_match(reader: &[Part], writer: &[Part], pending: &mut Vec<(u16, u16)>) -> bool {
     for at in 0..reader.len().max(writer.len()) {
         match (reader.get(at), writer.get(at)) {
@@ -211,7 +215,7 @@ fn sequences_match(reader: &[Part], writer: &[Part], pending: &mut Vec<(u16, u16
             (Some(Part::Option(reader)), Some(Part::Option(writer)))
             | (Some(Part::List(reader)), Some(Part::List(writer)))
             | (Some(Part::Enum(reader)), Some(Part::Enum(writer))) => {
-                pending.push((*reader, *writer))
+                pending.push((*reader, *writer));
             }
             (reader, writer) if reader == writer => {}
             _ => return false,

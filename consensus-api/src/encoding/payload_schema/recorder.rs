@@ -23,7 +23,7 @@ use serde::de::{
     MapAccess, SeqAccess, VariantAccess, Visitor,
 };
 
-use super::draft::{Draft, Variants};
+use super::draft::{Draft, SequenceId, VariantId, Variants};
 use super::{DEPTH_MAX, Part, PayloadSchema};
 
 /// The maximum number of deserializer calls for a type.
@@ -43,16 +43,21 @@ pub(super) fn record<T: DeserializeOwned>() -> PayloadSchema {
         ..Draft::default()
     };
     loop {
-        let known = draft.sequences;
+        let sequences_before = draft.sequences;
+        // Each pass after the first deserializes a value that leads to an unrecorded variant.
         let target = draft
             .enums
             .iter()
-            .position(|it| draft.has_unrecorded_variants(it));
+            .position(|enumeration| draft.has_unrecorded_variants(enumeration));
         if !draft.rules.is_empty() && target.is_none() {
             break;
         }
         draft.find_path_to(target);
-        let into = draft.rules.is_empty().then(|| draft.begin_rule());
+        let into = if draft.rules.is_empty() {
+            Some(draft.begin_rule())
+        } else {
+            None
+        };
         let recorder = Recorder {
             position: Position {
                 into,
@@ -75,7 +80,10 @@ pub(super) fn record<T: DeserializeOwned>() -> PayloadSchema {
             continue;
         }
         draft.end(matches!(read, Ok(Ok(()))));
-        if let Some(target) = target.filter(|_| draft.sequences == known) {
+        // A pass that has recorded nothing new would repeat forever.
+        if let Some(target) = target
+            && draft.sequences == sequences_before
+        {
             draft.give_up(target);
         }
     }
@@ -90,10 +98,10 @@ pub(super) fn record<T: DeserializeOwned>() -> PayloadSchema {
 /// The position in the type that is being deserialized.
 #[derive(Clone, Copy, Default)]
 struct Position {
-    /// The (rule, sequence) indices to record into; `None` if the position is known already.
-    into: Option<(usize, usize)>,
+    /// The sequence to record into; `None` if the position is known already.
+    into: Option<SequenceId>,
     /// The enum and variant that contain this position.
-    enclosing_variant: Option<(usize, usize)>,
+    enclosing_variant: Option<VariantId>,
     /// The index in [`Draft::enclosing_structs`] from which on a repeated struct counts as
     /// recursion.
     outermost: usize,
@@ -110,9 +118,10 @@ struct Recorder<'a> {
 }
 
 impl Recorder<'_> {
+    /// Counts a deserializer call, and appends `part` to the current sequence, if any.
     fn record_part(&mut self, part: Part) -> Result<(), Error> {
         self.draft.calls_left = self.draft.calls_left.saturating_sub(1);
-        if let Some((rule, sequence)) = self.position.into {
+        if let Some(SequenceId { rule, sequence }) = self.position.into {
             self.draft.rules[rule][sequence].push(part);
             self.draft.parts += 1;
         }
@@ -122,6 +131,7 @@ impl Recorder<'_> {
         self.check_depth()
     }
 
+    /// Fails if the calls are used up, or the position is nested too deeply.
     fn check_depth(&self) -> Result<(), Error> {
         let is_within_limits = self.draft.calls_left > 0 && self.position.depth <= DEPTH_MAX;
         if is_within_limits {
@@ -169,22 +179,28 @@ impl Recorder<'_> {
         visit: impl FnOnce(Option<Recorder<'_>>) -> Result<T, Error>,
     ) -> Result<T, Error> {
         let is_new = self.position.into.is_some();
-        self.record_part(part(if is_new {
+        let rule = if is_new {
             rule_index(self.draft.rules.len())
         } else {
             0
-        }))?;
+        };
+        self.record_part(part(rule))?;
         if self.position.is_within_itself {
             if is_new {
                 self.draft.rules.push(Vec::new());
             }
             return visit(None);
         }
-        let into = is_new.then(|| self.draft.begin_rule());
-        let value = visit(Some(self.child_at(Position {
+        let into = if is_new {
+            Some(self.draft.begin_rule())
+        } else {
+            None
+        };
+        let content = self.child_at(Position {
             into,
             ..self.position
-        })))?;
+        });
+        let value = visit(Some(content))?;
         if is_new {
             self.draft.open.pop();
         }
@@ -242,8 +258,9 @@ impl<'de> Deserializer<'de> for Recorder<'_> {
 
     /// Records a list of `u8`, which has the same encoding as a byte string.
     fn deserialize_bytes<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Error> {
-        self.nested(Part::List, |element| {
-            element.map_or(Ok(()), |mut element| element.record_part(Part::U8))
+        self.nested(Part::List, |element| match element {
+            Some(mut element) => element.record_part(Part::U8),
+            None => Ok(()),
         })?;
         visitor.visit_bytes(&BYTES)
     }
@@ -367,13 +384,16 @@ impl<'de> Deserializer<'de> for Recorder<'_> {
             into: None,
             ..self.position
         };
-        if let Some(found) = found.filter(|_| is_new) {
+        if is_new && let Some(found) = found {
             self.draft.enums[found].is_open = true;
             let into = Some(self.draft.begin_sequence(rule));
             let outermost = self.draft.enclosing_structs.len();
             position = Position {
                 into,
-                enclosing_variant: Some((found, variant)),
+                enclosing_variant: Some(VariantId {
+                    enum_index: found,
+                    variant,
+                }),
                 outermost,
                 ..Position::default()
             };
@@ -388,7 +408,7 @@ impl<'de> Deserializer<'de> for Recorder<'_> {
             index: variant,
             recorder,
         })?;
-        if let Some(found) = found.filter(|_| is_new) {
+        if is_new && let Some(found) = found {
             self.draft.enums[found].is_open = false;
             self.draft.open.pop();
         }
@@ -416,11 +436,13 @@ impl<'de> SeqAccess<'de> for Parts<'_> {
         &mut self,
         seed: T,
     ) -> Result<Option<T::Value>, Error> {
-        let Some((remaining, recorder)) = self.remaining.checked_sub(1).zip(self.recorder.as_mut())
-        else {
+        let Some(recorder) = &mut self.recorder else {
             return Ok(None);
         };
-        self.remaining = remaining;
+        if self.remaining == 0 {
+            return Ok(None);
+        }
+        self.remaining -= 1;
         seed.deserialize(recorder.child()).map(Some)
     }
 }
@@ -460,6 +482,7 @@ impl<'de> EnumAccess<'de> for Variant<'_> {
             .unwrap_or(u32::MAX)
             .into_deserializer();
         let value = seed.deserialize(number);
+        // The declared names include aliases, so the first rejected index is the true count.
         if value.is_err() && self.index > 0 {
             self.recorder
                 .draft

@@ -1,4 +1,7 @@
 //! [`Checker`]: wraps postcard's serializer and compares each call with the type's schema. The output is unchanged.
+//!
+//! The *schema* is the structure that the type's `Deserialize` implementation requests. A *node* is
+//! the part of the schema that decodes one value.
 
 use std::fmt::Display;
 
@@ -7,7 +10,7 @@ use serde::{Serialize, Serializer};
 
 use super::Format;
 use super::compound::{Elements, Fields, Tuple};
-use super::mismatch::{Cause, CheckError, Mismatch};
+use super::mismatch::{Cause, CheckError, Location, Mismatch};
 use super::schema::{FieldOrVariant, JSON_VALUE, Node, Scalar, Schema};
 
 /// Writes a value in the postcard format, and returns the most significant mismatch, if any. After
@@ -28,7 +31,7 @@ pub(crate) fn write<T: Serialize + ?Sized, F: Flavor>(
         out,
         schema,
         format,
-        location: ("", ""),
+        location: Location::UNKNOWN,
         mismatch: None,
     };
     value.serialize(ValueChecker {
@@ -45,7 +48,8 @@ pub(super) struct Checker<F: Flavor> {
     pub(super) schema: &'static Schema,
     pub(super) format: Format,
     /// The type and member that were entered last.
-    pub(super) location: (&'static str, &'static str),
+    pub(super) location: Location,
+    /// The most significant mismatch so far.
     mismatch: Option<Mismatch>,
 }
 
@@ -112,7 +116,9 @@ impl<F: Flavor> Checker<F> {
 /// The context that encloses a value. Only JSON depends on the context.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Nesting {
+    /// The number of enclosing arrays and objects.
     depth: u8,
+    /// Whether the value is the content of a `Some`, with no array or object in between.
     is_in_some: bool,
 }
 
@@ -193,7 +199,7 @@ impl<'a, F: Flavor> ValueChecker<'a, F> {
         index: u32,
         name: &'static str,
     ) -> Result<Self, CheckError> {
-        self.checker.location = (owner, name);
+        self.checker.location = Location::of_member(owner, name);
         self.descend();
         self.node = match self.node {
             Node::Enum(variants) => match variants.get(index as usize) {
@@ -202,10 +208,10 @@ impl<'a, F: Flavor> ValueChecker<'a, F> {
                 }
                 _ => self.checker.on_misplaced_variant(variants, name),
             },
-            node => self
-                .checker
-                .on_unexpected_call(node)
-                .map(|()| &Node::Unchecked)?,
+            node => {
+                self.checker.on_unexpected_call(node)?;
+                &Node::Unchecked
+            }
         };
         self.checker
             .out
@@ -213,7 +219,8 @@ impl<'a, F: Flavor> ValueChecker<'a, F> {
         Ok(self)
     }
 
-    /// Writes the length of a sequence or map.
+    /// Writes the length of a sequence or map. `nodes` decode a map's key and value, or both decode
+    /// a sequence's element. `nodes` is `None` if the schema expects another kind of value.
     #[inline]
     fn elements(
         mut self,
@@ -226,12 +233,11 @@ impl<'a, F: Flavor> ValueChecker<'a, F> {
             None if self.is_json() => self.checker.record_mismatch(Cause::Ambiguous),
             None => return Err(self.checker.refuse(Cause::UnknownLength)),
         }
-        let [element, value] = match nodes {
-            Some(nodes) => nodes.map(|node| self.checker.schema.node(node)),
-            None => self
-                .checker
-                .on_unexpected_call(self.node)
-                .map(|()| [&Node::Unchecked; 2])?,
+        let [element, value] = if let Some(nodes) = nodes {
+            nodes.map(|node| self.checker.schema.node(node))
+        } else {
+            self.checker.on_unexpected_call(self.node)?;
+            [&Node::Unchecked; 2]
         };
         Ok(Elements {
             position: self,
@@ -318,12 +324,13 @@ impl<'a, F: Flavor> Serializer for ValueChecker<'a, F> {
     fn serialize_some<T: Serialize + ?Sized>(mut self, value: &T) -> Result<(), CheckError> {
         self.node = match self.node {
             Node::Option(content) => self.checker.schema.node(*content),
-            node => self
-                .checker
-                .on_unexpected_call(node)
-                .map(|()| &Node::Unchecked)?,
+            node => {
+                self.checker.on_unexpected_call(node)?;
+                &Node::Unchecked
+            }
         };
         self.nesting.is_in_some = true;
+        // Writes only the tag of `Some`, because `()` takes no bytes.
         self.checker.out.serialize_some(&())?;
         value.serialize(self)
     }
@@ -401,7 +408,10 @@ impl<'a, F: Flavor> Serializer for ValueChecker<'a, F> {
                 self.checker.record_mismatch(Cause::Elements);
                 &[]
             }
-            node => self.checker.on_unexpected_call(node).map(|()| &[])?,
+            node => {
+                self.checker.on_unexpected_call(node)?;
+                &[]
+            }
         };
         Ok(Tuple {
             position: self,
@@ -415,7 +425,7 @@ impl<'a, F: Flavor> Serializer for ValueChecker<'a, F> {
         owner: &'static str,
         len: usize,
     ) -> Result<Tuple<'a, F>, CheckError> {
-        self.checker.location = (owner, "");
+        self.checker.location = Location::of_type(owner);
         self.serialize_tuple(len)
     }
 
@@ -440,8 +450,9 @@ impl<'a, F: Flavor> Serializer for ValueChecker<'a, F> {
         let remaining = match self.node {
             Node::Struct(fields) => Some(fields.as_slice()),
             node => {
-                self.checker.location = (owner, "");
-                self.checker.on_unexpected_call(node).map(|()| None)?
+                self.checker.location = Location::of_type(owner);
+                self.checker.on_unexpected_call(node)?;
+                None
             }
         };
         Ok(Fields {

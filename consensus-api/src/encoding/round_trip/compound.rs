@@ -6,7 +6,7 @@ use serde::{Serialize, ser};
 
 use super::Format;
 use super::checker::ValueChecker;
-use super::mismatch::{Cause, CheckError};
+use super::mismatch::{Cause, CheckError, Location};
 use super::schema::{FieldOrVariant, Node, NodeIndex, Scalar};
 
 /// The checking serializer for a sequence or a map.
@@ -14,6 +14,7 @@ pub(super) struct Elements<'a, F: Flavor> {
     pub(super) position: ValueChecker<'a, F>,
     /// The node of an element or key.
     pub(super) element: &'static Node,
+    /// The node of a map's value.
     pub(super) value: &'static Node,
     /// The declared length minus the elements so far.
     pub(super) remaining: usize,
@@ -95,6 +96,7 @@ tuples! {
 /// The checking serializer for a struct or struct variant.
 pub(super) struct Fields<'a, F: Flavor> {
     pub(super) position: ValueChecker<'a, F>,
+    /// The name of the struct or variant, for error messages.
     pub(super) owner: &'static str,
     /// The fields that are still to be read; `None` if the fields are not compared.
     pub(super) remaining: Option<&'static [FieldOrVariant]>,
@@ -104,7 +106,7 @@ impl<F: Flavor> Fields<'_, F> {
     /// Returns the node that decodes the next field.
     #[inline]
     fn next(&mut self, name: &'static str) -> &'static Node {
-        self.position.checker.location = (self.owner, name);
+        self.position.checker.location = Location::of_member(self.owner, name);
         let Some(remaining) = &mut self.remaining else {
             return &Node::Unchecked;
         };
@@ -123,12 +125,13 @@ impl<F: Flavor> Fields<'_, F> {
     #[cold]
     fn omit(&mut self, name: &'static str) -> Result<(), CheckError> {
         let checker = &mut *self.position.checker;
-        checker.location = (self.owner, name);
+        checker.location = Location::of_member(self.owner, name);
         let field = self
             .remaining
             .and_then(|remaining| remaining.iter().find(|field| field.names.contains(&name)));
         let is_read = match field {
             Some(field) => !matches!(checker.schema.node(field.node), Node::Scalar(Scalar::Unit)),
+            // Without a schema, assume that the field is read.
             None => checker.schema.nodes.is_empty(),
         };
         if is_read && checker.format == Format::Postcard {
@@ -159,7 +162,7 @@ macro_rules! structs {
             #[inline]
             fn end(self) -> Result<(), CheckError> {
                 if let Some([_, ..]) = self.remaining {
-                    self.position.checker.location = (self.owner, "");
+                    self.position.checker.location = Location::of_type(self.owner);
                     self.position.checker.record_mismatch(Cause::Fields);
                 }
                 Ok(())

@@ -47,6 +47,7 @@ impl Hasher for Mixer {
 /// The serializer that computes the fingerprint of a value.
 struct Fingerprint {
     format: Format,
+    /// The hash of the parts whose order matters.
     ordered: Mixer,
     /// The sum of the elements of a sequence or map.
     unordered: u64,

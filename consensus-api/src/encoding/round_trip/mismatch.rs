@@ -8,28 +8,62 @@ use super::Format;
 /// the likelier cause of a failure.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Cause {
+    /// The schema is unknown at this position.
     Unverified,
+    /// Another kind of value is written than is read, or a sequence misstates its length.
     OtherType,
+    /// A field is written where a field with another name is read.
     FieldName,
+    /// A variant is written under a name that is not read.
     VariantName,
+    /// The JSON may decode as another value, as with `untagged` or `flatten`.
     Ambiguous,
+    /// `Serialize` skips a field.
     Omitted,
+    /// A tuple is written with another number of elements than is read.
     Elements,
+    /// A struct is written with another number of fields than is read.
     Fields,
+    /// A variant is written with an index that does not decode as that variant.
     VariantIndex,
+    /// The content of a `Some` is `null` in JSON, like `None`.
     SomeNull,
+    /// The value is nested more deeply than JSON decodes.
     Depth,
+    /// A float is NaN or infinite, which JSON cannot represent.
     NotFinite,
+    /// A sequence or map does not state its length, which postcard needs.
     UnknownLength,
+    /// The named type needs a self-describing format.
     SelfDescribing(&'static str),
+}
+
+/// The place of a mismatch within a type, for error messages. An unknown name is empty.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Location {
+    /// The name of the struct or enum.
+    owner: &'static str,
+    /// The name of the field or variant.
+    member: &'static str,
+}
+
+impl Location {
+    pub(crate) const UNKNOWN: Self = Self::of_type("");
+
+    pub(crate) const fn of_type(owner: &'static str) -> Self {
+        Self::of_member(owner, "")
+    }
+
+    pub(crate) const fn of_member(owner: &'static str, member: &'static str) -> Self {
+        Self { owner, member }
+    }
 }
 
 /// A cause, and the last struct field or enum variant before it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Mismatch {
     pub(crate) cause: Cause,
-    /// The names of the type and of its field or variant. An unknown name is empty.
-    pub(crate) location: (&'static str, &'static str),
+    pub(crate) location: Location,
     pub(crate) format: Format,
 }
 
@@ -38,7 +72,7 @@ const USE_JSON: &str =
 
 impl fmt::Display for Mismatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.location {
+        match (self.location.owner, self.location.member) {
             ("", _) => {}
             (owner, "") => write!(f, "in `{owner}`, ")?,
             (owner, member) => write!(f, "at `{owner}::{member}`, ")?,
@@ -121,6 +155,7 @@ pub(crate) struct CheckError(pub(crate) Box<CheckErrorKind>);
 pub(crate) enum CheckErrorKind {
     /// The output accepts no more bytes.
     OutputFull,
+    /// The value cannot be serialized or certainly does not decode, for this reason.
     Refused(String),
 }
 

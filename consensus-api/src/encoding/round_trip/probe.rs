@@ -29,18 +29,26 @@ use super::schema::Scalar;
 /// One step from a value to one of its parts.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum PathStep {
+    /// The content of an option.
     Some,
+    /// The element of a sequence or tuple at this position.
     Element(usize),
+    /// A key of a map.
     Key,
+    /// A value of a map.
     Value,
+    /// The struct field with this name.
     Field(&'static str),
+    /// The enum variant with this index.
     Variant(u32),
+    /// The enum variant with this name.
     VariantName(&'static str),
 }
 
 /// A call to the deserializer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Request {
+    /// `deserialize_any`, with the name of the type that is deserialized.
     Any(&'static str),
     Scalar(Scalar),
     Option,
@@ -54,6 +62,7 @@ pub(super) enum Request {
 /// The result of probing a path.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Observation {
+    /// The call at the end of the path. `None` if the probe did not get there.
     pub(super) request: Option<Request>,
     /// The type name of the visitor. `None` for the content of a variant: the visitors of an enum's
     /// variants have the same name.
@@ -80,13 +89,12 @@ const CALLS_MAX: u32 = 1_000;
 pub(super) fn observe<T: DeserializeOwned>(format: Format, path: &[PathStep]) -> Observation {
     let mut observation = Observation::default();
     for text in TEXTS {
-        let (seen, calls, is_text_used) = Default::default();
         let attempt = Attempt {
             format,
             text,
-            seen,
-            calls,
-            is_text_used,
+            seen: Cell::default(),
+            calls: Cell::new(0),
+            is_text_used: Cell::new(false),
         };
         let probe = Probe {
             attempt: &attempt,
@@ -105,12 +113,15 @@ pub(super) fn observe<T: DeserializeOwned>(format: Format, path: &[PathStep]) ->
     observation
 }
 
-/// The state of one attempt.
+/// The state of one attempt to follow a path, with one placeholder string.
 struct Attempt {
     format: Format,
+    /// The placeholder string.
     text: &'static str,
     seen: Cell<Observation>,
+    /// The number of deserializer calls so far.
     calls: Cell<u32>,
+    /// Whether `text` was requested. If not, another placeholder string cannot help.
     is_text_used: Cell<bool>,
 }
 
@@ -120,9 +131,11 @@ struct Probe<'a> {
     attempt: &'a Attempt,
     /// The remaining steps; `None` within a placeholder.
     path: Option<&'a [PathStep]>,
+    /// Whether the probe is at the content of a tuple variant or struct variant.
     is_variant: bool,
 }
 
+/// Returns the error that ends an attempt before any enclosing value is completed.
 fn stop() -> Error {
     Error::custom("the probe ends here")
 }
@@ -165,7 +178,7 @@ impl Probe<'_> {
             )),
             Some([]) => {
                 let seen = self.attempt.seen.get();
-                let visitor = (!self.is_variant).then_some(visitor);
+                let visitor = if self.is_variant { None } else { Some(visitor) };
                 self.attempt.seen.set(Observation {
                     request: Some(request),
                     visitor,
@@ -178,9 +191,12 @@ impl Probe<'_> {
 
     /// Handles a request for a scalar. Succeeds only within a placeholder.
     fn scalar(self, scalar: Scalar) -> Result<(), Error> {
-        self.enter(Request::Scalar(scalar), "")?
-            .0
-            .map_or(Ok(()), |_| Err(stop()))
+        let (step, _) = self.enter(Request::Scalar(scalar), "")?;
+        match step {
+            None => Ok(()),
+            // The path continues, but a scalar has no parts.
+            Some(_) => Err(stop()),
+        }
     }
 
     fn text(self) -> &'static str {

@@ -91,6 +91,7 @@ pub(crate) static UNCHECKED: Schema = Schema {
     root: UNKNOWN,
 };
 
+/// Identifies a schema. A type may request different values from different formats.
 type Key = (TypeId, Format);
 
 /// One schema per type, kept until the process ends.
@@ -106,27 +107,31 @@ impl Schema {
     #[inline]
     pub(crate) fn of<T: DeserializeOwned + 'static>(format: Format) -> &'static Self {
         let key = (TypeId::of::<T>(), format);
-        let used = THREAD_CACHE
-            .try_with(|used| used.borrow().iter().find(|it| it.0 == key).map(|it| it.1));
-        used.ok()
-            .flatten()
-            .unwrap_or_else(|| Self::shared(key, probe::observe::<T>))
+        let cached = THREAD_CACHE.try_with(|cache| {
+            let schemas = cache.borrow();
+            let (_, schema) = schemas.iter().find(|(known, _)| *known == key)?;
+            Some(*schema)
+        });
+        match cached {
+            Ok(Some(schema)) => schema,
+            Ok(None) | Err(_) => Self::shared(key, probe::observe::<T>),
+        }
     }
 
+    /// Returns the schema from [`SCHEMAS`], where it is recorded if it is missing. Adds the schema
+    /// to this thread's cache.
     #[cold]
     fn shared(key: Key, observe: Observe) -> &'static Self {
         let known = lock(&SCHEMAS).get(&key).copied();
         let schema = known.unwrap_or_else(|| {
             // Without the lock, because the user's code runs here and may encode a value itself.
-            let nodes = vec![Node::Unknown];
-            let path = Vec::new();
-            let seen = BTreeMap::new();
+            let (_, format) = key;
             let mut builder = Builder {
                 observe,
-                format: key.1,
-                nodes,
-                path,
-                seen,
+                format,
+                nodes: vec![Node::Unknown],
+                path: Vec::new(),
+                seen: BTreeMap::new(),
             };
             let root = builder.node();
             *lock(&SCHEMAS).entry(key).or_insert_with(|| {
@@ -137,7 +142,7 @@ impl Schema {
             })
         });
         // The thread-local cache is unavailable while the thread exits.
-        let _ = THREAD_CACHE.try_with(|used| used.borrow_mut().push((key, schema)));
+        let _ = THREAD_CACHE.try_with(|cache| cache.borrow_mut().push((key, schema)));
         schema
     }
 
@@ -151,6 +156,7 @@ impl Schema {
     }
 }
 
+/// The probe of one type: returns what the type requests at the end of a path.
 type Observe = fn(Format, &[PathStep]) -> Observation;
 
 /// The builder of a schema, which probes each position of a type depth first.
@@ -158,6 +164,7 @@ struct Builder {
     observe: Observe,
     format: Format,
     nodes: Vec<Node>,
+    /// The steps from the whole value to the position that is being probed.
     path: Vec<PathStep>,
     /// The nodes by the type name of their visitor, so that probing a recursive type terminates.
     seen: BTreeMap<&'static str, (Request, NodeIndex)>,
@@ -177,11 +184,12 @@ impl Builder {
         };
         let index = self.nodes.len();
         if let Some(visitor) = visitor {
-            match *self.seen.entry(visitor).or_insert((request, index)) {
-                (earlier, known) if earlier == request && known != index => return known,
-                _ => {}
+            let (seen_request, seen_index) = *self.seen.entry(visitor).or_insert((request, index));
+            if seen_request == request && seen_index != index {
+                return seen_index;
             }
         }
+        // Reserve the index first, because the children add their own nodes.
         self.nodes.push(Node::Unknown);
         self.nodes[index] = match request {
             Request::Any(JSON_VALUE) if self.format == Format::Json => Node::Unchecked,
@@ -227,7 +235,7 @@ impl Builder {
             let identifier = self.identify(PathStep::Field(name));
             match fields.last_mut() {
                 Some(field) if identifier.is_some() && identifier == previous => {
-                    field.names.push(name)
+                    field.names.push(name);
                 }
                 _ => fields.push(FieldOrVariant {
                     names: vec![name],
@@ -253,7 +261,7 @@ impl Builder {
             let aliases = names
                 .iter()
                 .zip(&by_name)
-                .filter(|(_, it)| **it == Some(identifier));
+                .filter(|(_, selected)| **selected == Some(identifier));
             let mut names: Vec<_> = aliases.map(|(name, _)| *name).collect();
             if names.is_empty() {
                 names.push(*listed);

@@ -1,4 +1,8 @@
 //! Writes a state in the postcard format, and rejects a state that would not be restored unchanged.
+//!
+//! The check needs the state's `Deserialize` implementation, but the released `Snapshot`
+//! implementation of [`SerdeSnapshot`] requires only `Serialize`. So the constructors that do know
+//! `Deserialize` register a [`Reader`] under the state's `TypeId`, and writing looks the reader up.
 
 use std::any::{TypeId, type_name};
 use std::collections::BTreeMap;
@@ -51,6 +55,7 @@ where
 /// Type-erased access to the `Deserialize` implementation of a state.
 #[derive(Clone, Copy)]
 struct Reader {
+    /// Returns the structure that `Deserialize` requests.
     schema: fn(Format) -> &'static Schema,
     /// Decodes a snapshot, and returns the state's fingerprint.
     read_back: fn(&[u8]) -> Option<u64>,
@@ -64,10 +69,8 @@ static READERS: Mutex<BTreeMap<TypeId, Reader>> = Mutex::new(BTreeMap::new());
 /// `Deserialize`.
 pub(super) fn register<S: Serialize + DeserializeOwned + 'static>() {
     let read_back = |mut bytes: &[u8]| {
-        fingerprint(
-            &SerdeSnapshot::<S>::read_from(&mut bytes).ok()?,
-            Format::Postcard,
-        )
+        let state = SerdeSnapshot::<S>::read_from(&mut bytes).ok()?;
+        fingerprint(&state, Format::Postcard)
     };
     let reader = Reader {
         schema: Schema::of::<S>,
@@ -90,19 +93,27 @@ impl<S: Serialize + DeserializeOwned + Send + 'static> SerdeSnapshot<S> {
 /// round-trips.
 pub(super) fn write<S: Serialize + 'static>(state: S, out: &mut dyn Write) -> io::Result<()> {
     let reader = lock(&READERS).get(&TypeId::of::<S>()).copied();
-    let schema = reader.map_or(&UNCHECKED, |reader| (reader.schema)(Format::Postcard));
-    let write = |out: &mut dyn Write| {
+    let schema = match reader {
+        Some(reader) => (reader.schema)(Format::Postcard),
+        None => &UNCHECKED,
+    };
+    let write_state = |out: &mut dyn Write| {
         let mut io_error = None;
         let written = write_checked(&state, schema, Format::Postcard, out, &mut io_error);
         written.map_err(|error| {
             io_error.unwrap_or_else(|| io::Error::other(refusal(type_name::<S>(), &error)))
         })
     };
-    let Some((mismatch, reader)) = write(out)?.zip(reader) else {
+    let Some(mismatch) = write_state(out)? else {
         return out.flush();
     };
+    let Some(reader) = reader else {
+        return out.flush(); // nothing can decode the state here
+    };
+    // A mismatch may be harmless, so decoding decides. `out` cannot be read back, so the state is
+    // written a second time, into memory. States without a mismatch never need that buffer.
     let mut bytes = Vec::new();
-    write(&mut bytes)?;
+    write_state(&mut bytes)?;
     let original = fingerprint(&state, Format::Postcard);
     // Drop the original first, so that only a single copy is in memory.
     drop(state);

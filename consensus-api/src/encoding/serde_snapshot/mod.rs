@@ -32,10 +32,12 @@ impl<S: Serialize + Send + 'static> Snapshot for SerdeSnapshot<S> {
     }
 }
 
+/// Writes a digest of `state` that does not depend on the order of its hash maps and hash sets.
 fn write_canonical(state: &impl Serialize, out: &mut dyn Write) -> io::Result<()> {
     out.write_all(&crate::encoding::canonical::digest(state).map_err(io::Error::other)?)
 }
 
+/// A function that encodes a state in one format.
 type Writer<S> = fn(S, &mut dyn Write) -> io::Result<()>;
 
 /// A snapshot that holds a clone of a state machine together with the format to write, for a state
@@ -124,8 +126,9 @@ impl<S: DeserializeOwned> SerdeSnapshot<S> {
 /// A postcard input that streams from a reader.
 struct Source<'de> {
     from: BufReader<&'de mut dyn Read>,
-    /// The piece that was read last.
+    /// The bytes that the decoder requested last, such as a string.
     piece: Vec<u8>,
+    /// The free slot for the next bytes that the decoded type borrows.
     borrowed: &'de BorrowedBuffers,
     /// The I/O error, which the decoder's error type cannot carry.
     io_error: &'de Cell<Option<io::Error>>,
@@ -141,12 +144,14 @@ impl Source<'_> {
             .by_ref()
             .take(len as u64)
             .read_to_end(&mut self.piece);
-        match read.map_err(|error| self.fail(error))? {
-            read if read < len => Err(Error::DeserializeUnexpectedEnd),
-            _ => Ok(()),
+        let bytes_read = read.map_err(|error| self.fail(error))?;
+        if bytes_read < len {
+            return Err(Error::DeserializeUnexpectedEnd);
         }
+        Ok(())
     }
 
+    /// Stores an I/O error for the caller, and returns an error that stops the decoder.
     fn fail(&self, error: io::Error) -> Error {
         self.io_error.set(Some(error));
         Error::DeserializeUnexpectedEnd
