@@ -1,5 +1,6 @@
-//! [`BallotBackoff`]: the delay before a member starts its next ballot, where every member may propose. Without a backoff, two proposers
-//! could preempt each other for ever (Lamport 2001, section 2.4).
+//! [`BallotBackoff`]: the delay before a member starts its next ballot, where every member may
+//! propose. Without a backoff, two proposers could preempt each other for ever (Lamport 2001,
+//! section 2.4).
 //!
 //! The backoff is round-robin. Each ballot gets twice the time that a ballot needs to get a value
 //! chosen. Then the next member in the membership starts its ballot. With exponential backoff, the

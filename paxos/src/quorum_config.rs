@@ -1,5 +1,5 @@
-//! [`QuorumConfig`]: settings that must be equal on all members. Quorums of two members intersect only if both use the same sizes, and the
-//! window determines the voters of each slot.
+//! [`QuorumConfig`]: settings that must be equal on all members. Quorums of two members intersect
+//! only if both use the same sizes, and the window determines the voters of each slot.
 
 use std::fmt;
 

@@ -1,5 +1,5 @@
-//! [`Driver`]: the task that runs [`paxos::register`]. It feeds the state machine requests, frames, completed writes and time, and executes
-//! the effects.
+//! [`Driver`]: the task that runs [`paxos::register`]. It feeds the state machine requests, frames,
+//! completed writes and time, and executes the effects.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;

@@ -1,4 +1,5 @@
-//! [`DurableState`]: a lower bound on what a member has persisted, used to detect a rolled-back disk.
+//! [`DurableState`]: a lower bound on what a member has persisted, used to detect a rolled-back
+//! disk.
 
 use crate::{Generation, Index};
 

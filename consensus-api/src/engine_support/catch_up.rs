@@ -1,4 +1,5 @@
-//! [`CatchUp`]: new voters first catch up as learners, so that they do not delay commits (Ongaro's thesis, section 4.2.1).
+//! [`CatchUp`]: new voters first catch up as learners, so that they do not delay commits (Ongaro's
+//! thesis, section 4.2.1).
 //!
 //! Each engine has its own steps for a membership change, and its own measure of progress. This
 //! module has the shared rules: when a new voter has caught up, and when the change is aborted.

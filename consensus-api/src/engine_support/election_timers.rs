@@ -1,4 +1,5 @@
-//! [`ElectionTimers`]: decides when a member campaigns. Timeouts are randomized to avoid repeated split votes.
+//! [`ElectionTimers`]: decides when a member campaigns. Timeouts are randomized to avoid repeated
+//! split votes.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! [`MembershipChange`]: the leader's side of a membership change, from request to response (Ongaro's thesis, chapter 4).
+//! [`MembershipChange`]: the leader's side of a membership change, from request to response
+//! (Ongaro's thesis, chapter 4).
 //!
 //! New voters first catch up as learners. The leader then appends the target membership, and
 //! responds once that membership is active. Each engine decides when the next step may start, and

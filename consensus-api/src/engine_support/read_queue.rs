@@ -1,4 +1,5 @@
-//! [`ReadQueue`]: a leader's pending linearizable reads, for the read index protocol and leases (Ongaro's thesis, section 6.4).
+//! [`ReadQueue`]: a leader's pending linearizable reads, for the read index protocol and leases
+//! (Ongaro's thesis, section 6.4).
 //!
 //! Each engine decides which quorum must respond. This module has the shared rules for which reads
 //! a response confirms.

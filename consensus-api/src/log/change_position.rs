@@ -1,4 +1,5 @@
-//! [`ChangePosition`]: the position of a command in the log, and [`ChangeCursor`], which adds the cluster of that log.
+//! [`ChangePosition`]: the position of a command in the log, and [`ChangeCursor`], which adds the
+//! cluster of that log.
 
 use std::fmt;
 use std::str::FromStr;

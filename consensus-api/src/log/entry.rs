@@ -1,4 +1,5 @@
-//! [`Entry`]: the unit of the log. An entry is a batch of commands that are committed together or not at all.
+//! [`Entry`]: the unit of the log. An entry is a batch of commands that are committed together or
+//! not at all.
 
 use std::fmt;
 

@@ -1,4 +1,5 @@
-//! [`LogSummary`]: the metadata of a log, without payloads. A storage reports a summary at startup; engines and nodes keep it up to date.
+//! [`LogSummary`]: the metadata of a log, without payloads. A storage reports a summary at startup;
+//! engines and nodes keep it up to date.
 
 use std::ops::Range;
 

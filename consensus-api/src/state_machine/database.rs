@@ -1,4 +1,5 @@
-//! [`Database`]: the interface between a node and a state on disk. Services implement `DiskStateMachine` of `quorate-node` instead.
+//! [`Database`]: the interface between a node and a state on disk. Services implement
+//! `DiskStateMachine` of `quorate-node` instead.
 
 use std::error::Error;
 use std::io::Read;

@@ -1,5 +1,5 @@
-//! [`PendingSends`]: log entries that are waiting to be sent to other members. The engine requests one range per member at a time from the
-//! node, because the range may have to be read from disk.
+//! [`PendingSends`]: log entries that are waiting to be sent to other members. The engine requests
+//! one range per member at a time from the node, because the range may have to be read from disk.
 
 use consensus_api::{Effects, EntryRange, Generation, Index, NodeId, TrackedLog};
 

@@ -1,5 +1,6 @@
-//! [`Configurations`]: the voters of each slot (Lamport, Malkhi, Zhou 2009, "Reconfiguring a State Machine", section 2: the configuration
-//! chosen at a slot governs from a fixed number of slots later).
+//! [`Configurations`]: the voters of each slot (Lamport, Malkhi, Zhou 2009, "Reconfiguring a State
+//! Machine", section 2: the configuration chosen at a slot governs from a fixed number of slots
+//! later).
 //!
 //! A membership chosen in slot `s` governs the slots from `s + window` on, and the previous
 //! membership governs all lower slots. No member proposes more than `window` slots above its commit

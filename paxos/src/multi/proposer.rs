@@ -1,4 +1,5 @@
-//! [`Leadership`]: the state of a proposer, which proposes values, replicates them and counts acceptances (Lamport 2001, section 3).
+//! [`Leadership`]: the state of a proposer, which proposes values, replicates them and counts
+//! acceptances (Lamport 2001, section 3).
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,5 @@
-//! [`Slots`]: a set of slots, stored as ranges. Unlike Raft's match index, a Paxos acknowledgement covers a set of slots, not a prefix.
+//! [`Slots`]: a set of slots, stored as ranges. Unlike Raft's match index, a Paxos acknowledgement
+//! covers a set of slots, not a prefix.
 
 use consensus_api::Index;
 

@@ -1,4 +1,5 @@
-//! [`Task`]: the proposer for one key. A member executes one request per key at a time, in one or more attempts.
+//! [`Task`]: the proposer for one key. A member executes one request per key at a time, in one or
+//! more attempts.
 
 use std::collections::BTreeSet;
 use std::hash::{Hash, Hasher};

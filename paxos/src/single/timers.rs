@@ -1,4 +1,5 @@
-//! [`Timers`]: the timers and the backoff of leaderless Paxos. They are excluded from the state hash.
+//! [`Timers`]: the timers and the backoff of leaderless Paxos. They are excluded from the state
+//! hash.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! [`PayloadSchema`]: the grammar of a type's postcard encoding, derived from the type alone. With it, members check whether they can decode
-//! each other's commands.
+//! [`PayloadSchema`]: the grammar of a type's postcard encoding, derived from the type alone. With
+//! it, members check whether they can decode each other's commands.
 //!
 //! [`recorder`] derives the schema. A schema has neither names nor the grouping of fields into
 //! structs, because the encoding has neither. A newer program may have appended variants to an

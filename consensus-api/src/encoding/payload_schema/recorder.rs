@@ -1,4 +1,5 @@
-//! [`record`]: derives a type's [`PayloadSchema`] from the calls that the type makes to its deserializer.
+//! [`record`]: derives a type's [`PayloadSchema`] from the calls that the type makes to its
+//! deserializer.
 //!
 //! The recorder is a deserializer that returns placeholder values and records each request. A value
 //! has only a single variant of each enum, so values are deserialized until all variants have been

@@ -1,4 +1,5 @@
-//! [`fingerprint`]: a hash of everything that a value's `Serialize` implementation emits, including types and names.
+//! [`fingerprint`]: a hash of everything that a value's `Serialize` implementation emits, including
+//! types and names.
 //!
 //! The order within a sequence or map is ignored: a hash set has a different order after decoding,
 //! and no encoding reorders elements.

@@ -1,4 +1,5 @@
-//! [`Mismatch`]: the reason why a value may not survive a round trip, with the responsible serde attribute and the remedy.
+//! [`Mismatch`]: the reason why a value may not survive a round trip, with the responsible serde
+//! attribute and the remedy.
 
 use std::fmt;
 

@@ -1,4 +1,5 @@
-//! [`observe`]: finds out what a type's `Deserialize` implementation requests at a given position within the type.
+//! [`observe`]: finds out what a type's `Deserialize` implementation requests at a given position
+//! within the type.
 //!
 //! The probe is a deserializer that steers the implementation along a path, records the request at
 //! the end of the path, and then returns an error. No enclosing value is completed, so validations

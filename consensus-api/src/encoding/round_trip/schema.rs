@@ -1,4 +1,5 @@
-//! [`Schema`]: the structure that a type's `Deserialize` implementation requests, with the names of fields and variants.
+//! [`Schema`]: the structure that a type's `Deserialize` implementation requests, with the names of
+//! fields and variants.
 //!
 //! A `Schema` is local to the process, and checks `Serialize` against `Deserialize`. In contrast,
 //! [`PayloadSchema`](crate::PayloadSchema) has no names and is sent to other members, so its
