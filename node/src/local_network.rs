@@ -49,9 +49,9 @@ impl LocalNetwork {
 
     /// Reconnects all isolated nodes.
     pub fn heal(&self) {
-        lock(&self.mailboxes)
-            .values()
-            .for_each(|mailbox| mailbox.is_isolated.store(false, SeqCst));
+        for mailbox in lock(&self.mailboxes).values() {
+            mailbox.is_isolated.store(false, SeqCst);
+        }
     }
 }
 
@@ -69,13 +69,16 @@ pub struct LocalTransport {
 #[derive(Debug)]
 struct Peer {
     mailbox: Arc<Mailbox>,
-    /// Set if the peer rejects this node's frames. The inner value is the reason, until it has been
-    /// reported.
-    refusal: Option<Unreported>,
+    /// Set if the peer rejects this node's frames.
+    refusal: Option<Refusal>,
 }
 
-/// The reason for a rejection, until it has been reported.
-type Unreported = Option<String>;
+/// A peer's rejection of all frames, which is reported once.
+#[derive(Debug)]
+struct Refusal {
+    /// `None` once it has been reported.
+    reason: Option<String>,
+}
 
 /// The incoming frames of a node. A sender locks only the receiver's queue, once per frame.
 #[derive(Debug, Default)]
@@ -137,28 +140,29 @@ impl MailboxState {
     }
 }
 
-/// Returns the reason why 2 nodes must not exchange frames, if any.
+/// Returns the reason why two nodes must not exchange frames, if any.
 fn refusal(local: &Identity, peer: &Identity) -> Option<String> {
-    let (node, what, peer_value, local_value) = if local.cluster != peer.cluster {
-        (
-            peer.node,
+    let node = peer.node;
+    let describe = |what: &str, peer_value: String, local_value: String| {
+        format!(
+            "node {node} is of {what} {peer_value}, this node of {what} {local_value}; give both the same, or a network of their own"
+        )
+    };
+    if local.cluster != peer.cluster {
+        return Some(describe(
             "cluster",
             peer.cluster.to_string(),
             local.cluster.to_string(),
-        )
-    } else if local.engine != peer.engine {
-        (
-            peer.node,
+        ));
+    }
+    if local.engine != peer.engine {
+        return Some(describe(
             "engine",
             peer.engine.to_string(),
             local.engine.to_string(),
-        )
-    } else {
-        return None;
-    };
-    Some(format!(
-        "node {node} is of {what} {peer_value}, this node of {what} {local_value}; give both the same, or a network of their own"
-    ))
+        ));
+    }
+    None
 }
 
 impl LocalTransport {
@@ -169,11 +173,13 @@ impl LocalTransport {
         let (Some(mailbox), Some(local)) = (found, self.inbox.owner.get()) else {
             return;
         };
-        let owner = mailbox
-            .owner
-            .get()
-            .filter(|_| !mailbox.is_closed.load(SeqCst));
-        let refusal = owner.and_then(|owner| refusal(local, owner)).map(Some);
+        let reason = match mailbox.owner.get() {
+            Some(owner) if !mailbox.is_closed.load(SeqCst) => refusal(local, owner),
+            _ => None,
+        };
+        let refusal = reason.map(|reason| Refusal {
+            reason: Some(reason),
+        });
         self.peers.insert(node, Peer { mailbox, refusal });
     }
 }
@@ -212,8 +218,8 @@ impl Transport for LocalTransport {
         if self.inbox.is_isolated.load(SeqCst) || mailbox.is_isolated.load(SeqCst) {
             return Ok(());
         }
-        if let Some(unreported) = refusal {
-            if let Some(reason) = unreported.take() {
+        if let Some(refusal) = refusal {
+            if let Some(reason) = refusal.reason.take() {
                 let mut state = lock(&self.inbox.state);
                 state.refusals.push_back((to, reason));
                 state.wake();

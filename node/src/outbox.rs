@@ -160,11 +160,8 @@ impl<S: StateMachine + Outbox<S::Command>, D> Node<S, D> {
                 return self.shared().stopped();
             };
             let has_changed = async {
-                drop(
-                    status
-                        .wait_for(|status| rank(status) != Some(own_rank))
-                        .await,
-                )
+                let changed = status.wait_for(|status| rank(status) != Some(own_rank));
+                drop(changed.await);
             };
             progress.token = None;
             if let Either::Right((error, _)) = select(

@@ -1,4 +1,5 @@
-//! [`SharedMemoryLog`]: the logs of a host's groups in memory, for tests, examples and clusters in one process.
+//! [`SharedMemoryLog`]: the logs of a host's groups in memory, for tests, examples and clusters in
+//! one process.
 
 use std::collections::BTreeMap;
 use std::future::ready;

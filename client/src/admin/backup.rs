@@ -77,8 +77,8 @@ impl AdminClient {
         let (address, remote) = self.only_node()?;
         let mut connection = StreamingCall::begin(address, remote, AdminCall::AwaitsBackup).await?;
         match connection.next().await {
-            Ok(Frame::Reply((_, Ok(Reply::Query(response))))) => Ok(*response == [1]),
-            Ok(Frame::Reply((_, Err(error)))) => Err(error),
+            Ok(Frame::Reply(Ok(Reply::Query(response)))) => Ok(*response == [1]),
+            Ok(Frame::Reply(Err(error))) => Err(error),
             Ok(_) => Err(Error::unreachable(address, "its response is invalid")),
             Err(problem) => Err(Error::unreachable(address, &format!("it {problem}"))),
         }
@@ -100,7 +100,7 @@ impl AdminClient {
         } = StreamingCall::begin(address, remote, AdminCall::Restore).await?;
         // The node may be busy with another backup for a long time, and sends heartbeats meanwhile.
         match next(&mut reader).await {
-            Ok(Frame::Reply((_, started))) => started?,
+            Ok(Frame::Reply(started)) => started?,
             Ok(Frame::Chunk(_)) => {
                 return Err(Error::unreachable(address, "its response is invalid"));
             }
@@ -135,7 +135,7 @@ impl AdminClient {
             }
         };
         match response {
-            Ok(Frame::Reply((_, response))) => response.map(drop),
+            Ok(Frame::Reply(response)) => response.map(drop),
             Err(TIMED_OUT) if may_be_complete => Err(Error::OutcomeUnknown {
                 reason: RESTORE_TIMED_OUT,
             }),
@@ -176,9 +176,9 @@ async fn request_backup<'a>(
         StreamingCall::begin(address, remote, AdminCall::Backup { is_local }).await?;
     match connection.next().await {
         Ok(Frame::Chunk(first)) => Ok((connection, first)),
-        Ok(Frame::Reply((_, Err(error)))) => Err(error),
+        Ok(Frame::Reply(Err(error))) => Err(error),
         Err(TIMED_OUT) => Err(Error::unreachable(address, &format!("it {TIMED_OUT}"))),
-        Ok(Frame::Reply((_, Ok(_)))) | Err(_) => Err(Error::unreachable(
+        Ok(Frame::Reply(Ok(_))) | Err(_) => Err(Error::unreachable(
             address,
             "it closed the connection; an older version does not support backups on the client port",
         )),
@@ -209,8 +209,8 @@ impl StreamingCall<'_> {
                 bytes += chunk.len() as u64;
                 chunk = match self.next().await {
                     Ok(Frame::Chunk(chunk)) => chunk,
-                    Ok(Frame::Reply((_, Ok(_)))) => break,
-                    Ok(Frame::Reply((_, Err(error)))) => return Err(error),
+                    Ok(Frame::Reply(Ok(_))) => break,
+                    Ok(Frame::Reply(Err(error))) => return Err(error),
                     Err(problem) => {
                         let address = self.address;
                         return refused(format!(

@@ -61,7 +61,7 @@ async fn prepare<'a>(
     let mut call = StreamingCall::begin(address, remote, AdminCall::Digest { marker }).await?;
     match timeout(READ_TIMEOUT, call.next()).await {
         Ok(Ok(Frame::Chunk(_))) => Ok(call),
-        Ok(Ok(Frame::Reply((_, Err(error))))) => Err(error),
+        Ok(Ok(Frame::Reply(Err(error)))) => Err(error),
         Ok(Ok(Frame::Reply(_)) | Err(CLOSED)) => Err(Error::unreachable(
             address,
             "it closed the connection; a member before version 0.1.3 cannot be compared",
@@ -74,10 +74,10 @@ async fn prepare<'a>(
 
 async fn receive(mut call: StreamingCall<'_>) -> Result<ReplicaDigest, Error> {
     match call.next().await {
-        Ok(Frame::Reply((_, Ok(Reply::Query(response))))) => {
+        Ok(Frame::Reply(Ok(Reply::Query(response)))) => {
             ReplicaDigest::decode(response).map_err(invalid)
         }
-        Ok(Frame::Reply((_, Err(error)))) => Err(error),
+        Ok(Frame::Reply(Err(error))) => Err(error),
         Ok(_) => Err(Error::unreachable(call.address, "its response is invalid")),
         Err(problem) => Err(Error::unreachable(call.address, &format!("it {problem}"))),
     }

@@ -41,6 +41,7 @@ use crate::protocol::wire::{Call, WireError};
 /// ```
 #[derive(Debug)]
 pub struct AdminClient {
+    /// The configured address and the endpoint of each member.
     members: Vec<(String, Remote)>,
 }
 

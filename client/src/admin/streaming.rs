@@ -10,8 +10,9 @@ use tokio::time::timeout;
 
 use crate::client::remote::Remote;
 use crate::protocol::admin_call::AdminCall;
+use crate::protocol::message::Reply;
 use crate::protocol::stream::{read_frame, write_flushed};
-use crate::protocol::wire::{self, CHUNK_BYTES_MAX, Call, CallResult, OVERHEAD_BYTES};
+use crate::protocol::wire::{self, CHUNK_BYTES_MAX, Call, OVERHEAD_BYTES};
 
 /// Request number on a dedicated connection, which carries only a single request.
 pub(super) const NUMBER: u64 = 1;
@@ -19,6 +20,7 @@ pub(super) const NUMBER: u64 = 1;
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
 /// Time without any frame after which a member counts as hung.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+// The errors of `next`. Each continues a sentence whose subject is the member.
 pub(super) const TIMED_OUT: &str = "has sent nothing for 30 s";
 pub(super) const CLOSED: &str = "closed the connection";
 
@@ -33,7 +35,7 @@ pub(super) struct StreamingCall<'a> {
 /// A frame that a member sends during a [`StreamingCall`].
 pub(super) enum Frame {
     Chunk(Bytes),
-    Reply(CallResult),
+    Reply(Result<Reply, Error>),
 }
 
 impl<'a> StreamingCall<'a> {
@@ -84,10 +86,9 @@ async fn read(reader: &mut Reader) -> Option<Frame> {
     )
     .await
     .ok()?;
-    match wire::decode_chunk(&contents) {
-        Some(chunk) => Some(Frame::Chunk(chunk)),
-        None => wire::decode_reply(contents)
-            .ok()
-            .map(|(_, call_result, _)| Frame::Reply(call_result)),
+    if let Some(chunk) = wire::decode_chunk(&contents) {
+        return Some(Frame::Chunk(chunk));
     }
+    let (_leader, reply) = wire::decode_reply(contents).ok()?.result;
+    Some(Frame::Reply(reply))
 }

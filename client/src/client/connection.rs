@@ -13,21 +13,18 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
 use crate::protocol::stream::{read_frame, write_flushed};
-use crate::protocol::wire::{self, Call, CallResult, OVERHEAD_BYTES, RESPONSE_BYTES_MAX};
+use crate::protocol::wire::{self, Call, OVERHEAD_BYTES, RESPONSE_BYTES_MAX, ReplyFrame};
 
 /// Maximum number of requests queued for writing; further callers wait.
 const QUEUE_MAX: usize = 256;
 
 const CONNECTION_LOST: &str = "the connection to the member that was asked broke";
 
-/// A reply, and the member's explanation of a missing leader, if any.
-pub(crate) type ReplyAndReason = (CallResult, Option<String>);
-
 /// The requests of a connection that wait for a reply.
 #[derive(Debug)]
 struct InFlight {
-    /// `None` once the connection has ended.
-    replies: Mutex<Option<BTreeMap<u64, oneshot::Sender<ReplyAndReason>>>>,
+    /// The reply channels by request number. `None` once the connection has ended.
+    replies: Mutex<Option<BTreeMap<u64, oneshot::Sender<ReplyFrame>>>>,
     /// Arrival time of the last reply.
     last_reply_at: Mutex<Instant>,
 }
@@ -73,7 +70,7 @@ impl Connection {
     }
 
     /// Sends a call and waits for its reply.
-    pub(crate) async fn ask(&self, call: &Call) -> Result<ReplyAndReason, Error> {
+    pub(crate) async fn ask(&self, call: &Call) -> Result<ReplyFrame, Error> {
         let lost = Error::OutcomeUnknown {
             reason: CONNECTION_LOST,
         };
@@ -92,7 +89,9 @@ impl Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        self.tasks.iter().for_each(JoinHandle::abort);
+        for task in &self.tasks {
+            task.abort();
+        }
     }
 }
 
@@ -104,10 +103,11 @@ struct InFlightGuard<'a> {
 }
 
 impl<'a> InFlightGuard<'a> {
+    /// Registers a request. Returns `None` if the connection has ended.
     fn begin(
         in_flight: &'a InFlight,
         number: u64,
-        response: oneshot::Sender<ReplyAndReason>,
+        response: oneshot::Sender<ReplyFrame>,
     ) -> Option<Self> {
         lock(&in_flight.replies).as_mut()?.insert(number, response);
         Some(Self {
@@ -143,16 +143,16 @@ async fn write(mut writer: Writer, mut queue: mpsc::Receiver<Bytes>) {
 /// Dispatches replies until the connection ends, and then fails all requests in flight.
 async fn read(mut reader: Reader, in_flight: Arc<InFlight>) {
     while let Ok(contents) = read_frame(&mut reader, RESPONSE_BYTES_MAX + OVERHEAD_BYTES).await {
-        let Ok((number, call_result, reason)) = wire::decode_reply(contents) else {
+        let Ok(reply) = wire::decode_reply(contents) else {
             break;
         };
         *lock(&in_flight.last_reply_at) = Instant::now();
         let sender = lock(&in_flight.replies)
             .as_mut()
-            .and_then(|replies| replies.remove(&number));
+            .and_then(|replies| replies.remove(&reply.number));
         if let Some(sender) = sender {
             // The caller may have given up.
-            let _ = sender.send((call_result, reason));
+            let _ = sender.send(reply);
         }
     }
     *lock(&in_flight.replies) = None;

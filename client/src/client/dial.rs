@@ -66,7 +66,9 @@ impl Target<'_> {
         let mut handshakes = FuturesUnordered::new();
         let mut failures = Failures::new(RetrySafety::ReadOnly);
         loop {
-            handshakes.extend(untried.next().map(|address| self.run_handshake(address)));
+            if let Some(address) = untried.next() {
+                handshakes.push(self.run_handshake(address));
+            }
             let until = if untried.len() == 0 {
                 deadline
             } else {

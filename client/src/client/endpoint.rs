@@ -1,4 +1,5 @@
-//! [`Endpoint`]: how a client reaches a member. [`InProcess`] is the endpoint of a node in the same process.
+//! [`Endpoint`]: how a client reaches a member. [`InProcess`] is the endpoint of a node in the same
+//! process.
 
 use std::sync::Arc;
 

@@ -86,7 +86,7 @@ async fn send<T: Payload>(members: &[Remote], call: &Call) -> Result<T, Error> {
             Ok(Reply::Query(response)) => return T::decode(response).map_err(|_| invalid()),
             Ok(_) => return Err(invalid()),
             Err(error) if error.is_unreachable() => {
-                failures.record(FailureKind::of(&error), error)?
+                failures.record(FailureKind::of(&error), error)?;
             }
             Err(error) => return Err(error),
         }

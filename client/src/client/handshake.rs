@@ -11,8 +11,8 @@ use crate::client::tls::refusal_in;
 use crate::legacy::no_group;
 use crate::protocol::stream::write_flushed;
 use crate::protocol::wire::{
-    CHALLENGE, Destination, EXTENSION_MAGIC, GROUP_MAGIC, MAGIC, NONCE_BYTES, PROOF, PROVING_MAGIC,
-    REFUSED, WELCOME, nonce,
+    CHALLENGE, Destination, EXTENSION_MAGIC, GROUP_MAGIC, MAGIC, NO_PROOF, NONCE_BYTES, PROOF,
+    PROVING_MAGIC, REFUSED, WELCOME, nonce,
 };
 
 const NO_LISTENER: &str = "the address is not the client port of a cluster";
@@ -71,14 +71,17 @@ pub(crate) async fn client_handshake(
         .await
         .map_err(describe)?;
     let key = secret.map(|secret| secret.proving_key(false));
-    let mut response = vec![u8::from(key.is_some()) * PROOF];
-    response.extend(
-        key.iter()
-            .flat_map(|key| key.proof(Side::Caller, &hello, &challenge)),
-    );
+    let mut response = Vec::new();
+    if let Some(key) = &key {
+        response.push(PROOF);
+        response.extend(key.proof(Side::Caller, &hello, &challenge));
+    } else {
+        response.push(NO_PROOF);
+    }
     send(stream, &response).await;
     read_admission(stream, describe).await?;
     let Some(key) = key else { return Ok(()) };
+    // The member proves that it knows the secret too.
     let mut proof = [0; PROOF_BYTES];
     stream.read_exact(&mut proof).await.map_err(describe)?;
     if key.is_proof(&proof, Side::Called, &hello, &challenge) {

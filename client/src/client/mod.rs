@@ -402,7 +402,8 @@ impl Shared {
                 reason: "the client knows no member; configure at least 1 address".to_owned(),
             });
         };
-        let result = timeout(left.min(self.config.attempt_max), member.1.ask(request)).await;
+        let (_, endpoint) = &member;
+        let result = timeout(left.min(self.config.attempt_max), endpoint.ask(request)).await;
         let reply = result.unwrap_or(Err(Error::OutcomeUnknown {
             reason: NO_RESPONSE,
         }));

@@ -234,12 +234,10 @@ impl Remote {
         members
             .into_iter()
             .map(move |(member, address)| -> (_, Arc<dyn Endpoint>) {
-                let address_error = credentials
-                    .dialer
-                    .check_address(&address)
-                    .err()
-                    .filter(|_| are_all_invalid)
-                    .map(|error| error.0);
+                let address_error = match credentials.dialer.check_address(&address) {
+                    Err(error) if are_all_invalid => Some(error.0),
+                    _ => None,
+                };
                 let remote = Self::from_parts(
                     cluster.clone(),
                     Destination::Group(group),
@@ -272,9 +270,8 @@ impl Remote {
             None => current.lock_owned().await,
             Some(_) => current.try_lock_owned().map_err(|_| unresponsive())?,
         };
-        if let Some(connection) = current
-            .as_ref()
-            .filter(|connection| !connection.has_ended())
+        if let Some(connection) = &*current
+            && !connection.has_ended()
         {
             return Ok(connection.clone());
         }
@@ -323,9 +320,10 @@ impl Remote {
             error
         };
         let connection = self.connection().await.map_err(clear_reason)?;
-        let ((leader, reply), reason) = connection.ask(call).await.map_err(clear_reason)?;
+        let frame = connection.ask(call).await.map_err(clear_reason)?;
+        let (leader, reply) = frame.result;
         *lock(&self.leader) = leader;
-        self.record_no_leader_reason(reason);
+        self.record_no_leader_reason(frame.no_leader_reason);
         reply
     }
 
@@ -355,6 +353,8 @@ impl RemoteInner {
         Error::unreachable(&self.address, problem)
     }
 
+    /// Dials the member, stores the connection in `current`, and records whether the member is
+    /// unresponsive.
     async fn connect(
         self: Arc<Self>,
         mut current: OwnedMutexGuard<Option<Arc<Connection>>>,
@@ -370,11 +370,10 @@ impl RemoteInner {
         .await;
         let is_unresponsive = connected.is_err() && begun.elapsed() >= UNRESPONSIVE_AFTER;
         *lock(&self.unresponsive_since) = is_unresponsive.then(Instant::now);
-        *lock(&self.handshake_failure) = connected
-            .as_ref()
-            .err()
-            .filter(|error| error.is_handshake_failure())
-            .cloned();
+        *lock(&self.handshake_failure) = match &connected {
+            Err(error) if error.is_handshake_failure() => Some(error.clone()),
+            _ => None,
+        };
         let stream = connected?;
         Ok(current
             .insert(Arc::new(Connection::new(self.address.clone(), stream)))

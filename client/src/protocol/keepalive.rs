@@ -34,7 +34,9 @@ pub fn enable_keepalive(stream: &TcpStream) {
 
 /// Enables keepalive if `stream` is a TCP stream.
 pub(crate) fn enable_keepalive_if_tcp(stream: &ByteStream) {
-    stream.as_tcp().inspect(|stream| enable_keepalive(stream));
+    if let Some(stream) = stream.as_tcp() {
+        enable_keepalive(stream);
+    }
 }
 
 /// Disables `TCP_USER_TIMEOUT`, so that the peer may stop reading indefinitely. A backup may go to

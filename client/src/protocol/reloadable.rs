@@ -17,22 +17,28 @@ pub(crate) trait Sources: Clone {
     fn check(loaded: &Self::Loaded) -> Result<(), TransportError>;
 }
 
-/// A configuration with its sources.
-type Source<S> = Mutex<(S, <S as Sources>::Loaded)>;
+/// A configuration, and the sources that it was loaded from.
+#[derive(Debug)]
+struct Entry<S: Sources> {
+    sources: S,
+    loaded: S::Loaded,
+}
+
+type SharedEntry<S> = Mutex<Entry<S>>;
 
 /// A configuration, linked to all live configurations derived from the same original. The whole
 /// family is reloaded together. An addition affects only the configuration that it was made to: a
 /// CA that grants admin rights on one listener must not grant them on another.
 #[derive(Clone, Debug)]
 pub(crate) struct Reloadable<S: Sources> {
-    current: Arc<Source<S>>,
-    family: Arc<Mutex<Vec<Weak<Source<S>>>>>,
+    current: Arc<SharedEntry<S>>,
+    family: Arc<Mutex<Vec<Weak<SharedEntry<S>>>>>,
 }
 
 impl<S: Sources> Reloadable<S> {
     pub(crate) fn new(sources: S) -> Result<Self, TransportError> {
         let loaded = sources.load()?;
-        let current = Arc::new(Mutex::new((sources, loaded)));
+        let current = Arc::new(Mutex::new(Entry { sources, loaded }));
         Ok(Self {
             family: Arc::new(Mutex::new(vec![Arc::downgrade(&current)])),
             current,
@@ -41,7 +47,7 @@ impl<S: Sources> Reloadable<S> {
 
     /// Derives a new configuration in the same family, with `add` applied to its sources.
     pub(crate) fn derive(self, add: impl FnOnce(&mut S)) -> Result<Self, TransportError> {
-        let mut sources = lock(&self.current).0.clone();
+        let mut sources = lock(&self.current).sources.clone();
         add(&mut sources);
         let loaded = sources.load()?;
         let Self {
@@ -49,7 +55,7 @@ impl<S: Sources> Reloadable<S> {
             family,
         } = self;
         drop(before); // leaves the family, unless a clone exists
-        let current = Arc::new(Mutex::new((sources, loaded)));
+        let current = Arc::new(Mutex::new(Entry { sources, loaded }));
         {
             let mut family = lock(&family);
             family.retain(|entry| entry.strong_count() > 0);
@@ -65,24 +71,23 @@ impl<S: Sources> Reloadable<S> {
             .iter()
             .filter_map(Weak::upgrade)
             .collect();
-        let renewed = family.iter().map(|entry| {
-            let mut sources = lock(entry).0.clone();
+        let mut renewed = Vec::new();
+        for entry in &family {
+            let mut sources = lock(entry).sources.clone();
             change(&mut sources);
             let loaded = sources.load()?;
             S::check(&loaded)?;
-            Ok((sources, loaded))
-        });
-        let renewed: Vec<_> = renewed.collect::<Result<_, TransportError>>()?;
-        family
-            .iter()
-            .zip(renewed)
-            .for_each(|(entry, renewed)| *lock(entry) = renewed);
+            renewed.push(Entry { sources, loaded });
+        }
+        for (entry, renewed) in family.iter().zip(renewed) {
+            *lock(entry) = renewed;
+        }
         Ok(())
     }
 
     /// Calls `pick` with the loaded configuration.
     pub(crate) fn loaded<T>(&self, pick: impl FnOnce(&S::Loaded) -> T) -> T {
-        pick(&lock(&self.current).1)
+        pick(&lock(&self.current).loaded)
     }
 }
 

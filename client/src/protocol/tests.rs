@@ -13,7 +13,7 @@ use crate::protocol::digest::ReplicaDigest;
 use crate::protocol::groups::{self, GroupStatus};
 use crate::protocol::message::{Reply, Request};
 use crate::protocol::wire::{
-    Call, HEADER_BYTES, decode_call, decode_reply, encode_call, encode_reply,
+    Call, HEADER_BYTES, ReplyFrame, decode_call, decode_reply, encode_call, encode_reply,
 };
 
 const SESSION: SessionId = SessionId {
@@ -53,7 +53,14 @@ fn assert_reply(reply: Result<Reply, Error>, digits: &str) {
             expected,
             "{reply:?}"
         );
-        assert_eq!(decode_reply(expected), Ok((5, result, None)));
+        assert_eq!(
+            decode_reply(expected),
+            Ok(ReplyFrame {
+                number: 5,
+                result,
+                no_leader_reason: None
+            })
+        );
     }
 }
 
@@ -300,7 +307,11 @@ fn no_leader_reply_ends_with_reason() {
     );
     assert_eq!(
         decode_reply(expected),
-        Ok((5, result, Some("no".to_owned())))
+        Ok(ReplyFrame {
+            number: 5,
+            result,
+            no_leader_reason: Some("no".to_owned())
+        })
     );
 }
 
@@ -309,7 +320,11 @@ fn reply_ignores_further_bytes() {
     let result = (None, Ok(Reply::Session(Index(9), SessionAnswer::Closed)));
     assert_eq!(
         decode_reply(contents("03 00 04 0900000000000000 ff")),
-        Ok((5, result, None))
+        Ok(ReplyFrame {
+            number: 5,
+            result,
+            no_leader_reason: None
+        })
     );
 }
 

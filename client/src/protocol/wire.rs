@@ -63,9 +63,14 @@ pub(crate) const EXTENSION_MAGIC: &[u8; 8] = b"qrclnt04";
 /// The ALPN protocol name of the client port, which distinguishes the port from other TLS services.
 #[cfg(feature = "tls")]
 pub(crate) const PROTOCOL: &[u8] = b"quorate-client";
+/// Tag of the member's handshake message that admits the client.
 pub(crate) const WELCOME: u8 = 0;
+/// Tag of the member's handshake message that refuses the client. The reason follows.
 pub(crate) const REFUSED: u8 = 1;
+/// Tag of the member's handshake message that asks for a proof. A nonce follows.
 pub(crate) const CHALLENGE: u8 = 2;
+/// Tag of the challenge response of a client without a secret.
+pub(crate) const NO_PROOF: u8 = 0;
 /// Tag of a challenge response that contains a proof.
 pub(crate) const PROOF: u8 = 1;
 pub(crate) const NONCE_BYTES: usize = 16;
@@ -145,6 +150,7 @@ pub(crate) fn header(bytes: &[u8]) -> Result<(usize, u32), WireError> {
     ))
 }
 
+/// Verifies the contents of a frame against the checksum in its header.
 pub(crate) fn check(contents: &[u8], checksum: u32) -> Result<(), WireError> {
     if crc32c::crc32c(contents) == checksum {
         Ok(())
@@ -192,16 +198,22 @@ impl Encoding<SessionOp> for SessionHeader {
     }
 }
 
+// The kinds of read levels in a query.
+const LINEARIZABLE: u8 = 1;
+const LEASE: u8 = 2;
+const AT_LEAST: u8 = 3;
+const STALE: u8 = 4;
+
 /// A [`ReadLevel`] as its kind (`u8`) and an argument (`u64`), which some levels do not use.
 struct Level;
 
 impl Encoding<ReadLevel> for Level {
     fn put(level: &ReadLevel, out: &mut BytesMut) {
         let fields: (u8, u64) = match level {
-            ReadLevel::Lease => (2, 0),
-            ReadLevel::AtLeast(index) => (3, index.0),
-            ReadLevel::Stale { max_lag } => (4, millis(*max_lag)),
-            _ => (1, 0),
+            ReadLevel::Lease => (LEASE, 0),
+            ReadLevel::AtLeast(index) => (AT_LEAST, index.0),
+            ReadLevel::Stale { max_lag } => (STALE, millis(*max_lag)),
+            _ => (LINEARIZABLE, 0),
         };
         fields.put(out);
     }
@@ -210,10 +222,10 @@ impl Encoding<ReadLevel> for Level {
         let kind = u8::take(from)?;
         let argument = u64::take(from)?;
         match kind {
-            1 => Ok(ReadLevel::Linearizable),
-            2 => Ok(ReadLevel::Lease),
-            3 => Ok(ReadLevel::AtLeast(Index(argument))),
-            4 => Ok(ReadLevel::Stale {
+            LINEARIZABLE => Ok(ReadLevel::Linearizable),
+            LEASE => Ok(ReadLevel::Lease),
+            AT_LEAST => Ok(ReadLevel::AtLeast(Index(argument))),
+            STALE => Ok(ReadLevel::Stale {
                 max_lag: Duration::from_millis(argument),
             }),
             _ => Err(WireError("an unknown read level")),
@@ -275,11 +287,18 @@ pub(crate) fn encode_reply(number: u64, (leader, reply): &CallResult, reason: &s
     })
 }
 
-/// Decodes a reply from a frame's contents. Returns the request number, the reply, and the
-/// explanation of a missing leader, if any. Ignores further bytes.
-pub(crate) fn decode_reply(
-    mut contents: Bytes,
-) -> Result<(u64, CallResult, Option<String>), WireError> {
+/// The contents of a reply frame.
+#[derive(PartialEq, Debug)]
+pub(crate) struct ReplyFrame {
+    /// The number of the request that this frame replies to.
+    pub(crate) number: u64,
+    pub(crate) result: CallResult,
+    /// The member's explanation of a `NoLeader` error.
+    pub(crate) no_leader_reason: Option<String>,
+}
+
+/// Decodes a reply from a frame's contents. Ignores further bytes.
+pub(crate) fn decode_reply(mut contents: Bytes) -> Result<ReplyFrame, WireError> {
     let from = &mut contents;
     let number = u64::take(from)?;
     if u8::take(from)? != REPLY {
@@ -312,7 +331,11 @@ pub(crate) fn decode_reply(
         }
         _ => return Err(WireError("an unknown reply")),
     };
-    Ok((number, (leader, reply), reason))
+    Ok(ReplyFrame {
+        number,
+        result: (leader, reply),
+        no_leader_reason: reason,
+    })
 }
 
 /// Encodes a backup chunk as a frame.
@@ -331,6 +354,16 @@ pub(crate) fn decode_chunk(contents: &Bytes) -> Option<Bytes> {
 /// The `reason` of an `OutcomeUnknown` that was received from a member.
 const UNKNOWN_ON_MEMBER: &str = "the member that was asked does not know the outcome";
 
+// The codes of errors. `STALLED` stands for `NoLeader` and for `Lagging`: see `Stall`.
+const STALLED: u8 = 1;
+const BUSY: u8 = 2;
+const TOO_LARGE: u8 = 3;
+const REQUEST_REFUSED: u8 = 4;
+const OUTCOME_UNKNOWN: u8 = 5;
+const STORAGE_FULL: u8 = 6;
+const STOPPED: u8 = 7;
+const SESSION_EXPIRED: u8 = 8;
+
 /// The fields of an encoded error, which its text follows. The meaning of the numbers depends on
 /// the code.
 struct ErrorFields {
@@ -347,30 +380,40 @@ wire!(ErrorFields {
 
 /// Appends the fields and the text of `error`.
 fn put_error(error: &Error, out: &mut BytesMut) {
-    let (code, first, second, text) = match error {
-        Error::NoLeader { waited, removed } => (
-            1,
-            millis(*waited),
-            removed.unwrap_or_default().0,
-            Stall::NoLeader.encode(),
-        ),
-        Error::Lagging { waited } => (1, millis(*waited), 0, Stall::Lagging.encode()),
-        Error::Busy { bytes_max } => (2, *bytes_max as u64, 0, ""),
-        Error::TooLarge { bytes, bytes_max } => (3, *bytes as u64, *bytes_max as u64, ""),
-        Error::Refused { reason } => (4, 0, 0, reason.as_str()),
-        Error::StorageFull => (6, 0, 0, ""),
-        Error::Stopped { cause } => (7, 0, 0, &**cause),
-        Error::SessionExpired { session } => (8, session.index.0, u64::from(session.offset), ""),
-        // An error that this version cannot encode is sent as `OutcomeUnknown`.
-        _ => (5, 0, 0, ""),
+    let mut put = |code: u8, first: u64, second: u64, text: &str| {
+        let fields = ErrorFields {
+            code,
+            first,
+            second,
+        };
+        fields.put(out);
+        out.extend_from_slice(text.as_bytes());
     };
-    ErrorFields {
-        code,
-        first,
-        second,
+    match error {
+        Error::NoLeader { waited, removed } => {
+            let removed = removed.unwrap_or_default();
+            put(
+                STALLED,
+                millis(*waited),
+                removed.0,
+                Stall::NoLeader.encode(),
+            );
+        }
+        Error::Lagging { waited } => put(STALLED, millis(*waited), 0, Stall::Lagging.encode()),
+        Error::Busy { bytes_max } => put(BUSY, *bytes_max as u64, 0, ""),
+        Error::TooLarge { bytes, bytes_max } => {
+            put(TOO_LARGE, *bytes as u64, *bytes_max as u64, "");
+        }
+        Error::Refused { reason } => put(REQUEST_REFUSED, 0, 0, reason),
+        Error::StorageFull => put(STORAGE_FULL, 0, 0, ""),
+        Error::Stopped { cause } => put(STOPPED, 0, 0, cause),
+        Error::SessionExpired { session } => {
+            let offset = u64::from(session.offset);
+            put(SESSION_EXPIRED, session.index.0, offset, "");
+        }
+        // An error that this version cannot encode is sent as `OutcomeUnknown`.
+        _ => put(OUTCOME_UNKNOWN, 0, 0, ""),
     }
-    .put(out);
-    out.extend_from_slice(text.as_bytes());
 }
 
 /// Decodes an error, and leaves its text in `from`.
@@ -382,26 +425,26 @@ fn get_error(from: &mut Bytes) -> Result<Error, WireError> {
     } = ErrorFields::take(from)?;
     let text = || String::from_utf8_lossy(from).into_owned();
     Ok(match code {
-        1 if Stall::decode(from) == Stall::Lagging => Error::Lagging {
+        STALLED if Stall::decode(from) == Stall::Lagging => Error::Lagging {
             waited: Duration::from_millis(first),
         },
-        1 => Error::NoLeader {
+        STALLED => Error::NoLeader {
             waited: Duration::from_millis(first),
             removed: (second > 0).then_some(Index(second)),
         },
-        2 => Error::Busy {
+        BUSY => Error::Busy {
             bytes_max: first as usize,
         },
-        3 => Error::TooLarge {
+        TOO_LARGE => Error::TooLarge {
             bytes: first as usize,
             bytes_max: second as usize,
         },
-        4 => Error::Refused { reason: text() },
-        6 => Error::StorageFull,
-        7 => Error::Stopped {
+        REQUEST_REFUSED => Error::Refused { reason: text() },
+        STORAGE_FULL => Error::StorageFull,
+        STOPPED => Error::Stopped {
             cause: text().into(),
         },
-        8 => Error::SessionExpired {
+        SESSION_EXPIRED => Error::SessionExpired {
             session: SessionId {
                 index: Index(first),
                 offset: second as u32,
@@ -483,7 +526,12 @@ mod tests {
             for leader in [None, Some(NodeId(4))] {
                 let call_result = (leader, reply.clone());
                 let frame = encode_reply(11, &call_result, "");
-                assert_eq!(decode_reply(contents(&frame)), Ok((11, call_result, None)));
+                let expected = ReplyFrame {
+                    number: 11,
+                    result: call_result,
+                    no_leader_reason: None,
+                };
+                assert_eq!(decode_reply(contents(&frame)), Ok(expected));
             }
         }
     }

@@ -162,8 +162,10 @@ impl ClientAccess {
             self.secrets.is_empty() && !self.tls.as_ref().is_some_and(ListenerTls::admits);
         #[cfg(not(feature = "tls"))]
         let has_no_credentials = self.secrets.is_empty();
-        self.anonymous
-            .or_else(|| has_no_credentials.then_some(Permission::Write))
+        match self.anonymous {
+            None if has_no_credentials => Some(Permission::Write),
+            configured => configured,
+        }
     }
 
     /// Runs the TLS handshake on an accepted connection, if TLS is configured. A plaintext

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus_api::{Error, GroupId, PeerConnection};
+use consensus_api::{Error, GroupId, Index, PeerConnection};
 use futures::future::join;
 use node::{AnyNode, Host, ReadLevel, Status};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
@@ -47,7 +47,9 @@ impl<D, E> AnyHost for Host<D, E> {
 /// and operators need them before a removal.
 fn status_with_connections(node: &AnyNode, host: Option<&dyn AnyHost>) -> Status {
     let mut status = node.status();
-    if let Some(host) = host.filter(|_| status.connections.is_empty()) {
+    if let Some(host) = host
+        && status.connections.is_empty()
+    {
         status.connections = host.connections();
         status
             .connections
@@ -58,8 +60,10 @@ fn status_with_connections(node: &AnyNode, host: Option<&dyn AnyHost>) -> Status
 
 /// Returns the node's explanation of a missing leader, if `reply` is that error.
 pub(crate) fn no_leader_reason<T>(node: &AnyNode, reply: &Result<T, Error>) -> Option<String> {
-    matches!(reply, Err(Error::NoLeader { removed: None, .. }))
-        .then(|| node.status().why_no_leader())?
+    match reply {
+        Err(Error::NoLeader { removed: None, .. }) => node.status().why_no_leader(),
+        _ => None,
+    }
 }
 
 /// Executes an admin call on `node`, which forwards to the leader if necessary. Returns the encoded
@@ -82,13 +86,13 @@ pub(crate) async fn execute_admin_call(
         AdminCall::Health => return Ok(node.health().await.encode().into()),
         AdminCall::Members => return Ok(node.members().await?.encode()),
         AdminCall::TakeSnapshot => {
-            return Ok(Bytes::copy_from_slice(
-                &node.take_snapshot().await?.0.to_le_bytes(),
-            ));
+            let Index(index) = node.take_snapshot().await?;
+            return Ok(Bytes::copy_from_slice(&index.to_le_bytes()));
         }
         AdminCall::Digest { marker } => {
             return send_digest(node, marker, caller.number, caller.replies).await;
         }
+        // The byte is a Boolean. Only a `RestoreListener` waits for a backup.
         AdminCall::AwaitsBackup => return Ok(Bytes::from_static(&[0])),
         AdminCall::Groups | AdminCall::Extensions => {
             return Err(Error::Refused {
@@ -140,10 +144,8 @@ pub(crate) async fn send_backup(
             node.backup(to).await
         }
     };
-    join(backup, send_chunks(from, number, replies))
-        .await
-        .0
-        .map(drop)
+    let (result, ()) = join(backup, send_chunks(from, number, replies)).await;
+    result.map(drop)
 }
 
 /// Returns the encoded digest of the state at `marker`. Sends a chunk once the node expects the
@@ -167,7 +169,8 @@ async fn send_digest(
         }
         .encode())
     };
-    join(digest, send_chunks(from, number, replies)).await.0
+    let (result, ()) = join(digest, send_chunks(from, number, replies)).await;
+    result
 }
 
 /// Queues the bytes of `from` as chunks, and an empty chunk whenever `HEARTBEAT_INTERVAL` passes

@@ -52,7 +52,7 @@ impl Limits {
     }
 }
 
-/// The origin of a call.
+/// The connection and the request that a call belongs to.
 pub(crate) struct Caller<'a> {
     /// The request number, which the reply repeats.
     pub(crate) number: u64,
@@ -152,21 +152,17 @@ async fn read_requests(
         in_flight.spawn(async move {
             let is_read_only = call.permission() == Some(Permission::Read);
             let serving = async {
+                let caller = Caller {
+                    number,
+                    permission,
+                    replies: &replies,
+                };
                 let Handled {
                     result,
                     is_read_only,
                     reserved,
                     no_leader_reason,
-                } = handler
-                    .handle(
-                        call,
-                        Caller {
-                            number,
-                            permission,
-                            replies: &replies,
-                        },
-                    )
-                    .await;
+                } = handler.handle(call, caller).await;
                 // Released now, because a client that does not read must not delay the requests of
                 // others.
                 drop(permit);
@@ -221,7 +217,7 @@ pub(crate) const NOT_READ: &str =
     "the response budget is exhausted, because clients have not read earlier responses";
 
 /// Encodes a reply. If the response budget is exhausted, encodes an error instead, and the client
-/// retries.
+/// retries. `reserved` is budget that the reply holds already. `reason` explains a `NoLeader`.
 pub(crate) fn outgoing(
     number: u64,
     is_read_only: bool,

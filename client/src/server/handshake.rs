@@ -7,7 +7,7 @@ use std::io;
 
 use bytes::Buf;
 use consensus_api::GroupId;
-use credentials::{ByteStream, Key, PROOF_BYTES, Side, Socket};
+use credentials::{ByteStream, PROOF_BYTES, Side, Socket};
 use tokio::io::AsyncReadExt;
 
 use crate::legacy::no_group;
@@ -57,14 +57,12 @@ pub(crate) async fn server_handshake<P>(
         .iter()
         .any(|magic| hello.starts_with(*magic));
     if !proves && !hello.starts_with(MAGIC) {
-        log(
-            "protocol",
-            if hello[0] == TLS_HANDSHAKE {
-                UNEXPECTED_TLS
-            } else {
-                OTHER_PROTOCOL
-            },
-        );
+        let reason = if hello[0] == TLS_HANDSHAKE {
+            UNEXPECTED_TLS
+        } else {
+            OTHER_PROTOCOL
+        };
+        log("protocol", reason);
         return Ok(None);
     }
     let name_bytes = usize::from(hello[MAGIC.len()]);
@@ -78,18 +76,19 @@ pub(crate) async fn server_handshake<P>(
             return refuse(stream, reason).await;
         }
     };
-    let admitted = if proves {
-        challenge(stream, &hello, access, without_secret).await?
+    let response = if proves {
+        challenge(stream, &hello, access).await?
     } else {
-        Ok((without_secret, None))
+        ChallengeResponse::NoSecret
     };
-    let (permission, proof) = match admitted {
-        Ok((Some(permission), proof)) => (
-            without_secret.map_or(permission, |other| other.max(permission)),
-            proof,
-        ),
+    let (permission, proof) = match (response, without_secret) {
+        (ChallengeResponse::Proven { permission, proof }, Some(other)) => {
+            (permission.max(other), Some(proof))
+        }
+        (ChallengeResponse::Proven { permission, proof }, None) => (permission, Some(proof)),
+        (ChallengeResponse::NoSecret, Some(permission)) => (permission, None),
         // Checked before the cluster name, which must not be revealed to unauthenticated clients.
-        Ok((None, _)) => {
+        (ChallengeResponse::NoSecret, None) => {
             log("anonymous", NO_CREDENTIAL);
             let reason = match stream {
                 Socket::Plain(_) => ASKS_FOR_SECRET,
@@ -98,7 +97,7 @@ pub(crate) async fn server_handshake<P>(
             };
             return refuse(stream, reason).await;
         }
-        Err(WrongSecret) => {
+        (ChallengeResponse::WrongSecret, _) => {
             log("secret", WRONG_SECRET);
             return refuse(stream, WRONG_SECRET).await;
         }
@@ -118,10 +117,10 @@ pub(crate) async fn server_handshake<P>(
         Ok(permit) => permit,
         Err(reason) => return refuse(stream, &reason).await,
     };
-    let welcome: Vec<u8> = [WELCOME]
-        .into_iter()
-        .chain(proof.into_iter().flatten())
-        .collect();
+    let mut welcome = vec![WELCOME];
+    if let Some(proof) = proof {
+        welcome.extend_from_slice(&proof);
+    }
     write_flushed(stream, &welcome).await?;
     if permission == Permission::Administer {
         // An administrator may download a backup.
@@ -164,32 +163,41 @@ async fn read_destination(
     }
 }
 
-/// The client's proof matches no configured secret.
-struct WrongSecret;
-
-/// The client's permission, and the server's own proof if the client proved a secret.
-type Admitted = (Option<Permission>, Option<[u8; PROOF_BYTES]>);
+/// What a client's response to the challenge shows.
+enum ChallengeResponse {
+    /// The client has no secret.
+    NoSecret,
+    /// The client's proof matches no configured secret.
+    WrongSecret,
+    /// The client knows a secret that grants `permission`.
+    Proven {
+        permission: Permission,
+        /// The server's own proof of that secret.
+        proof: [u8; PROOF_BYTES],
+    },
+}
 
 /// Sends a challenge, and verifies the client's proof if the client has a secret.
 async fn challenge(
     stream: &mut Socket<ByteStream>,
     hello: &[u8],
     access: &ClientAccess,
-    without_secret: Option<Permission>,
-) -> io::Result<Result<Admitted, WrongSecret>> {
+) -> io::Result<ChallengeResponse> {
     let mut challenge = vec![CHALLENGE];
     challenge.extend_from_slice(&nonce()?);
     write_flushed(stream, &challenge).await?;
     if stream.read_u8().await? != PROOF {
-        return Ok(Ok((without_secret, None)));
+        return Ok(ChallengeResponse::NoSecret);
     }
     let mut proof = [0; PROOF_BYTES];
     stream.read_exact(&mut proof).await?;
-    let proven = access.proven(&proof, hello, &challenge);
-    let server_proof = |key: Key| key.proof(Side::Called, hello, &challenge);
-    Ok(proven
-        .map(|(permission, key)| (Some(permission), Some(server_proof(key))))
-        .ok_or(WrongSecret))
+    let Some((permission, key)) = access.proven(&proof, hello, &challenge) else {
+        return Ok(ChallengeResponse::WrongSecret);
+    };
+    Ok(ChallengeResponse::Proven {
+        permission,
+        proof: key.proof(Side::Called, hello, &challenge),
+    })
 }
 
 /// Sends a refusal with `reason`.

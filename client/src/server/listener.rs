@@ -1,4 +1,5 @@
-//! [`ClientListener`]: accepts clients for a node or a host, and routes each connection to the requested group or extension.
+//! [`ClientListener`]: accepts clients for a node or a host, and routes each connection to the
+//! requested group or extension.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -57,7 +58,9 @@ struct Shared {
     /// Number of admitted connections.
     clients: Arc<AtomicUsize>,
     limits: Arc<Limits>,
+    /// The groups whose commands and queries the listener serves.
     served: Mutex<BTreeMap<GroupId, Arc<GroupService>>>,
+    /// The groups that extensions manage, which operators can only inspect.
     managed: Mutex<Vec<Arc<ManagedGroups>>>,
     extensions: Mutex<BTreeMap<&'static str, Arc<dyn Service>>>,
     /// `None` if the listener was opened on a node.
@@ -260,8 +263,11 @@ impl ClientListener {
     /// Stops serving `group`: closes its connections, refuses new connections, and drops its node.
     /// Returns whether the group was served.
     pub fn remove_group(&self, group: impl Into<GroupId>) -> bool {
-        let removed = lock(&self.shared.served).remove(&group.into());
-        removed.inspect(|service| service.close()).is_some()
+        let Some(service) = lock(&self.shared.served).remove(&group.into()) else {
+            return false;
+        };
+        service.close();
+        true
     }
 }
 
@@ -294,7 +300,6 @@ impl Shared {
         let access = Arc::new(access);
         let clients = Arc::default();
         let limits = Arc::new(Limits::new(node, config));
-        let (served, managed, extensions) = Default::default();
         Ok(Arc::new(Self {
             cluster,
             node,
@@ -302,9 +307,9 @@ impl Shared {
             access,
             clients,
             limits,
-            served,
-            managed,
-            extensions,
+            served: Mutex::default(),
+            managed: Mutex::default(),
+            extensions: Mutex::default(),
             host,
         }))
     }
@@ -348,7 +353,9 @@ impl Shared {
             self.health_check(),
         ));
         let replaced = lock(&self.served).insert(group, service);
-        replaced.inspect(|service| service.close());
+        if let Some(replaced) = replaced {
+            replaced.close();
+        }
     }
 
     /// Returns the service for `destination`, `None` for the listener itself, or the reason for
@@ -391,16 +398,16 @@ impl Shared {
             Ok((service, permit))
         };
         let handshake = async {
-            let mut socket = self.access.secure(stream).await?;
-            let admitted =
-                server_handshake(&mut socket, self.cluster.as_str(), &self.access, take).await?;
-            io::Result::Ok(admitted.map(|admitted| (admitted, socket)))
+            let mut socket = self.access.secure(stream).await.ok()?;
+            let admitted = server_handshake(&mut socket, self.cluster.as_str(), &self.access, take)
+                .await
+                .ok()??;
+            Some((admitted, socket))
         };
-        let Ok(Ok(Some(((permission, (service, _permit)), socket)))) =
-            timeout(config.frame_max, handshake).await
-        else {
+        let Ok(Some((admitted, socket))) = timeout(config.frame_max, handshake).await else {
             return;
         };
+        let (permission, (service, _permit)) = admitted;
         match service {
             Some(service) => service.serve(socket, permission, self.limits.clone()).await,
             None => drop(self.serve_lists(socket).await),
@@ -443,25 +450,20 @@ impl Shared {
     /// Returns the status of all stored and served groups, sorted by ID.
     fn groups(&self) -> Vec<GroupStatus> {
         let managed = self.managed();
-        let stored = self
-            .host
-            .iter()
-            .flat_map(|host| host.groups())
-            .map(|group| {
-                let status = managed.iter().find_map(|groups| groups.status(group));
-                (
-                    group,
-                    status.map_or(GroupStatus::unserved(group), |status| {
-                        GroupStatus::of(group, &status)
-                    }),
-                )
-            });
+        let mut all = BTreeMap::new();
+        if let Some(host) = &self.host {
+            for group in host.groups() {
+                let status = match managed.iter().find_map(|groups| groups.status(group)) {
+                    Some(status) => GroupStatus::of(group, &status),
+                    None => GroupStatus::unserved(group),
+                };
+                all.insert(group, status);
+            }
+        }
         let served = lock(&self.served).clone();
-        let served = served
-            .iter()
-            .map(|(group, service)| (*group, GroupStatus::of(*group, &service.status())));
-        let mut all: BTreeMap<_, _> = stored.collect();
-        all.extend(served);
+        for (group, service) in served {
+            all.insert(group, GroupStatus::of(group, &service.status()));
+        }
         all.into_values().collect()
     }
 }
@@ -472,10 +474,8 @@ struct ClientPermit(Arc<AtomicUsize>);
 impl ClientPermit {
     fn take(clients: &Arc<AtomicUsize>, clients_max: usize) -> Option<Self> {
         let one_more = |clients: usize| (clients < clients_max).then_some(clients + 1);
-        clients
-            .fetch_update(Relaxed, Relaxed, one_more)
-            .ok()
-            .map(|_| Self(clients.clone()))
+        clients.fetch_update(Relaxed, Relaxed, one_more).ok()?;
+        Some(Self(clients.clone()))
     }
 }
 

@@ -1,4 +1,5 @@
-//! [`ManagedGroups`]: groups that an extension manages. Operators can inspect such a group, but cannot change its state or its members.
+//! [`ManagedGroups`]: groups that an extension manages. Operators can inspect such a group, but
+//! cannot change its state or its members.
 
 use std::sync::Arc;
 

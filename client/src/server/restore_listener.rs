@@ -105,6 +105,7 @@ type UploadLock = OwnedMutexGuard<()>;
 
 /// An admin connection on which a backup is about to be uploaded.
 struct Upload {
+    /// The request number, which each reply and each heartbeat repeats.
     number: u64,
     reader: Reader,
     writer: Writer,
@@ -153,14 +154,13 @@ impl RestoreListener {
         let (upload_sender, uploads) = mpsc::channel(1);
         let shared = Arc::new((cluster.clone(), access));
         let upload_lock = Arc::<Mutex<()>>::default();
-        let run_handshake = move |stream, admission: Admission| {
+        let serve = move |stream, admission: Admission| {
             let shared = shared.clone();
             let upload_lock = upload_lock.clone();
             let upload_sender = upload_sender.clone();
             async move {
-                if let Some(mut upload) =
-                    run_handshake(stream, &shared.0, &shared.1, &admission).await
-                {
+                let (cluster, access) = &*shared;
+                if let Some(mut upload) = run_handshake(stream, cluster, access, &admission).await {
                     let lock = with_heartbeats(
                         upload_lock.lock_owned(),
                         &mut upload.writer,
@@ -175,7 +175,7 @@ impl RestoreListener {
             address,
             cluster,
             uploads,
-            accepting: runtime()?.spawn(accept(incoming, 0, run_handshake)),
+            accepting: runtime()?.spawn(accept(incoming, 0, serve)),
         })
     }
 
@@ -321,6 +321,7 @@ async fn run_handshake(
             admission.admit();
             return Some(upload);
         }
+        // The byte is a Boolean.
         Call::Admin(AdminCall::AwaitsBackup) => Ok(Bytes::from_static(&[1])),
         _ => refused(AWAITING_BACKUP.to_owned()),
     };

@@ -1,4 +1,5 @@
-//! [`GroupService`]: serves the requests on the connections that a listener has admitted to a group.
+//! [`GroupService`]: serves the requests on the connections that a listener has admitted to a
+//! group.
 
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use tokio::sync::watch;
 use crate::protocol::admin_call::AdminCall;
 use crate::protocol::message::{Reply, Request};
 use crate::protocol::permission::Permission;
-use crate::protocol::wire::{self, Call, CallResult, OVERHEAD_BYTES};
+use crate::protocol::wire::{self, Call, OVERHEAD_BYTES};
 use crate::query::run_query;
 use crate::server::access::ClientAccess;
 use crate::server::admin::{AnyHost, execute_admin_call, no_leader_reason, send_backup};
@@ -98,10 +99,11 @@ impl Handler for GroupService {
 
     async fn handle(&self, call: Call, caller: Caller<'_>) -> Handled {
         let is_read_only = call.permission() == Some(Permission::Read);
-        let (result, reserved) = handle_call(self, call, caller).await;
+        let (reply, reserved) = handle_call(self, call, caller).await;
+        let leader = self.node.known_leader();
         Handled {
-            no_leader_reason: no_leader_reason(&self.node, &result.1),
-            result,
+            no_leader_reason: no_leader_reason(&self.node, &reply),
+            result: (leader, reply),
             is_read_only,
             reserved,
         }
@@ -121,17 +123,13 @@ impl Handler for GroupService {
 async fn handle_call(
     server: &GroupService,
     call: Call,
-    Caller {
-        number,
-        permission,
-        replies,
-    }: Caller<'_>,
-) -> (CallResult, Option<ResponsePermit>) {
+    caller: Caller<'_>,
+) -> (Result<Reply, Error>, Option<ResponsePermit>) {
     let required_permission = call.permission().unwrap_or(Permission::Read);
     let mut reserved = None;
     let reply = match call {
-        _ if required_permission > permission => Err(Error::Refused {
-            reason: server.access.denial(permission, required_permission),
+        _ if required_permission > caller.permission => Err(Error::Refused {
+            reason: server.access.denial(caller.permission, required_permission),
         }),
         Call::Request(Request::Query { level, query }) => {
             let result = (server.query)(level, query, server.limits.responses.clone()).await;
@@ -162,27 +160,18 @@ async fn handle_call(
                 })
         }
         Call::Admin(AdminCall::Backup { is_local }) => {
-            send_backup(&server.node, is_local, number, replies)
+            send_backup(&server.node, is_local, caller.number, caller.replies)
                 .await
                 .map(|()| Reply::Query(Bytes::new()))
         }
-        Call::Admin(call) => execute_admin_call(
-            call,
-            &server.node,
-            server.host.as_deref(),
-            Caller {
-                number,
-                permission,
-                replies,
-            },
-        )
-        .await
-        .map(Reply::Query),
+        Call::Admin(call) => execute_admin_call(call, &server.node, server.host.as_deref(), caller)
+            .await
+            .map(Reply::Query),
         Call::Extension(_) => Err(Error::Refused {
             reason: NAMES_NO_EXTENSION.to_owned(),
         }),
     };
-    ((server.node.known_leader(), reply), reserved)
+    (reply, reserved)
 }
 
 /// Reserves budget for a query result, or drops the result. Must run inside the query: the node

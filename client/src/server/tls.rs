@@ -180,8 +180,10 @@ impl ListenerTls {
     pub fn replace(&self, certificate: &[u8], key: &[u8]) -> Result<(), TransportError> {
         let certificate = Source::from(certificate);
         let key = Source::from(key);
-        self.files
-            .reload(|files| (files.certificate, files.key) = (certificate.clone(), key.clone()))
+        self.files.reload(|files| {
+            files.certificate = certificate.clone();
+            files.key = key.clone();
+        })
     }
 
     /// Runs the TLS handshake on a connection that a custom listener has accepted. Returns the

@@ -134,15 +134,17 @@ impl fmt::Display for Utc {
         let second = seconds % 86400;
         // The Gregorian calendar repeats every 400 years of 146097 days. Years begin in March here,
         // so that a leap day comes last.
-        let since = days + 719_468;
-        let era = since / 146_097;
-        let day = since % 146_097;
-        let year = (day - day / 1460 + day / 36524 - day / 146_096) / 365;
-        let day = day - (365 * year + year / 4 - year / 100);
-        let month = (5 * day + 2) / 153;
-        let day = day - (153 * month + 2) / 5 + 1;
-        let month = if month < 10 { month + 3 } else { month - 9 };
-        let year = era * 400 + year + u64::from(month <= 2);
+        // This is Howard Hinnant's `civil_from_days`.
+        let days_since_year_zero = days + 719_468;
+        let era = days_since_year_zero / 146_097;
+        let day_of_era = days_since_year_zero % 146_097;
+        let year_of_era =
+            (day_of_era - day_of_era / 1460 + day_of_era / 36524 - day_of_era / 146_096) / 365;
+        let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
+        let months_since_march = (5 * day_of_year + 2) / 153;
+        let day = day_of_year - (153 * months_since_march + 2) / 5 + 1;
+        let month = (months_since_march + 2) % 12 + 1;
+        let year = era * 400 + year_of_era + u64::from(month <= 2);
         let hour = second / 3600;
         let minute = second / 60 % 60;
         let second = second % 60;

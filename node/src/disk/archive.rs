@@ -29,6 +29,8 @@ pub(super) const MAGIC_BYTES: usize = 16;
 pub(super) const ARCHIVE_MAGIC: &[u8; MAGIC_BYTES] = b"quorate files 1\n";
 /// Maximum size of a manifest in bytes, which is enough for about 1,000,000 files.
 const MANIFEST_BYTES_MAX: usize = 64 << 20;
+/// Size of the field that holds the length of the manifest.
+const MANIFEST_LEN_BYTES: usize = 4;
 /// The length that marks a directory.
 const DIRECTORY: u64 = u64::MAX;
 /// Number of bytes between syncs, so that the final sync is short and does not delay the log's
@@ -58,8 +60,16 @@ struct Item {
 pub(super) struct Archive {
     /// The bytes before the first file.
     head: Bytes,
-    /// The files with content, each with the offset of its end in the archive.
-    files: Vec<(PathBuf, u64)>,
+    /// The files that have content, in the order of the manifest.
+    files: Vec<ArchivedFile>,
+}
+
+/// A file whose content is part of an [`Archive`].
+#[derive(Debug)]
+struct ArchivedFile {
+    path: PathBuf,
+    /// The offset in the archive at which the content ends.
+    end: u64,
 }
 
 impl Archive {
@@ -97,15 +107,16 @@ impl Archive {
         ]
         .concat();
         let mut end = head.len() as u64;
-        let files = items
-            .into_iter()
-            .filter(|item| ![0, DIRECTORY].contains(&item.len))
-            .map(|item| {
+        let mut files = Vec::new();
+        for item in items {
+            if item.len != 0 && item.len != DIRECTORY {
                 end += item.len;
-                (directory.join(item.path), end)
-            });
+                let path = directory.join(item.path);
+                files.push(ArchivedFile { path, end });
+            }
+        }
         Ok(Self {
-            files: files.collect(),
+            files,
             head: head.into(),
         })
     }
@@ -113,7 +124,7 @@ impl Archive {
     pub(super) fn len(&self) -> u64 {
         self.files
             .last()
-            .map_or(self.head.len() as u64, |(_, end)| *end)
+            .map_or(self.head.len() as u64, |file| file.end)
     }
 
     /// Reads up to `bytes_max` bytes at `offset`. Returns fewer bytes only at the end of the
@@ -130,12 +141,14 @@ impl Archive {
         while let position = offset + bytes.len() as u64
             && position < end
         {
-            let at = self.files.partition_point(|(_, end)| *end <= position);
-            let start = at
-                .checked_sub(1)
-                .map_or(self.head.len() as u64, |before| self.files[before].1);
-            let (path, file_end) = &self.files[at];
-            let wanted = end.min(*file_end) - position;
+            let at = self.files.partition_point(|file| file.end <= position);
+            let start = if at == 0 {
+                self.head.len() as u64
+            } else {
+                self.files[at - 1].end
+            };
+            let path = &self.files[at].path;
+            let wanted = end.min(self.files[at].end) - position;
             let mut read = || {
                 let mut file = File::open(path)?;
                 file.seek(SeekFrom::Start(position - start))?;
@@ -202,16 +215,25 @@ fn list(directory: &Path, parent: &str, items: &mut Vec<Item>) -> io::Result<()>
 /// the magic.
 #[derive(Debug)]
 pub(super) struct Unpacker {
-    /// The file that is being written, with the length and the checksum of its content so far.
-    file: Option<(File, u64, u32)>,
-    /// The sync of that file that runs beside the next writes.
+    file: Option<PartialFile>,
+    /// The sync of `file` that runs beside the next writes.
     sync: Option<JoinHandle<io::Result<()>>>,
     /// The length of the manifest and the manifest. `None` once they are complete.
     manifest: Option<Vec<u8>>,
     /// The items that are not complete.
     items: VecDeque<Item>,
+    /// The directories that were created, which `finish` syncs.
     directories: Vec<PathBuf>,
     directory: OwnedDirectory,
+}
+
+/// The file that an [`Unpacker`] is writing.
+#[derive(Debug)]
+struct PartialFile {
+    file: File,
+    written: u64,
+    /// The CRC32C of the bytes that are written.
+    checksum: u32,
 }
 
 impl Unpacker {
@@ -242,19 +264,20 @@ impl Unpacker {
     /// Takes the next bytes of the manifest, and returns their number.
     fn write_manifest(&mut self, mut manifest: Vec<u8>, bytes: &[u8]) -> io::Result<usize> {
         let wanted = |manifest: &[u8]| {
-            4 + manifest
-                .first_chunk()
-                .map_or(0, |len| u32::from_le_bytes(*len) as usize)
+            MANIFEST_LEN_BYTES
+                + manifest
+                    .first_chunk()
+                    .map_or(0, |len| u32::from_le_bytes(*len) as usize)
         };
         let taken = bytes.len().min(wanted(&manifest) - manifest.len());
         manifest.extend_from_slice(&bytes[..taken]);
-        if wanted(&manifest) > 4 + MANIFEST_BYTES_MAX {
+        if wanted(&manifest) > MANIFEST_LEN_BYTES + MANIFEST_BYTES_MAX {
             return Err(invalid("its manifest is too large"));
         } else if manifest.len() < wanted(&manifest) {
             self.manifest = Some(manifest);
             return Ok(taken);
         }
-        let mut rest = &manifest[4..];
+        let mut rest = &manifest[MANIFEST_LEN_BYTES..];
         while !rest.is_empty() {
             self.items.push_back(
                 decode_item(&mut rest).ok_or_else(|| invalid("its manifest is malformed"))?,
@@ -265,10 +288,14 @@ impl Unpacker {
 
     /// Takes the next bytes of the current file, and returns their number.
     fn write_content(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let (Some((file, written, checksum)), Some(item)) = (&mut self.file, self.items.front())
-        else {
+        let (Some(partial), Some(item)) = (&mut self.file, self.items.front()) else {
             return Err(invalid("bytes are left over"));
         };
+        let PartialFile {
+            file,
+            written,
+            checksum,
+        } = partial;
         let bytes = &bytes[..(item.len - *written).min(bytes.len() as u64) as usize];
         let before = std::mem::replace(written, *written + bytes.len() as u64);
         *checksum = crc32c::crc32c_append(*checksum, bytes);
@@ -296,25 +323,26 @@ impl Unpacker {
                     self.directories.push(path);
                 }
                 None => {
-                    self.file = Some((
-                        File::create_new(&path).map_err(io_error("create", &path))?,
-                        0,
-                        0,
-                    ));
+                    let file = File::create_new(&path).map_err(io_error("create", &path))?;
+                    self.file = Some(PartialFile {
+                        file,
+                        written: 0,
+                        checksum: 0,
+                    });
                     continue;
                 }
-                Some(file) if file.1 < item.len => {
-                    self.file = Some(file);
+                Some(partial) if partial.written < item.len => {
+                    self.file = Some(partial);
                     break;
                 }
-                Some((_, _, checksum)) if checksum != item.checksum => {
+                Some(partial) if partial.checksum != item.checksum => {
                     return Err(invalid(&format!(
                         "the checksum of {:?} is wrong",
                         item.path
                     )));
                 }
-                Some((file, ..)) => wait_for_sync(self.sync.take())
-                    .and_then(|()| durable::sync_all(&file))
+                Some(partial) => wait_for_sync(self.sync.take())
+                    .and_then(|()| durable::sync_all(&partial.file))
                     .map_err(io_error("sync", &path))?,
             }
             self.items.pop_front();
@@ -340,10 +368,11 @@ impl Write for Unpacker {
 /// Returns the result of a sync in the background. The kernel reports a failed write to only 1
 /// sync, so no result may be dropped.
 fn wait_for_sync(sync: Option<JoinHandle<io::Result<()>>>) -> io::Result<()> {
-    sync.map_or(Ok(()), |sync| {
-        sync.join()
-            .unwrap_or_else(|_| Err(io::Error::other("the sync panicked")))
-    })
+    let Some(sync) = sync else {
+        return Ok(());
+    };
+    sync.join()
+        .unwrap_or_else(|_| Err(io::Error::other("the sync panicked")))
 }
 
 /// Decodes an item. Returns `None` if it is cut short, or if its path leaves the directory.
@@ -354,7 +383,9 @@ fn decode_item(from: &mut &[u8]) -> Option<Item> {
         && Path::new(path)
             .components()
             .all(|part| matches!(part, Component::Normal(_)));
-    is_inside.then_some(())?;
+    if !is_inside {
+        return None;
+    }
     Some(Item {
         path: path.to_owned(),
         len: from.try_get_u64_le().ok()?,

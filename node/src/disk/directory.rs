@@ -55,10 +55,8 @@ pub(super) fn open(root: &Path) -> io::Result<(File, Option<u64>)> {
                 .iter()
                 .any(|prefix| name.starts_with(prefix))
     };
-    if let Some(foreign) = names
-        .iter()
-        .find(|name| !is_own(name))
-        .filter(|_| newest.is_none())
+    if newest.is_none()
+        && let Some(foreign) = names.iter().find(|name| !is_own(name))
     {
         return Err(io::Error::other(format!(
             "{} contains {foreign:?}; use an empty directory, and pass an existing database to `OnDisk::open_with_initial`",
@@ -75,17 +73,18 @@ pub(super) fn open(root: &Path) -> io::Result<(File, Option<u64>)> {
     })?;
     // The newest database must be durable before an older database is removed.
     durable::sync_directory(root)?;
+    // List again, because another process may have changed the directory before it was locked.
     let names = names_in(root)?;
     let newest = names
         .iter()
         .filter_map(|name| number_of(name, DATABASE))
         .max();
-    let is_replaced =
-        |name: &str| number_of(name, DATABASE).is_some_and(|number| Some(number) < newest);
-    names
-        .iter()
-        .filter(|name| name.starts_with(SCRATCH) || is_replaced(name))
-        .for_each(|name| remove(&root.join(name)));
+    for name in &names {
+        let is_replaced = number_of(name, DATABASE).is_some_and(|number| Some(number) < newest);
+        if name.starts_with(SCRATCH) || is_replaced {
+            remove(&root.join(name));
+        }
+    }
     Ok((lock, newest))
 }
 
@@ -93,6 +92,7 @@ pub(super) fn database(root: &Path, number: u64) -> PathBuf {
     root.join(format!("{DATABASE}{number}"))
 }
 
+/// Returns the path of a copy from another member, whose state ends at `index`.
 pub(crate) fn received(root: &Path, index: Index) -> PathBuf {
     root.join(format!("{RECEIVED}{index}"))
 }
@@ -112,13 +112,11 @@ pub(super) fn set_aside(root: &Path, number: u64) -> io::Result<PathBuf> {
 
 /// Removes the received copies that a database with the durable index `applied` no longer needs.
 pub(super) fn remove_received(root: &Path, applied: Index) {
-    let is_obsolete =
-        |name: &String| number_of(name, RECEIVED).is_some_and(|index| index <= applied.0);
-    names_in(root)
-        .unwrap_or_default()
-        .into_iter()
-        .filter(is_obsolete)
-        .for_each(|name| remove(&root.join(name)));
+    for name in names_in(root).unwrap_or_default() {
+        if number_of(&name, RECEIVED).is_some_and(|index| index <= applied.0) {
+            remove(&root.join(name));
+        }
+    }
 }
 
 /// Returns the sorted names in a directory.

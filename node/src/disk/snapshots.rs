@@ -55,6 +55,7 @@ pub(crate) struct DiskSnapshots {
 /// The places that a transfer writes to, and the threads that it writes on.
 #[derive(Clone)]
 struct Context {
+    /// The log's own snapshot storage.
     checkpoints: Arc<dyn SnapshotStorage>,
     root: Arc<Path>,
     pool: Arc<Pool>,
@@ -231,11 +232,10 @@ impl Receiver {
         chunk: Bytes,
     ) -> Result<OnPool<Unpacker>, StorageError> {
         let write = move || {
-            unpacker
-                .value
-                .iter_mut()
-                .try_for_each(|it| it.write_all(&chunk))
-                .map(|()| unpacker)
+            if let Some(files) = &mut unpacker.value {
+                files.write_all(&chunk)?;
+            }
+            Ok(unpacker)
         };
         run(&self.context.pool, &self.context.root, write).await
     }
@@ -260,10 +260,10 @@ impl SnapshotWriter for Receiver {
         self.len += chunk.len() as u64;
         self.body = match self.body.take() {
             Some(Body::Files(unpacker)) => Some(Body::Files(self.unpack(unpacker, chunk).await?)),
-            Some(Body::Plain(mut writer)) => writer
-                .append(chunk)
-                .await
-                .map(|()| Some(Body::Plain(writer)))?,
+            Some(Body::Plain(mut writer)) => {
+                writer.append(chunk).await?;
+                Some(Body::Plain(writer))
+            }
             None => {
                 self.prefix.extend_from_slice(&chunk);
                 self.begin_body().await?

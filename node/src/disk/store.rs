@@ -25,7 +25,9 @@ pub(super) type OpenFn<D> = dyn Fn(&Path) -> Result<D, DiskError> + Send + Sync;
 /// An open database. A database that was replaced is deleted once its last reader has finished.
 pub(super) struct Opened<D> {
     pub(super) database: D,
+    /// The digest of the existing files that the database was created from, if any.
     pub(super) initial_digest: Option<[u8; 16]>,
+    /// The `n` in the name of the directory, `db-<n>`.
     number: u64,
     pub(super) directory: OwnedDirectory,
 }
@@ -192,16 +194,21 @@ impl<D: DiskStateMachine> Files<D> {
             )
             .into());
         }
-        let mut copy = DigestingUnpacker(Digesting::new(()), Unpacker::new(&self.root)?);
+        let mut copy = DigestingUnpacker {
+            digest: Digesting::new(()),
+            unpacker: Unpacker::new(&self.root)?,
+        };
         Archive::of(initial, Vec::new())?.write_from(MAGIC_BYTES as u64, &mut copy)?;
-        let digest = Some(copy.0.finish());
-        let staged = copy.1.finish()?;
+        let digest = Some(copy.digest.finish());
+        let staged = copy.unpacker.finish()?;
         match current {
             Some(current) if current.initial_digest == digest => Ok(current),
             replaced => {
                 let number = replaced.as_ref().map_or(1, |replaced| replaced.number + 1);
                 let created = self.install(staged.path(), number, digest, 0, Records::new())?;
-                replaced.inspect(|replaced| replaced.directory.make_obsolete());
+                if let Some(replaced) = replaced {
+                    replaced.directory.make_obsolete();
+                }
                 Ok(created)
             }
         }
@@ -233,12 +240,11 @@ impl<D: DiskStateMachine> Files<D> {
         version: u32,
         mut records: Records,
     ) -> Result<Opened<D>, DiskError> {
-        records.push((
-            CREATION_KEY,
-            std::iter::once(1)
-                .chain(digest.into_iter().flatten())
-                .collect(),
-        ));
+        let mut creation = vec![1];
+        if let Some(digest) = digest {
+            creation.extend_from_slice(&digest);
+        }
+        records.push((CREATION_KEY, creation));
         let database = self.store_records(staged, version, &records)?;
         for (key, value) in &records {
             if database.record(*key)?.as_ref() != Some(value) {
@@ -275,10 +281,10 @@ pub(crate) fn lacks_entries(root: &Path, index: Index) -> String {
 
 /// Returns whether `directory` is missing or empty.
 fn is_missing_or_empty(directory: &Path) -> bool {
-    directory::names_in(directory).map_or_else(
-        |error| error.kind() == io::ErrorKind::NotFound,
-        |names| names.is_empty(),
-    )
+    match directory::names_in(directory) {
+        Ok(names) => names.is_empty(),
+        Err(error) => error.kind() == io::ErrorKind::NotFound,
+    }
 }
 
 /// Runs a transaction in `database`.
@@ -294,12 +300,16 @@ pub(super) fn commit<D: DiskStateMachine>(
 }
 
 /// Unpacks an archive, and computes its digest.
-struct DigestingUnpacker(Digesting, Unpacker);
+struct DigestingUnpacker {
+    digest: Digesting,
+    unpacker: Unpacker,
+}
 
 impl Write for DigestingUnpacker {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let taken = self.1.write(bytes)?;
-        self.0.write_all(&bytes[..taken]).map(|()| taken)
+        let taken = self.unpacker.write(bytes)?;
+        self.digest.write_all(&bytes[..taken])?;
+        Ok(taken)
     }
 
     fn flush(&mut self) -> io::Result<()> {

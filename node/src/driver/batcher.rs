@@ -61,7 +61,9 @@ impl Batcher {
         if (before + ADDED_MIN..REQUESTS_MAX).contains(&requests) {
             let now = now();
             let until = wait.map_or(now + self.delay_max, |wait| wait.until);
-            self.wait = (now < until).then_some(Wait { until, requests });
+            if now < until {
+                self.wait = Some(Wait { until, requests });
+            }
         }
         self.wait.is_some()
     }
@@ -87,7 +89,8 @@ mod tests {
         let mut requests = 0;
         let mut now = Time::ZERO;
         for added in added {
-            (requests, now) = (requests + added, now + pass);
+            requests += added;
+            now = now + pass;
             if !batcher.should_wait(|| requests, || now) {
                 return requests;
             }

@@ -52,9 +52,9 @@ impl<E: Engine> Driver<E> {
         let works = &mut self.replica.direct_outputs().apply;
         if !works.is_empty() {
             if !self.worker.is_inline() {
-                works
-                    .iter_mut()
-                    .for_each(|work| self.deadlines.share_entry(work));
+                for work in works.iter_mut() {
+                    self.deadlines.share_entry(work);
+                }
             }
             is_alive &= self.worker.apply(works, &mut self.inputs.feedback);
         }
@@ -96,19 +96,17 @@ impl<E: Engine> Driver<E> {
             match action {
                 // The caller may have stopped waiting.
                 Action::AnswerAdmin(id, result) => {
-                    let _ = self
-                        .admin_requests
-                        .remove(&id)
-                        .map(|sender| sender.send(result));
+                    if let Some(sender) = self.admin_requests.remove(&id) {
+                        let _ = sender.send(result);
+                    }
                 }
                 Action::AnswerSnapshot(id, result) => {
-                    let _ = self
-                        .snapshot_requests
-                        .remove(&id)
-                        .map(|sender| sender.send(result));
+                    if let Some(sender) = self.snapshot_requests.remove(&id) {
+                        let _ = sender.send(result);
+                    }
                 }
                 Action::SetAddress(node, Some(address)) => {
-                    self.transport.set_address(node, &address)
+                    self.transport.set_address(node, &address);
                 }
                 Action::SetAddress(node, None) => self.transport.forget(node),
                 Action::SetStore(node, store) => self.transport.set_store(node, store),
@@ -121,7 +119,7 @@ impl<E: Engine> Driver<E> {
                 }
                 Action::ReadChunk(read) => self.request_snapshot_io(now, ChunkRequest::Read(read)),
                 Action::WriteChunk(write) => {
-                    self.request_snapshot_io(now, ChunkRequest::Write(write))
+                    self.request_snapshot_io(now, ChunkRequest::Write(write));
                 }
             }
         }
@@ -150,20 +148,23 @@ impl<E: Engine> Driver<E> {
             let bytes = frame.frame.len();
             // Once a forwarded proposal needs a retry, send no later proposal, so that they keep
             // their order.
-            let sent = match blocked.filter(|_| frame.forwards.is_some()) {
-                Some(error) => Err(error),
-                None => self.transport.send(frame.to, frame.lane, frame.frame),
+            let sent = match blocked {
+                Some(error) if frame.forwards.is_some() => Err(error),
+                _ => self.transport.send(frame.to, frame.lane, frame.frame),
             };
             if let Err(error) = sent {
                 refused = true;
                 let is_retried = frame.forwards.is_some() && error != SendError::TooLarge;
-                blocked = blocked.or(is_retried.then_some(error));
+                if is_retried && blocked.is_none() {
+                    blocked = Some(error);
+                }
                 self.metrics.dropped();
                 self.replica.not_sent(now, frame.to, frame.forwards, error);
             } else {
                 self.metrics.sent(lane, bytes);
             }
         }
+        // Reuse the buffer, unless `not_sent` has queued new frames.
         if self.replica.frames().is_empty() {
             *self.replica.frames() = frames;
         }

@@ -1,4 +1,5 @@
-//! [`HealthMonitor`]: starts a node's health checks, periodically and on request, and collects the findings of its parts.
+//! [`HealthMonitor`]: starts a node's health checks, periodically and on request, and collects the
+//! findings of its parts.
 
 use std::mem;
 use std::sync::Weak;
@@ -74,7 +75,10 @@ impl<E: Engine> Driver<E> {
                 self.health.check_at = now;
             }
             // The caller may have stopped waiting.
-            HealthRequest::Own(response) => drop(response.send(self.own_report(now, self.wall).1)),
+            HealthRequest::Own(response) => {
+                let (_status, report) = self.own_report(now, self.wall);
+                drop(response.send(report));
+            }
             HealthRequest::AddCheck(check) => {
                 self.health
                     .service_checks
@@ -112,11 +116,9 @@ impl<E: Engine> Driver<E> {
         self.log.check_health(&mut findings);
         self.replica.check_state(&mut findings);
         self.transport.check_health(&mut findings);
-        self.health
-            .service_checks
-            .iter()
-            .filter_map(Weak::upgrade)
-            .for_each(|check| check(&mut findings));
+        for check in self.health.service_checks.iter().filter_map(Weak::upgrade) {
+            check(&mut findings);
+        }
         let connections = match &self.hosted {
             Some(hosted) => hosted.host_connections(),
             None => self.transport.peers(),

@@ -40,7 +40,9 @@ impl<E: Engine> Driver<E> {
     pub(super) async fn shrink(&mut self) {
         self.replica.shrink();
         self.inputs.shrink();
-        self.hosted.iter().for_each(HostedGroup::shrink);
+        if let Some(hosted) = &self.hosted {
+            hosted.shrink();
+        }
         if let Some(snapshot_io) = self.snapshot_io.take() {
             Box::pin(snapshot_io.end()).await;
         }

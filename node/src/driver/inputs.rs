@@ -26,6 +26,7 @@ pub(crate) type Loading = BoxFuture<'static, (Load, Result<Vec<Entry>, StorageEr
 /// The event sources of a driver, and the events collected from them.
 pub(crate) struct Inputs {
     receiver: RequestReceiver,
+    /// Creates the permits by which requests return their bytes to the budget.
     pub(crate) issuer: PermitIssuer,
     from_worker: UnboundedReceiver<Feedback>,
     /// The reports of the snapshot I/O task. Created on first use.
@@ -38,8 +39,10 @@ pub(crate) struct Inputs {
     pub(crate) abandoned: bool,
     pub(crate) arrivals: Vec<TransportEvent>,
     pub(crate) feedback: Vec<Feedback>,
+    /// The log reads that have completed.
     pub(crate) loaded: Vec<(Load, Result<Vec<Entry>, StorageError>)>,
     pub(crate) chunk_reports: Vec<ChunkReport>,
+    /// The last write that the log has reported as durable, or the log's error.
     pub(crate) durable: Option<Result<WriteSeq, StorageError>>,
 }
 
@@ -227,9 +230,9 @@ impl Inputs {
     /// Closes the request channel. Returns the requests that the replica has not received.
     pub(crate) fn close(&mut self) -> Vec<Request> {
         let mut unreceived = mem::take(&mut self.requests);
-        unreceived
-            .iter()
-            .for_each(|request| self.receiver.budget.release(request.bytes()));
+        for request in &unreceived {
+            self.receiver.budget.release(request.bytes());
+        }
         unreceived.extend(self.receiver.close());
         unreceived
     }

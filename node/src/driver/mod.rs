@@ -1,4 +1,5 @@
-//! [`Driver`]: the task that runs a replica. Each node has its own driver: a tokio task, or a job of its host's scheduler.
+//! [`Driver`]: the task that runs a replica. Each node has its own driver: a tokio task, or a job
+//! of its host's scheduler.
 //!
 //! All changes to a node go through this task (*Patterns of Distributed Systems*, "Singular Update
 //! Queue"). Each *round* collects events, advances the replica, and executes its outputs. Results
@@ -64,15 +65,16 @@ pub(crate) struct Driver<E: Engine> {
     disk_reads: Option<Box<DiskReads>>,
     /// The snapshots that transfers read and write.
     transfer_storage: Arc<dyn SnapshotStorage>,
+    /// The task that reads and writes snapshot chunks. Spawned on first use.
     pub(crate) snapshot_io: Option<Box<SnapshotIoHandle>>,
     pub(crate) publisher: StatusPublisher,
     pub(crate) metrics: Metrics,
     health: HealthMonitor,
-    /// The response channels of pending admin requests, by ticket.
+    /// The response channels of pending admin requests, by request ID.
     pub(crate) admin_requests: BTreeMap<u64, oneshot::Sender<Result<(), Error>>>,
-    /// The response channels of pending snapshot requests, by ticket.
+    /// The response channels of pending snapshot requests, by request ID.
     pub(crate) snapshot_requests: BTreeMap<u64, oneshot::Sender<Result<Index, Error>>>,
-    /// The last ticket that was assigned.
+    /// The ID of the last admin or snapshot request. The replica returns the ID with the result.
     pub(crate) last_request_id: u64,
     pub(crate) stopping: Option<Stopping>,
     batcher: Batcher,
@@ -111,7 +113,9 @@ enum Exit {
 /// A graceful shutdown in progress.
 #[derive(Default)]
 pub(crate) struct Stopping {
+    /// The time at which the node stops even if requests are in flight.
     deadline: Time,
+    /// The callers of `shutdown`.
     waiting: Vec<oneshot::Sender<()>>,
 }
 
@@ -214,11 +218,18 @@ impl<E: Engine> Driver<E> {
     /// Polls all event sources. Returns whether there are new events.
     fn collect(&mut self, takes_requests: bool) -> bool {
         // A log has something to report only while it writes or waits for free space.
-        let log = (self.replica.is_writing() || self.log.room() != DiskSpace::Ample)
-            .then_some(&mut self.log);
+        let log = if self.replica.is_writing() || self.log.room() != DiskSpace::Ample {
+            Some(&mut self.log)
+        } else {
+            None
+        };
         // Backpressure: not every engine waits for this node's disk before sending more. Frames
         // stay in the transport's bounded queue.
-        let transport = (!self.replica.is_log_behind()).then_some(&mut *self.transport);
+        let transport: Option<&mut dyn Transport> = if self.replica.is_log_behind() {
+            None
+        } else {
+            Some(&mut *self.transport)
+        };
         self.inputs.poll(takes_requests, transport, log)
     }
 
@@ -233,10 +244,14 @@ impl<E: Engine> Driver<E> {
     fn execute(&mut self, now: &mut Time, wall: LogTime) -> bool {
         // Some outputs complete at once, such as a write to a log in memory. The replica then
         // advances again.
-        let has_work = (0..ADVANCES_MAX).all(|_| {
+        let mut has_work = false;
+        for _ in 0..ADVANCES_MAX {
             self.replica.advance(*now, wall);
-            self.execute_outputs(now)
-        });
+            has_work = self.execute_outputs(now);
+            if !has_work {
+                break;
+            }
+        }
         let has_changed_activity = self.update_quiescence(*now);
         self.replica.defer_commit_notice(self.stopping.is_none());
         self.stop_if_quiet(*now);
@@ -284,6 +299,7 @@ impl<E: Engine> Driver<E> {
 
     /// Ends a poll in which no work is left.
     fn idle(&mut self, cx: &mut Context<'_>) -> Poll<Exit> {
+        // The engine has a commit index that it has not sent yet.
         if self.replica.has_news() {
             self.yield_once(cx);
         } else if self.has_just_quiesced() {
@@ -296,7 +312,8 @@ impl<E: Engine> Driver<E> {
     fn read_clocks(&mut self) -> (Time, LogTime) {
         let now = self.clock.now();
         if now >= self.wall_expires_at {
-            (self.wall, self.wall_expires_at) = (self.clock.wall(), now + WALL_READ_EVERY);
+            self.wall = self.clock.wall();
+            self.wall_expires_at = now + WALL_READ_EVERY;
         }
         (now, self.wall)
     }
@@ -383,9 +400,8 @@ impl<E: Engine> Driver<E> {
         }
         if has_taken_snapshot {
             let compacted = self.replica.compacted_index();
-            self.run_on_applier(
-                ReadFn::on_applier(move |applier| applier.log_compacted(compacted)).0,
-            );
+            let (read, _) = ReadFn::on_applier(move |applier| applier.log_compacted(compacted));
+            self.run_on_applier(read);
         }
     }
 

@@ -21,6 +21,7 @@ pub(crate) struct DiskReads {
     pool: Arc<Pool>,
     /// Each read and each export holds a clone of this sender.
     running: mpsc::Sender<()>,
+    /// Closes once all clones of `running` are dropped. Nothing is ever sent.
     finished: mpsc::Receiver<()>,
 }
 
@@ -48,9 +49,9 @@ impl DiskReads {
             let running = running.clone();
             let (read, receiver) = ReadFn::on_applier(|applier| take_view(applier, running));
             // If the node has stopped, the request is dropped, which closes the receiver.
-            let _ = requests
-                .upgrade()
-                .map(|requests| requests.send(Request::OnApplier(read)));
+            if let Some(requests) = requests.upgrade() {
+                let _ = requests.send(Request::OnApplier(read));
+            }
             Box::pin(async move {
                 let view = receiver.await.map_err(|_| STOPPED.to_owned())?;
                 view.map_err(|error| error.to_string())?
@@ -103,7 +104,9 @@ impl<E: Engine> Driver<E> {
         let reads = &mut self.replica.direct_outputs().reads;
         if is_inline
             && self.disk_reads.is_none()
-            && !reads.iter().any(|it| matches!(it.read, ReadFn::Barrier(_)))
+            && !reads
+                .iter()
+                .any(|ticket| matches!(ticket.read, ReadFn::Barrier(_)))
         {
             return; // the common case
         }
@@ -112,12 +115,15 @@ impl<E: Engine> Driver<E> {
                 (ReadFn::Barrier(_), _) => ticket.pass_barrier(applied),
                 (ReadFn::State(_), Some(disk)) => {
                     let take = self.deadlines.share_read(ticket);
-                    let held = (disk.database.clone(), disk.running.clone());
+                    let database = disk.database.clone();
+                    let running = disk.running.clone();
                     disk.pool.run(move || {
-                        take()
-                            .into_iter()
-                            .for_each(|read| read.run_on(&*held.0.view()));
-                        drop(held);
+                        if let Some(read) = take() {
+                            read.run_on(&*database.view());
+                        }
+                        // A shutdown waits for `running`, and then expects a closed database.
+                        drop(database);
+                        drop(running);
                     });
                 }
                 _ if !is_inline && ticket.deadline < Time::MAX => {

@@ -149,14 +149,14 @@ impl<E: Engine> Driver<E> {
     /// delays the driver.
     fn read_log(&self, first: Index) -> LogRead {
         match self.replica.applied_entries(first, LOG_READ_BYTES) {
-            AppliedEntries::Compacted(upto) => Err(upto),
-            AppliedEntries::Cached(entries) if entries.is_empty() => Ok(None),
-            AppliedEntries::Cached(entries) => Ok(Some(std::future::ready(Ok(entries)).boxed())),
+            AppliedEntries::Compacted(upto) => LogRead::Compacted(upto),
+            AppliedEntries::Cached(entries) if entries.is_empty() => LogRead::NotReadableYet,
+            AppliedEntries::Cached(entries) => {
+                LogRead::Entries(std::future::ready(Ok(entries)).boxed())
+            }
             AppliedEntries::InLog(range) => {
                 let reader = self.log.reader();
-                Ok(Some(
-                    async move { reader.read(range, LOG_READ_BYTES).await }.boxed(),
-                ))
+                LogRead::Entries(async move { reader.read(range, LOG_READ_BYTES).await }.boxed())
             }
         }
     }
@@ -164,10 +164,11 @@ impl<E: Engine> Driver<E> {
     /// Returns a future that reads the end of the log.
     fn log_position(&self) -> BoxFuture<'static, Result<LogPosition, StorageError>> {
         let status = self.replica.standing();
-        let log = (self.replica.identity().store, E::CAPABILITIES.holes);
         LogPosition::read(
-            log,
-            (status.commit, status.last),
+            self.replica.identity().store,
+            E::CAPABILITIES.holes,
+            status.commit,
+            status.last,
             self.log.reader(),
             self.log.snapshots(),
         )

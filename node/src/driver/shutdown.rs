@@ -11,7 +11,6 @@ use tokio::sync::oneshot;
 
 use crate::driver::{Driver, Exit};
 use crate::handle::request::Request;
-use crate::host::hosted_group::HostedGroup;
 
 impl<E: Engine> Driver<E> {
     /// Runs the node until it stops.
@@ -33,7 +32,9 @@ impl<E: Engine> Driver<E> {
 
     /// Fails the remaining requests, closes all parts, and then notifies the callers of `shutdown`.
     async fn end(mut self: Box<Self>, cause: String) {
-        self.hosted.iter_mut().for_each(HostedGroup::end);
+        if let Some(hosted) = &mut self.hosted {
+            hosted.end();
+        }
         let mut waiting = self.stopping.take().unwrap_or_default().waiting;
         for request in self.inputs.close() {
             match request {

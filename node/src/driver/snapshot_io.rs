@@ -1,9 +1,11 @@
-//! [`SnapshotIo`]: a background task that reads snapshot chunks for peers, and writes the chunks that peers send.
+//! [`SnapshotIo`]: a background task that reads snapshot chunks for peers, and writes the chunks
+//! that peers send.
 
 mod handle;
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
+use std::ops::ControlFlow;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::task::Poll;
@@ -40,23 +42,22 @@ pub(crate) enum ChunkReport {
         to: NodeId,
         chunk: Result<Chunk, String>,
     },
+    /// The incoming snapshot of entry `index` is written up to `offset`, and is not complete.
     Written {
         from: NodeId,
         index: Index,
         offset: u64,
     },
+    /// An incoming snapshot of `total` bytes is complete and durable.
     Received {
         from: NodeId,
         mark: SnapshotMark,
         total: u64,
     },
-    Failed {
-        cause: String,
-    },
+    /// A chunk could not be written.
+    Failed { cause: String },
     /// The storage panicked, and the task has ended.
-    Panicked {
-        message: String,
-    },
+    Panicked { message: String },
 }
 
 /// The open snapshots that are being sent and received.
@@ -85,14 +86,13 @@ struct Receiving {
 
 impl SnapshotIo {
     fn new(snapshots: Arc<dyn SnapshotStorage>, frame_bytes_max: usize) -> Self {
-        let (sending, waiting, receiving) = Default::default();
         Self {
             snapshots,
             frame_bytes_max,
-            sending,
+            sending: BTreeMap::new(),
             opening: FuturesUnordered::new(),
-            waiting,
-            receiving,
+            waiting: BTreeMap::new(),
+            receiving: BTreeMap::new(),
         }
     }
 
@@ -107,11 +107,11 @@ impl SnapshotIo {
         let reporter = report.clone();
         let mut chunks = Self::new(snapshots, frame_bytes_max);
         let work = async move {
-            while let Some(outcome) = chunks.next(&mut requests).await {
-                // The node may have stopped meanwhile.
-                outcome
-                    .into_iter()
-                    .for_each(|outcome| drop(reporter.unbounded_send(outcome)));
+            while let ControlFlow::Continue(outcome) = chunks.next(&mut requests).await {
+                if let Some(outcome) = outcome {
+                    // The node may have stopped meanwhile.
+                    drop(reporter.unbounded_send(outcome));
+                }
             }
         };
         let catch_panic = async move {
@@ -125,42 +125,48 @@ impl SnapshotIo {
         (SnapshotIoHandle::new(sender, task), reports)
     }
 
-    /// Handles the next request or opened snapshot, and returns its report, if any. Returns `None`
-    /// once the handle is dropped.
+    /// Handles the next request or opened snapshot, and returns its report, if any. Breaks once the
+    /// handle is dropped.
     async fn next(
         &mut self,
         requests: &mut UnboundedReceiver<ChunkRequest>,
-    ) -> Option<Option<ChunkReport>> {
+    ) -> ControlFlow<(), Option<ChunkReport>> {
         let event = poll_fn(|cx| match self.opening.poll_next_unpin(cx) {
             Poll::Ready(Some(opened)) => Poll::Ready(Either::Left(opened)),
             Poll::Ready(None) | Poll::Pending => requests.poll_next_unpin(cx).map(Either::Right),
         });
         let (to, opened) = match event.await {
             Either::Left(opened) => opened,
-            Either::Right(request) => return Some(self.execute(request?).await),
+            Either::Right(Some(request)) => {
+                return ControlFlow::Continue(self.execute(request).await);
+            }
+            Either::Right(None) => return ControlFlow::Break(()),
         };
         let Some(read) = self.waiting.remove(&to) else {
-            return Some(None);
+            // The transfer has ended meanwhile.
+            return ControlFlow::Continue(None);
         };
         let chunk = match opened {
             Ok(newest) => {
-                self.sending.extend(newest.map(|newest| (to, newest)));
+                if let Some(newest) = newest {
+                    self.sending.insert(to, newest);
+                }
                 self.read(read).await
             }
             Err(error) => Err(error.to_string()),
         };
-        Some(Some(ChunkReport::Read { to, chunk }))
+        ControlFlow::Continue(Some(ChunkReport::Read { to, chunk }))
     }
 
     async fn execute(&mut self, request: ChunkRequest) -> Option<ChunkReport> {
         Some(match request {
             ChunkRequest::Read(read) => {
                 let to = read.to;
-                if self
+                let is_open = self
                     .sending
                     .get(&to)
-                    .is_none_or(|reader| Some(reader.mark().index) != read.index)
-                {
+                    .is_some_and(|reader| Some(reader.mark().index) == read.index);
+                if !is_open {
                     let snapshots = self.snapshots.clone();
                     self.sending.remove(&to);
                     self.waiting.insert(to, read);

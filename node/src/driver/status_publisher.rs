@@ -1,4 +1,5 @@
-//! [`StatusPublisher`]: publishes a node's status to its handles, and logs changes of role and leader.
+//! [`StatusPublisher`]: publishes a node's status to its handles, and logs changes of role and
+//! leader.
 
 use std::time::Duration;
 
@@ -22,6 +23,7 @@ pub(crate) struct StatusPublisher {
     stale: bool,
     /// The time after which the fields outside [`StatusKey`] are refreshed.
     refresh_at: Time,
+    /// Number of connection events so far. A new value makes the status stale.
     connections: u64,
 }
 
@@ -37,6 +39,7 @@ struct StatusKey {
     engine_status: EngineStatus,
     applied: Index,
     snapshot: Index,
+    /// Number of warnings so far.
     warnings: u64,
     /// The counters of changes in the members' versions and in leader placement.
     details: (u64, u64),
@@ -184,11 +187,14 @@ impl StatusPublisher {
             if !status.membership.is_clone_of(replica.engine().membership()) {
                 return false;
             }
-            (status.last, status.commit, status.applied) = (last, commit, applied);
+            status.last = last;
+            status.commit = commit;
+            status.applied = applied;
             status.removed = replica.removal();
             status.peers.clear();
             replica.engine().progress(&mut status.peers);
-            (self.published, self.stale) = (Some(current), false);
+            self.published = Some(current);
+            self.stale = false;
             // Check again under the lock, because a new watcher may have read the previous indexes.
             self.channel.is_watched()
         });
@@ -271,15 +277,9 @@ impl Drop for StatusChannel {
 
 /// Returns the status of a stopped node, which does not lead and has no connections.
 fn stopped_status(status: Status, cause: &str) -> Status {
-    let role = if status.role == Role::Peer {
-        Role::Peer
-    } else {
-        Role::Follower
-    };
-    let role = if status.role == Role::Learner {
-        Role::Learner
-    } else {
-        role
+    let role = match status.role {
+        Role::Peer | Role::Learner => status.role,
+        _ => Role::Follower,
     };
     let leader = status.leader.filter(|leader| *leader != status.node);
     let peers = Vec::new();
@@ -349,10 +349,13 @@ fn log_role<E: Engine, P, R>(replica: &Replica<E, P, R>, now: Time, published: O
     let commit = engine_status.commit.0;
     let role = engine_status.role.as_str();
     let starts = published.is_none().then_some(true);
-    let led = published.filter(|published| {
-        published.engine_status.role == Role::Leader && engine_status.role != Role::Leader
-    });
-    if let Some(led) = led.map(|published| published.generation()) {
+    let mut has_lost_leadership = false;
+    if let Some(published) = published
+        && published.engine_status.role == Role::Leader
+        && engine_status.role != Role::Leader
+    {
+        has_lost_leadership = true;
+        let led = published.generation();
         let cause = replica.why_leadership_ended(now, led);
         log!(node, generation = %led, role, commit, "lost leadership: {cause}");
     }
@@ -361,7 +364,7 @@ fn log_role<E: Engine, P, R>(replica: &Replica<E, P, R>, now: Time, published: O
         (Role::Peer, _) => "became a member; this engine has no leader".to_owned(),
         (Role::Candidate, _) => "started an election".to_owned(),
         (_, Some(leader)) => format!("follows leader {leader}"),
-        (_, None) if led.is_some() => return,
+        (_, None) if has_lost_leadership => return,
         (_, None) => "no leader".to_owned(),
     };
     log!(node, %generation, role, commit, starts, "{message}");

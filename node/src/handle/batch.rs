@@ -81,14 +81,15 @@ impl<S: StateMachine, D> Node<S, D> {
             if body.len() > batch_bytes_max {
                 return too_large(body.len(), batch_bytes_max);
             }
-            (count, version) = (count + 1, version.max(S::version_needed(&command)));
+            count += 1;
+            version = version.max(S::version_needed(&command));
         }
         let commands = trimmed(body);
         // A committed command that does not decode would stop every node that applies it.
         for command in Commands::new(count, commands.clone()) {
             let decoded = command.map_err(|error| error.to_string());
-            let decoded =
-                decoded.and_then(|it| S::Command::decode(it).map_err(|error| error.to_string()));
+            let decoded = decoded
+                .and_then(|bytes| S::Command::decode(bytes).map_err(|error| error.to_string()));
             decoded
                 .map_err(|error| refused(format!("a command does not decode again: {error}")))?;
         }

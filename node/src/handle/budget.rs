@@ -1,4 +1,5 @@
-//! [`Budget`]: limits the bytes of requests in flight on a node, and queues the requests that exceed the limit.
+//! [`Budget`]: limits the bytes of requests in flight on a node, and queues the requests that
+//! exceed the limit.
 //!
 //! While capacity is free, a request takes no lock. With a lock, clients on other threads would
 //! contend with each other and with the node.
@@ -39,10 +40,16 @@ pub(crate) struct Budget<T> {
 
 /// The waiting requests, in FIFO order.
 struct WaitQueue<T> {
-    /// Each request with its size in bytes, by arrival number.
-    waiting: BTreeMap<u64, (usize, T)>,
+    /// The requests by arrival number.
+    waiting: BTreeMap<u64, Waiting<T>>,
     last_number: u64,
     is_closed: bool,
+}
+
+/// A request that waits for `bytes` of the budget.
+struct Waiting<T> {
+    bytes: usize,
+    request: T,
 }
 
 impl<T: Send + 'static> Budget<T> {
@@ -78,9 +85,11 @@ impl<T: Send + 'static> Budget<T> {
     /// Acquires `bytes` until they are [released](Self::release). Fails if capacity is lacking or
     /// another request waits.
     pub(crate) fn try_take(&self, bytes: usize) -> bool {
-        let is_taken = self.queued.load(SeqCst) == 0 && self.take(bytes);
-        let Some(host) = self.host.as_ref().filter(|_| is_taken) else {
-            return is_taken;
+        if self.queued.load(SeqCst) > 0 || !self.take(bytes) {
+            return false;
+        }
+        let Some(host) = &self.host else {
+            return true;
         };
         let is_taken = !host.is_contended() && host.take(bytes);
         if !is_taken {
@@ -109,6 +118,7 @@ impl<T: Send + 'static> Budget<T> {
         false
     }
 
+    /// Acquires `more` bytes of this budget if they fit, regardless of the queue and the host.
     fn take(&self, more: usize) -> bool {
         let with_more = |taken: usize| {
             taken
@@ -127,7 +137,7 @@ impl<T: Send + 'static> Budget<T> {
         }
         queue.last_number += 1;
         let number = queue.last_number;
-        queue.waiting.insert(number, (bytes, request));
+        queue.waiting.insert(number, Waiting { bytes, request });
         self.queued.store(queue.waiting.len(), SeqCst);
         self.serve(queue, 0);
         Ok(WaitToken {
@@ -158,14 +168,17 @@ impl<T: Send + 'static> Budget<T> {
     fn serve(&self, mut queue: MutexGuard<'_, WaitQueue<T>>, mut granted: usize) -> usize {
         let mut unsent = Vec::new();
         while let Some(next) = queue.waiting.first_entry()
-            && self.take_for_first(next.get().0, &mut granted)
+            && self.take_for_first(next.get().bytes, &mut granted)
         {
             // The node closes this budget before its channel.
-            let request = next.remove().1;
-            unsent.extend(match self.requests.upgrade() {
-                Some(requests) => requests.send(request).err().map(|refused| refused.0),
-                None => Some(request),
-            });
+            let request = next.remove().request;
+            if let Some(requests) = self.requests.upgrade() {
+                if let Err(refused) = requests.send(request) {
+                    unsent.push(refused.0);
+                }
+            } else {
+                unsent.push(request);
+            }
         }
         // Update the count only after sending, so that no new request overtakes the requests that
         // waited.
@@ -181,7 +194,7 @@ impl<T: Send + 'static> Budget<T> {
         queue.is_closed = true;
         mem::take(&mut queue.waiting)
             .into_values()
-            .map(|(_, request)| request)
+            .map(|waiting| waiting.request)
     }
 }
 

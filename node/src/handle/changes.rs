@@ -17,7 +17,7 @@ use replica::{Skipped, Status};
 use tokio::sync::oneshot;
 
 use crate::handle::Node;
-use crate::handle::request::Request;
+use crate::handle::request::{LogRead, Request};
 
 /// A command that the state machine has applied.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -160,6 +160,7 @@ impl<S: StateMachine> Changes<S> {
         let first = self.unread.index;
         let node = &self.node;
         let expected = self.cluster;
+        // Returns the cluster of the cursor, if the node is known to belong to another cluster.
         let other_cluster =
             || expected.filter(|expected| node.cluster_id().is_some_and(|own| own != *expected));
         let is_ready = |status: &Status| {
@@ -171,12 +172,10 @@ impl<S: StateMachine> Changes<S> {
         if let Some(cluster) = other_cluster() {
             return Err(ChangeError::OtherCluster { cluster });
         }
-        if let Some(origin) = self
-            .node
-            .shared()
-            .origin
-            .get()
-            .filter(|origin| origin.first_entry() > first)
+        // An index before the cluster's first entry stands for its initial state, which has no
+        // commands.
+        if let Some(origin) = self.node.shared().origin.get()
+            && origin.first_entry() > first
         {
             self.unread = ChangePosition {
                 index: origin.first_entry(),
@@ -218,14 +217,18 @@ impl<S: StateMachine> Changes<S> {
         let shared = self.node.shared();
         let (response, receiver) = oneshot::channel();
         shared.send(Request::ReadLog { first, response })?;
-        let Ok(reading) = receiver.await else {
+        let Ok(log_read) = receiver.await else {
             return Err(shared.wait_until_stopped().await.into());
         };
-        let Some(reading) = reading.map_err(|upto| self.compacted(upto))? else {
-            // After a restart, Paxos may write an earlier slot again. The log is readable beyond
-            // that slot once the write is durable.
-            shared.sleep(shared.timing.heartbeat).await;
-            return Ok(Vec::new());
+        let reading = match log_read {
+            LogRead::Entries(reading) => reading,
+            LogRead::Compacted(upto) => return Err(self.compacted(upto)),
+            LogRead::NotReadableYet => {
+                // After a restart, Paxos may write an earlier slot again. The log is readable
+                // beyond that slot once the write is durable.
+                shared.sleep(shared.timing.heartbeat).await;
+                return Ok(Vec::new());
+            }
         };
         let entries = reading.await.map_err(|error| unreadable(first, error))?;
         if entries.is_empty()

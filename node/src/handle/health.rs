@@ -37,8 +37,8 @@ impl<S: StateMachine, D> Node<S, D> {
         checked.unwrap_or_else(|_| {
             let status = self.status();
             let mut health = Health::from_status(&status, status.applied, self.shared.wall());
-            (health.cluster, health.cluster_id) =
-                (self.shared.cluster.to_string(), self.cluster_id());
+            health.cluster = self.shared.cluster.to_string();
+            health.cluster_id = self.cluster_id();
             health
         })
     }

@@ -79,16 +79,20 @@ impl HostBudget {
             let mut waiting = lock(&self.waiting);
             // If capacity is lacking, requests are in flight, and their release runs this loop
             // again.
-            let next = waiting.front().is_some_and(|(bytes, _)| self.take(*bytes));
-            let Some((bytes, group)) = next.then(|| waiting.pop_front()).flatten() else {
+            let is_taken = waiting.front().is_some_and(|(bytes, _)| self.take(*bytes));
+            if !is_taken {
+                return;
+            }
+            let Some((bytes, group)) = waiting.pop_front() else {
                 return;
             };
             self.queued.store(waiting.len(), SeqCst);
             drop(waiting);
-            self.taken.fetch_sub(
-                group.upgrade().map_or(bytes, |group| group.grant(bytes)),
-                SeqCst,
-            );
+            let unused = match group.upgrade() {
+                Some(group) => group.grant(bytes),
+                None => bytes,
+            };
+            self.taken.fetch_sub(unused, SeqCst);
         }
     }
 }

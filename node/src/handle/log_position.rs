@@ -1,4 +1,5 @@
-//! [`LogPosition`]: how far a member's log reaches, for the choice among the survivors of a lost quorum.
+//! [`LogPosition`]: how far a member's log reaches, for the choice among the survivors of a lost
+//! quorum.
 
 use consensus_api::{
     Error, Generation, Index, LogReader, SnapshotStorage, StateMachine, StorageError, StoreId,
@@ -44,10 +45,12 @@ impl<S: StateMachine, D> Node<S, D> {
 
 impl LogPosition {
     /// Returns the position of a log that is committed up to `committed`, and has no entry above
-    /// `end`.
+    /// `end`. `has_holes` says that the engine decides each slot independently.
     pub(crate) async fn read(
-        (store, has_holes): (StoreId, bool),
-        (committed, end): (Index, Index),
+        store: StoreId,
+        has_holes: bool,
+        committed: Index,
+        end: Index,
         reader: impl LogReader,
         snapshots: Box<dyn SnapshotStorage>,
     ) -> Result<Self, StorageError> {
@@ -63,7 +66,7 @@ impl LogPosition {
                 None => snapshots
                     .latest()
                     .await?
-                    .map_or(Generation::ZERO, |it| it.mark().generation),
+                    .map_or(Generation::ZERO, |snapshot| snapshot.mark().generation),
             };
         }
         while position.last < end {

@@ -42,7 +42,9 @@ pub(crate) enum Request {
         admin_request: Box<AdminRequest>,
         response: oneshot::Sender<Result<(), Error>>,
     },
+    /// Runs the node's own work on the applier, without a leader and without budget.
     OnApplier(ReadFn),
+    /// Reads applied entries for a change stream.
     ReadLog {
         first: Index,
         response: oneshot::Sender<LogRead>,
@@ -52,9 +54,11 @@ pub(crate) enum Request {
     Health(HealthRequest),
     Metrics(oneshot::Sender<Counts>),
     Warn(String),
+    /// Stops the node at once, with this cause.
     Fail(String),
     SuggestAddress(NodeId, String),
     Snapshot(oneshot::Sender<Result<Index, Error>>),
+    /// Shuts the node down gracefully. The sender is notified once the log is closed.
     Stop(oneshot::Sender<()>),
 }
 
@@ -63,15 +67,22 @@ pub(crate) type HealthCheckFn = dyn Fn(&mut Findings) + Send + Sync;
 
 /// A request that concerns health checks.
 pub(crate) enum HealthRequest {
+    /// Checks all members.
     Cluster(oneshot::Sender<Health>),
+    /// Returns the report of this node alone.
     Own(oneshot::Sender<MemberReport>),
     AddCheck(Weak<HealthCheckFn>),
 }
 
-/// A read of applied entries, or the compacted index if the first entry is compacted. `None` if the
-/// first entry cannot be read yet.
-pub(crate) type LogRead =
-    Result<Option<BoxFuture<'static, Result<Vec<Entry>, StorageError>>>, Index>;
+/// The driver's response to [`Request::ReadLog`].
+pub(crate) enum LogRead {
+    /// The read of the entries, which the caller runs.
+    Entries(BoxFuture<'static, Result<Vec<Entry>, StorageError>>),
+    /// The first entry cannot be read yet.
+    NotReadableYet,
+    /// The log is compacted up to this index, which includes the first entry.
+    Compacted(Index),
+}
 
 /// A request, and the receiver of its response.
 pub(crate) type WithReceiver<A> = (Request, oneshot::Receiver<WriteResult<A>>);

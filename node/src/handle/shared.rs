@@ -23,6 +23,7 @@ use crate::pool::Pool;
 /// The request channel, the budget, the status and the constant properties of a node.
 pub(crate) struct NodeShared {
     pub(crate) cluster: ClusterName,
+    /// The cluster's ID and the digest of its initial state, once the node knows them.
     pub(crate) origin: SharedOrigin,
     pub(crate) node: NodeId,
     pub(crate) group: GroupId,

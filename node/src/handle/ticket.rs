@@ -1,7 +1,8 @@
 //! [`ProposalTicket`] and [`ReadTicket`]: the response channel and the budget permit of a pending
 //! request.
 //!
-//! The tickets do not name the state machine's types, so that the driver is compiled once.
+//! A *ticket* accompanies its request through the replica, which returns the ticket with the
+//! result. The tickets do not name the state machine's types, so that the driver is compiled once.
 
 use std::any::Any;
 use std::sync::{Arc, Mutex};
@@ -220,12 +221,10 @@ impl ReadFn {
         read: impl FnOnce(&mut AnyApplier) -> A + Send + 'static,
     ) -> (Self, oneshot::Receiver<Result<A, Error>>) {
         let (sender, receiver) = oneshot::channel();
-        (
-            Self::Applier(Box::new(move |applier| {
-                drop(sender.send(applier.map(read)))
-            })),
-            receiver,
-        )
+        let read = Self::Applier(Box::new(move |applier| {
+            drop(sender.send(applier.map(read)));
+        }));
+        (read, receiver)
     }
 
     pub(crate) fn fail(self, error: Error) {

@@ -118,7 +118,14 @@ impl Iterator for Items {
     type Item = Result<Item, MessageError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        (!self.0.head.is_empty()).then(|| self.take().inspect_err(|_| self.0.head.clear()))
+        if self.0.head.is_empty() {
+            return None;
+        }
+        let item = self.take();
+        if item.is_err() {
+            self.0.head.clear();
+        }
+        Some(item)
     }
 }
 

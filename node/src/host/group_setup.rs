@@ -54,28 +54,22 @@ impl Interned {
     /// Returns the shared schema of the command type `id`. `compute` runs once for each type.
     pub(crate) fn schema(&self, id: TypeId, compute: fn() -> PayloadSchema) -> Arc<PayloadSchema> {
         let mut known = lock(&self.schemas);
-        let found = known
-            .iter()
-            .find(|(known, _)| *known == id)
-            .map(|(_, schema)| schema.clone());
-        found.unwrap_or_else(|| {
-            let new = Arc::new(compute());
-            known.push((id, new.clone()));
-            new
-        })
+        if let Some((_, schema)) = known.iter().find(|(known_id, _)| *known_id == id) {
+            return schema.clone();
+        }
+        let new = Arc::new(compute());
+        known.push((id, new.clone()));
+        new
     }
 }
 
 /// Returns a clone of the known value that equals `new`, and adds `new` if there is none.
 fn intern<T: Clone + PartialEq>(known: &Mutex<Vec<T>>, new: T) -> T {
     let mut known = lock(known);
-    known
-        .iter()
-        .find(|known| **known == new)
-        .cloned()
-        .unwrap_or_else(|| {
-            known.truncate(INTERNED_MAX);
-            known.push(new.clone());
-            new
-        })
+    if let Some(equal) = known.iter().find(|value| **value == new) {
+        return equal.clone();
+    }
+    known.truncate(INTERNED_MAX);
+    known.push(new.clone());
+    new
 }

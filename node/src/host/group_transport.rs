@@ -1,4 +1,5 @@
-//! [`GroupTransport`]: the transport of one group on a host. [`GroupRegistration`]: the reservation of the group's ID.
+//! [`GroupTransport`]: the transport of one group on a host. [`GroupRegistration`]: the reservation
+//! of the group's ID.
 
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
@@ -96,10 +97,10 @@ impl Drop for GroupRegistration {
 impl GroupTransport {
     /// Calls the host's transport if this is group 0. Otherwise returns the default value.
     fn if_group_zero<T: Default>(&self, call: impl FnOnce(&mut dyn Transport) -> T) -> T {
-        (self.group == GroupId::ZERO)
-            .then(|| self.shared.with_transport(call))
-            .flatten()
-            .unwrap_or_default()
+        if self.group != GroupId::ZERO {
+            return T::default();
+        }
+        self.shared.with_transport(call).unwrap_or_default()
     }
 }
 
@@ -148,10 +149,8 @@ impl Transport for GroupTransport {
     /// Sets a peer's address. An address from a group other than 0 may be stale, so it is only a
     /// suggestion if the peer has an address.
     fn set_address(&self, node: NodeId, address: &str) {
-        if let Some(peer) = lock(&self.shared.peers)
-            .by_node
-            .get_mut(&node)
-            .filter(|_| self.group == GroupId::ZERO)
+        if let Some(peer) = lock(&self.shared.peers).by_node.get_mut(&node)
+            && self.group == GroupId::ZERO
         {
             peer.unused_since = None;
         }

@@ -78,10 +78,10 @@ impl HostedGroup {
         let is_first_candidate = group != GroupId::ZERO && first == Some(&me);
         if group != GroupId::ZERO {
             let mut peers = lock(&shared.peers);
-            members
-                .members()
-                .filter(|member| *member != me)
-                .for_each(|member| _ = peers.for_sending(member));
+            // Start the host heartbeats to the other members.
+            for member in members.members().filter(|member| *member != me) {
+                peers.for_sending(member);
+            }
             drop(peers);
             replica.campaign_early(shared.clock.now(), false);
             if shared.settings.quiesce_after.is_some()
@@ -156,7 +156,8 @@ impl HostedGroup {
             ..
         } = &*self.registration.transport.shared;
         let awake = counts.awake();
-        if std::mem::replace(&mut self.budget_divisor, awake as u32) != awake as u32 {
+        if self.budget_divisor != awake as u32 {
+            self.budget_divisor = awake as u32;
             replica.limit_memory(
                 settings.cache_bytes_max / awake,
                 settings.apply_bytes_max / awake,
@@ -180,7 +181,9 @@ impl HostedGroup {
         is_stopping: bool,
     ) {
         let engine_status = replica.standing();
-        if std::mem::replace(&mut self.leads, engine_status.role == Role::Leader) != self.leads {
+        let leads = engine_status.role == Role::Leader;
+        if self.leads != leads {
+            self.leads = leads;
             adjust_counter(&self.shared().counts.leading, self.leads);
         }
         self.is_first_candidate &= engine_status.leader.is_none();
@@ -235,7 +238,8 @@ impl HostedGroup {
                 .mailbox
                 .set_quiescent(generation);
         }
-        if std::mem::replace(&mut self.is_quiescent, generation.is_some()) != self.is_quiescent {
+        if self.is_quiescent != generation.is_some() {
+            self.is_quiescent = generation.is_some();
             adjust_counter(&self.shared().counts.quiescent, self.is_quiescent);
             self.has_quiesced = self.is_quiescent;
         }

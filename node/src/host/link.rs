@@ -1,4 +1,5 @@
-//! [`Link`]: the protocol by which 2 hosts track the quiescent groups between them. It is pure: it has no clock and no I/O.
+//! [`Link`]: the protocol by which two hosts track the quiescent groups between them. It is pure:
+//! it has no clock and no I/O.
 //!
 //! The leader's host is the source of truth. It keeps a [`QuiescenceRecord`] for each quiescent
 //! group that it leads, and sends every change to the other host. Each *host heartbeat* carries a
@@ -111,7 +112,9 @@ pub(crate) struct Link {
     /// Number of consecutive host heartbeats whose digest did not match. A single mismatch may come
     /// from a heartbeat that overtook a change.
     mismatches: u8,
+    /// The arrival time of the last host heartbeat.
     received_at: Time,
+    /// The arrival time of the last host heartbeat whose digest matched.
     pub(crate) confirmed_at: Time,
     pub(crate) state: LinkState,
     /// The time at which an echo last showed that host heartbeats pass in both directions. `None`
@@ -202,7 +205,8 @@ impl Link {
     /// Returns the next host heartbeat to send.
     pub(crate) fn next_heartbeat(&mut self) -> Signal {
         self.sent += 1;
-        let mut wants_resync = self.mismatches > u8::from(self.state == LinkState::Confirmed);
+        let mismatches_tolerated = u8::from(self.state == LinkState::Confirmed);
+        let mut wants_resync = self.mismatches > mismatches_tolerated;
         wants_resync &= !mutated("host/no-full-resync");
         Signal::HostHeartbeat(HostHeartbeat {
             number: self.sent,
@@ -234,18 +238,16 @@ impl Link {
             }
             Signal::Awake(group) => self.remove_record(group, out),
             Signal::Wake(group) if self.led.groups.contains_key(&group) => {
-                out.push(LinkAction::Wake(group))
+                out.push(LinkAction::Wake(group));
             }
             Signal::Wake(_) => {}
             Signal::ResyncBegin => {
                 self.not_resynced = Some(self.followed.groups.keys().rev().copied().collect());
             }
             Signal::ResyncEnd => {
-                self.not_resynced
-                    .take()
-                    .into_iter()
-                    .flatten()
-                    .for_each(|group| self.remove_record(group, out));
+                for group in self.not_resynced.take().unwrap_or_default() {
+                    self.remove_record(group, out);
+                }
             }
         }
     }
@@ -257,14 +259,17 @@ impl Link {
     }
 
     fn handle_heartbeat(&mut self, now: Time, heartbeat: HostHeartbeat, out: &mut Vec<LinkAction>) {
+        self.received = heartbeat.number;
+        self.received_at = now;
         // A full resync ends before the next host heartbeat, unless its end was lost.
-        (self.received, self.received_at, self.not_resynced) = (heartbeat.number, now, None);
+        self.not_resynced = None;
         self.is_down = false;
         let had_timed_out = self.state == LinkState::TimedOut;
         let mut is_confirmed = heartbeat.digest == self.followed.digest;
         is_confirmed |= mutated("host/heartbeat-digest-ignored");
         if is_confirmed {
-            (self.mismatches, self.confirmed_at) = (0, now);
+            self.mismatches = 0;
+            self.confirmed_at = now;
             self.set_state(LinkState::Confirmed, out);
         } else {
             self.mismatches = self.mismatches.saturating_add(1).min(2);
@@ -273,25 +278,19 @@ impl Link {
             }
         }
         if self.echoed < heartbeat.echo && heartbeat.echo <= self.sent {
-            (self.echoed, self.echoed_at) = (heartbeat.echo, Some(now));
+            self.echoed = heartbeat.echo;
+            self.echoed_at = Some(now);
         }
         // Ignore a request that was sent before the last full resync could arrive, because that
         // resync serves it.
         let resyncs = heartbeat.wants_resync
             && (self.first_after_resync..=self.sent).contains(&heartbeat.echo);
         if resyncs {
-            let records = self
-                .led
-                .groups
-                .iter()
-                .map(|(group, record)| Signal::Quiesce(*group, record.clone()));
-            out.extend(
-                [Signal::ResyncBegin]
-                    .into_iter()
-                    .chain(records)
-                    .chain([Signal::ResyncEnd])
-                    .map(LinkAction::Send),
-            );
+            out.push(LinkAction::Send(Signal::ResyncBegin));
+            for (group, record) in &self.led.groups {
+                out.push(LinkAction::Send(Signal::Quiesce(*group, record.clone())));
+            }
+            out.push(LinkAction::Send(Signal::ResyncEnd));
             self.first_after_resync = self.sent + 1;
         }
         // Respond at once, so that a host which has just started does not wait for the next

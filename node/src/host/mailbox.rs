@@ -77,6 +77,7 @@ struct MailboxState {
     is_replica: bool,
 }
 
+/// Returns the bytes that `arrival` counts towards the limits.
 fn cost(arrival: &TransportEvent) -> usize {
     size_of::<TransportEvent>()
         + if let TransportEvent::Frame { frame, .. } = arrival {
@@ -114,8 +115,9 @@ impl Mailbox {
             frame.head = Bytes::copy_from_slice(&frame.head);
         }
         state.arrivals.push_back(arrival);
-        if !std::mem::replace(&mut state.is_woken, true) {
-            state.waker.iter().for_each(Waker::wake_by_ref);
+        if !state.is_woken {
+            state.is_woken = true;
+            state.wake();
         }
     }
 
@@ -150,7 +152,7 @@ impl Mailbox {
     }
 
     pub(crate) fn wake(&self) {
-        lock(&self.state).waker.iter().for_each(Waker::wake_by_ref);
+        lock(&self.state).wake();
     }
 
     pub(crate) fn is_replica(&self) -> bool {
@@ -193,6 +195,12 @@ impl Mailbox {
 }
 
 impl MailboxState {
+    fn wake(&self) {
+        if let Some(waker) = &self.waker {
+            waker.wake_by_ref();
+        }
+    }
+
     fn set_waker(&mut self, cx: &Context<'_>) {
         self.is_woken = false;
         self.waker

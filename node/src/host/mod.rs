@@ -1,4 +1,5 @@
-//! [`Host`]: runs many groups in one process, with a shared transport, storage, clock and thread pool.
+//! [`Host`]: runs many groups in one process, with a shared transport, storage, clock and thread
+//! pool.
 
 pub(crate) mod bundle;
 pub(crate) mod channel;

@@ -150,9 +150,9 @@ impl Scheduler {
         });
         lock(&self.jobs).insert(job.id, job.clone());
         if self.is_closed.load(SeqCst) {
-            self.end(&job)
+            self.end(&job);
         } else {
-            self.schedule(job)
+            self.schedule(job);
         }
     }
 
@@ -160,10 +160,14 @@ impl Scheduler {
     pub(crate) fn close(&self) {
         self.is_closed.store(true, SeqCst);
         let jobs = lock(&self.jobs).values().cloned().collect::<Vec<_>>();
-        jobs.iter().for_each(|job| self.end(job));
+        for job in &jobs {
+            self.end(job);
+        }
         for (number, slot) in self.slots.iter().enumerate() {
             lock(&slot.queue).clear();
-            self.take_waker(number).into_iter().for_each(Waker::wake);
+            if let Some(waker) = self.take_waker(number) {
+                waker.wake();
+            }
         }
     }
 
@@ -196,15 +200,18 @@ impl Scheduler {
             let waker = (first..self.slots.len())
                 .chain(0..first)
                 .find_map(|number| self.take_waker(number));
-            waker.into_iter().for_each(Waker::wake);
+            if let Some(waker) = waker {
+                waker.wake();
+            }
         }
     }
 
     /// Marks a worker as not idle. Returns its waker if it was idle.
     fn take_waker(&self, number: usize) -> Option<Waker> {
-        lock(&self.slots[number].waker)
-            .take()
-            .inspect(|_| _ = self.idle.fetch_sub(1, SeqCst))
+        let mut registered = lock(&self.slots[number].waker);
+        let waker = registered.take()?;
+        self.idle.fetch_sub(1, SeqCst);
+        Some(waker)
     }
 
     /// Polls the jobs that are now in the queue `number`, up to [`ROUND_JOBS_MAX`].
@@ -214,12 +221,17 @@ impl Scheduler {
         for _ in 0..ready {
             let mut jobs = lock(queue);
             let Some(job) = jobs.pop_front() else { return };
+            // Prefetch the state of the next job, and the `Job` that says where the state of the
+            // job after that is.
             let next = jobs.front().map(|next| next.regions);
-            jobs.get(1)
-                .into_iter()
-                .for_each(|later| Region::of(&**later).prefetch());
+            if let Some(later) = jobs.get(1) {
+                Region::of(&**later).prefetch();
+            }
             drop(jobs);
-            next.into_iter().flatten().for_each(Region::prefetch);
+            if let Some([future, state]) = next {
+                future.prefetch();
+                state.prefetch();
+            }
             self.poll(job);
         }
     }
@@ -232,7 +244,7 @@ impl Scheduler {
         let poll = || {
             lock(&job.future)
                 .as_mut()
-                .map(|it| it.as_mut().poll(&mut Context::from_waker(&waker)))
+                .map(|future| future.as_mut().poll(&mut Context::from_waker(&waker)))
         };
         if caught(poll) != Ok(Some(Poll::Pending)) {
             self.end(&job);
@@ -313,11 +325,9 @@ impl Worker {
             self.other = other;
             scheduler.serve(other);
         }
-        AFTER_ROUND
-            .replace(outer)
-            .into_iter()
-            .flatten()
-            .for_each(Waker::wake);
+        for deferred in AFTER_ROUND.replace(outer).unwrap_or_default() {
+            deferred.wake();
+        }
         let mut registered = lock(&slots[self.number].waker);
         if registered.replace(waker.clone()).is_none() {
             scheduler.idle.fetch_add(1, SeqCst);
@@ -353,11 +363,12 @@ impl Wake for AfterRound {
 
     fn wake_by_ref(self: &Arc<Self>) {
         let defer = |wakers: &RefCell<Option<Vec<Waker>>>| {
-            wakers
-                .borrow_mut()
-                .as_mut()
-                .map(|wakers| wakers.push(self.0.clone()))
-                .is_some()
+            let mut wakers = wakers.borrow_mut();
+            let Some(wakers) = wakers.as_mut() else {
+                return false;
+            };
+            wakers.push(self.0.clone());
+            true
         };
         // A thread that is exiting has lost its thread-local, and runs no round.
         if AFTER_ROUND.try_with(defer) != Ok(true) {

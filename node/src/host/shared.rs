@@ -113,7 +113,9 @@ impl Peers {
     /// Returns a peer in order to send to it, and wakes the host's task. Creates the peer if
     /// needed, and queues its first host heartbeat.
     pub(crate) fn for_sending(&mut self, node: NodeId) -> &mut Peer {
-        self.waker.take().into_iter().for_each(Waker::wake);
+        if let Some(waker) = self.waker.take() {
+            waker.wake();
+        }
         self.by_node.entry(node).or_insert_with(|| {
             let mut outbox = Outbox::new(self.settings.frame_bytes_max);
             let mut link = Link::new(self.random.roll());
@@ -181,6 +183,7 @@ impl HostShared {
         let result = if let Some(outbox) = staged.outboxes.get_mut(&to) {
             outbox.push(group, lane, frame)
         } else {
+            // The lock order puts `peers` before `staged`.
             drop(staged);
             let mut peers = lock(&self.peers);
             let new = peers.for_sending(to).outbox.child();
@@ -210,10 +213,9 @@ impl HostShared {
     }
 
     pub(crate) fn wake_task(&self) {
-        lock(&self.peers)
-            .waker
-            .take()
-            .into_iter()
-            .for_each(Waker::wake);
+        let mut peers = lock(&self.peers);
+        if let Some(waker) = peers.waker.take() {
+            waker.wake();
+        }
     }
 }

@@ -1,4 +1,5 @@
-//! [`Task`]: the tokio task of a host. It routes incoming frames to mailboxes, polls the storage, sends bundles, and sends host heartbeats.
+//! [`Task`]: the tokio task of a host. It routes incoming frames to mailboxes, polls the storage,
+//! sends bundles, and sends host heartbeats.
 
 use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
@@ -34,11 +35,14 @@ const UNUSED_TIMEOUTS: u32 = 10;
 pub(crate) struct Task {
     state: Arc<HostState>,
     timer: DriverTimer,
+    /// The time of the next host heartbeats.
     heartbeat_at: Time,
     has_stopped_all: bool,
     /// A reused buffer.
     arrivals: Vec<TransportEvent>,
+    /// The actions that a link has requested, and that are not executed yet.
     actions: Vec<LinkAction>,
+    /// Dropping this sender tells the host's handles that the task has ended.
     _running: watch::Sender<()>,
 }
 
@@ -134,9 +138,9 @@ impl Task {
                     continue;
                 }
                 TransportEvent::Frame { from, .. } if !self.echoes_heartbeats(*from) => {
-                    group_zero
-                        .iter()
-                        .for_each(|group_zero| group_zero.notify(Notices::WAKE));
+                    if let Some(group_zero) = group_zero {
+                        group_zero.notify(Notices::WAKE);
+                    }
                 }
                 TransportEvent::Connected(peer) | TransportEvent::Unreachable(peer) => {
                     self.report_connection(*peer, &arrival, &mailboxes);
@@ -148,9 +152,9 @@ impl Task {
                 }
                 _ => {}
             }
-            group_zero
-                .into_iter()
-                .for_each(|group_zero| group_zero.deliver(arrival.clone(), bytes));
+            if let Some(group_zero) = group_zero {
+                group_zero.deliver(arrival, bytes);
+            }
         }
         self.arrivals = arrivals;
     }
@@ -198,8 +202,11 @@ impl Task {
     /// Delivers an event to all groups other than 0.
     fn deliver_to_other_groups(&self, arrival: &TransportEvent, mailboxes: &Mailboxes) {
         let bytes = &self.state.shared.counts.queued_bytes;
-        let others = in_order(mailboxes).filter(|(group, _)| *group != GroupId::ZERO);
-        others.for_each(|(_, mailbox)| mailbox.deliver(arrival.clone(), bytes));
+        for (group, mailbox) in in_order(mailboxes) {
+            if group != GroupId::ZERO {
+                mailbox.deliver(arrival.clone(), bytes);
+            }
+        }
     }
 
     /// Delivers the frames of a bundle to their groups, and handles its signals.
@@ -261,10 +268,9 @@ impl Task {
                 LinkAction::Check(group) => notify(group, Notices::CHECK, mailboxes),
                 LinkAction::Wake(group) => notify(group, Notices::WAKE, mailboxes),
                 LinkAction::RecordRemoved(group, confirmed_at) => {
-                    mailboxes
-                        .get(&group)
-                        .into_iter()
-                        .for_each(|mailbox| mailbox.set_removed_record(peer, confirmed_at));
+                    if let Some(mailbox) = mailboxes.get(&group) {
+                        mailbox.set_removed_record(peer, confirmed_at);
+                    }
                     notify(group, Notices::CHECK, mailboxes);
                 }
                 LinkAction::Confirmed => {
@@ -302,17 +308,17 @@ impl Task {
                 }
                 peer.outbox.signal(&peer.link.next_heartbeat());
             }
-            if std::mem::take(&mut peer.is_used) || !peer.link.is_empty() {
-                peer.unused_since = peer.unused_since.map(|_| now);
+            let is_used = std::mem::take(&mut peer.is_used) || !peer.link.is_empty();
+            if is_used && peer.unused_since.is_some() {
+                peer.unused_since = Some(now);
             }
             if peer.unused_since.is_some_and(|since| {
                 now.since(since) >= timing.election_timeout_max * UNUSED_TIMEOUTS
             }) {
                 peers.by_node.remove(&node);
-                shared
-                    .staged
-                    .iter()
-                    .for_each(|staged| lock(staged).remove(node));
+                for staged in &shared.staged {
+                    lock(staged).remove(node);
+                }
                 shared.with_transport(|transport| transport.forget(node));
             }
             drop(peers);
@@ -325,16 +331,17 @@ impl Task {
     fn flush(&self) -> bool {
         let shared = &self.state.shared;
         let mut peers = lock(&shared.peers);
-        shared
-            .staged
-            .iter()
-            .for_each(|staged| lock(staged).move_to(&mut peers));
+        for staged in &shared.staged {
+            lock(staged).move_to(&mut peers);
+        }
         let is_blocked = shared.with_transport(|transport| {
-            peers.by_node.iter_mut().fold(false, |any, (node, peer)| {
-                peer.outbox
-                    .flush(|lane, bundle| transport.send(*node, lane, bundle))
-                    || any
-            })
+            let mut is_blocked = false;
+            for (node, peer) in &mut peers.by_node {
+                is_blocked |= peer
+                    .outbox
+                    .flush(|lane, bundle| transport.send(*node, lane, bundle));
+            }
+            is_blocked
         });
         is_blocked == Some(true)
     }
@@ -347,7 +354,9 @@ impl Task {
         let result = lock(&state.storage)
             .as_mut()
             .map(|storage| storage.poll_work(cx, &mut overdue));
-        if let Some(Err(error)) = result.filter(|_| state.shared.stopped.get().is_none()) {
+        if let Some(Err(error)) = result
+            && state.shared.stopped.get().is_none()
+        {
             state.stop(StopCause::Failure(
                 format!("the log could not be written: {error}").into(),
             ));
@@ -357,15 +366,12 @@ impl Task {
             let mailboxes = lock(&state.shared.mailboxes);
             let group_zero_log = GroupId(state.shared.group_zero_log.load(Relaxed));
             for log in overdue {
-                notify(
-                    if log == group_zero_log {
-                        GroupId::ZERO
-                    } else {
-                        log
-                    },
-                    Notices::COMPACT,
-                    &mailboxes,
-                );
+                let group = if log == group_zero_log {
+                    GroupId::ZERO
+                } else {
+                    log
+                };
+                notify(group, Notices::COMPACT, &mailboxes);
             }
         }
     }
@@ -375,7 +381,9 @@ impl Task {
         if !std::mem::replace(&mut self.has_stopped_all, true) {
             let state = self.state.clone();
             let mailboxes = lock(&state.shared.mailboxes);
-            in_order(&mailboxes).for_each(|(group, _)| notify(group, Notices::STOP, &mailboxes));
+            for (group, _) in in_order(&mailboxes) {
+                notify(group, Notices::STOP, &mailboxes);
+            }
         }
     }
 }

@@ -1,4 +1,5 @@
-//! [`Counts`]: the values that a node keeps without an exporter, and their form for the status page.
+//! [`Counts`]: the values that a node keeps without an exporter, and their form for the status
+//! page.
 
 use std::time::Duration;
 

@@ -114,9 +114,9 @@ impl Exporter {
             return;
         }
         self.touch_at = now + TOUCH_INTERVAL;
-        self.counters
-            .iter()
-            .for_each(|counter| counter.increment(0));
+        for counter in &self.counters {
+            counter.increment(0);
+        }
         if let Some(last_gauges) = self.last_gauges {
             self.set_gauges(&last_gauges);
         }

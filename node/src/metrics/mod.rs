@@ -175,7 +175,8 @@ impl Metrics {
         if leader.is_some() && leader != self.leader {
             self.add(Series::LeaderChanges, 1);
         }
-        (self.is_candidate, self.leader) = (is_candidate, leader);
+        self.is_candidate = is_candidate;
+        self.leader = leader;
         self.counts.cached_bytes = gauges.cached_bytes;
         self.exporter.set_gauges(gauges);
     }

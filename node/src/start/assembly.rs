@@ -55,12 +55,8 @@ impl<E: Engine> Parts<E> {
             transport,
             clock,
             config,
-            ..
-        } = self;
-        let Self {
             placement,
             verifies_snapshots,
-            ..
         } = self;
         set_command_schema(&mut replica, service, group_setup.as_ref(), &config);
         let identity = replica.identity().clone();
@@ -76,10 +72,10 @@ impl<E: Engine> Parts<E> {
         );
         let pools = host.map(|host| host.pools.clone());
         let scheduler = host.map(|host| host.scheduler.clone());
-        let own_pool = || Pool::new("quorate-read", READ_THREADS, runtime.clone());
-        let pool = pools
-            .as_ref()
-            .map_or_else(own_pool, |pools| pools.reads.clone());
+        let pool = match &pools {
+            Some(pools) => pools.reads.clone(),
+            None => Pool::new("quorate-read", READ_THREADS, runtime.clone()),
+        };
         let (publisher, status) =
             StatusPublisher::new(status_of(&replica, transport.peers()), replica.upgrade());
         let database = applier.database().cloned();

@@ -54,6 +54,7 @@ pub struct Builder<S, D, E, L, T> {
     /// Dropped after the log, because a host may start the group again once its registration is
     /// dropped.
     settings: Settings,
+    /// `D` is the default engine, which the node's type keeps. `E` is the selected engine.
     engines: PhantomData<fn() -> (D, E)>,
 }
 
@@ -126,13 +127,14 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         self.settings.clock = Some(group_setup.registration.transport.shared.clock.clone());
         if let Some(seed) = group_setup.simulation_seed {
             // Timing-based placement and threads would make a simulation nondeterministic.
-            (self.settings.config.seed, self.settings.verifies_snapshots) = (Some(seed), false);
-            self.settings.config.apply_on =
-                self.settings.config.apply_on.or(Some(if seed % 2 == 0 {
-                    ApplyOn::Inline
-                } else {
-                    ApplyOn::Thread
-                }));
+            self.settings.config.seed = Some(seed);
+            self.settings.verifies_snapshots = false;
+            let by_seed = if seed % 2 == 0 {
+                ApplyOn::Inline
+            } else {
+                ApplyOn::Thread
+            };
+            self.settings.config.apply_on.get_or_insert(by_seed);
         }
         self.settings.group_setup = Some(group_setup);
         self.settings.engine_options = engine_options;

@@ -123,6 +123,7 @@ pub(crate) async fn begin_after_snapshot(
     Ok(upto)
 }
 
+/// Returns the error that the log of `node` cannot be used. In `problem`, "it" is the log.
 pub(crate) fn refuse(node: NodeId, problem: String) -> StartError {
     StartError::Log { node, problem }
 }
@@ -131,25 +132,23 @@ pub(crate) fn refuse(node: NodeId, problem: String) -> StartError {
 /// new. Returns `None` during a membership change.
 fn members_without_stores(mark: &SnapshotMark) -> Option<Membership> {
     let old = &mark.membership;
-    let is_over = !old.is_joint()
+    let is_change_complete = !old.is_joint()
         || old
             .effective_from()
             .is_some_and(|first| first <= mark.index.next());
+    if !is_change_complete {
+        return None;
+    }
     let old = old.clone().without_outgoing();
-    let none = std::iter::empty;
-    let new = Membership::new(
-        old.voters().iter().copied(),
-        none(),
-        old.learners().iter().copied(),
-    )
-    .ok()?;
-    let addressed = old
-        .members()
-        .try_fold(new, |new, member| match old.address(member) {
-            Some(address) => new.with_address(member, address).ok(),
-            None => Some(new),
-        });
-    addressed.filter(|_| is_over)
+    let voters = old.voters().iter().copied();
+    let learners = old.learners().iter().copied();
+    let mut new = Membership::new(voters, std::iter::empty(), learners).ok()?;
+    for member in old.members() {
+        if let Some(address) = old.address(member) {
+            new = new.with_address(member, address).ok()?;
+        }
+    }
+    Some(new)
 }
 
 /// Returns the identity of a node whose log is not open yet.

@@ -11,12 +11,14 @@ use consensus_api::{
 };
 use replica::{AnyApplier, Replica};
 
+use crate::start::initial_state::RecoveredApplier;
 use crate::start::machine::StartingMachine;
 use crate::worker::fallback_runtime::FallbackRuntime;
 
 /// The damage of a starting node's snapshot.
 pub(super) struct DamagedSnapshot {
     node: NodeId,
+    /// The last index of the damaged or missing snapshot.
     index: Index,
     /// The snapshot mark that the log records, unless that is only the initial membership.
     logged: Option<SnapshotMark>,
@@ -41,7 +43,8 @@ impl DamagedSnapshot {
         let read = read_newest(snapshots, fallback)
             .map_err(|Failure(problem)| StartError::Log { node, problem })?;
         let Some(index) = storage.needed_repair().damaged_snapshot else {
-            return Ok(read.map(|()| None)?);
+            read?;
+            return Ok(None);
         };
         let cause = match read {
             Ok(()) => format!("it continues a snapshot of entry {index}, which is missing"),
@@ -62,13 +65,12 @@ impl DamagedSnapshot {
         }))
     }
 
-    /// Returns an applier that has restored no snapshot, the mark to create the replica with, and
-    /// the snapshot size 0.
+    /// Returns an applier that has restored no snapshot, with the snapshot mark of the log.
     pub(super) fn open_applier(
         &self,
         machine: Box<dyn StartingMachine>,
         members: &Membership,
-    ) -> Result<(Box<AnyApplier>, Option<SnapshotMark>, u64), StartError> {
+    ) -> Result<RecoveredApplier, StartError> {
         let unusable = |Failure(problem)| StartError::Log {
             node: self.node,
             problem,
@@ -78,7 +80,11 @@ impl DamagedSnapshot {
             .map_err(unusable)?
             .into_applier();
         applier.check_database(self.covered()).map_err(unusable)?;
-        Ok((applier, self.logged.clone(), 0))
+        Ok(RecoveredApplier {
+            applier,
+            snapshot: self.logged.clone(),
+            snapshot_bytes: 0,
+        })
     }
 
     /// Returns the last index that the state machine needs from the snapshot.

@@ -31,7 +31,7 @@ const MAGIC: &[u8; 8] = b"QRMREPL\n";
 /// The description of the survivor, which precedes its snapshot and its entries.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Header {
-    /// The survivor's hard state, which holds the origin of the old cluster.
+    /// The survivor's hard state, which holds the ID of the old cluster.
     pub(super) hard_state: Bytes,
     /// The membership before the first entry. The mark of a snapshot replaces it.
     pub(super) membership: Membership,
@@ -84,9 +84,9 @@ impl Header {
 
 pub(super) fn write_entries(entries: &[Entry], out: &mut dyn Write) -> io::Result<()> {
     let mut records = Vec::new();
-    entries
-        .iter()
-        .for_each(|entry| record::encode(entry, &mut records));
+    for entry in entries {
+        record::encode(entry, &mut records);
+    }
     write_field(&records, out)
 }
 
@@ -99,6 +99,7 @@ fn read_entries(from: &mut dyn Read) -> io::Result<Vec<Entry>> {
     Ok(entries)
 }
 
+/// Writes `bytes` after their length, which is a little-endian `u64`.
 fn write_field(bytes: &[u8], out: &mut dyn Write) -> io::Result<()> {
     out.write_all(&(bytes.len() as u64).to_le_bytes())?;
     out.write_all(bytes)
@@ -144,7 +145,8 @@ type Completed = (Box<dyn StartingMachine>, Box<dyn SnapshotReader>);
 pub(super) fn complete(
     machine: Box<dyn StartingMachine>,
     deferred: Box<dyn SnapshotReader>,
-    (snapshots, mark): (&dyn SnapshotStorage, &SnapshotMark),
+    snapshots: &dyn SnapshotStorage,
+    mark: &SnapshotMark,
     node: NodeId,
     fallback: &FallbackRuntime,
 ) -> Result<Completed, StartError> {
@@ -157,7 +159,7 @@ pub(super) fn complete(
         let runtime = Handle::current();
         let work = move || {
             let _guard = runtime.enter();
-            replay(machine, deferred, (snapshots, mark), node)
+            replay(machine, deferred, snapshots, mark, node)
         };
         thread::scope(|scope| {
             thread::Builder::new()
@@ -179,11 +181,10 @@ pub(super) fn complete(
     let newest = fallback
         .wait(|| snapshots.latest())
         .map_err(|failure| failed(&failure.0))??;
-    let newest = newest.filter(|newest| *newest.mark() == saved);
-    Ok((
-        machine,
-        newest.ok_or_else(|| failed("the storage did not replace the snapshot"))?,
-    ))
+    match newest {
+        Some(newest) if *newest.mark() == saved => Ok((machine, newest)),
+        _ => Err(failed("the storage did not replace the snapshot")),
+    }
 }
 
 /// Restores the survivor's snapshot into `machine`, applies its entries, and saves the state as the
@@ -191,7 +192,8 @@ pub(super) fn complete(
 fn replay(
     machine: Box<dyn StartingMachine>,
     deferred: Box<dyn SnapshotReader>,
-    (snapshots, first): (&dyn SnapshotStorage, &SnapshotMark),
+    snapshots: &dyn SnapshotStorage,
+    first: &SnapshotMark,
     node: NodeId,
 ) -> Result<(Box<dyn StartingMachine>, SnapshotMark), StartError> {
     let unreadable = |error: io::Error| refuse(node, format!("its snapshot: {error}"));

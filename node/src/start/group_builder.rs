@@ -26,10 +26,10 @@ impl<D, E> Host<D, E> {
     /// [`StartError`] if the system has no source of randomness.
     #[doc(hidden)]
     pub fn random(&self) -> Result<u64, StartError> {
-        self.inner
-            .simulation
-            .as_ref()
-            .map_or_else(random_u64, |random| Ok(lock(random).roll()))
+        match &self.inner.simulation {
+            Some(random) => Ok(lock(random).roll()),
+            None => random_u64(),
+        }
     }
 
     /// Returns a builder for this host's replica of a group. The arguments are the group's ID, the
@@ -90,7 +90,8 @@ impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
     #[doc(hidden)]
     #[must_use]
     pub const fn unsafe_detach(mut self) -> Self {
-        (self.joins, self.is_detached) = (true, true);
+        self.joins = true;
+        self.is_detached = true;
         self
     }
 
@@ -100,8 +101,8 @@ impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
     #[doc(hidden)]
     #[must_use]
     pub fn replacement_log(mut self, log: GroupId) -> Self {
-        self.replacement_log =
-            Some(log).filter(|log| self.group == GroupId::ZERO && *log != GroupId::ZERO);
+        let applies = self.group == GroupId::ZERO && log != GroupId::ZERO;
+        self.replacement_log = if applies { Some(log) } else { None };
         self
     }
 

@@ -231,26 +231,7 @@ fn start(
         apply_bytes_max: config.apply_bytes_max,
         is_substitute: recovered.is_substitute,
     };
-    let cores = thread::available_parallelism().map_or(1, NonZeroUsize::get);
-    let pool = |name, threads| {
-        Pool::new(
-            name,
-            if simulation_seed.is_some() {
-                0
-            } else {
-                threads
-            },
-            runtime.clone(),
-        )
-    };
-    let machines = pool(
-        "quorate-apply",
-        if config.threads == 0 {
-            cores
-        } else {
-            config.threads
-        },
-    );
+    let pools = create_pools(&config, &runtime, simulation_seed.is_some());
     let scheduler = start_workers(&runtime, simulation_seed);
     let shared = Arc::new(HostShared {
         settings,
@@ -259,12 +240,7 @@ fn start(
             .collect(),
         scheduler,
         clock: clock.unwrap_or_else(|| Arc::new(SystemClock::new())),
-        pools: Arc::new(Pools {
-            machines,
-            snapshots: pool("quorate-snapshot", SNAPSHOT_THREADS),
-            reads: pool("quorate-read", READ_THREADS),
-            files: pool("quorate-files", FILE_THREADS),
-        }),
+        pools: Arc::new(pools),
         budget: Arc::new(HostBudget::new(config.request_bytes_max)),
         counts: Counts::default(),
         group_zero_log: AtomicU32::new(0),
@@ -275,10 +251,9 @@ fn start(
         transport: Mutex::new(Some(transport)),
     });
     let state = Arc::new(HostState::new(shared, storage));
-    recovered
-        .notes
-        .iter()
-        .for_each(|warning| state.warn(warning));
+    for warning in &recovered.notes {
+        state.warn(warning);
+    }
     let (running, ended) = watch::channel(());
     runtime.spawn(
         Task::new(state.clone(), running)
@@ -297,17 +272,38 @@ fn start(
     })
 }
 
+/// Creates the thread pools of a host. In a simulation they have no threads, and run each job on
+/// the caller's thread.
+fn create_pools(config: &HostConfig, runtime: &Handle, is_simulated: bool) -> Pools {
+    let pool = |name: &'static str, threads: usize| {
+        let threads = if is_simulated { 0 } else { threads };
+        Pool::new(name, threads, runtime.clone())
+    };
+    let cores = thread::available_parallelism().map_or(1, NonZeroUsize::get);
+    let apply_threads = if config.threads == 0 {
+        cores
+    } else {
+        config.threads
+    };
+    Pools {
+        machines: pool("quorate-apply", apply_threads),
+        snapshots: pool("quorate-snapshot", SNAPSHOT_THREADS),
+        reads: pool("quorate-read", READ_THREADS),
+        files: pool("quorate-files", FILE_THREADS),
+    }
+}
+
 /// Spawns a worker for each thread of `runtime`. A simulation has one thread, so its seed selects
 /// the number of workers.
 fn start_workers(runtime: &Handle, simulation_seed: Option<u64>) -> Arc<Scheduler> {
-    let count = simulation_seed.map_or_else(
-        || runtime.metrics().num_workers(),
-        |seed| 1 + (seed % 3) as usize,
-    );
+    let count = match simulation_seed {
+        Some(seed) => 1 + (seed % 3) as usize,
+        None => runtime.metrics().num_workers(),
+    };
     let scheduler = Scheduler::new(count);
-    scheduler
-        .workers()
-        .for_each(|worker| drop(runtime.spawn(worker.run())));
+    for worker in scheduler.workers() {
+        drop(runtime.spawn(worker.run()));
+    }
     scheduler
 }
 

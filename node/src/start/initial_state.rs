@@ -39,26 +39,38 @@ pub(super) fn save_initial_state<E: Engine, P, R>(
             .snapshot()
             .and_then(|point| fallback.within(|| write_snapshot(point, snapshots, owned)))
     };
-    let saved = saved.and_then(|written| Ok(written?.0));
+    let saved = saved.and_then(|written| {
+        let (mark, _bytes) = written?;
+        Ok(mark)
+    });
     replica.snapshot_taken(replica.now(), saved.map_err(|failure| failure.0));
     let node = replica.identity().node;
-    replica.stopped().map_or(Ok(()), |cause| {
-        Err(StartError::Log {
+    match replica.stopped() {
+        Some(cause) => Err(StartError::Log {
             node,
             problem: cause.to_owned(),
-        })
-    })
+        }),
+        None => Ok(()),
+    }
 }
 
-/// Returns the applier of a starting node, and the mark and the size of the newest snapshot. The
-/// applier has restored that snapshot, unless its database is [outdated](is_database_outdated).
+/// The applier of a starting node, and the snapshot that the node's replica starts from.
+pub(super) struct RecoveredApplier {
+    pub(super) applier: Box<AnyApplier>,
+    pub(super) snapshot: Option<SnapshotMark>,
+    /// The expected size of the next snapshot in bytes, or 0 if no snapshot was restored.
+    pub(super) snapshot_bytes: u64,
+}
+
+/// Opens the applier of a starting node. The applier restores the newest snapshot, unless its
+/// database is [outdated](is_database_outdated).
 pub(super) fn recover_applier(
     machine: Box<dyn StartingMachine>,
     members: &Membership,
     snapshots: &dyn SnapshotStorage,
     node: NodeId,
     fallback: &FallbackRuntime,
-) -> Result<(Box<AnyApplier>, Option<SnapshotMark>, u64), StartError> {
+) -> Result<RecoveredApplier, StartError> {
     let unusable = |Failure(problem)| StartError::Log { node, problem };
     let (machine, newest) = match fallback.wait(|| snapshots.latest()).map_err(unusable)?? {
         Some(newest) if deferred_replay::is_deferred(&*newest, fallback) => {
@@ -67,7 +79,7 @@ pub(super) fn recover_applier(
                 ..newest.mark().clone()
             };
             let (machine, saved) =
-                deferred_replay::complete(machine, newest, (snapshots, &mark), node, fallback)?;
+                deferred_replay::complete(machine, newest, snapshots, &mark, node, fallback)?;
             (machine, Some(saved))
         }
         newest => (machine, newest),
@@ -77,7 +89,7 @@ pub(super) fn recover_applier(
         .map_err(unusable)?
         .into_applier();
     let snapshot = newest.as_ref().map(|newest| newest.mark().clone());
-    let bytes = match newest {
+    let snapshot_bytes = match newest {
         Some(newest) if !is_database_outdated(&applier, &*newest, node, fallback)? => {
             let mark = newest.mark();
             let problem = |failure| {
@@ -94,5 +106,9 @@ pub(super) fn recover_applier(
     applier
         .check_database(snapshot.as_ref().map_or(Index::ZERO, |mark| mark.index))
         .map_err(unusable)?;
-    Ok((applier, snapshot, bytes))
+    Ok(RecoveredApplier {
+        applier,
+        snapshot,
+        snapshot_bytes,
+    })
 }

@@ -7,8 +7,8 @@ use std::any::Any;
 use std::sync::Arc;
 
 use consensus_api::{
-    Clock, ClusterName, Engine, Identity, Incarnation, LogStorage, LogSummary, Membership, NodeId,
-    Recovered, SnapshotStorage, StartError, StoreId, Transport,
+    Clock, ClusterName, Engine, EngineName, Identity, Incarnation, LogStorage, LogSummary,
+    Membership, NodeId, Recovered, SnapshotStorage, StartError, StoreId, Transport,
 };
 use replica::internal::log_field;
 use replica::{NodeConfig, Replica, ReplicaSetup};
@@ -21,7 +21,7 @@ use crate::host::group_setup::GroupSetup;
 use crate::start::assembly::Parts;
 use crate::start::builder::{check_members, random_u64};
 use crate::start::damaged_snapshot::DamagedSnapshot;
-use crate::start::initial_state::{recover_applier, save_initial_state};
+use crate::start::initial_state::{RecoveredApplier, recover_applier, save_initial_state};
 use crate::start::machine::StartingMachine;
 use crate::start::reconcile::Reconciliation;
 use crate::system_clock::SystemClock;
@@ -102,14 +102,10 @@ pub(super) fn launch<E: Engine>(
         clock,
         mut config,
         engine_options,
-        ..
-    } = settings;
-    let Settings {
         joins,
         verifies_snapshots,
         by_default,
         group_setup,
-        ..
     } = settings;
     let ErasedParts {
         machine,
@@ -120,30 +116,11 @@ pub(super) fn launch<E: Engine>(
     let engine = engine_options.and_then(|options| options.downcast::<E::Options>().ok());
     let runtime = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
     config.check_with_transport(transport.frame_bytes_max())?;
-    let initial_members = if joins {
-        Membership::default()
-    } else {
-        check_members(node, &members)?
-    };
-    let cluster = ClusterName::new(&cluster).ok_or(StartError::ClusterName { name: cluster })?;
-    let (cluster, initial_members) = group_setup
-        .iter()
-        .fold((cluster, initial_members), |cluster, setup| {
-            setup.interned.cluster(cluster)
-        });
-    let simulated = group_setup
-        .as_ref()
-        .and_then(|group_setup| group_setup.simulation_seed);
-    let incarnation = Incarnation(simulated.map_or_else(random_u64, Ok)?);
+    let (cluster, initial_members) =
+        check_cluster(cluster, node, &members, joins, group_setup.as_ref())?;
+    let mut identity = new_identity(cluster, node, E::NAME, group_setup.as_ref())?;
     let seed = config.seed.map_or_else(random_u64, Ok)?;
     let clock: Arc<dyn Clock> = clock.unwrap_or_else(|| Arc::new(SystemClock::new()));
-    let mut identity = Identity {
-        cluster,
-        node,
-        engine: E::NAME,
-        store: StoreId::default(),
-        incarnation,
-    };
     let group = group_setup
         .as_ref()
         .map(|group_setup| group_setup.registration.transport.group.0);
@@ -169,12 +146,17 @@ pub(super) fn launch<E: Engine>(
         .map_or(&initial_members, |mark| &mark.membership);
     let fallback = FallbackRuntime::at_start(&runtime);
     let damaged = DamagedSnapshot::find(&storage, &*snapshots, &recovered, node, &fallback)?;
-    let (mut applier, snapshot, snapshot_bytes) = match &damaged {
+    let RecoveredApplier {
+        mut applier,
+        snapshot,
+        snapshot_bytes,
+    } = match &damaged {
         Some(damaged) => damaged.open_applier(machine, first_members)?,
         None => recover_applier(machine, first_members, &*snapshots, node, &fallback)?,
     };
     applier.compare_every(config.compare_every_entries);
     if applier.persisted_index().is_some() {
+        // After a crash, a state that persists itself must not be ahead of the log.
         config.apply_ahead_bytes_max = 0;
     }
     let reconciliation =
@@ -212,6 +194,47 @@ pub(super) fn launch<E: Engine>(
         verifies_snapshots,
     };
     parts.start(service, group_setup, &runtime)
+}
+
+/// Returns the validated name and initial membership of the cluster. A node that `joins` has no
+/// initial members. The groups of a host share equal values.
+fn check_cluster(
+    name: String,
+    node: NodeId,
+    members: &[NodeId],
+    joins: bool,
+    group_setup: Option<&GroupSetup>,
+) -> Result<(ClusterName, Membership), StartError> {
+    let initial_members = if joins {
+        Membership::default()
+    } else {
+        check_members(node, members)?
+    };
+    let name = ClusterName::new(&name).ok_or(StartError::ClusterName { name })?;
+    match group_setup {
+        Some(setup) => Ok(setup.interned.cluster((name, initial_members))),
+        None => Ok((name, initial_members)),
+    }
+}
+
+/// Returns the identity of this run of the node. The store ID is unknown until the log is attached.
+fn new_identity(
+    cluster: ClusterName,
+    node: NodeId,
+    engine: EngineName,
+    group_setup: Option<&GroupSetup>,
+) -> Result<Identity, StartError> {
+    let incarnation = match group_setup.and_then(|setup| setup.simulation_seed) {
+        Some(seed) => seed,
+        None => random_u64()?,
+    };
+    Ok(Identity {
+        cluster,
+        node,
+        engine,
+        store: StoreId::default(),
+        incarnation: Incarnation(incarnation),
+    })
 }
 
 /// Returns the span that names the node in its log lines, including those of the threads and tasks

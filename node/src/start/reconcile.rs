@@ -1,4 +1,5 @@
-//! [`Reconciliation`]: the rule for a starting node whose log, snapshot and database do not fit together.
+//! [`Reconciliation`]: the rule for a starting node whose log, snapshot and database do not fit
+//! together.
 //!
 //! The log has the node's votes, so nothing here changes it. A state that does not fit the log is
 //! fetched from a peer.
@@ -82,7 +83,10 @@ impl Reconciliation {
         if let Some(damaged) = self.damaged {
             return damaged.replace(replica, applier, has_peers);
         }
-        let Some(database) = applier.database().filter(|_| applied < self.snapshot) else {
+        if applied >= self.snapshot {
+            return Ok(());
+        }
+        let Some(database) = applier.database() else {
             return Ok(());
         };
         // A cluster that is not bootstrapped would begin with an empty state in place of its
@@ -127,10 +131,10 @@ pub(super) fn is_database_outdated(
     fallback: &FallbackRuntime,
 ) -> Result<bool, StartError> {
     let mark = snapshot.mark();
-    let Some(database) = applier
-        .database()
-        .filter(|_| applier.applied() < mark.index)
-    else {
+    if applier.applied() >= mark.index {
+        return Ok(false);
+    }
+    let Some(database) = applier.database() else {
         return Ok(false);
     };
     // The first checkpoint of a cluster may refer to the initial files, which the restore compares.
@@ -153,9 +157,12 @@ pub(super) fn is_checkpoint(
     Checkpoint
         .write_to(&mut checkpoint)
         .map_err(|error| refuse(node, error.to_string()))?;
-    let data = SnapshotHeader::len_with_sessions(&read(0, SNAPSHOT_CHUNK_BYTES_MAX)?);
-    match data.filter(|data| snapshot.len().checked_sub(*data) == Some(checkpoint.len() as u64)) {
-        Some(data) => Ok(read(data, checkpoint.len())? == checkpoint),
-        None => Ok(false),
+    let first_chunk = read(0, SNAPSHOT_CHUNK_BYTES_MAX)?;
+    let Some(data_offset) = SnapshotHeader::len_with_sessions(&first_chunk) else {
+        return Ok(false);
+    };
+    if snapshot.len().checked_sub(data_offset) != Some(checkpoint.len() as u64) {
+        return Ok(false);
     }
+    Ok(read(data_offset, checkpoint.len())? == checkpoint)
 }

@@ -1,4 +1,5 @@
-//! [`Replay`]: turns the snapshot and the entries of a survivor into the first snapshot of a new cluster.
+//! [`Replay`]: turns the snapshot and the entries of a survivor into the first snapshot of a new
+//! cluster.
 
 use consensus_api::{Entry, Failure, Index, NodeId, SnapshotMark, SnapshotStorage, StartError};
 use replica::{AnyApplier, SharedOrigin};
@@ -19,7 +20,7 @@ pub(super) struct Replay<'a> {
 
 impl<'a> Replay<'a> {
     /// Begins a replay up to the entry `last`. `applier` was opened with the first membership of
-    /// the old cluster, which has this origin.
+    /// the old cluster. `origin` has that cluster's ID and the digest of its initial state.
     pub(super) fn new(
         applier: &'a mut AnyApplier,
         node: NodeId,

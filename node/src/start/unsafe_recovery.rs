@@ -1,4 +1,5 @@
-//! [`UnsafeRecovery`]: bootstraps a new cluster from a surviving member of a cluster that has permanently lost its quorum.
+//! [`UnsafeRecovery`]: bootstraps a new cluster from a surviving member of a cluster that has
+//! permanently lost its quorum.
 //!
 //! **This can lose data.** A majority of stores holds every acknowledged write. A minority may lack
 //! some writes, and it is impossible to know which. So nothing here is automatic: the operator
@@ -40,6 +41,7 @@ pub struct UnsafeRecovery<E, L> {
     log: L,
     cluster: ClusterName,
     kind: EngineKind,
+    /// The ID of the old cluster, and the digest of its initial state.
     origin: SharedOrigin,
     hard_state: Bytes,
     needs_database: bool,
@@ -48,6 +50,7 @@ pub struct UnsafeRecovery<E, L> {
     snapshot: Option<SnapshotMark>,
     committed: Index,
     last: Index,
+    /// The generation of the entry `last`.
     generation: Generation,
     membership: Membership,
     /// The membership before the first entry that a replay applies.
@@ -121,9 +124,10 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
         let hard_state = recovered.outline.hard_state.clone().unwrap_or_default();
         let origin = StoredOrigin::recover(&mut recovered.outline, node)?.shared;
         let newest = block_on(log.snapshots().latest())?;
-        let needs_database = newest
-            .as_deref()
-            .map_or(Ok(false), |newest| check_snapshot(node, newest))?;
+        let needs_database = match newest.as_deref() {
+            Some(newest) => check_snapshot(node, newest)?,
+            None => false,
+        };
         let snapshot = newest.map(|newest| newest.mark().clone());
         let summary = &recovered.outline;
         let covered = snapshot.as_ref().map_or(Index::ZERO, |mark| mark.index);
@@ -140,21 +144,20 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
             return Err(refuse(node, problem));
         }
         let (last, generation) = last_contiguous(kind, summary, snapshot.as_ref());
-        let in_log = summary
+        let newest_change = summary
             .memberships()
             .iter()
             .rev()
             .find(|entry| entry.index <= last);
-        let in_log = in_log
-            .filter(|entry| entry.index > covered)
-            .map(|entry| Membership::decode(&entry.body));
         let first_mark = snapshot.as_ref().or(summary.snapshot.as_ref());
         let first_membership = first_mark
             .map(|mark| mark.membership.clone())
             .unwrap_or_default();
-        let membership = match in_log {
-            Some(membership) => membership.map_err(|error| refuse(node, error.to_string()))?,
-            None => first_membership.clone(),
+        let membership = match newest_change {
+            Some(entry) if entry.index > covered => {
+                Membership::decode(&entry.body).map_err(|error| refuse(node, error.to_string()))?
+            }
+            _ => first_membership.clone(),
         };
         let committed = summary.watermark.min(last).max(covered);
         let store = recovered.store;

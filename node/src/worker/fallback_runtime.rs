@@ -1,4 +1,5 @@
-//! [`FallbackRuntime`]: a second runtime for the snapshot storage, while a node's start blocks the only thread of its own runtime.
+//! [`FallbackRuntime`]: a second runtime for the snapshot storage, while a node's start blocks the
+//! only thread of its own runtime.
 
 use std::cell::OnceCell;
 use std::future::Future;

@@ -41,6 +41,7 @@ pub(crate) enum Work {
 /// A report from the worker to the driver.
 #[derive(Debug)]
 pub(crate) enum Feedback {
+    /// The state machine has applied all entries up to this index.
     Applied(Index),
     /// The digest of the state after this entry, to be proposed for comparison.
     Digest(Index, u64),
@@ -50,11 +51,14 @@ pub(crate) enum Feedback {
     LogTime(LogTime),
     /// The earliest timer of the state machine has changed.
     Timer(Option<Box<PendingTimer>>),
-    /// The announcement that this node has to propose has changed.
+    /// The entry by which this node has to announce its labels has changed. `None` if the node
+    /// needs no such entry.
     Announcement(Option<Announcement>),
     /// The size of a snapshot that was written or restored.
     SnapshotBytes(u64),
+    /// A snapshot of this node's state is durable, or could not be written.
     SnapshotTaken(Result<SnapshotMark, String>),
+    /// The worker cannot continue, so the node stops.
     Failed(Failure),
 }
 
@@ -74,7 +78,7 @@ pub(crate) struct Worker {
     version: ClusterVersion,
     /// The last timer that was reported.
     timer: Option<Box<PendingTimer>>,
-    /// Whether the last report had an announcement.
+    /// Whether the last [`Feedback::Announcement`] had an entry to propose.
     is_announcing: bool,
     node: NodeId,
     labels: BTreeMap<String, String>,
@@ -135,14 +139,12 @@ impl Worker {
             failed,
         };
         let mut reports = Vec::new();
-        let failed = worker
-            .report_due_proposals(&mut reports)
-            .err()
-            .map(Feedback::Failed);
-        reports
-            .into_iter()
-            .chain(failed)
-            .for_each(|report| worker.report(report));
+        if let Err(failure) = worker.report_due_proposals(&mut reports) {
+            reports.push(Feedback::Failed(failure));
+        }
+        for report in reports {
+            worker.report(report);
+        }
         (worker, owner_sender)
     }
 
@@ -204,10 +206,12 @@ impl Worker {
         self.placement.check_may_block(self.applier.machine());
         match applied {
             Ok(()) => {
-                let digest = self.applier.take_digest();
-                feedback.extend(digest.map(|(index, digest)| Feedback::Digest(index, digest)));
+                if let Some((index, digest)) = self.applier.take_digest() {
+                    feedback.push(Feedback::Digest(index, digest));
+                }
                 let version = self.applier.cluster_version();
-                if version != mem::replace(&mut self.version, version) {
+                if version != self.version {
+                    self.version = version;
                     feedback.push(Feedback::Version(version));
                 }
                 // Report progress last, because the replica may count as idle afterwards.
@@ -220,7 +224,8 @@ impl Worker {
         }
     }
 
-    /// Reports the state machine's timer and this node's announcement, if they have changed.
+    /// Reports the entries that this node has to propose by itself, if they have changed: the state
+    /// machine's next timer, and the announcement of the node's labels.
     fn report_due_proposals(&mut self, feedback: &mut Vec<Feedback>) -> Result<(), Failure> {
         let timer = self.applier.next_timer()?;
         if timer.as_ref() != self.timer.as_deref() {
@@ -229,7 +234,9 @@ impl Worker {
         }
         if self.applier.take_members_changed() {
             let announcement = self.applier.announcement(self.node, &self.labels)?;
-            if mem::replace(&mut self.is_announcing, announcement.is_some()) || self.is_announcing {
+            let was_announcing = self.is_announcing;
+            self.is_announcing = announcement.is_some();
+            if was_announcing || self.is_announcing {
                 feedback.push(Feedback::Announcement(announcement));
             }
         }
@@ -284,7 +291,9 @@ impl Worker {
         if self.failed {
             return;
         }
-        reads.for_each(|read| read.run(&mut self.applier));
+        for read in reads {
+            read.run(&mut self.applier);
+        }
         self.placement.check_may_block(self.applier.machine());
     }
 
@@ -333,7 +342,7 @@ impl Worker {
             ApplyWork::Snapshot => {
                 match self.applier.snapshot() {
                     Ok(point) if self.verifies_snapshots => {
-                        self.write_in_background(point.verify_any_size())
+                        self.write_in_background(point.verify_any_size());
                     }
                     Ok(point) => self.write_in_background(point),
                     Err(failure) => self.report(Feedback::SnapshotTaken(Err(failure.0))),

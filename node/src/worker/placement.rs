@@ -56,12 +56,10 @@ impl ApplyPlacement {
 
     /// Moves the state machine to a thread if the batch that began at `started` took too long.
     pub(crate) fn end_batch(&mut self, started: Option<Instant>) {
-        let Some((time, time_max)) = started
-            .map(|started| started.elapsed())
-            .zip(self.batch_time_max)
-        else {
+        let (Some(started), Some(time_max)) = (started, self.batch_time_max) else {
             return;
         };
+        let time = started.elapsed();
         if time > time_max {
             tracing::info!(
                 "the state machine took {time:?} on the node's task; it runs on a thread from now on"

@@ -1,4 +1,5 @@
-//! [`WorkerPort`]: passes work to a worker that runs on the node's task, on a dedicated thread, or on a host's thread pool.
+//! [`WorkerPort`]: passes work to a worker that runs on the node's task, on a dedicated thread, or
+//! on a host's thread pool.
 
 use std::sync::{Arc, mpsc};
 use std::{io, mem, thread};
@@ -263,9 +264,9 @@ impl WorkerPort {
                 let Returned { mut worker, works } = returned.await.ok()?;
                 // The work that arrived too late for the thread must run too, and may be slow.
                 let finish = move || {
-                    works
-                        .iter()
-                        .for_each(|work| worker.execute(work, &mut Vec::new()));
+                    for work in &works {
+                        worker.execute(work, &mut Vec::new());
+                    }
                     worker
                 };
                 run_on_thread(finish).await.ok()?
@@ -289,9 +290,9 @@ fn run_on_pool(pools: &Pools, mut worker: Box<Worker>, works: Vec<Work>) -> Loca
         // then takes the worker back.
         feedback.push(result.map_or_else(panicked, |()| worker.progress()));
         drop(return_to.send(worker));
-        feedback
-            .into_iter()
-            .for_each(|it| drop(reports.unbounded_send(it)));
+        for report in feedback {
+            drop(reports.unbounded_send(report));
+        }
     });
     Location::Pool {
         returned,
@@ -308,11 +309,11 @@ fn run(mut worker: Box<Worker>, works: mpsc::Receiver<Work>, return_to: oneshot:
     let _guard = runtime.enter();
     // The node may have stopped meanwhile.
     let report = |feedback: &mut Vec<_>| {
-        feedback
-            .drain(..)
-            .for_each(|it| drop(reports.unbounded_send(it)))
+        for report in feedback.drain(..) {
+            drop(reports.unbounded_send(report));
+        }
     };
-    let result = caught(|| {
+    let moves_inline = caught(|| {
         for work in &works {
             if worker.is_on_disk() {
                 worker.execute_all(std::iter::once(work).chain(works.try_iter()), &mut feedback);
@@ -326,14 +327,16 @@ fn run(mut worker: Box<Worker>, works: mpsc::Receiver<Work>, return_to: oneshot:
         }
         false
     });
-    if result == Ok(true) {
+    if moves_inline == Ok(true) {
         // Return the worker before reporting, and always report. A report wakes the driver, which
         // then takes the worker back.
         feedback.push(worker.progress());
         drop(return_to.send(Returned { worker, works }));
         return report(&mut feedback);
     }
-    feedback.extend(result.err().map(panicked));
+    if let Err(message) = moves_inline {
+        feedback.push(panicked(message));
+    }
     report(&mut feedback);
     block_on(worker.wait_for_snapshot());
     drop(worker);

@@ -95,10 +95,7 @@ async fn restore_without_end_marker_fails() {
         let mut connection = StreamingCall::begin(address, remote, AdminCall::Restore)
             .await
             .unwrap();
-        assert!(matches!(
-            connection.next().await,
-            Ok(Frame::Reply((_, Ok(_))))
-        ));
+        assert!(matches!(connection.next().await, Ok(Frame::Reply(Ok(_)))));
         // All data arrives, but the empty chunk that marks the end does not.
         connection
             .send(&wire::encode_chunk(NUMBER, b"a backup"))

@@ -48,9 +48,10 @@ async fn slow_backup_reader_still_gets_final_reply() {
 fn panicked_write_has_unknown_outcome() {
     for is_read_only in [false, true] {
         let (frame, _) = after_panic(7, is_read_only);
-        let (number, (_, reply), _) = wire::decode_reply(frame.slice(HEADER_BYTES..)).unwrap();
+        let decoded = wire::decode_reply(frame.slice(HEADER_BYTES..)).unwrap();
+        let (_, reply) = decoded.result;
         assert_eq!(
-            (number, reply.unwrap_err().may_have_happened()),
+            (decoded.number, reply.unwrap_err().may_have_happened()),
             (7, !is_read_only)
         );
     }

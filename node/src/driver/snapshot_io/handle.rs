@@ -1,4 +1,5 @@
-//! [`SnapshotIoHandle`]: sends requests to the snapshot I/O task, and closes the snapshots that are no longer needed.
+//! [`SnapshotIoHandle`]: sends requests to the snapshot I/O task, and closes the snapshots that are
+//! no longer needed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

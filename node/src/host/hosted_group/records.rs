@@ -1,10 +1,9 @@
 //! The methods of [`HostedGroup`] that publish a leader's quiescence record, and match a follower
 //! against such a record.
 
-use bytes::Bytes;
 use consensus_api::internal::lock;
 use consensus_api::mutation::mutated;
-use consensus_api::{Engine, EngineStatus, Generation, GroupId, Index, NodeId, Time};
+use consensus_api::{Engine, EngineStatus, Generation, GroupId, Index, Time};
 use replica::{Activity, Replica};
 
 use crate::host::bundle::HEARTBEAT_BYTES_MAX;
@@ -41,22 +40,18 @@ impl HostedGroup {
             replica.record_host_heartbeat(leader, confirmed_at);
         }
         let mut peers = lock(&transport.shared.peers);
-        let found = newest_record(&mut peers, transport.group).map(|record| {
-            let heartbeat = std::mem::take(&mut record.heartbeat);
-            (
-                LeaderPosition {
-                    generation: record.generation,
-                    commit: record.commit,
-                },
-                record.program,
-                heartbeat,
-            )
-        });
-        drop(peers);
-        self.leader_position = found.as_ref().map(|(leader_position, ..)| *leader_position);
-        let Some((leader_position, program, heartbeat)) = found else {
+        let Some(record) = newest_record(&mut peers, transport.group) else {
+            self.leader_position = None;
             return;
         };
+        let leader_position = LeaderPosition {
+            generation: record.generation,
+            commit: record.commit,
+        };
+        let program = record.program;
+        let heartbeat = std::mem::take(&mut record.heartbeat);
+        drop(peers);
+        self.leader_position = Some(leader_position);
         let engine_status = replica.standing();
         if !heartbeat.is_empty()
             && (!leader_position.is_followed(&engine_status)
@@ -81,18 +76,16 @@ impl HostedGroup {
         let peers = lock(&self.shared().peers);
         if self.has_published {
             for (node, peer) in &peers.by_node {
-                peer.link
-                    .echoed_at
-                    .into_iter()
-                    .for_each(|at| replica.record_host_heartbeat(*node, at));
+                if let Some(at) = peer.link.echoed_at {
+                    replica.record_host_heartbeat(*node, at);
+                }
             }
         }
         if mutated("host/heartbeats-not-counted") {
             return;
         }
-        if let Some(leader_position) = self
-            .leader_position
-            .filter(|leader_position| leader_position.is_followed(&replica.standing()))
+        if let Some(leader_position) = self.leader_position
+            && leader_position.is_followed(&replica.standing())
             && let Some(link) = peers.link(leader_position.generation.node)
         {
             replica.record_host_heartbeat(leader_position.generation.node, link.confirmed_at);
@@ -149,20 +142,15 @@ impl HostedGroup {
             .membership()
             .members()
             .filter(|member| *member != transport.shared.settings.node);
-        let heartbeat = |member| {
-            Some((
-                member,
-                replica
-                    .heartbeat(member)
-                    .filter(|it| it.len() <= HEARTBEAT_BYTES_MAX)?,
-            ))
-        };
-        let Some(heartbeats) = others
-            .map(heartbeat)
-            .collect::<Option<Vec<(NodeId, Bytes)>>>()
-        else {
-            return false;
-        };
+        let mut heartbeats = Vec::new();
+        for member in others {
+            match replica.heartbeat(member) {
+                Some(heartbeat) if heartbeat.len() <= HEARTBEAT_BYTES_MAX => {
+                    heartbeats.push((member, heartbeat));
+                }
+                _ => return false,
+            }
+        }
         let mut peers = lock(&transport.shared.peers);
         // A member of group 0 may be a plain node, which must not get bundles.
         if heartbeats
@@ -194,14 +182,15 @@ impl HostedGroup {
         }
         let transport = &self.registration.transport;
         let mut peers = lock(&transport.shared.peers);
-        let ended = peers
-            .by_node
-            .iter_mut()
-            .filter_map(|(node, peer)| Some((*node, peer.link.withdraw(transport.group)?)));
-        ended
-            .collect::<Vec<_>>()
-            .iter()
-            .for_each(|(node, signal)| peers.signal(*node, signal));
+        let mut signals = Vec::new();
+        for (node, peer) in &mut peers.by_node {
+            if let Some(signal) = peer.link.withdraw(transport.group) {
+                signals.push((*node, signal));
+            }
+        }
+        for (node, signal) in &signals {
+            peers.signal(*node, signal);
+        }
     }
 }
 
@@ -210,12 +199,11 @@ impl HostedGroup {
 fn newest_record(peers: &mut Peers, group: GroupId) -> Option<&mut QuiescenceRecord> {
     let records = peers.by_node.iter_mut().filter_map(|(node, peer)| {
         let is_live = peer.link.state != LinkState::TimedOut;
-        Some((
-            is_live,
-            peer.link
-                .record(group)
-                .filter(|record| record.generation.node == *node)?,
-        ))
+        let record = peer
+            .link
+            .record(group)
+            .filter(|record| record.generation.node == *node)?;
+        Some((is_live, record))
     });
     records
         .max_by_key(|(is_live, record)| (record.generation, *is_live))

@@ -132,7 +132,9 @@ impl World {
         // A job is polled only after a wake-up, and by one worker at a time.
         self.has_failed
             .fetch_or(job.is_running || !(job.is_woken || job.is_busy), SeqCst);
-        (job.is_woken, job.is_running, job.waker) = (false, true, Some(waker.clone()));
+        job.is_woken = false;
+        job.is_running = true;
+        job.waker = Some(waker.clone());
         let is_busy = job.is_busy;
         drop(job);
         (0..self.below(3)).for_each(|_| self.step());
