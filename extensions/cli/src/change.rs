@@ -171,8 +171,8 @@ async fn not_promoted(admin: &AdminClient, id: NodeId, error: &Error, options: &
         .unwrap_or_default();
     let causes: Vec<String> = problems
         .iter()
-        .filter(|it| it.node == Some(id))
-        .map(|it| format!("{it}\n"))
+        .filter(|problem| problem.node == Some(id))
+        .map(|problem| format!("{problem}\n"))
         .collect();
     let causes = causes.concat();
     let program = options.program();

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::console::print;
 use crate::options::Options;
-use crate::survey::{ClusterSurvey, without_outcome};
+use crate::survey::{ClusterState, without_outcome};
 use crate::text::{number, printable};
 
 /// The advice that follows a divergence.
@@ -46,8 +46,9 @@ impl Comparison {
         let members = client(addresses.values().map(String::as_str).collect())
             .members()
             .await?;
-        let (asked, silent): (Vec<_>, Vec<_>) =
-            members.members().partition(|it| addresses.contains_key(it));
+        let (asked, silent): (Vec<_>, Vec<_>) = members
+            .members()
+            .partition(|node| addresses.contains_key(node));
         let cause = "it does not respond, belongs to another cluster, or its client address is unknown; see `quorate status`, or name it with --endpoint";
         let mut comparison = Self {
             missing: silent
@@ -100,7 +101,7 @@ impl Comparison {
         let entry = number(self.index.unwrap_or_default().0);
         let mut classes: Vec<&Vec<NodeId>> = self.by_digest.values().collect();
         classes.sort_by_key(|nodes| (std::cmp::Reverse(nodes.len()), nodes.first()));
-        let verdict = match &classes[..] {
+        let conclusion = match &classes[..] {
             [] => None,
             [only] if only.len() == 1 => Some(format!(
                 "Only {} has a digest at entry {entry}.",
@@ -127,7 +128,7 @@ impl Comparison {
             .error
             .iter()
             .map(|cause| format!("No replica was compared: {cause}"));
-        verdict.into_iter().chain(missing).chain(error).collect()
+        conclusion.into_iter().chain(missing).chain(error).collect()
     }
 
     fn json(&self, group: GroupId) -> Value {
@@ -158,12 +159,12 @@ pub(crate) async fn run(
     credentials: &ClientCredentials,
     options: &Options,
 ) -> Result<bool, String> {
-    let survey = ClusterSurvey::run(endpoints, options, credentials).await;
-    let mut addresses = survey.addresses();
+    let cluster = ClusterState::collect(endpoints, options, credentials).await;
+    let mut addresses = cluster.addresses();
     if options.group.is_some_and(|group| group != 0) {
         // The other groups of a host do not know the client addresses of their members.
         let in_group_zero = |endpoints: &[&str]| options.admin(endpoints, credentials).in_group(0);
-        for (node, address) in ClusterSurvey::ask_nodes(endpoints, in_group_zero)
+        for (node, address) in ClusterState::ask_nodes(endpoints, in_group_zero)
             .await
             .addresses()
         {
@@ -171,7 +172,7 @@ pub(crate) async fn run(
         }
     }
     if addresses.is_empty() {
-        return Err(survey.errors().join("\n"));
+        return Err(cluster.errors().join("\n"));
     }
     let connect = |endpoints: &[&str]| options.admin(endpoints, credentials);
     let ComparedGroups {
@@ -210,7 +211,7 @@ pub(crate) async fn run(
         }
     }
     if has_diverged && !options.json {
-        print(if survey.is_partitioned == Some(true) {
+        print(if cluster.is_partitioned == Some(true) {
             REMEDY_FOR_PARTITIONS
         } else {
             REMEDY
@@ -251,7 +252,7 @@ async fn served_groups(
         });
         for status in list
             .iter()
-            .filter(|it| it.role.is_some() || !is_log_of_recovered_map(it.group))
+            .filter(|status| status.role.is_some() || !is_log_of_recovered_map(status.group))
         {
             groups
                 .entry(status.group)
@@ -298,7 +299,7 @@ mod tests {
             comparison(classes)
                 .differing()
                 .iter()
-                .map(|it| it.0)
+                .map(|node| node.0)
                 .collect::<Vec<_>>()
         };
         assert_eq!(differing(&[&[1, 2, 3]]), [0; 0]);

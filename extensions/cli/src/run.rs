@@ -12,7 +12,7 @@ use crate::command_line::{Command, CommandLine};
 use crate::console::print;
 use crate::failure::Failure;
 use crate::options::Options;
-use crate::survey::ClusterSurvey;
+use crate::survey::ClusterState;
 use crate::{
     backup, bench, change, compare, exit_code, groups, members, partitions, recover, restore,
     status, wait,
@@ -110,17 +110,17 @@ async fn execute_on_cluster(command: &Command, options: &Options) -> Result<Exit
     match command {
         Command::Status { check } => {
             let is_healthy = status::show(
-                &ClusterSurvey::run(&endpoints, options, &credentials).await,
+                &ClusterState::collect(&endpoints, options, &credentials).await,
                 options,
             )?;
             return Ok(exit_code::of_check(is_healthy || !check));
         }
         Command::Watch => loop {
-            let survey = ClusterSurvey::run(&endpoints, options, &credentials).await;
+            let cluster = ClusterState::collect(&endpoints, options, &credentials).await;
             if !options.json && io::stdout().is_terminal() {
                 print(CLEAR)?;
             }
-            if let Err(problem) = status::show(&survey, options) {
+            if let Err(problem) = status::show(&cluster, options) {
                 Failure::from(problem).report(options.json);
             }
             tokio::time::sleep(WATCH_INTERVAL).await;

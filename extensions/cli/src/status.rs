@@ -11,7 +11,7 @@ use status_page::{Member, Problem, Remedy, Report, StatusPageConfig};
 
 use crate::console::print;
 use crate::options::Options;
-use crate::survey::{ClusterSurvey, NodeState};
+use crate::survey::{ClusterState, NodeState};
 use crate::text::{number, printable, table};
 
 /// Maximum number of warnings shown.
@@ -21,17 +21,17 @@ const ZONE_COLUMN: usize = 3;
 
 /// Prints the status of the cluster. Returns whether there are no problems and all endpoints
 /// responded. Fails if no node is ready.
-pub(crate) fn show(survey: &ClusterSurvey, options: &Options) -> Result<bool, String> {
+pub(crate) fn show(cluster: &ClusterState, options: &Options) -> Result<bool, String> {
     if options.json {
-        print(&format!("{}\n", to_json(survey, options)))?;
+        print(&format!("{}\n", to_json(cluster, options)))?;
     }
-    let errors = survey.errors();
+    let errors = cluster.errors();
     let (Some(health), Some(observer), Some(readiness)) =
-        (&survey.health, survey.observer(), survey.readiness())
+        (&cluster.health, cluster.observer(), cluster.readiness())
     else {
         return Err(errors.join("\n"));
     };
-    let is_partitioned = survey.is_partitioned == Some(true);
+    let is_partitioned = cluster.is_partitioned == Some(true);
     let problems = if is_partitioned {
         Problem::all_of_partitions(health, readiness)
     } else {
@@ -61,17 +61,17 @@ pub(crate) fn show(survey: &ClusterSurvey, options: &Options) -> Result<bool, St
 
 /// Returns the report of each endpoint. Every report has the problems that all endpoints show
 /// together.
-fn to_json(survey: &ClusterSurvey, options: &Options) -> serde_json::Value {
+fn to_json(cluster: &ClusterState, options: &Options) -> serde_json::Value {
     let config = StatusPageConfig::default().admin_command(Some(options.program()));
     let report = |node: &NodeState| {
         let mut health = node.health.clone();
-        if let Some(merged) = &survey.health {
+        if let Some(merged) = &cluster.health {
             health.problems.clone_from(&merged.problems);
         }
         if health.cluster.is_empty() {
             health.cluster.clone_from(&options.cluster);
         }
-        let new = if survey.is_partitioned == Some(true) {
+        let new = if cluster.is_partitioned == Some(true) {
             Report::from_health_of_partitions
         } else {
             Report::from_health
@@ -79,7 +79,7 @@ fn to_json(survey: &ClusterSurvey, options: &Options) -> serde_json::Value {
         new(&health, &node.status, node.readiness.clone(), &config)
             .with_leader_placement(node.placement)
     };
-    let endpoints = survey
+    let endpoints = cluster
         .endpoints
         .iter()
         .map(|(endpoint, state)| match state {
@@ -141,7 +141,7 @@ fn summary(health: &Health) -> String {
         "Failures tolerated: {}",
         health
             .failures_tolerated()
-            .map_or_else(|| "-".to_owned(), |it| it.to_string())
+            .map_or_else(|| "-".to_owned(), |count| count.to_string())
     );
     name.into_iter()
         .chain(id)
@@ -206,7 +206,7 @@ fn member_table(health: &Health, status: &Status) -> String {
             health
                 .problems
                 .iter()
-                .any(|it| it.kind == kind && it.node == Some(checked.node))
+                .any(|problem| problem.kind == kind && problem.node == Some(checked.node))
         };
         let role = match checked.contact {
             _ if has(ProblemKind::Stopped) => "stopped",

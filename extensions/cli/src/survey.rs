@@ -1,4 +1,4 @@
-//! [`ClusterSurvey`]: asks the endpoints for their health checks, and finds the members that the
+//! [`ClusterState`]: asks the endpoints for their health checks, and finds the members that the
 //! endpoints do not reach.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,26 +38,26 @@ pub(crate) struct NodeState {
 }
 
 /// The state of a cluster, from all nodes that responded.
-pub(crate) struct ClusterSurvey {
+pub(crate) struct ClusterState {
     /// The response of each endpoint that the operator has named.
     pub(crate) endpoints: Vec<(String, Result<NodeState, Error>)>,
     /// The responses of the members that no endpoint reaches.
     pub(crate) found: Vec<NodeState>,
     /// The combined health. `None` if no node responded.
     pub(crate) health: Option<Health>,
-    /// Whether the surveyed group is the map of partitions, or a partition. `None` if the endpoints
+    /// Whether the group is the map of partitions, or a partition. `None` if the endpoints
     /// have failed to say that.
     pub(crate) is_partitioned: Option<bool>,
 }
 
-impl ClusterSurvey {
-    /// Surveys the group that `options` name, on `endpoints`.
-    pub(crate) async fn run(
+impl ClusterState {
+    /// Collects the state of the group that `options` name, on `endpoints`.
+    pub(crate) async fn collect(
         endpoints: &[&str],
         options: &Options,
         credentials: &ClientCredentials,
     ) -> Self {
-        let mut survey =
+        let mut cluster =
             Self::ask_nodes(endpoints, |endpoints| options.admin(endpoints, credentials)).await;
         if options
             .group
@@ -67,23 +67,23 @@ impl ClusterSurvey {
             let is_current = |node: &NodeState| {
                 node.health
                     .member(node.status.node)
-                    .and_then(|it| it.report()?.version.as_ref())
+                    .and_then(|member| member.report()?.version.as_ref())
                     .is_some()
             };
-            let asked = survey
+            let asked = cluster
                 .endpoints
                 .iter()
                 .filter(|(_, state)| state.as_ref().is_ok_and(is_current));
             let asked: Vec<&String> = asked.map(|(endpoint, _)| endpoint).collect();
             if !asked.is_empty() {
                 let admin = PartitionsAdmin::remote(&options.cluster, asked, credentials.clone());
-                survey.is_partitioned = timeout(MEMBER_TIMEOUT, admin.is_partitioned())
+                cluster.is_partitioned = timeout(MEMBER_TIMEOUT, admin.is_partitioned())
                     .await
                     .ok()
                     .and_then(Result::ok);
             }
         }
-        survey
+        cluster
     }
 
     /// Asks `endpoints`, and then the members that they do not reach. `connect` returns a client
@@ -111,7 +111,7 @@ impl ClusterSurvey {
             .iter()
             .map(|endpoint| (*endpoint).to_owned())
             .zip(join_all(states).await);
-        let mut survey = Self {
+        let mut cluster = Self {
             endpoints: endpoints.collect(),
             found: Vec::new(),
             health: None,
@@ -119,19 +119,19 @@ impl ClusterSurvey {
         };
         let mut asked = BTreeSet::new();
         loop {
-            survey.health = Health::merge(survey.nodes().map(|node| node.health.clone()));
-            let Some(health) = &survey.health else {
-                return survey;
+            cluster.health = Health::merge(cluster.nodes().map(|node| node.health.clone()));
+            let Some(health) = &cluster.health else {
+                return cluster;
             };
             let silent = health
                 .members
                 .iter()
                 .filter(|member| member.report().is_none());
             let mut addresses: Vec<(NodeId, &str)> = silent
-                .filter_map(|it| Some((it.node, client_address(it)?)))
+                .filter_map(|member| Some((member.node, client_address(member)?)))
                 .collect();
             addresses.retain(|(node, address)| {
-                survey.endpoints.iter().all(|(named, _)| named != address) && asked.insert(*node)
+                cluster.endpoints.iter().all(|(named, _)| named != address) && asked.insert(*node)
             });
             let states = addresses.into_iter().map(async |(node, address)| {
                 let state = timeout(MEMBER_TIMEOUT, query(&connect(&[address]), committed))
@@ -146,9 +146,9 @@ impl ClusterSurvey {
             });
             let found: Vec<NodeState> = join_all(states).await.into_iter().flatten().collect();
             if found.is_empty() {
-                return survey;
+                return cluster;
             }
-            survey.found.extend(found);
+            cluster.found.extend(found);
         }
     }
 
@@ -176,7 +176,7 @@ impl ClusterSurvey {
             let own = state
                 .as_ref()
                 .ok()
-                .filter(|it| it.health.cluster_id == health.cluster_id)?;
+                .filter(|node| node.health.cluster_id == health.cluster_id)?;
             Some((own.status.node, address.as_str()))
         });
         reported
@@ -237,7 +237,7 @@ fn client_address(member: &MemberHealth) -> Option<&str> {
         address.starts_with("localhost:")
             || address
                 .parse::<SocketAddr>()
-                .is_ok_and(|it| it.ip().is_loopback())
+                .is_ok_and(|socket| socket.ip().is_loopback())
     };
     let address = member.client_address.as_deref()?;
     let is_on_other_machine = member

@@ -14,7 +14,7 @@ use tokio::time::sleep;
 
 use crate::console::print;
 use crate::options::{Options, node_id};
-use crate::survey::ClusterSurvey;
+use crate::survey::ClusterState;
 use crate::text::printable;
 
 /// Interval between health checks.
@@ -48,9 +48,9 @@ pub(crate) async fn run(
         credentials.clone(),
     );
     loop {
-        let survey = ClusterSurvey::run(endpoints, options, credentials).await;
-        let obstacle = match obstacle(&survey, settings.id)? {
-            None if survey.is_partitioned == Some(true)
+        let cluster = ClusterState::collect(endpoints, options, credentials).await;
+        let obstacle = match obstacle(&cluster, settings.id)? {
+            None if cluster.is_partitioned == Some(true)
                 && options.group.is_none_or(|group| group == 0) =>
             {
                 partition_obstacle(&partitions, settings.id, &mut report).await
@@ -58,8 +58,8 @@ pub(crate) async fn run(
             obstacle => obstacle,
         };
         let Some(obstacle) = obstacle else { break };
-        let problems = survey.health.iter().flat_map(|health| &health.problems);
-        let reason = describe_problems(&survey)
+        let problems = cluster.health.iter().flat_map(|health| &health.problems);
+        let reason = describe_problems(&cluster)
             .iter()
             .fold(obstacle, |reason, problem| {
                 format!("{reason}\n  {}", printable(problem))
@@ -92,14 +92,14 @@ pub(crate) async fn run(
 
 /// Returns the reason to keep waiting. Fails if `node` is not a member, which is probably a typing
 /// error.
-fn obstacle(survey: &ClusterSurvey, node: Option<NodeId>) -> Result<Option<String>, Explanation> {
-    let (Some(health), Some(readiness)) = (&survey.health, survey.readiness()) else {
-        return Ok(Some(printable(&survey.errors().join("; "))));
+fn obstacle(cluster: &ClusterState, node: Option<NodeId>) -> Result<Option<String>, Explanation> {
+    let (Some(health), Some(readiness)) = (&cluster.health, cluster.readiness()) else {
+        return Ok(Some(printable(&cluster.errors().join("; "))));
     };
     if readiness.is_err() {
         return Ok(Some("the cluster does not serve".to_owned()));
     }
-    if survey.is_partitioned.is_none() {
+    if cluster.is_partitioned.is_none() {
         return Ok(Some(
             "no endpoint has said whether it serves partitions".to_owned(),
         ));
@@ -123,14 +123,14 @@ fn obstacle(survey: &ClusterSurvey, node: Option<NodeId>) -> Result<Option<Strin
 
 /// Returns a line for each problem. A cause may include a remedy for a single group, which does not
 /// apply to partitions.
-fn describe_problems(survey: &ClusterSurvey) -> Vec<String> {
-    let Some(health) = &survey.health else {
+fn describe_problems(cluster: &ClusterState) -> Vec<String> {
+    let Some(health) = &cluster.health else {
         return Vec::new();
     };
-    if survey.is_partitioned == Some(true) {
+    if cluster.is_partitioned == Some(true) {
         Problem::all_of_partitions(health, &Ok(Duration::ZERO))
             .into_iter()
-            .map(|it| it.text)
+            .map(|problem| problem.text)
             .collect()
     } else {
         health

@@ -54,7 +54,7 @@ impl Router {
         let context = &*self.context;
         let mut hosts = map
             .placement(group)
-            .map_or_else(Vec::new, |it| it.replicas().collect());
+            .map_or_else(Vec::new, |placement| placement.replicas().collect());
         hosts.sort_by_cached_key(|host| (*host != context.id, context.rpc.is_suspected(*host)));
         let mut failures = Failures::new(RetrySafety::AtMostOnce);
         for host in hosts {

@@ -131,7 +131,7 @@ impl<S: Partition> PartitionType for Typed<S> {
             let step = Command::<S>::decode(step).map_err(Error::unreadable)?;
             match step.execute(replica).await? {
                 Reply::Step(progress) => Ok(Reply::Step(progress)),
-                _ => Ok(Reply::Elsewhere),
+                _ => Ok(Reply::NotServed),
             }
         })
     }

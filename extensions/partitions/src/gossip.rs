@@ -95,7 +95,7 @@ impl Gossip {
             context.set_admission(Admission::Waiting(obstacle));
             let retry_at = context.after(context.config.probe_timeout);
             let is_unchanged = context
-                .map_where(retry_at, |it| it.epoch() > map.epoch())
+                .map_where(retry_at, |latest| latest.epoch() > map.epoch())
                 .await?
                 .is_none();
             if is_unchanged || self.has_logs {
@@ -121,8 +121,9 @@ impl Gossip {
                 hosts.extend(&self.initial_hosts);
             }
             let is_connected = |host: &NodeId| {
-                let is_open =
-                    |it: &PeerConnection| it.peer == *host && it.reach == ConnectionState::Open;
+                let is_open = |connection: &PeerConnection| {
+                    connection.peer == *host && connection.reach == ConnectionState::Open
+                };
                 self.has_logs && (self.connections)().iter().any(is_open)
             };
             let now = context.clock.now();
@@ -176,12 +177,12 @@ impl Gossip {
         // A removed host gets no newer map, only refusals. A host that is merely behind stops
         // refusing, unless it runs an old program.
         let may_be_removed = self.has_logs && (context.is_upgraded() || !context.is_synced());
-        let refuses = |it: &PeerConnection| {
-            map.has_host(it.peer)
-                && it
+        let refuses = |connection: &PeerConnection| {
+            map.has_host(connection.peer)
+                && connection
                     .refusal
                     .as_ref()
-                    .is_some_and(|it| it.kind == PeerRefusalKind::Stranger)
+                    .is_some_and(|refusal| refusal.kind == PeerRefusalKind::Stranger)
         };
         let refusing = (self.connections)().into_iter().find(refuses)?.peer;
         if !may_be_removed {

@@ -19,7 +19,7 @@ use crate::router::Router;
 use crate::rpc::procedure::Procedure;
 pub(crate) use crate::shard::import::ImportStage;
 use crate::shard::import::ImportStep;
-use crate::shard::transfer::{Progress, Step};
+use crate::shard::transfer::{Progress, ShardStep};
 use crate::span::Span;
 
 /// The response of a partition that serves the image of an import.
@@ -99,7 +99,7 @@ pub(crate) async fn abort(router: &Router, id: u64, span: &Span) -> Result<bool,
 
 /// Proposes a step of the import `id` to the partition `span`, with retries.
 async fn send(router: &Router, id: u64, span: &Span, step: ImportStep) -> Result<Progress, Error> {
-    let step = &Step::Import {
+    let step = &ShardStep::Import {
         id,
         span: span.clone(),
         step,
@@ -132,9 +132,9 @@ async fn inspect(router: &Router, span: &Span, check: Check) -> Result<(), Error
 fn group_of(map: &Map, span: &Span) -> Result<GroupId, Error> {
     let partition = map
         .partition_at(span)
-        .filter(|it| it.span.bounds().start == span.bounds().start);
+        .filter(|partition| partition.span.bounds().start == span.bounds().start);
     let group = partition
-        .map(|it| it.group)
+        .map(|partition| partition.group)
         .filter(|group| map.stage(*group) == Some(Stage::Serving));
     group.ok_or_else(|| Error::unavailable(format!("the map has no serving partition {span}")))
 }
@@ -185,7 +185,7 @@ impl Procedure for Inspect {
                 let is_empty = replica
                     .run_blocking(|| is_empty.run())
                     .await?
-                    .map_err(|it| Error::unavailable(it.0))?;
+                    .map_err(|failure| Error::unavailable(failure.0))?;
                 if is_empty {
                     Ok(())
                 } else {

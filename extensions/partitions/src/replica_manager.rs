@@ -160,8 +160,8 @@ impl ReplicaManager {
             } else {
                 context.after(context.config.probe_timeout)
             };
-            let has_changed = |it: &Map| {
-                it.epoch() > map.epoch()
+            let has_changed = |latest: &Map| {
+                latest.epoch() > map.epoch()
                     || context.is_synced() != is_synced
                     || !is_own && context.latest.own().is_some()
             };
@@ -180,7 +180,7 @@ impl ReplicaManager {
             logs.iter().copied().chain(self.shards.groups()).collect();
         groups.extend(
             map.groups()
-                .filter(|(_, it)| it.has_replica_on(me))
+                .filter(|(_, placement)| placement.has_replica_on(me))
                 .map(|(group, _)| group),
         );
         // A recovery may still need any log.
@@ -271,7 +271,10 @@ impl ReplicaManager {
         // A replica that joins with an empty log could not bootstrap its group afterwards.
         if !is_synced
             && start == Start::Join
-            && !self.host.has_entries(group).map_err(|it| it.to_string())?
+            && !self
+                .host
+                .has_entries(group)
+                .map_err(|error| error.to_string())?
         {
             return Ok(());
         }

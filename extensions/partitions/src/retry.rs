@@ -55,7 +55,10 @@ pub(crate) struct Attempts<'a> {
 impl Attempts<'_> {
     /// Returns true if the attempt has succeeded. After a transient error, waits for the next
     /// attempt and returns false, or fails with [`Error::Unfinished`] at the deadline.
-    pub(crate) async fn is_over(&mut self, outcome: Result<(), Error>) -> Result<bool, Error> {
+    pub(crate) async fn succeeded_or_wait(
+        &mut self,
+        outcome: Result<(), Error>,
+    ) -> Result<bool, Error> {
         let Err(error) = outcome else { return Ok(true) };
         let kind = failure_kind(&error);
         match self.retry.record(kind, error.clone(), self.clock.now()) {

@@ -8,7 +8,7 @@ use crate::erased::ShardHandle;
 use crate::error::Error;
 use crate::map::{Map, MapEntry};
 use crate::partition::Partition;
-use crate::shard::once::Once;
+use crate::shard::once::OnceOutcome;
 use crate::shard::request::{Reply, ShardCommand, ShardQuery, is_once, unknown_kind};
 use crate::span::Span;
 
@@ -72,7 +72,7 @@ impl<S: Partition> Request for Command<S> {
 pub(crate) struct OnceCommand<S: Partition>(Command<S>);
 
 impl<S: Partition> Request for OnceCommand<S> {
-    type Output = Once<S::Response>;
+    type Output = OnceOutcome<S::Response>;
 
     const IS_COMMAND: bool = true;
 
@@ -101,9 +101,9 @@ impl<S: Partition> Request for OnceCommand<S> {
 
     async fn execute(self, replica: ShardHandle) -> Result<Reply<Self::Output>, Error> {
         match self.0.execute(replica).await? {
-            Reply::Once(outcome) => Ok(Reply::Done(outcome)),
-            Reply::Apart => Err(Error::Apart),
-            _ => Ok(Reply::Elsewhere),
+            Reply::ExactlyOnce(outcome) => Ok(Reply::Done(outcome)),
+            Reply::KeysSeparated => Err(Error::Apart),
+            _ => Ok(Reply::NotServed),
         }
     }
 }
@@ -149,8 +149,8 @@ impl<S: Partition> Request for Query<S> {
     }
 }
 
-/// An encoded [`Step`](crate::shard::transfer::Step). It has no keys, so its sender names the
-/// group.
+/// An encoded [`ShardStep`](crate::shard::transfer::ShardStep). It has no keys, so its sender names
+/// the group.
 pub(crate) struct EncodedStep(pub(crate) Bytes);
 
 impl Request for EncodedStep {

@@ -25,7 +25,7 @@ use crate::routed::{EncodedStep, Request};
 use crate::rpc::message::Kind;
 use crate::shard::once::RequestId;
 use crate::shard::request::{Reply, once_bytes, step_bytes};
-use crate::shard::transfer::{Progress, Step};
+use crate::shard::transfer::{Progress, ShardStep};
 use crate::timer::{sleep, unless};
 
 /// The first backoff between 2 attempts. It doubles, up to a quarter of `probe_timeout`.
@@ -76,7 +76,7 @@ impl Router {
     /// command.
     ///
     /// [`Error::Apart`] is final: no attempt was or will be applied. Any other error describes only
-    /// this attempt. Returns the encoded [`Once`](crate::shard::once::Once).
+    /// this attempt. Returns the encoded [`OnceOutcome`](crate::shard::once::OnceOutcome).
     pub(crate) async fn propose_once(&self, id: RequestId, command: &[u8]) -> Result<Bytes, Error> {
         self.wait_for_upgrade(self.context.after(self.context.config.request_deadline))
             .await?;
@@ -97,7 +97,11 @@ impl Router {
     }
 
     /// Proposes a step to `group` through a local or remote replica.
-    pub(crate) async fn send_step(&self, group: GroupId, step: &Step) -> Result<Progress, Error> {
+    pub(crate) async fn send_step(
+        &self,
+        group: GroupId,
+        step: &ShardStep,
+    ) -> Result<Progress, Error> {
         let context = &*self.context;
         let bytes = step_bytes(step).map_err(Error::unreadable)?;
         let map = context.latest.get();
@@ -135,7 +139,7 @@ impl Router {
         let reply = self
             .send_to_group(map, partition.group, request, bytes, deadline)
             .await?;
-        if !matches!(reply, Reply::Elsewhere) {
+        if !matches!(reply, Reply::NotServed) {
             return Ok(reply);
         }
         // The group may have given up the keys in a split that the map shows as in progress.
@@ -175,15 +179,15 @@ impl Router {
             .placement(group)
             .filter(|placement| placement.stage != Stage::Bootstrapping);
         let Some(placement) = placement else {
-            return Ok(Reply::Elsewhere);
+            return Ok(Reply::NotServed);
         };
         // A replica that serves a stale read may lag too far to know that its group has opened.
         let is_stale = !request.needs_leader();
         let should_try_next = move |outcome: &Attempt<R::Output>| match outcome {
-            Ok(reply) => is_stale && matches!(reply, Reply::Elsewhere),
+            Ok(reply) => is_stale && matches!(reply, Reply::NotServed),
             Err(error) => matches!(error, Error::Unavailable { .. }),
         };
-        let mut outcome = Ok(Reply::Elsewhere);
+        let mut outcome = Ok(Reply::NotServed);
         if placement.is_settled_on(context.id) {
             outcome = context.execute(group, request).await;
             if !should_try_next(&outcome) {

@@ -180,23 +180,23 @@ fn words(name: &str) -> String {
 
 /// Returns a line for each replica of `group` that has a problem.
 fn faults(group: &GroupRow) -> impl Iterator<Item = String> {
-    group.replicas.iter().filter_map(|it| {
+    group.replicas.iter().filter_map(|replica| {
         Some(format!(
             "Group {} on host {}: {}",
             group.group,
-            it.host,
-            it.problem.as_ref()?
+            replica.host,
+            replica.problem.as_ref()?
         ))
     })
 }
 
 /// Formats the hosts of a group's replicas, such as `1,2(down),3(joining)`.
 fn replicas(group: &GroupRow) -> String {
-    let replica = |it: &ReplicaRow| match it.role.as_str() {
-        role @ ("down" | "unknown") => format!("{}({role})", it.host),
-        _ if it.joining => format!("{}(joining)", it.host),
-        _ if it.leaving => format!("{}(leaving)", it.host),
-        _ => it.host.clone(),
+    let replica = |replica: &ReplicaRow| match replica.role.as_str() {
+        role @ ("down" | "unknown") => format!("{}({role})", replica.host),
+        _ if replica.joining => format!("{}(joining)", replica.host),
+        _ if replica.leaving => format!("{}(leaving)", replica.host),
+        _ => replica.host.clone(),
     };
     group
         .replicas

@@ -47,7 +47,7 @@ pub(crate) enum AdminRequest {
     EndExport(Export),
     Import {
         id: u64,
-        step: ImportStep,
+        step: RestoreStep,
     },
     ReplaceHost {
         old: NodeId,
@@ -64,7 +64,8 @@ pub(crate) enum AdminRequest {
 /// A step of restoring a plain partition. The steps with a span return true if the restore has
 /// opened the partition.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum ImportStep {
+#[serde(rename = "ImportStep")]
+pub(crate) enum RestoreStep {
     Begin(Span),
     Write {
         image: Image,

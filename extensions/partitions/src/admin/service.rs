@@ -4,7 +4,7 @@ use bytes::Bytes;
 use client::{Extension, Permission};
 use consensus_api::Payload;
 
-use crate::admin::protocol::{AdminRequest, Description, ImportStep};
+use crate::admin::protocol::{AdminRequest, Description, RestoreStep};
 use crate::error::Error;
 use crate::export;
 use crate::handle::AnyPartitions;
@@ -88,18 +88,18 @@ pub(super) async fn execute(
     }
 }
 
-async fn execute_import(router: &Router, id: u64, step: ImportStep) -> Result<Bytes, Error> {
+async fn execute_import(router: &Router, id: u64, step: RestoreStep) -> Result<Bytes, Error> {
     let is_open = |stage| stage == ImportStage::Opened;
     match step {
-        ImportStep::Begin(span) => encode(import::begin(router, id, &span).await.map(is_open)),
-        ImportStep::Write {
+        RestoreStep::Begin(span) => encode(import::begin(router, id, &span).await.map(is_open)),
+        RestoreStep::Write {
             image,
             number,
             chunk,
         } => encode(import::write(router, id, &image, number, chunk).await),
-        ImportStep::Load(image) => encode(import::load(router, id, &image).await),
-        ImportStep::Open(span) => encode(import::open(router, id, &span).await),
-        ImportStep::Abort(span) => encode(import::abort(router, id, &span).await),
+        RestoreStep::Load(image) => encode(import::load(router, id, &image).await),
+        RestoreStep::Open(span) => encode(import::open(router, id, &span).await),
+        RestoreStep::Abort(span) => encode(import::abort(router, id, &span).await),
     }
 }
 

@@ -10,7 +10,7 @@ use consensus_api::internal::{Explain, Explanation};
 use tokio::io::{AsyncRead, AsyncSeek};
 
 use crate::admin::PartitionsAdmin;
-use crate::admin::protocol::{AdminRequest, ImportStep};
+use crate::admin::protocol::{AdminRequest, RestoreStep};
 use crate::backup::format::Record;
 use crate::backup::restore::{Records, RestoreTarget, for_each};
 use crate::backup::{Error, Restored, Summary};
@@ -20,7 +20,7 @@ use crate::span::Span;
 
 /// A step that changes the fence of a partition. Its result is true if this restore has opened the
 /// partition.
-type FenceStep = fn(Span) -> ImportStep;
+type FenceStep = fn(Span) -> RestoreStep;
 
 /// The outcome of a restore that was refused before it had loaded anything.
 const NOTHING_RESTORED: &str = "nothing was restored";
@@ -77,7 +77,7 @@ impl<'a> ImageRestore<'a> {
     async fn unfence(&self) -> Result<(), StepError> {
         let spans = self.admin.spans().await?;
         if self
-            .fence_first(&spans, ImportStep::Abort)
+            .fence_first(&spans, RestoreStep::Abort)
             .await
             .map_err(StepError::Interrupted)?
         {
@@ -85,7 +85,7 @@ impl<'a> ImageRestore<'a> {
                 "all data of this backup is restored, and clients may have used it; repeat the restore to open any remaining partitions",
             )));
         }
-        self.fence_all(ImportStep::Abort)
+        self.fence_all(RestoreStep::Abort)
             .await
             .map_err(StepError::Interrupted)
     }
@@ -117,7 +117,7 @@ impl<'a> ImageRestore<'a> {
         .await
     }
 
-    async fn send<T: Payload>(&self, step: ImportStep) -> Result<T, crate::Error> {
+    async fn send<T: Payload>(&self, step: RestoreStep) -> Result<T, crate::Error> {
         self.admin
             .call(AdminRequest::Import {
                 id: self.summary.id(),
@@ -134,16 +134,16 @@ impl RestoreTarget for ImageRestore<'_> {
     async fn stop(&self) -> Result<Restored, Error> {
         let spans = self.admin.spans().await?;
         if self
-            .fence_first(&spans, ImportStep::Begin)
+            .fence_first(&spans, RestoreStep::Begin)
             .await
             .map_err(refusal)?
         {
-            self.fence_all(ImportStep::Open)
+            self.fence_all(RestoreStep::Open)
                 .await
                 .map_err(Error::after_failed_step)?;
             return Ok(Restored::Earlier);
         }
-        let fenced = self.fence_all(ImportStep::Begin).await.map_err(refusal);
+        let fenced = self.fence_all(RestoreStep::Begin).await.map_err(refusal);
         match fenced.and_then(|()| check_layout(&self.summary.spans, &spans)) {
             Ok(()) => Ok(Restored::Now),
             Err(error) => Err(self.undo(error).await),
@@ -161,12 +161,12 @@ impl RestoreTarget for ImageRestore<'_> {
             let (lower_cuts, highest_cut) = cuts.split_at(cuts.len().saturating_sub(1));
             admin.split_at(highest_cut).await?;
             if let Some(last) = self.summary.spans.last() {
-                self.send::<bool>(ImportStep::Begin(last.clone()))
+                self.send::<bool>(RestoreStep::Begin(last.clone()))
                     .await
                     .map_err(refusal)?;
             }
             admin.split_at(lower_cuts).await?;
-            self.fence_all(ImportStep::Begin).await.map_err(refusal)
+            self.fence_all(RestoreStep::Begin).await.map_err(refusal)
         };
         let Err(error) = unfenced.await else {
             return Ok(());
@@ -187,7 +187,7 @@ impl RestoreTarget for ImageRestore<'_> {
                 let Some(Record::Chunk(chunk)) = records.next().await? else {
                     return Err(unexpected());
                 };
-                let write = ImportStep::Write {
+                let write = RestoreStep::Write {
                     image: image.clone(),
                     number,
                     chunk,
@@ -196,11 +196,11 @@ impl RestoreTarget for ImageRestore<'_> {
                     .await
                     .map_err(Error::after_failed_step)?;
             }
-            self.send::<()>(ImportStep::Load(image.clone()))
+            self.send::<()>(RestoreStep::Load(image.clone()))
                 .await
                 .map_err(Error::after_failed_step)?;
             if mutated("restore/opened-before-all-are-loaded") {
-                self.send::<bool>(ImportStep::Open(image.span)).await?;
+                self.send::<bool>(RestoreStep::Open(image.span)).await?;
             }
         }
         Ok(())
@@ -208,12 +208,12 @@ impl RestoreTarget for ImageRestore<'_> {
 
     async fn serve(&self, (): ()) -> Result<(), Error> {
         let opened = self
-            .fence_first(&self.summary.spans, ImportStep::Open)
+            .fence_first(&self.summary.spans, RestoreStep::Open)
             .await;
         if !opened.map_err(Error::after_failed_step)? {
             return Err(Error::failed("another caller has aborted the restore"));
         }
-        self.fence_all(ImportStep::Open)
+        self.fence_all(RestoreStep::Open)
             .await
             .map_err(Error::after_failed_step)
     }

@@ -140,14 +140,14 @@ impl PartitionsAdmin {
     /// [`Error::Failed`] if the caller may not administer.
     #[doc(hidden)]
     pub async fn begin_backup(&self) -> Result<(Header, bool), Error> {
-        let it = self.describe().await?;
+        let description = self.describe().await?;
         let header = Header {
-            cluster: it.cluster,
-            service: it.service,
-            taken_at_ms: it.now_ms,
+            cluster: description.cluster,
+            service: description.service,
+            taken_at_ms: description.now_ms,
             timestamp: None,
         };
-        Ok((header, it.is_table))
+        Ok((header, description.is_table))
     }
 
     /// Copies an export into the backup. Fails only if the backup cannot be written.

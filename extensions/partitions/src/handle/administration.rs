@@ -77,7 +77,7 @@ impl<S: Partition> Partitions<S> {
             .await?;
         let is_pending = |map: &Map| {
             map.partition_of(at.as_ref())
-                .and_then(|it| it.split.as_ref())
+                .and_then(|partition| partition.split.as_ref())
                 .is_some_and(|split| split.at == at)
         };
         self.wait_until(&format!("the split at {at} is not complete"), |map| {
@@ -180,12 +180,14 @@ impl<S: Partition> Partitions<S> {
             let partition = map.partition_of(at.as_ref());
             let placement = partition.and_then(|partition| map.placement(partition.group));
             let hosts = placement.map_or(&[][..], Placement::hosts);
-            if !partition.is_some_and(|it| it.span.cut(at).is_some() && it.split.is_none()) {
+            if !partition.is_some_and(|partition| {
+                partition.span.cut(at).is_some() && partition.split.is_none()
+            }) {
                 return Ok(hosts.to_vec());
             }
             // A group serves shortly before the map records that, and the map refuses a split until
             // then.
-            if placement.is_some_and(|it| it.stage == Stage::Opening) {
+            if placement.is_some_and(|placement| placement.stage == Stage::Opening) {
                 context
                     .map_where(deadline, |newer| newer.epoch() > map.epoch())
                     .await?;

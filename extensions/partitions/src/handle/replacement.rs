@@ -35,7 +35,7 @@ impl<S: Partition> Partitions<S> {
         let mut attempts = context.attempts(RetrySafety::ReadOnly);
         loop {
             let outcome = self.check_replicas(&mut done).await;
-            if attempts.is_over(outcome).await? {
+            if attempts.succeeded_or_wait(outcome).await? {
                 return Ok(());
             }
         }
@@ -89,7 +89,7 @@ impl<S: Partition> Partitions<S> {
         self.change(Change::Drain(old)).await?;
         let mut attempts = context.attempts(RetrySafety::Idempotent);
         while !attempts
-            .is_over(self.take_over(old, new, &address).await)
+            .succeeded_or_wait(self.take_over(old, new, &address).await)
             .await?
         {}
         Ok(())
@@ -115,9 +115,9 @@ impl<S: Partition> Partitions<S> {
         }
         let map = self.current_map().await?;
         // A bootstrapping group cannot move. It is bootstrapped again without the draining host.
-        let movable = map
-            .groups()
-            .filter(|(_, it)| it.stage != Stage::Bootstrapping && it.hosts().contains(&old));
+        let movable = map.groups().filter(|(_, placement)| {
+            placement.stage != Stage::Bootstrapping && placement.hosts().contains(&old)
+        });
         let moves: Vec<Move> = movable
             .map(|(group, _)| Move {
                 group,
@@ -141,7 +141,7 @@ impl<S: Partition> Partitions<S> {
                 .filter(|(_, placement)| placement.joining().contains(&new))
         };
         let others: BTreeSet<NodeId> = joining()
-            .flat_map(|(_, it)| it.joining())
+            .flat_map(|(_, placement)| placement.joining())
             .copied()
             .collect();
         let others: Vec<NodeId> = others.into_iter().filter(|host| *host != new).collect();
@@ -149,8 +149,9 @@ impl<S: Partition> Partitions<S> {
             .context()
             .hosts_where(&others, GroupId::ZERO, |_| true)
             .await;
-        let can_settle = |it: &Placement| {
-            it.joining()
+        let can_settle = |placement: &Placement| {
+            placement
+                .joining()
                 .iter()
                 .all(|host| *host == new || responding.contains(host))
         };
@@ -169,14 +170,14 @@ impl<S: Partition> Partitions<S> {
         }
         // A bootstrapping group holds no keys, and a split seals no keys before all hosts vote.
         let is_assigned = |group: &GroupId| {
-            map.placement(*group).is_some_and(|it| {
-                it.stage != Stage::Bootstrapping && it.hosts().contains(&context.id)
+            map.placement(*group).is_some_and(|placement| {
+                placement.stage != Stage::Bootstrapping && placement.hosts().contains(&context.id)
             })
         };
         let groups: Vec<GroupId> = map
             .groups()
             .map(|(group, _)| group)
-            .filter(|it| is_assigned(it) && !done.contains(it))
+            .filter(|group| is_assigned(group) && !done.contains(group))
             .collect();
         let check = |group| async move {
             let outcome = match context.replica(group) {

@@ -96,7 +96,7 @@ impl Change {
 }
 
 /// The result of a change: true if the map was modified.
-type Outcome = Result<bool, Error>;
+type ChangeResult = Result<bool, Error>;
 
 impl Map {
     pub(crate) fn apply(&mut self, change: Change) -> Result<(), Error> {
@@ -146,7 +146,7 @@ impl Map {
         &mut self,
         layout: &Layout,
         assignments: impl Iterator<Item = Vec<NodeId>>,
-    ) -> Outcome {
+    ) -> ChangeResult {
         layout
             .check()
             .map_err(|error| Error::refused(error.to_string()))?;
@@ -171,7 +171,7 @@ impl Map {
 
     /// The hosts with the lowest ids have bootstrapped the map's group, so its votes reach their
     /// zones by moves.
-    fn initialize_in_zones(&mut self, layout: &Layout, zones: &Zones) -> Outcome {
+    fn initialize_in_zones(&mut self, layout: &Layout, zones: &Zones) -> ChangeResult {
         zones
             .check(layout)
             .map_err(|error| Error::refused(error.to_string()))?;
@@ -221,7 +221,7 @@ impl Map {
         group
     }
 
-    fn add_host(&mut self, host: NodeId, address: String) -> Outcome {
+    fn add_host(&mut self, host: NodeId, address: String) -> ChangeResult {
         if let Some(known) = self.hosts.get_mut(&host) {
             if !known.address.is_empty() && !address.is_empty() && known.address != address {
                 let at = &known.address;
@@ -258,13 +258,13 @@ impl Map {
         Ok(true)
     }
 
-    fn drain(&mut self, host: NodeId) -> Outcome {
+    fn drain(&mut self, host: NodeId) -> ChangeResult {
         self.check_enough_hosts_without(host)?;
         let entry = self.hosts.get_mut(&host).ok_or_else(|| no_host(host))?;
         Ok(!std::mem::replace(&mut entry.is_draining, true))
     }
 
-    fn remove_host(&mut self, host: NodeId) -> Outcome {
+    fn remove_host(&mut self, host: NodeId) -> ChangeResult {
         if let Some((group, _)) = self
             .groups()
             .find(|(_, placement)| placement.has_replica_on(host))
@@ -295,7 +295,7 @@ impl Map {
         Ok(())
     }
 
-    fn begin_moves(&mut self, moves: &[Move]) -> Outcome {
+    fn begin_moves(&mut self, moves: &[Move]) -> ChangeResult {
         // Change a copy, so that a refused move also discards the moves before it.
         let mut groups = self.groups.clone();
         for &Move { group, from, to } in moves {
@@ -327,7 +327,7 @@ impl Map {
         Ok(!moves.is_empty())
     }
 
-    fn begin_split(&mut self, at: Key, initial_members: &[NodeId]) -> Outcome {
+    fn begin_split(&mut self, at: Key, initial_members: &[NodeId]) -> ChangeResult {
         let position = self.position_of(at.as_ref()).unwrap_or_default();
         let Some(MapEntry { span, group, split }) = self.partitions.get(position) else {
             return Ok(false);
@@ -360,7 +360,7 @@ impl Map {
         Ok(true)
     }
 
-    fn rebootstrap(&mut self, old: GroupId, initial_members: &[NodeId]) -> Outcome {
+    fn rebootstrap(&mut self, old: GroupId, initial_members: &[NodeId]) -> ChangeResult {
         let Some(placement) = self.placement(old) else {
             return Ok(false);
         };

@@ -129,7 +129,7 @@ impl Map {
         let preferred: Vec<NodeId> = self
             .placement(old.group)
             .iter()
-            .flat_map(|it| it.replicas())
+            .flat_map(|placement| placement.replicas())
             .collect();
         let mut entries = Vec::new();
         for Piece { span, group } in pieces {
@@ -155,7 +155,7 @@ impl Map {
         let named: BTreeSet<GroupId> = self
             .partitions
             .iter()
-            .map(|it| it.group)
+            .map(|partition| partition.group)
             .chain(splits)
             .collect();
         if !self.is_ready()
@@ -184,10 +184,10 @@ impl Map {
     /// draining it gives the group another replica.
     fn choose_hosts(&self, count: usize, preferred: &[NodeId], live: &[NodeId]) -> Vec<NodeId> {
         let mut hosts: Vec<NodeId> = self.hosts().collect();
-        let turn = (self.numbered as usize)
+        let rotation = (self.numbered as usize)
             .checked_rem(hosts.len())
             .unwrap_or_default();
-        hosts.rotate_left(turn);
+        hosts.rotate_left(rotation);
         hosts.sort_by_key(|host| {
             (
                 !live.contains(host),
@@ -219,7 +219,7 @@ impl Map {
         for (group, placement) in map
             .groups
             .iter_mut()
-            .filter(|(_, it)| it.stage != Stage::Frozen)
+            .filter(|(_, placement)| placement.stage != Stage::Frozen)
         {
             // The group may have received keys since, and may have moved.
             if placement.stage == Stage::Bootstrapping {
@@ -258,7 +258,7 @@ impl Map {
         let others = self
             .choose_hosts(usize::MAX, old_voters, live)
             .into_iter()
-            .filter(|it| !first.contains(it));
+            .filter(|host| !first.contains(host));
         let voters: Vec<NodeId> = first
             .iter()
             .copied()

@@ -24,8 +24,8 @@ impl<'a> Cluster<'a> {
         let splitting = map
             .partitions()
             .iter()
-            .filter(|it| it.split.is_some())
-            .map(|it| it.group)
+            .filter(|partition| partition.split.is_some())
+            .map(|partition| partition.group)
             .collect();
         Self {
             map,
@@ -43,7 +43,7 @@ impl<'a> Cluster<'a> {
             sizes: report
                 .partitions
                 .iter()
-                .filter_map(|it| Some((it.group.id, it.bytes?)))
+                .filter_map(|partition| Some((partition.group.id, partition.bytes?)))
                 .collect(),
             ..Self::of(map)
         }

@@ -172,7 +172,7 @@ async fn execute(router: &Router, map: &Map, report: &Report, action: Action) ->
         Action::Split(group) => {
             let leader = report
                 .groups()
-                .find(|it| it.id == group)
+                .find(|reported| reported.id == group)
                 .and_then(|group| group.leader);
             let leader = leader.ok_or_else(|| Error::unavailable("the group has no leader"))?;
             let deadline = context.after(context.config.request_deadline);

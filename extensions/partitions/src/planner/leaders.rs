@@ -117,7 +117,7 @@ impl Balancer<'_> {
         let voters = group
             .replicas
             .iter()
-            .filter(|it| it.is_voter && cluster.state(it.host) == HostState::Up);
+            .filter(|replica| replica.is_voter && cluster.state(replica.host) == HostState::Up);
         if let Some(voter) = voters
             .clone()
             .find(|voter| cluster.leader_rank(voter.host).is_none())

@@ -71,8 +71,12 @@ fn replace_dead_hosts(
     let map = cluster.map;
     // A host that has been replaced no longer counts as dead, even if no operator has removed it
     // yet.
-    let is_replaced =
-        |host| map.is_draining(host) && !map.groups().any(|(_, it)| it.has_replica_on(host));
+    let is_replaced = |host| {
+        map.is_draining(host)
+            && !map
+                .groups()
+                .any(|(_, placement)| placement.has_replica_on(host))
+    };
     let unreachable = map
         .hosts()
         .filter(|host| cluster.state(*host) == HostState::Unreachable);
@@ -127,7 +131,7 @@ fn split_large_ranges(
         .count();
     let ranges = partitions
         .iter()
-        .filter(|it| it.span.range().is_some() && it.split.is_none());
+        .filter(|partition| partition.span.range().is_some() && partition.split.is_none());
     let sizes =
         ranges.filter_map(|range| Some((Reverse(cluster.bytes(range.group)?), range.group)));
     let mut large: Vec<(Reverse<u64>, GroupId)> = sizes

@@ -45,7 +45,7 @@ impl Plan {
         let mut decisions = Decisions::default();
         let excluded = map
             .hosts()
-            .find(|it| !map.is_draining(*it) && cluster.state(*it) == HostState::Unreachable);
+            .find(|host| !map.is_draining(*host) && cluster.state(*host) == HostState::Unreachable);
         if let Some(host) = excluded {
             decisions.wait(Wait::HostExcluded(host));
         }

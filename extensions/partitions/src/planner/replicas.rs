@@ -103,10 +103,9 @@ impl<'a> Draft<'a> {
     /// lack a copy.
     pub(super) fn drain(&mut self) {
         let cluster = self.cluster;
-        let replicas = cluster
-            .map
-            .groups()
-            .flat_map(|(group, it)| it.hosts().iter().map(move |host| (*host, group)));
+        let replicas = cluster.map.groups().flat_map(|(group, placement)| {
+            placement.hosts().iter().map(move |host| (*host, group))
+        });
         let mut replicas: Vec<_> = replicas
             .filter(|(host, _)| cluster.map.is_draining(*host))
             .collect();
@@ -271,7 +270,7 @@ impl<'a> Draft<'a> {
             .cluster
             .map
             .placement(group)
-            .filter(|it| it.stage != Stage::Bootstrapping);
+            .filter(|placement| placement.stage != Stage::Bootstrapping);
         let Some(placement) = placement else {
             return false;
         };

@@ -10,7 +10,7 @@ use crate::map::Map;
 use crate::map::change::Change;
 use crate::map::placement::Stage;
 use crate::reconciler::take_step;
-use crate::shard::transfer::Step;
+use crate::shard::transfer::ShardStep;
 
 /// Reports the bootstrap as complete once every initial member has applied an entry. A member
 /// without an entry needs a response from every other member, so the failure of another member
@@ -24,7 +24,7 @@ pub(super) async fn report_bootstrapped(
         return Ok(());
     };
     if !context.presence(group).has_begun {
-        take_step(context, group, Step::Mark).await?;
+        take_step(context, group, ShardStep::Mark).await?;
     }
     let presences = join_all(
         placement
@@ -50,8 +50,8 @@ pub(super) async fn replace(context: &HostContext, group: GroupId) -> Result<(),
         return Ok(());
     };
     let initial_members = context
-        .hosts_where(placement.hosts(), group, |it| {
-            it.runs && it.lacks_log.is_none()
+        .hosts_where(placement.hosts(), group, |presence| {
+            presence.runs && presence.lacks_log.is_none()
         })
         .await;
     if placement
@@ -107,6 +107,6 @@ pub(super) async fn open(context: &HostContext, group: GroupId) -> Result<(), Er
     if map.stage(group) != Some(Stage::Opening) || map.is_recovering() {
         return Ok(());
     }
-    take_step(context, group, Step::Open(partition.span.clone())).await?;
+    take_step(context, group, ShardStep::Open(partition.span.clone())).await?;
     context.change(Change::Opened(group)).await
 }

@@ -13,7 +13,7 @@ use crate::map::placement::Placement;
 use crate::mutation::mutated;
 use crate::reconciler::take_step;
 use crate::rpc::message::Presence;
-use crate::shard::transfer::Step;
+use crate::shard::transfer::ShardStep;
 
 /// A single membership change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -284,7 +284,7 @@ async fn report(
     progress: Change,
 ) -> Result<(), Error> {
     if group != GroupId::ZERO {
-        take_step(context, group, Step::Mark).await?;
+        take_step(context, group, ShardStep::Mark).await?;
     }
     if replica.members().await?.has_same_members(members) {
         context.change(progress).await?;

@@ -28,7 +28,7 @@ use crate::map::placement::Stage;
 use crate::routed::EncodedStep;
 use crate::router::Router;
 use crate::shard::request::step_bytes;
-use crate::shard::transfer::{Progress, Step};
+use crate::shard::transfer::{Progress, ShardStep};
 use crate::timer::unless;
 
 /// Interval at which the membership of each locally led group is compared with the map. A deposed
@@ -312,7 +312,11 @@ impl Reconciler {
 }
 
 /// Proposes a step through the local replica of `group`.
-async fn take_step(context: &HostContext, group: GroupId, step: Step) -> Result<Progress, Error> {
+async fn take_step(
+    context: &HostContext,
+    group: GroupId,
+    step: ShardStep,
+) -> Result<Progress, Error> {
     let step = step_bytes(&step).map_err(Error::unreadable)?;
     context
         .execute(group, EncodedStep(step))

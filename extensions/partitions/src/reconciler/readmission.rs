@@ -53,9 +53,9 @@ pub(crate) async fn report_lost_logs(router: Arc<Router>) {
         let is_refused = |group| {
             context.leader_of(group).is_none() && context.presence(group).lacks_log.is_some()
         };
-        let local = map
-            .groups()
-            .filter(|(group, it)| *group == GroupId::ZERO || it.has_replica_on(context.id));
+        let local = map.groups().filter(|(group, placement)| {
+            *group == GroupId::ZERO || placement.has_replica_on(context.id)
+        });
         for (group, placement) in local
             .filter(|(group, _)| is_refused(*group))
             .take(GROUPS_MAX)

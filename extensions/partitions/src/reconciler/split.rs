@@ -26,7 +26,7 @@ use crate::reconciler::take_step;
 use crate::router::Router;
 use crate::shard::backend::PageError;
 use crate::shard::contents::{AnyShard, Contents, Source};
-use crate::shard::transfer::{Manifest, Progress, Step, chunk_capacity};
+use crate::shard::transfer::{Manifest, Progress, ShardStep, chunk_capacity};
 use crate::span::Span;
 
 /// The read level of a transfer. The local replica has applied the seal, and sealed keys never
@@ -75,9 +75,11 @@ pub(super) async fn run(router: &Router, group: GroupId) -> Result<(), Error> {
     // Check the version before sealing, so that the upper half stays available while the new group
     // cannot decode it.
     if version > 0 {
-        router.send_step(new_group, &Step::Require(version)).await?;
+        router
+            .send_step(new_group, &ShardStep::Require(version))
+            .await?;
     }
-    let has_opened = match take_step(context, group, Step::Seal { at, to: new_group }).await? {
+    let has_opened = match take_step(context, group, ShardStep::Seal { at, to: new_group }).await? {
         Progress::Sealed => {
             let transfer = Transfer {
                 router,
@@ -88,7 +90,7 @@ pub(super) async fn run(router: &Router, group: GroupId) -> Result<(), Error> {
             };
             match transfer.run().await {
                 Ok(()) => {
-                    take_step(context, group, Step::Release(new_group)).await?;
+                    take_step(context, group, ShardStep::Release(new_group)).await?;
                     true
                 }
                 Err(TransferError::Impossible(cause)) if context.latest.has_lineages() => {
@@ -118,7 +120,7 @@ async fn abandon(
     cause: &Error,
 ) -> Result<(), Error> {
     if router
-        .send_step(new_group, &Step::Decline(new_group))
+        .send_step(new_group, &ShardStep::Decline(new_group))
         .await?
         != Progress::Abandoned
     {
@@ -126,7 +128,7 @@ async fn abandon(
             "group {new_group} has opened meanwhile"
         )));
     }
-    let unseal = Step::Unseal {
+    let unseal = ShardStep::Unseal {
         to: new_group,
         span: partition.span.clone(),
     };
@@ -195,7 +197,7 @@ struct Transfer<'a> {
 }
 
 /// A step with a chunk, and the response of a group that has accepted the chunk.
-type Delivery = (Step, Progress);
+type Delivery = (ShardStep, Progress);
 
 impl Transfer<'_> {
     /// Sends the responses, and then the keys. Returns `Ok` only once the new group has opened.
@@ -213,13 +215,13 @@ impl Transfer<'_> {
             version,
             responses,
             snapshot,
-        } = contents.map_err(|it| self.unreadable(&it))?;
+        } = contents.map_err(|failure| self.unreadable(&failure))?;
         if let Some(responses) = responses {
             let chunks = divide(&responses, chunk_bytes);
             let manifest = Manifest::of(self.span.clone(), 0, &chunks);
             let deliveries = with_offsets(chunks).map(|Chunk { offset, bytes, end }| {
                 Ok((
-                    Step::TakeResponses {
+                    ShardStep::TakeResponses {
                         manifest: manifest.clone(),
                         offset,
                         bytes,
@@ -235,7 +237,7 @@ impl Transfer<'_> {
                     .replica
                     .run_blocking(|| snapshot.run())
                     .await?
-                    .map_err(|it| self.unreadable(&it))?;
+                    .map_err(|failure| self.unreadable(&failure))?;
                 self.send_snapshot(version, chunks).await?
             }
             None => self.send_pages(version).await?,
@@ -249,7 +251,7 @@ impl Transfer<'_> {
     /// Sends a state in memory. Returns true if the new group has opened.
     async fn send_snapshot(&self, version: u32, chunks: Vec<Bytes>) -> Result<bool, TransferError> {
         let manifest = Manifest::of(self.span.clone(), version, &chunks);
-        let step = |offset, bytes| Step::Take {
+        let step = |offset, bytes| ShardStep::Take {
             manifest: manifest.clone(),
             offset,
             bytes,
@@ -284,7 +286,7 @@ impl Transfer<'_> {
         // The response to a page without keys gives the key that an earlier attempt has reached.
         let manifest = Manifest::of(self.span.clone(), version, &[]);
         let next = Some(start.clone());
-        let probe = Step::TakePage {
+        let probe = ShardStep::TakePage {
             start,
             next,
             manifest,
@@ -349,7 +351,7 @@ impl Transfer<'_> {
             let manifest = manifest.clone();
             let accepted = Progress::WantsPage(start.clone(), end);
             (
-                Step::TakePage {
+                ShardStep::TakePage {
                     start: start.clone(),
                     next: next.clone(),
                     manifest,

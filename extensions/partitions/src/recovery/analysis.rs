@@ -1,5 +1,5 @@
-//! [`Holdings`]: the keys that the surviving replicas hold, and the partitions that follow from
-//! them. Pure functions of a map and a survey.
+//! [`SurvivingKeys`]: the keys that the surviving replicas hold, and the partitions that follow
+//! from them. Pure functions of a map and an inventory.
 //!
 //! A map and the groups' logs may disagree in both directions. A surviving map may lack splits that
 //! groups have completed, and the survivor of a group may lack splits that the map has recorded. 2
@@ -20,11 +20,11 @@ use crate::map::{Map, MapEntry};
 use crate::mutation::mutated;
 use crate::recovery::plan::{MapRecovery, PartitionRecovery, RecoveryPlan, Survivor};
 use crate::recovery::procedures::ReplicaState;
-use crate::recovery::survey::Survey;
+use crate::recovery::survey::ReplicaInventory;
 use crate::span::Span;
 
 /// Keys that the best replica of a group serves or has sealed.
-pub(super) struct Holding {
+pub(super) struct HeldSpan {
     pub(super) replica: Survivor,
     /// The keys. The end of sealed keys is unknown.
     pub(super) span: Span,
@@ -32,12 +32,12 @@ pub(super) struct Holding {
     pub(super) sealed_for: Option<GroupId>,
 }
 
-/// The holdings of all groups of a map.
-pub(super) struct Holdings<'a> {
+/// The surviving keys of all groups of a map.
+pub(super) struct SurvivingKeys<'a> {
     map: &'a Map,
-    /// The holdings, by their first key or their slot.
-    by_start: BTreeMap<Start, Vec<Holding>>,
-    /// The keys at which the holdings begin or end.
+    /// The held spans, by their first key or their slot.
+    by_start: BTreeMap<Start, Vec<HeldSpan>>,
+    /// The keys at which the held spans begin or end.
     cuts: BTreeSet<Key>,
 }
 
@@ -64,15 +64,15 @@ const fn survivor(host: NodeId, group: GroupId, state: &ReplicaState) -> Survivo
     }
 }
 
-impl<'a> Holdings<'a> {
-    pub(super) fn of(map: &'a Map, survey: &Survey) -> Self {
-        let mut holdings = Self {
+impl<'a> SurvivingKeys<'a> {
+    pub(super) fn of(map: &'a Map, inventory: &ReplicaInventory) -> Self {
+        let mut surviving = Self {
             map,
             by_start: BTreeMap::new(),
             cuts: BTreeSet::new(),
         };
         for (group, _) in map.groups() {
-            let Some((host, state)) = survey.best(group) else {
+            let Some((host, state)) = inventory.best(group) else {
                 continue;
             };
             let replica = survivor(host, group, state);
@@ -84,13 +84,13 @@ impl<'a> Holdings<'a> {
                 let bounds = span
                     .range()
                     .into_iter()
-                    .flat_map(|it| it.end.iter().chain([&it.start]));
-                holdings.cuts.extend(bounds.cloned());
-                holdings
+                    .flat_map(|range| range.end.iter().chain([&range.start]));
+                surviving.cuts.extend(bounds.cloned());
+                surviving
                     .by_start
                     .entry(start_of(&span))
                     .or_default()
-                    .push(Holding {
+                    .push(HeldSpan {
                         replica,
                         span,
                         sealed_for,
@@ -98,13 +98,13 @@ impl<'a> Holdings<'a> {
             }
         }
         if mutated("recovery/stale-ranges-trusted") {
-            holdings.cuts.clear();
+            surviving.cuts.clear();
         }
-        holdings
+        surviving
     }
 
     /// Returns the held spans that begin where `span` begins.
-    fn starting_with(&self, span: &Span) -> impl Iterator<Item = &Holding> + use<'_> {
+    fn starting_with(&self, span: &Span) -> impl Iterator<Item = &HeldSpan> + use<'_> {
         self.by_start.get(&start_of(span)).into_iter().flatten()
     }
 
@@ -112,8 +112,8 @@ impl<'a> Holdings<'a> {
         self.map.stage(group) == Some(Stage::Frozen)
     }
 
-    /// Returns the partitions that must replace `old`, or `None` if `old` agrees with the holdings
-    /// and has no frozen group.
+    /// Returns the partitions that must replace `old`, or `None` if `old` agrees with the surviving
+    /// keys and has no frozen group.
     pub(super) fn pieces_of(&self, old: &MapEntry) -> Option<Vec<Piece>> {
         let mut cuts: BTreeSet<&Key> = old.split.iter().map(|split| &split.at).collect();
         if let Some(range) = old.span.range() {
@@ -157,11 +157,11 @@ impl<'a> Holdings<'a> {
             .split
             .as_ref()
             .filter(|split| Start::Key(split.at.clone()) == start)
-            .map(|it| it.group);
-        let holding = self
+            .map(|split| split.group);
+        let holders = self
             .starting_with(span)
-            .map(|it| it.sealed_for.unwrap_or(it.replica.group));
-        let groups = holding
+            .map(|held| held.sealed_for.unwrap_or(held.replica.group));
+        let groups = holders
             .chain(lower)
             .chain(upper)
             .filter(|group| self.map.placement(*group).is_some());
@@ -171,24 +171,24 @@ impl<'a> Holdings<'a> {
     /// Returns true if the group of `partition` has received its keys.
     pub(super) fn has_opened(&self, partition: &MapEntry) -> bool {
         self.starting_with(&partition.span)
-            .any(|it| it.replica.group == partition.group && it.sealed_for.is_none())
+            .any(|held| held.replica.group == partition.group && held.sealed_for.is_none())
     }
 
     /// Returns the newest copy of the keys `span`: in the group that begins with them, else in a
     /// sealed half, else in the group that they were last split from.
-    pub(super) fn source(&self, span: &Span) -> Option<&Holding> {
+    pub(super) fn source(&self, span: &Span) -> Option<&HeldSpan> {
         let own = self
             .starting_with(span)
-            .max_by_key(|it| (it.sealed_for.is_none(), it.replica.group));
+            .max_by_key(|held| (held.sealed_for.is_none(), held.replica.group));
         own.or_else(|| {
             self.by_start
                 .range(..start_of(span))
                 .rev()
-                .find_map(|(_, holdings)| {
-                    let parents = holdings
+                .find_map(|(_, spans)| {
+                    let parents = spans
                         .iter()
-                        .filter(|it| it.sealed_for.is_none() && it.span.covers(span));
-                    parents.max_by_key(|it| it.replica.group)
+                        .filter(|held| held.sealed_for.is_none() && held.span.covers(span));
+                    parents.max_by_key(|held| held.replica.group)
                 })
         })
     }
@@ -197,7 +197,7 @@ impl<'a> Holdings<'a> {
     /// serves, with the group that the half was sealed for.
     pub(super) fn unreleased(&self) -> impl Iterator<Item = (GroupId, GroupId)> + '_ {
         self.by_start.values().flatten().filter_map(
-            |Holding {
+            |HeldSpan {
                  replica,
                  span,
                  sealed_for,
@@ -208,7 +208,7 @@ impl<'a> Holdings<'a> {
                     .partition_in(replica.group)?
                     .split
                     .as_ref()
-                    .is_none_or(|it| it.group != to);
+                    .is_none_or(|split| split.group != to);
                 let serves =
                     self.map.stage(self.map.partition_at(span)?.group) == Some(Stage::Serving);
                 (is_done && serves && !self.is_frozen(replica.group)).then_some((replica.group, to))
@@ -218,31 +218,30 @@ impl<'a> Holdings<'a> {
 }
 
 /// Returns the steps that freeze the lost groups of `map`.
-pub(super) fn freezes(map: &Map, survey: &Survey) -> Result<Vec<RecoveryStep>, Error> {
+pub(super) fn freezes(map: &Map, inventory: &ReplicaInventory) -> Result<Vec<RecoveryStep>, Error> {
     let mut steps = Vec::new();
-    for (group, _) in map
-        .groups()
-        .filter(|(group, it)| *group != GroupId::ZERO && survey.is_lost(*group, it))
-    {
-        survey.check_readable(group)?;
+    for (group, _) in map.groups().filter(|(group, placement)| {
+        *group != GroupId::ZERO && inventory.is_lost(*group, placement)
+    }) {
+        inventory.check_readable(group)?;
         steps.push(RecoveryStep::Freeze {
             group,
-            survivors: survey.holders(group),
+            survivors: inventory.holders(group),
         });
     }
     Ok(steps)
 }
 
-/// Returns the steps that make the partitions of the holdings' map agree with the holdings.
-pub(super) fn replacements(holdings: &Holdings<'_>, live: &[NodeId]) -> Vec<RecoveryStep> {
+/// Returns the steps that make the partitions of the map agree with the surviving keys.
+pub(super) fn replacements(surviving: &SurvivingKeys<'_>, live: &[NodeId]) -> Vec<RecoveryStep> {
     let replace = |old: &MapEntry| {
         Some(RecoveryStep::Replace {
-            pieces: holdings.pieces_of(old)?,
+            pieces: surviving.pieces_of(old)?,
             old: old.clone(),
             live: live.to_vec(),
         })
     };
-    holdings
+    surviving
         .map
         .partitions()
         .iter()
@@ -255,7 +254,7 @@ pub(super) fn replacements(holdings: &Holdings<'_>, live: &[NodeId]) -> Vec<Reco
 pub(super) fn plan(
     map: &Map,
     first_map: Option<&Map>,
-    survey: &Survey,
+    inventory: &ReplicaInventory,
     lost: &[NodeId],
 ) -> Result<RecoveryPlan, Error> {
     let is_unfinished = map.is_recovering();
@@ -267,7 +266,7 @@ pub(super) fn plan(
         partitions: Vec::new(),
         is_unfinished,
     };
-    let freezes = freezes(&draft, survey)?;
+    let freezes = freezes(&draft, inventory)?;
     if plan.is_empty() && freezes.is_empty() {
         return Ok(plan);
     }
@@ -275,25 +274,26 @@ pub(super) fn plan(
     for step in freezes {
         draft.apply(Change::Recovery(step))?;
     }
-    let replacements = replacements(&Holdings::of(&draft, survey), &survey.live);
+    let replacements = replacements(&SurvivingKeys::of(&draft, inventory), &inventory.live);
     for step in replacements {
         draft.apply(Change::Recovery(step))?;
     }
-    let holdings = Holdings::of(&draft, survey);
-    let is_closed =
-        |it: &&MapEntry| draft.stage(it.group) != Some(Stage::Serving) && !holdings.has_opened(it);
+    let surviving = SurvivingKeys::of(&draft, inventory);
+    let is_closed = |partition: &&MapEntry| {
+        draft.stage(partition.group) != Some(Stage::Serving) && !surviving.has_opened(partition)
+    };
     for MapEntry { span, group, .. } in draft.partitions().iter().filter(is_closed) {
-        let old = map.partition_at(span).map_or(*group, |it| {
-            it.group_after_split(span.bounds().start.as_ref())
+        let old = map.partition_at(span).map_or(*group, |partition| {
+            partition.group_after_split(span.bounds().start.as_ref())
         });
         // A survivor may have received its keys in entries that it has not applied yet.
-        let unapplied = survey
+        let unapplied = inventory
             .best(old)
-            .filter(|(_, it)| it.span.is_none() && it.committed < it.last_index());
+            .filter(|(_, state)| state.span.is_none() && state.committed < state.last_index());
         let unapplied = unapplied.map(|(host, state)| survivor(host, old, state));
-        let source = holdings
+        let source = surviving
             .source(span)
-            .map(|holding| holding.replica)
+            .map(|held| held.replica)
             .or(unapplied);
         plan.partitions.push(PartitionRecovery {
             span: span.clone(),

@@ -11,12 +11,12 @@ use crate::map::placement::Stage;
 use crate::map::recovery::RecoveryStep;
 use crate::map::{Map, MapEntry};
 use crate::mutation::mutated;
-use crate::recovery::analysis::{self, Holdings};
+use crate::recovery::analysis::{self, SurvivingKeys};
 use crate::recovery::plan::RecoveryPlan;
 use crate::recovery::procedures::{BootstrapMap, CopyKeys};
-use crate::recovery::survey::{Survey, newest_map};
+use crate::recovery::survey::{ReplicaInventory, newest_map};
 use crate::router::Router;
-use crate::shard::transfer::Step;
+use crate::shard::transfer::ShardStep;
 use crate::timer::{sleep, unless};
 
 /// Maximum number of changes of the map in flight.
@@ -31,29 +31,31 @@ pub(crate) struct Preparation {
     freezes: Vec<RecoveryStep>,
 }
 
-/// Surveys the live hosts, and plans the recovery. Changes nothing.
+/// Takes an inventory of the live hosts, and plans the recovery. Changes nothing.
 pub(crate) async fn prepare(router: &Router, lost: &[NodeId]) -> Result<Preparation, Error> {
     let context = &*router.context;
     let map = newest_map(router, lost).await?;
-    let survey = Survey::take(router, &map, lost, false).await?;
+    let inventory = ReplicaInventory::take(router, &map, lost, false).await?;
     let is_map_lost = map
         .placement(GroupId::ZERO)
-        .is_some_and(|it| survey.is_lost(GroupId::ZERO, it));
+        .is_some_and(|placement| inventory.is_lost(GroupId::ZERO, placement));
     // The steps of a recovery need the agreement of all members of group 0 on a version, which a
     // lost host can no longer give.
-    let blocks_upgrade =
-        !context.is_upgraded() && !lost.is_empty() && !analysis::freezes(&map, &survey)?.is_empty();
+    let blocks_upgrade = !context.is_upgraded()
+        && !lost.is_empty()
+        && !analysis::freezes(&map, &inventory)?.is_empty();
     let mut first_map = None;
     if is_map_lost || (blocks_upgrade && map.generation() == 0) {
-        survey.check_readable(GroupId::ZERO)?;
+        inventory.check_readable(GroupId::ZERO)?;
         let members = context.map_replica().status().membership;
-        first_map = Some(map.next_generation(&survey.live, &survey.all_holders(), &members)?);
+        first_map =
+            Some(map.next_generation(&inventory.live, &inventory.all_holders(), &members)?);
     }
-    let plan = analysis::plan(&map, first_map.as_ref(), &survey, lost)?;
-    let freezes = analysis::freezes(first_map.as_ref().unwrap_or(&map), &survey)?;
+    let plan = analysis::plan(&map, first_map.as_ref(), &inventory, lost)?;
+    let freezes = analysis::freezes(first_map.as_ref().unwrap_or(&map), &inventory)?;
     Ok(Preparation {
         plan,
-        first_map: survey.live.first().copied().zip(first_map),
+        first_map: inventory.live.first().copied().zip(first_map),
         freezes,
     })
 }
@@ -123,14 +125,18 @@ impl Recovery<'_> {
                 } else {
                     Err(Error::unavailable(format!("host {host} does not respond")))
                 };
-                attempts.is_over(outcome).await?;
+                attempts.succeeded_or_wait(outcome).await?;
             }
         }
-        while !attempts.is_over(self.freeze(&freezes).await).await? {}
-        while !attempts.is_over(self.rebuild().await).await? {}
-        // The survey waits until each live host has the final map. A host that misses it gets it
+        while !attempts
+            .succeeded_or_wait(self.freeze(&freezes).await)
+            .await?
+        {}
+        while !attempts.succeeded_or_wait(self.rebuild().await).await? {}
+        // The inventory waits until each live host has the final map. A host that misses it gets it
         // from the map's log.
-        let _ = Survey::take(self.router, &context.latest.get(), &self.plan.lost, false).await;
+        let _ = ReplicaInventory::take(self.router, &context.latest.get(), &self.plan.lost, false)
+            .await;
         tracing::warn!("the unsafe recovery is complete");
         Ok(())
     }
@@ -139,8 +145,9 @@ impl Recovery<'_> {
     async fn freeze(&self, freezes: &[RecoveryStep]) -> Result<(), Error> {
         let context = &*self.router.context;
         if !context.is_synced() {
-            // The survey passes the map to all hosts, which then join its generation.
-            Survey::take(self.router, &context.latest.get(), &self.plan.lost, false).await?;
+            // The inventory passes the map to all hosts, which then join its generation.
+            ReplicaInventory::take(self.router, &context.latest.get(), &self.plan.lost, false)
+                .await?;
             return Err(Error::unavailable(format!(
                 "host {} has not synced the map",
                 context.id
@@ -163,30 +170,32 @@ impl Recovery<'_> {
             .collect()
     }
 
-    /// Takes the steps that follow from a new survey. Returns `Ok` once the recovery has ended.
+    /// Takes the steps that follow from a new inventory. Returns `Ok` once the recovery has ended.
     async fn rebuild(&self) -> Result<(), Error> {
         let context = &*self.router.context;
         let map = context.current_map().await?;
         if !map.is_recovering() {
             return Ok(());
         }
-        let survey = Survey::take(self.router, &map, &self.plan.lost, true).await?;
-        check_is_current(&map, &survey)?;
-        let holdings = Holdings::of(&map, &survey);
-        let replacements = analysis::replacements(&holdings, &survey.live);
+        let inventory = ReplicaInventory::take(self.router, &map, &self.plan.lost, true).await?;
+        check_is_current(&map, &inventory)?;
+        let surviving = SurvivingKeys::of(&map, &inventory);
+        let replacements = analysis::replacements(&surviving, &inventory.live);
         if !replacements.is_empty() {
             self.change(replacements).await?;
             return Err(Error::unavailable("new groups are being bootstrapped"));
         }
-        for (group, to) in holdings.unreleased().collect::<Vec<_>>() {
-            self.router.send_step(group, &Step::Release(to)).await?;
+        for (group, to) in surviving.unreleased().collect::<Vec<_>>() {
+            self.router
+                .send_step(group, &ShardStep::Release(to))
+                .await?;
         }
-        let is_closed = |it: &&MapEntry| map.stage(it.group) != Some(Stage::Serving);
+        let is_closed = |partition: &&MapEntry| map.stage(partition.group) != Some(Stage::Serving);
         let fills: Vec<_> = map
             .partitions()
             .iter()
             .filter(is_closed)
-            .map(|it| self.fill(&holdings, it))
+            .map(|partition| self.fill(&surviving, partition))
             .collect();
         if fills.is_empty() {
             return self.change(vec![RecoveryStep::End]).await;
@@ -202,7 +211,7 @@ impl Recovery<'_> {
     }
 
     /// Takes the next step towards opening `partition`.
-    async fn fill(&self, holdings: &Holdings<'_>, partition: &MapEntry) -> Result<(), Error> {
+    async fn fill(&self, surviving: &SurvivingKeys<'_>, partition: &MapEntry) -> Result<(), Error> {
         let context = &*self.router.context;
         let MapEntry { span, group, .. } = partition;
         if context.latest.get().stage(*group) != Some(Stage::Opening) {
@@ -210,15 +219,16 @@ impl Recovery<'_> {
                 "group {group} is being bootstrapped"
             )));
         }
-        let source = holdings.source(span);
-        let mut is_served = source
-            .is_some_and(|it| it.sealed_for.is_none() && !holdings.is_frozen(it.replica.group));
+        let source = surviving.source(span);
+        let mut is_served = source.is_some_and(|held| {
+            held.sealed_for.is_none() && !surviving.is_frozen(held.replica.group)
+        });
         is_served &= !mutated("recovery/served-keys-copied");
         match source {
-            _ if holdings.has_opened(partition) => {}
+            _ if surviving.has_opened(partition) => {}
             // A group that still serves the keys must give them up first.
             Some(source) if is_served => {
-                let seal = Step::Seal {
+                let seal = ShardStep::Seal {
                     at: span.bounds().start,
                     to: *group,
                 };
@@ -242,7 +252,7 @@ impl Recovery<'_> {
             None if self.plan.gives_up(span) => {
                 _ = self
                     .router
-                    .send_step(*group, &Step::Open(span.clone()))
+                    .send_step(*group, &ShardStep::Open(span.clone()))
                     .await?;
             }
             None => {
@@ -271,25 +281,25 @@ impl Recovery<'_> {
     }
 }
 
-/// Fails unless the survey shows the final keys of each frozen group, and the current keys of each
-/// other group.
-fn check_is_current(map: &Map, survey: &Survey) -> Result<(), Error> {
+/// Fails unless the inventory shows the final keys of each frozen group, and the current keys of
+/// each other group.
+fn check_is_current(map: &Map, inventory: &ReplicaInventory) -> Result<(), Error> {
     for (group, placement) in map.groups().filter(|(group, _)| *group != GroupId::ZERO) {
         let is_current = |host| {
-            survey
+            inventory
                 .states(group)
                 .any(|(other, state)| other == host && state.is_current)
         };
         let missing = match placement.stage {
             Stage::Bootstrapping => None,
             Stage::Frozen => {
-                survey.check_readable(group)?;
+                inventory.check_readable(group)?;
                 placement
                     .survivors()
                     .find(|host| !is_current(*host))
                     .map(|host| format!("no replica on host {host}"))
             }
-            _ => (!survey.live.iter().copied().any(is_current)).then(|| "no leader".to_owned()),
+            _ => (!inventory.live.iter().copied().any(is_current)).then(|| "no leader".to_owned()),
         };
         if let Some(missing) = missing {
             return Err(Error::unavailable(format!("group {group} has {missing}")));

@@ -1,6 +1,6 @@
 //! The unsafe recovery of groups that have permanently lost their quorums, while the cluster runs.
 //!
-//! 1. **Survey.** Every live host reports the logs and the keys of its replicas.
+//! 1. **Inventory.** Every live host reports the logs and the keys of its replicas.
 //! 2. **Map.** If the map has no quorum, one host bootstraps a new generation from the newest
 //!    surviving map.
 //! 3. **Freeze.** The map freezes each lost group. Its survivors apply their whole logs, so their
@@ -10,7 +10,7 @@
 //! 5. **Fill.** Each new group receives its keys from the most advanced survivor, like the new
 //!    group of a split.
 //!
-//! Each step follows from the map and a new survey, so a repeated call continues an interrupted
+//! Each step follows from the map and a new inventory, so a repeated call continues an interrupted
 //! recovery. The old groups never serve again: their ids are in no later map.
 
 mod analysis;

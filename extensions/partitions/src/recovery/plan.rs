@@ -68,7 +68,7 @@ impl RecoveryPlan {
     pub(super) fn gives_up(&self, span: &Span) -> bool {
         self.partitions
             .iter()
-            .any(|it| it.source.is_none() && it.span.covers(span))
+            .any(|partition| partition.source.is_none() && partition.span.covers(span))
     }
 
     /// Describes a loss of `other` that this plan does not announce, if there is such a loss.
@@ -81,7 +81,12 @@ impl RecoveryPlan {
             .iter()
             .find_map(|PartitionRecovery { span, source, .. }| match source {
                 None if !self.gives_up(span) => Some(format!("the keys {span} have no survivor")),
-                Some(_) if !self.partitions.iter().any(|it| it.span.covers(span)) => {
+                Some(_)
+                    if !self
+                        .partitions
+                        .iter()
+                        .any(|partition| partition.span.covers(span)) =>
+                {
                     Some(format!("the keys {span} have no quorum"))
                 }
                 _ => None,
@@ -131,15 +136,17 @@ impl fmt::Display for RecoveryPlan {
                 "Changes of the map that no survivor knows are lost: added hosts, drains and moves.",
             ),
             (
-                sources().any(|it| it.is_none()),
+                sources().any(|source| source.is_none()),
                 "All data of a partition without a survivor is lost.",
             ),
             (
-                sources().any(|it| it.is_some()),
+                sources().any(|source| source.is_some()),
                 "Acknowledged writes that a survivor has not received are lost. Their number is unknown.",
             ),
             (
-                sources().flatten().any(|it| it.committed < it.last),
+                sources()
+                    .flatten()
+                    .any(|source| source.committed < source.last),
                 "A survivor's entries after the committed entry take effect, even if they were never acknowledged.",
             ),
             (

@@ -154,7 +154,7 @@ async fn describe_log<M: StateMachine>(
     };
     let electorates = [members.voters(), members.outgoing()]
         .into_iter()
-        .filter(|it| !it.is_empty());
+        .filter(|voters| !voters.is_empty());
     Ok(ReplicaState {
         store: position.store.0,
         position: (position.generation, position.last),

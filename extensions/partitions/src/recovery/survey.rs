@@ -1,5 +1,5 @@
-//! [`Survey`]: the replicas of all live hosts, and the groups that they can no longer give a
-//! quorum.
+//! [`ReplicaInventory`]: the replicas of all live hosts, and the groups that they can no longer
+//! give a quorum.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,12 +19,12 @@ use crate::recovery::procedures::{
 use crate::router::Router;
 use crate::timer::sleep;
 
-/// Timeout of a survey's call, in multiples of `request_deadline`. The called host itself waits up
-/// to 2 of these.
+/// Timeout of an inventory's call, in multiples of `request_deadline`. The called host itself waits
+/// up to 2 of these.
 const CALL_DEADLINES: u32 = 3;
 
 /// The state of the replicas on the live hosts.
-pub(super) struct Survey {
+pub(super) struct ReplicaInventory {
     /// The hosts of the map that are not lost, sorted by id.
     pub(super) live: Vec<NodeId>,
     replicas: BTreeMap<GroupId, BTreeMap<NodeId, Description>>,
@@ -116,7 +116,7 @@ async fn responds(context: &HostContext, host: NodeId) -> bool {
     true
 }
 
-impl Survey {
+impl ReplicaInventory {
     /// Asks every live host of `map` for its replicas, once that host has applied `map`.
     pub(super) async fn take(
         router: &Router,

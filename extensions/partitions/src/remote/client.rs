@@ -25,13 +25,13 @@ use crate::remote::protocol::Operation;
 use crate::remote::sequences::Sequences;
 use crate::router::group_by_partition;
 use crate::scan::scan;
-use crate::shard::once::Once;
+use crate::shard::once::OnceOutcome;
 use crate::shard::request::encode_with_header;
 use crate::span::Span;
 
 const RESPONSE_NOT_KEPT: &str =
     "the command was applied, but its response was too large to keep for a retry";
-const UNTIMELY: &str = "the partition keeps no records of commands from that time";
+const TIME_REJECTED: &str = "the partition keeps no records of commands from that time";
 
 /// A client of [`Partitions`](crate::Partitions) in another process. Cheap to clone; clones share
 /// their connections.
@@ -174,14 +174,16 @@ impl<S: Partition> RemotePartitions<S> {
         loop {
             let result = dispatcher.send(group, operation, &mut attempts).await?;
             let now_ms = match decode(result, true)? {
-                Once::Applied(response) => return Ok(response),
-                Once::Forgotten => return Err(Error::unknown(RESPONSE_NOT_KEPT)),
-                Once::Untimely { now_ms } => now_ms,
+                OnceOutcome::Applied(response) => return Ok(response),
+                OnceOutcome::Forgotten => return Err(Error::unknown(RESPONSE_NOT_KEPT)),
+                OnceOutcome::TimeRejected { now_ms } => now_ms,
             };
             // With a new time, the partition could apply a command that it has already forgotten.
             let retry = &attempts.retry;
             if retry.failures.may_have_happened() || clock.now() >= retry.deadline() {
-                return Err(retry.failures.final_error(Error::unavailable(UNTIMELY)));
+                return Err(retry
+                    .failures
+                    .final_error(Error::unavailable(TIME_REJECTED)));
             }
             in_flight.reissue(now_ms, clock.wall());
             operation = operation_with(in_flight.id);

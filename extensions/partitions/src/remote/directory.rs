@@ -108,7 +108,7 @@ impl Directory {
             let is_replica = endpoint
                 .host
                 .zip(placement)
-                .is_some_and(|(host, it)| it.is_settled_on(host));
+                .is_some_and(|(host, placement)| placement.is_settled_on(host));
             (
                 !endpoint.is_healthy,
                 tries,
@@ -126,17 +126,21 @@ impl Directory {
     pub(crate) fn unhealthy(&self) -> Vec<Target> {
         self.endpoints
             .values()
-            .filter(|it| !it.is_healthy)
-            .map(|it| it.target.clone())
+            .filter(|endpoint| !endpoint.is_healthy)
+            .map(|endpoint| endpoint.target.clone())
             .collect()
     }
 
     /// Returns the healthy endpoint at `position` modulo the number of healthy endpoints.
     pub(crate) fn healthy_at(&self, position: usize) -> Option<Target> {
-        let healthy = || self.endpoints.values().filter(|it| it.is_healthy);
+        let healthy = || {
+            self.endpoints
+                .values()
+                .filter(|endpoint| endpoint.is_healthy)
+        };
         healthy()
             .nth(position.checked_rem(healthy().count())?)
-            .map(|it| it.target.clone())
+            .map(|endpoint| endpoint.target.clone())
     }
 
     /// Returns the hosts that have a healthy endpoint, sorted by ID.
@@ -144,8 +148,8 @@ impl Directory {
         let mut hosts: Vec<_> = self
             .endpoints
             .values()
-            .filter(|it| it.is_healthy)
-            .filter_map(|it| it.host)
+            .filter(|endpoint| endpoint.is_healthy)
+            .filter_map(|endpoint| endpoint.host)
             .collect();
         hosts.sort_unstable();
         hosts.dedup();
@@ -177,7 +181,7 @@ impl Directory {
                 .retain(|_, endpoint| endpoint.is_seed || endpoint.host.is_some_and(is_member));
             self.leaders.retain(|group, leader| {
                 map.placement(*group)
-                    .is_some_and(|it| it.has_replica_on(*leader))
+                    .is_some_and(|placement| placement.has_replica_on(*leader))
             });
             self.map = Arc::new(map);
         }
@@ -193,8 +197,9 @@ impl Directory {
             let Some(address) = addresses.get(&host) else {
                 continue;
             };
-            self.endpoints
-                .retain(|known, it| it.is_seed || it.host != Some(host) || **known == **address);
+            self.endpoints.retain(|known, endpoint| {
+                endpoint.is_seed || endpoint.host != Some(host) || **known == **address
+            });
             self.endpoint(address).host.get_or_insert(host);
         }
     }

@@ -47,7 +47,7 @@ pub(crate) enum Operation {
     /// after an unknown outcome.
     Command(Bytes),
     /// Executes a command unless its partition has applied a command with this ID. The result is a
-    /// [`Once`](crate::shard::once::Once).
+    /// [`OnceOutcome`](crate::shard::once::OnceOutcome).
     CommandOnce { id: RequestId, command: Bytes },
     /// Runs [`ClientPolicy::call`](crate::ClientPolicy::call) on the host that receives the
     /// request.

@@ -114,9 +114,9 @@ impl Samples<'_> {
             .max_by_key(|(sample, _)| (sample.role == ReplicaRole::Leader, sample.applied));
         PartitionReport {
             span: entry.span.clone(),
-            split: entry.split.as_ref().map(|it| SplitReport {
-                at: it.at.clone(),
-                group: self.group(it.group),
+            split: entry.split.as_ref().map(|split| SplitReport {
+                at: split.at.clone(),
+                group: self.group(split.group),
             }),
             bytes: sizes.max().map(|(_, bytes)| bytes),
             writes_per_second: rate(|sample| sample.requests.writes),
@@ -143,7 +143,8 @@ impl Samples<'_> {
             .iter()
             .filter_map(|host| self.sample(*host, id))
             .collect();
-        let is_joining = |host: &NodeId| placement.is_some_and(|it| it.joining().contains(host));
+        let is_joining =
+            |host: &NodeId| placement.is_some_and(|placement| placement.joining().contains(host));
         // The most advanced replica knows the voters best. Without any, the map does.
         let members = samples.iter().filter(|sample| !sample.voters.is_empty());
         let voters = match members
@@ -172,7 +173,7 @@ impl Samples<'_> {
                 role,
                 is_voter: voters.contains(&host),
                 is_joining: is_joining(&host),
-                is_leaving: placement.is_some_and(|it| it.leaving().contains(&host)),
+                is_leaving: placement.is_some_and(|placement| placement.leaving().contains(&host)),
                 lag_entries: sample.map(|sample| lag_of(host, sample, &samples)),
                 applied: sample.map(|sample| sample.applied),
                 problem,
@@ -180,7 +181,7 @@ impl Samples<'_> {
         };
         let replicas: Vec<ReplicaReport> = hosts.iter().copied().map(replica).collect();
         let leader = leader_among(&samples, &replicas);
-        let copies = placement.map_or(0, |it| it.hosts().len());
+        let copies = placement.map_or(0, |placement| placement.hosts().len());
         let health = self.health(&replicas, copies, leader.is_some());
         GroupReport {
             id,

@@ -234,7 +234,7 @@ impl PartitionReport {
         let split = self
             .split
             .as_ref()
-            .map(|it| format!("splits at {} into group {}", it.at, it.group.id));
+            .map(|split| format!("splits at {} into group {}", split.at, split.group.id));
         let work: Vec<String> = [bootstrap, split, self.group.move_in_progress()]
             .into_iter()
             .flatten()
@@ -356,7 +356,7 @@ impl fmt::Display for GroupReport {
         let replicas: Vec<String> = self
             .replicas
             .iter()
-            .map(|it| format!("{} {}", it.host, it.role))
+            .map(|replica| format!("{} {}", replica.host, replica.role))
             .collect();
         write!(
             f,

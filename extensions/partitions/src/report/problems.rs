@@ -114,7 +114,7 @@ impl Report {
             group
                 .replicas
                 .iter()
-                .any(|it| it.is_voter && !has_caught_up(group, it, &targets))
+                .any(|replica| replica.is_voter && !has_caught_up(group, replica, &targets))
         };
         self.groups().filter(lags).map(|group| group.id).collect()
     }
@@ -131,8 +131,8 @@ impl Report {
         let groups: Vec<&GroupReport> = self
             .partitions
             .iter()
-            .filter(|it| holds(it))
-            .map(|it| &it.group)
+            .filter(|partition| holds(partition))
+            .map(|partition| &partition.group)
             .collect();
         let partitions = match &groups[..] {
             [] => return None,
@@ -145,8 +145,8 @@ impl Report {
         };
         let replicas = groups.iter().flat_map(|group| &group.replicas);
         let hosts: BTreeSet<NodeId> = replicas
-            .filter(|it| !it.is_working_voter())
-            .map(|it| it.host)
+            .filter(|replica| !replica.is_working_voter())
+            .map(|replica| replica.host)
             .collect();
         let names: Vec<String> = hosts
             .iter()
@@ -170,7 +170,11 @@ impl Report {
 }
 
 fn commit_index(group: &GroupReport) -> Index {
-    let commit = |it: &ReplicaReport| Some(Index(it.applied?.0.saturating_add(it.lag_entries?)));
+    let commit = |replica: &ReplicaReport| {
+        Some(Index(
+            replica.applied?.0.saturating_add(replica.lag_entries?),
+        ))
+    };
     group
         .replicas
         .iter()

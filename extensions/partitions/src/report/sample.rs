@@ -160,7 +160,7 @@ impl Procedure for Sample {
         };
         let mut samples: Vec<_> = replicas
             .iter()
-            .map(|(group, it)| sample(*group, it.status()))
+            .map(|(group, replica)| sample(*group, replica.status()))
             .collect();
         read_states(context, &replicas, &mut samples, self.with_sizes).await;
         let mut page = Page {
@@ -236,7 +236,7 @@ async fn read_states(
     let now = context.clock.now();
     let wall = context.clock.wall();
     let is_read = |sample: &ReplicaSample| {
-        sample.problem.is_none() && sample.leader.is_none_or(|it| it == context.id)
+        sample.problem.is_none() && sample.leader.is_none_or(|leader| leader == context.id)
     };
     let selected = replicas
         .iter()

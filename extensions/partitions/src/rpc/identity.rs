@@ -50,12 +50,12 @@ struct State {
 
 /// The result of checking a frame.
 #[derive(PartialEq, Eq, Debug)]
-pub(super) enum Verdict {
+pub(super) enum FrameAction {
     /// The frame is accepted. It no longer has a prefix.
     Accept(Frame),
     Drop,
     /// The frame is dropped, and its sender gets this hello.
-    Greet(Frame),
+    SendHello(Frame),
 }
 
 impl IdentityCheck {
@@ -137,12 +137,12 @@ impl IdentityCheck {
     }
 
     /// Checks a frame from the host `from`.
-    pub(super) fn check(&self, from: NodeId, frame: Frame) -> Verdict {
+    pub(super) fn check(&self, from: NodeId, frame: Frame) -> FrameAction {
         let state = &mut *self.state();
         let Some(lineage) = lineage_of(&frame) else {
             return match self.required_in(state) {
-                Some(own) => Verdict::Greet(hello(own)),
-                None => Verdict::Accept(frame),
+                Some(own) => FrameAction::SendHello(hello(own)),
+                None => FrameAction::Accept(frame),
             };
         };
         // A host without any data belongs to no cluster yet.
@@ -155,9 +155,9 @@ impl IdentityCheck {
             state.is_confirmed = true;
             state.foreign.remove(&from);
             return if head.is_empty() {
-                Verdict::Drop
+                FrameAction::Drop
             } else {
-                Verdict::Accept(Frame { head, body })
+                FrameAction::Accept(Frame { head, body })
             };
         }
         if state.foreign.insert(from)
@@ -171,8 +171,8 @@ impl IdentityCheck {
         match self.required_in(state) {
             // A hello has an empty head. It gets no response, or two clusters would exchange hellos
             // forever.
-            Some(own) if !head.is_empty() => Verdict::Greet(hello(own)),
-            _ => Verdict::Drop,
+            Some(own) if !head.is_empty() => FrameAction::SendHello(hello(own)),
+            _ => FrameAction::Drop,
         }
     }
 
@@ -226,23 +226,29 @@ mod tests {
     fn frames_without_lineage_pass_until_peer_confirms_upgrade() {
         let check = IdentityCheck::new(Arc::default(), true);
         check.set_lineage(OWN);
-        assert_eq!(check.check(PEER, with_prefix(OTHER, call())), Verdict::Drop);
+        assert_eq!(
+            check.check(PEER, with_prefix(OTHER, call())),
+            FrameAction::Drop
+        );
         assert!(check.is_foreign(PEER));
         assert_eq!(
             (check.add_lineage(call()), check.check(PEER, call())),
-            (call(), Verdict::Accept(call()))
+            (call(), FrameAction::Accept(call()))
         );
 
-        assert_eq!(check.check(PEER, hello(OWN)), Verdict::Drop);
+        assert_eq!(check.check(PEER, hello(OWN)), FrameAction::Drop);
         let sent = check.add_lineage(call());
         assert_eq!(sent.head, [&[2][..], &[7; 8], b"\x01call"].concat());
-        assert_eq!(check.check(PEER, sent), Verdict::Accept(call()));
+        assert_eq!(check.check(PEER, sent), FrameAction::Accept(call()));
         for refused in [call(), with_prefix(OTHER, call())] {
-            assert_eq!(check.check(PEER, refused), Verdict::Greet(hello(OWN)));
+            assert_eq!(
+                check.check(PEER, refused),
+                FrameAction::SendHello(hello(OWN))
+            );
         }
         assert_eq!(
             check.check(PEER, hello(OTHER)),
-            Verdict::Drop,
+            FrameAction::Drop,
             "two clusters would greet each other forever"
         );
     }
@@ -255,18 +261,18 @@ mod tests {
                 with_logs.check(PEER, with_prefix(OWN, call())),
                 with_logs.lineage()
             ),
-            (Verdict::Drop, None)
+            (FrameAction::Drop, None)
         );
 
         let empty = IdentityCheck::new(Arc::default(), false);
         let before = empty.required();
         assert_eq!(
             empty.check(PEER, with_prefix(OWN, call())),
-            Verdict::Accept(call())
+            FrameAction::Accept(call())
         );
         assert_eq!(
             empty.check(PEER, with_prefix(OTHER, call())),
-            Verdict::Greet(hello(OWN))
+            FrameAction::SendHello(hello(OWN))
         );
         assert!(
             !empty.offer_fetched(Map::default(), before),

@@ -24,7 +24,7 @@ use consensus_api::{
 use tokio::sync::oneshot;
 
 use crate::error::Error;
-use crate::rpc::identity::{IdentityCheck, PREFIX_BYTES, Verdict};
+use crate::rpc::identity::{FrameAction, IdentityCheck, PREFIX_BYTES};
 use crate::rpc::message::{CallId, Head, Incarnation, Kind, Presence};
 use crate::timer::{sleep_until, unless};
 
@@ -154,9 +154,9 @@ impl Rpc {
         let greet = |host, hello| _ = self.send_as_is(host, Lane::Control, hello);
         Poll::Ready(match event {
             TransportEvent::Frame { from, frame } => match self.identity.check(from, frame) {
-                Verdict::Accept(frame) => Some(TransportEvent::Frame { from, frame }),
-                Verdict::Drop => None,
-                Verdict::Greet(hello) => {
+                FrameAction::Accept(frame) => Some(TransportEvent::Frame { from, frame }),
+                FrameAction::Drop => None,
+                FrameAction::SendHello(hello) => {
                     greet(from, hello);
                     None
                 }

@@ -12,8 +12,8 @@ use crate::partition::Partition;
 use crate::shard::backend::{Disk, Empty};
 use crate::shard::import::Import;
 use crate::shard::metadata::Metadata;
-use crate::shard::once::{Once, RequestId};
-use crate::shard::request::{Content, Reply, ShardCommand, encode_with_header};
+use crate::shard::once::{OnceOutcome, RequestId};
+use crate::shard::request::{CommandKind, Reply, ShardCommand, encode_with_header};
 use crate::shard::responses::{Admission, Responses};
 use crate::shard::usage::Usage;
 
@@ -51,8 +51,8 @@ impl<S: Partition> Applying<'_, S> {
         command: ShardCommand<S::Command>,
     ) -> Result<Reply<S::Response>, Failure> {
         let bytes = command.len();
-        match command.content {
-            Content::Command(command) => {
+        match command.kind {
+            CommandKind::Command(command) => {
                 let mut is_served = self
                     .metadata
                     .served()
@@ -61,11 +61,11 @@ impl<S: Partition> Applying<'_, S> {
                 if is_served {
                     self.execute(command, bytes).map(Reply::Done)
                 } else {
-                    Ok(Reply::Elsewhere)
+                    Ok(Reply::NotServed)
                 }
             }
-            Content::Once(id, command) => self.apply_once(id, command, bytes),
-            Content::Step(step) => {
+            CommandKind::ExactlyOnce(id, command) => self.apply_once(id, command, bytes),
+            CommandKind::Step(step) => {
                 self.usage.count_replacement();
                 self.step(step).map(Reply::Step)
             }
@@ -84,24 +84,24 @@ impl<S: Partition> Applying<'_, S> {
         let Some(span) =
             served.filter(|span| span.contains_all(S::keys(&command).into_iter().take(1)))
         else {
-            return Ok(Reply::Elsewhere);
+            return Ok(Reply::NotServed);
         };
         let has_all_keys = span.contains_all(S::keys(&command));
         let outcome = match self.responses.admit(id, self.at.time) {
             Admission::Applied(response) => match response.map(S::Response::decode) {
-                Some(Ok(response)) => Once::Applied(response),
-                Some(Err(_)) | None => Once::Forgotten,
+                Some(Ok(response)) => OnceOutcome::Applied(response),
+                Some(Err(_)) | None => OnceOutcome::Forgotten,
             },
-            Admission::Untimely { now_ms } => Once::Untimely { now_ms },
-            Admission::New if !has_all_keys => return Ok(Reply::Apart),
+            Admission::TimeRejected { now_ms } => OnceOutcome::TimeRejected { now_ms },
+            Admission::New if !has_all_keys => return Ok(Reply::KeysSeparated),
             Admission::New => {
                 let response = self.execute(command, bytes)?;
                 self.responses
                     .record(id, encode_with_header(&[], &response).ok().as_deref());
-                Once::Applied(response)
+                OnceOutcome::Applied(response)
             }
         };
-        Ok(Reply::Once(outcome))
+        Ok(Reply::ExactlyOnce(outcome))
     }
 
     /// Applies a command to the user's state. `bytes` is the size of its encoding.

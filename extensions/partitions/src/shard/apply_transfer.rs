@@ -1,4 +1,4 @@
-//! Applies a [`Step`] to a shard: seals and releases the half of a split in the old group, and
+//! Applies a [`ShardStep`] to a shard: seals and releases the half of a split in the old group, and
 //! receives that half in the new group.
 
 use bytes::Bytes;
@@ -9,51 +9,51 @@ use crate::mutation::mutated;
 use crate::partition::Partition;
 use crate::shard::apply::Applying;
 use crate::shard::responses::Responses;
-use crate::shard::transfer::{Incoming, Manifest, Progress, Received, Step};
+use crate::shard::transfer::{Incoming, Manifest, Progress, Received, ShardStep};
 use crate::span::Span;
 
 impl<S: Partition> Applying<'_, S> {
-    pub(super) fn step(&mut self, step: Step) -> Result<Progress, Failure> {
+    pub(super) fn step(&mut self, step: ShardStep) -> Result<Progress, Failure> {
         let is_open = self.metadata.span.is_some();
         match step {
-            Step::Mark | Step::Require(_) => {}
-            Step::Open(span) => _ = self.metadata.span.get_or_insert(span),
-            Step::Seal { at, to } => return Ok(self.seal(&at, to)),
-            Step::Release(group) => self.release(group)?,
+            ShardStep::Mark | ShardStep::Require(_) => {}
+            ShardStep::Open(span) => _ = self.metadata.span.get_or_insert(span),
+            ShardStep::Seal { at, to } => return Ok(self.seal(&at, to)),
+            ShardStep::Release(group) => self.release(group)?,
             // An open group has all its keys, so these steps are duplicates or late.
-            Step::Take { .. }
-            | Step::TakeResponses { .. }
-            | Step::TakePage { .. }
-            | Step::Decline(_)
+            ShardStep::Take { .. }
+            | ShardStep::TakeResponses { .. }
+            | ShardStep::TakePage { .. }
+            | ShardStep::Decline(_)
                 if is_open => {}
-            Step::Decline(group) => {
+            ShardStep::Decline(group) => {
                 self.metadata.abandoned = Some(group);
                 self.metadata.incoming = None;
                 return Ok(Progress::Abandoned);
             }
-            Step::TakePage { .. } if self.metadata.abandoned.is_some() => {
+            ShardStep::TakePage { .. } if self.metadata.abandoned.is_some() => {
                 return Ok(Progress::Abandoned);
             }
-            Step::Unseal { to, span } => {
+            ShardStep::Unseal { to, span } => {
                 if self.metadata.outgoing == Some(to) {
                     self.metadata.outgoing = None;
                     self.metadata.span = Some(span);
                     self.metadata.abandoned = Some(to);
                 }
             }
-            Step::Take {
+            ShardStep::Take {
                 manifest,
                 offset,
                 bytes,
             } => return self.take_half(manifest, offset, bytes),
-            Step::TakeResponses {
+            ShardStep::TakeResponses {
                 manifest,
                 offset,
                 bytes,
             } => {
                 return self.take_responses(manifest, offset, bytes);
             }
-            Step::TakePage {
+            ShardStep::TakePage {
                 start,
                 next,
                 manifest,
@@ -62,7 +62,7 @@ impl<S: Partition> Applying<'_, S> {
             } => {
                 return self.take_page(start, next, manifest, offset, bytes);
             }
-            Step::Import { id, span, step } => return self.import(id, &span, step),
+            ShardStep::Import { id, span, step } => return self.import(id, &span, step),
         }
         Ok(Progress::Done)
     }
@@ -127,9 +127,9 @@ impl<S: Partition> Applying<'_, S> {
                 ..
             }) => {
                 let restored = self.user.restore(version, chunks);
-                restored.map_err(|it| {
+                restored.map_err(|failure| {
                     Failure(format!(
-                        "the keys {span} of a split cannot be restored: {it}"
+                        "the keys {span} of a split cannot be restored: {failure}"
                     ))
                 })?;
                 Ok(self.open(span))

@@ -44,7 +44,7 @@ use crate::shard::apply::{Applying, UserState};
 use crate::shard::backend::Empty;
 use crate::shard::database::DiskView;
 use crate::shard::metadata::Metadata;
-use crate::shard::request::{Content, Reply, ShardCommand, ShardQuery};
+use crate::shard::request::{CommandKind, Reply, ShardCommand, ShardQuery};
 use crate::shard::responses::Responses;
 use crate::shard::snapshot::ShardSnapshot;
 use crate::shard::transfer::Progress;
@@ -105,13 +105,13 @@ impl<S: Partition> Shard<S> {
             .is_some_and(|span| shard_query.is_within::<S>(span));
         is_served |= mutated("shard/reads-any-key");
         if !is_served {
-            return Reply::Elsewhere;
+            return Reply::NotServed;
         }
         let answer = self.state.query(shard_query.query);
         if self.is_current() {
             Reply::Done(answer)
         } else {
-            Reply::Elsewhere
+            Reply::NotServed
         }
     }
 
@@ -208,9 +208,11 @@ impl<S: Partition> StateMachine for Shard<S> {
     }
 
     fn version_needed(shard_command: &Self::Command) -> u32 {
-        match &shard_command.content {
-            Content::Command(command) | Content::Once(_, command) => S::version_needed(command),
-            Content::Step(step) => step.version_needed(),
+        match &shard_command.kind {
+            CommandKind::Command(command) | CommandKind::ExactlyOnce(_, command) => {
+                S::version_needed(command)
+            }
+            CommandKind::Step(step) => step.version_needed(),
         }
     }
 

@@ -5,10 +5,10 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use consensus_api::{Payload, PayloadError};
 use serde::{Deserialize, Serialize};
 
-// The first byte of an encoded `Once`.
+// The first byte of an encoded `OnceOutcome`.
 const APPLIED: u8 = 0;
 const FORGOTTEN: u8 = 1;
-const UNTIMELY: u8 = 2;
+const TIME_REJECTED: u8 = 2;
 
 /// The identity of an exactly-once command. Each retry has the same `client`, `sequence` and
 /// `issued_ms`.
@@ -28,7 +28,7 @@ pub(crate) struct RequestId {
 
 /// The result of an attempt at an exactly-once command.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Once<T> {
+pub(crate) enum OnceOutcome<T> {
     /// This attempt or an earlier attempt applied the command, with this response.
     Applied(T),
     /// This attempt had no effect. The response of the command was too large to keep, or the client
@@ -39,10 +39,10 @@ pub(crate) enum Once<T> {
     ///
     /// If an earlier attempt has an unknown outcome, so has the command. Otherwise the client may
     /// set `issued_ms` to `now_ms` and retry.
-    Untimely { now_ms: u64 },
+    TimeRejected { now_ms: u64 },
 }
 
-impl<T: Payload> Payload for Once<T> {
+impl<T: Payload> Payload for OnceOutcome<T> {
     fn encode(&self, out: &mut BytesMut) -> Result<(), PayloadError> {
         match self {
             Self::Applied(response) => {
@@ -53,8 +53,8 @@ impl<T: Payload> Payload for Once<T> {
                 out.put_u8(FORGOTTEN);
                 Ok(())
             }
-            Self::Untimely { now_ms } => {
-                out.put_u8(UNTIMELY);
+            Self::TimeRejected { now_ms } => {
+                out.put_u8(TIME_REJECTED);
                 now_ms.encode(out)
             }
         }
@@ -64,7 +64,7 @@ impl<T: Payload> Payload for Once<T> {
         match bytes.try_get_u8() {
             Ok(APPLIED) => T::decode(bytes).map(Self::Applied),
             Ok(FORGOTTEN) if bytes.is_empty() => Ok(Self::Forgotten),
-            Ok(UNTIMELY) => u64::decode(bytes).map(|now_ms| Self::Untimely { now_ms }),
+            Ok(TIME_REJECTED) => u64::decode(bytes).map(|now_ms| Self::TimeRejected { now_ms }),
             _ => Err(PayloadError(
                 "unknown result of an exactly-once command".to_owned(),
             )),

@@ -1,33 +1,34 @@
 //! The requests and responses of a [`Shard`]. The user's payload keeps its own encoding, after a
 //! short header.
 //!
-//! A shard's log has three kinds of commands, which [`Content`] lists: the user's plain commands,
-//! the user's exactly-once commands, and the internal steps of splits and imports. A sender encodes
-//! a command with [`command_bytes`], [`once_bytes`] or [`step_bytes`]. The shard decodes it as a
-//! [`ShardCommand`], and responds with a [`Reply`].
+//! A shard's log has three kinds of commands, which [`CommandKind`] lists: the user's plain
+//! commands, the user's exactly-once commands, and the internal steps of splits and imports. A
+//! sender encodes a command with [`command_bytes`], [`once_bytes`] or [`step_bytes`]. The shard
+//! decodes it as a [`ShardCommand`], and responds with a [`Reply`].
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use consensus_api::{Payload, PayloadError, PayloadSchema};
 
 use crate::error::Error;
 use crate::partition::Partition;
-use crate::shard::once::{Once, RequestId};
-use crate::shard::transfer::{Progress, Step};
+use crate::shard::once::{OnceOutcome, RequestId};
+use crate::shard::transfer::{Progress, ShardStep};
 use crate::span::Span;
 
-// The first byte of an encoded command or response. Only responses have `ELSEWHERE` and `APART`.
+// The first byte of an encoded command or response. Only responses have `NOT_SERVED` and
+// `KEYS_SEPARATED`.
 const USER: u8 = 0;
 const STEP: u8 = 1;
-const ELSEWHERE: u8 = 2;
+const NOT_SERVED: u8 = 2;
 const ONCE: u8 = 3;
-const APART: u8 = 4;
+const KEYS_SEPARATED: u8 = 4;
 
 /// A command of a shard with its encoding, so that it is encoded only once, however often it is
 /// routed.
 pub(crate) struct ShardCommand<C> {
     /// The encoding, or the reason why the command of a timer cannot be encoded.
     bytes: Result<Bytes, PayloadError>,
-    pub(super) content: Content<C>,
+    pub(super) kind: CommandKind<C>,
 }
 
 impl<C: Payload> ShardCommand<C> {
@@ -35,7 +36,7 @@ impl<C: Payload> ShardCommand<C> {
     pub(super) fn of_timer(command: C) -> Self {
         Self {
             bytes: command_bytes(&command),
-            content: Content::Command(command),
+            kind: CommandKind::Command(command),
         }
     }
 
@@ -47,36 +48,38 @@ impl<C: Payload> ShardCommand<C> {
     /// Returns true if the command may end the service of some keys, or may delete keys.
     pub(super) const fn withdraws_keys(&self) -> bool {
         matches!(
-            self.content,
-            Content::Step(Step::Seal { .. } | Step::Release(_) | Step::Import { .. })
+            self.kind,
+            CommandKind::Step(
+                ShardStep::Seal { .. } | ShardStep::Release(_) | ShardStep::Import { .. }
+            )
         )
     }
 
     /// Returns the user's command, unless it is an exactly-once command.
     pub(crate) const fn plain_command(&self) -> Option<&C> {
-        match &self.content {
-            Content::Command(command) => Some(command),
-            Content::Once(..) | Content::Step(_) => None,
+        match &self.kind {
+            CommandKind::Command(command) => Some(command),
+            CommandKind::ExactlyOnce(..) | CommandKind::Step(_) => None,
         }
     }
 
     /// Returns the user's command, or `None` for an internal step.
     pub(crate) const fn user_command(&self) -> Option<&C> {
-        match &self.content {
-            Content::Command(command) | Content::Once(_, command) => Some(command),
-            Content::Step(_) => None,
+        match &self.kind {
+            CommandKind::Command(command) | CommandKind::ExactlyOnce(_, command) => Some(command),
+            CommandKind::Step(_) => None,
         }
     }
 }
 
-/// The decoded content of a [`ShardCommand`]. `C` is the user's command.
-pub(super) enum Content<C> {
+/// The kind and the decoded payload of a [`ShardCommand`]. `C` is the user's command.
+pub(super) enum CommandKind<C> {
     /// A command that is applied each time that it is in the log.
     Command(C),
     /// A command that is applied only if the shard has no record of its ID.
-    Once(RequestId, C),
+    ExactlyOnce(RequestId, C),
     /// An internal command of a split or an import.
-    Step(Step),
+    Step(ShardStep),
 }
 
 /// Encodes a plain command of the user.
@@ -97,7 +100,7 @@ pub(crate) fn is_once(bytes: &[u8]) -> bool {
 }
 
 /// Encodes an internal step.
-pub(crate) fn step_bytes(step: &Step) -> Result<Bytes, PayloadError> {
+pub(crate) fn step_bytes(step: &ShardStep) -> Result<Bytes, PayloadError> {
     encode_with_header(&[STEP], step)
 }
 
@@ -150,19 +153,19 @@ impl<C: Payload> Payload for ShardCommand<C> {
     }
 
     fn decode(bytes: Bytes) -> Result<Self, PayloadError> {
-        let content = match bytes.first() {
-            Some(&USER) => Content::Command(C::decode(bytes.slice(1..))?),
-            Some(&STEP) => Content::Step(Step::decode(bytes.slice(1..))?),
+        let kind = match bytes.first() {
+            Some(&USER) => CommandKind::Command(C::decode(bytes.slice(1..))?),
+            Some(&STEP) => CommandKind::Step(ShardStep::decode(bytes.slice(1..))?),
             Some(&ONCE) => {
                 let (id, rest) = postcard::take_from_bytes(&bytes[1..])
                     .map_err(|error| PayloadError(error.to_string()))?;
-                Content::Once(id, C::decode(bytes.slice(bytes.len() - rest.len()..))?)
+                CommandKind::ExactlyOnce(id, C::decode(bytes.slice(bytes.len() - rest.len()..))?)
             }
             _ => return Err(unknown_kind()),
         };
         Ok(Self {
             bytes: Ok(bytes),
-            content,
+            kind,
         })
     }
 
@@ -219,12 +222,12 @@ pub(crate) enum Reply<T> {
     /// The response to an internal step.
     Step(Progress),
     /// The group does not serve all keys of the request. The request had no effect.
-    Elsewhere,
+    NotServed,
     /// The response to an exactly-once command.
-    Once(Once<T>),
+    ExactlyOnce(OnceOutcome<T>),
     /// A split has separated the keys of an exactly-once command, and no attempt was applied
     /// before.
-    Apart,
+    KeysSeparated,
 }
 
 impl<T> Reply<T> {
@@ -249,16 +252,16 @@ impl<T: Payload> Payload for Reply<T> {
                 out.put_u8(STEP);
                 progress.encode(out)
             }
-            Self::Elsewhere => {
-                out.put_u8(ELSEWHERE);
+            Self::NotServed => {
+                out.put_u8(NOT_SERVED);
                 Ok(())
             }
-            Self::Once(outcome) => {
+            Self::ExactlyOnce(outcome) => {
                 out.put_u8(ONCE);
                 outcome.encode(out)
             }
-            Self::Apart => {
-                out.put_u8(APART);
+            Self::KeysSeparated => {
+                out.put_u8(KEYS_SEPARATED);
                 Ok(())
             }
         }
@@ -268,9 +271,9 @@ impl<T: Payload> Payload for Reply<T> {
         match bytes.try_get_u8() {
             Ok(USER) => T::decode(bytes).map(Self::Done),
             Ok(STEP) => Progress::decode(bytes).map(Self::Step),
-            Ok(ELSEWHERE) if bytes.is_empty() => Ok(Self::Elsewhere),
-            Ok(ONCE) => Once::decode(bytes).map(Self::Once),
-            Ok(APART) if bytes.is_empty() => Ok(Self::Apart),
+            Ok(NOT_SERVED) if bytes.is_empty() => Ok(Self::NotServed),
+            Ok(ONCE) => OnceOutcome::decode(bytes).map(Self::ExactlyOnce),
+            Ok(KEYS_SEPARATED) if bytes.is_empty() => Ok(Self::KeysSeparated),
             _ => Err(unknown_kind()),
         }
     }

@@ -89,7 +89,7 @@ pub(super) enum Admission {
     /// The command must not be applied again. Holds its response, if that is kept.
     Applied(Option<Bytes>),
     /// The table cannot tell whether the command was applied, or must not record it yet.
-    Untimely { now_ms: u64 },
+    TimeRejected { now_ms: u64 },
 }
 
 impl Times {
@@ -123,7 +123,7 @@ impl Responses {
         let mut is_too_old = id.issued_ms <= client.map_or(floor_ms, |client| client.since_ms);
         is_too_old &= !mutated("shard/expired-retry-applied");
         if is_too_old || id.issued_ms > now_ms.saturating_add(AHEAD_MS_MAX) {
-            return Admission::Untimely { now_ms };
+            return Admission::TimeRejected { now_ms };
         }
         Admission::New
     }
@@ -143,7 +143,7 @@ impl Responses {
         while let Some(oldest) = client
             .records
             .first_entry()
-            .filter(|it| *it.key() < client.acknowledged)
+            .filter(|record| *record.key() < client.acknowledged)
         {
             client.bytes -= record_bytes(oldest.remove().as_ref());
         }

@@ -11,9 +11,9 @@ use consensus_api::{GroupId, Index, LogTime, Payload, Prng, Snapshot};
 
 use super::contents::{AnyShard, Source};
 use super::import::ImportStep;
-use super::once::{Once, RequestId};
+use super::once::{OnceOutcome, RequestId};
 use super::request::{command_bytes, once_bytes, query_bytes, step_bytes};
-use super::transfer::{Manifest, Step};
+use super::transfer::{Manifest, ShardStep};
 use super::*;
 use crate::image::Image;
 use crate::tests::table::{Append, DUE, Lookup, Rows, Table};
@@ -37,7 +37,7 @@ fn upper() -> Span {
     Span::Range(KeyRange::starting_at("m"))
 }
 
-fn step(shard: &mut Shard<Table>, step: &Step) -> Progress {
+fn step(shard: &mut Shard<Table>, step: &ShardStep) -> Progress {
     match shard.apply(AT, ShardCommand::decode(step_bytes(step).unwrap()).unwrap()) {
         Reply::Step(progress) => progress,
         other => panic!("{other:?}"),
@@ -86,15 +86,15 @@ fn sealed() -> Shard<Table> {
     let mut shard = empty();
     assert_eq!(
         append(&mut shard, &["a"], 0),
-        Reply::Elsewhere,
+        Reply::NotServed,
         "the shard has not opened"
     );
-    step(&mut shard, &Step::Open(Span::Range(KeyRange::all())));
+    step(&mut shard, &ShardStep::Open(Span::Range(KeyRange::all())));
     assert_eq!(append(&mut shard, &["a", "m", "z"], 1), Reply::Done(0));
     assert_eq!(
         step(
             &mut shard,
-            &Step::Seal {
+            &ShardStep::Seal {
                 at: "m".into(),
                 to: NEW_GROUP
             }
@@ -107,12 +107,12 @@ fn sealed() -> Shard<Table> {
 #[test]
 fn seal_rejects_keys_and_keeps_half_until_release() {
     let mut shard = restored(&sealed());
-    let seal = Step::Seal {
+    let seal = ShardStep::Seal {
         at: "m".into(),
         to: NEW_GROUP,
     };
-    step(&mut shard, &Step::Open(Span::Range(KeyRange::all())));
-    assert_eq!(append(&mut shard, &["a", "m"], 2), Reply::Elsewhere);
+    step(&mut shard, &ShardStep::Open(Span::Range(KeyRange::all())));
+    assert_eq!(append(&mut shard, &["a", "m"], 2), Reply::NotServed);
     assert_eq!(
         append(&mut shard, &["a"], 3),
         Reply::Done(1),
@@ -120,7 +120,7 @@ fn seal_rejects_keys_and_keeps_half_until_release() {
     );
     assert_eq!(
         run_query(&shard, &Lookup::Last("m".into()), None),
-        Reply::Elsewhere
+        Reply::NotServed
     );
     assert_eq!(
         run_query(
@@ -128,16 +128,16 @@ fn seal_rejects_keys_and_keeps_half_until_release() {
             &Lookup::Rows(KeyRange::all()),
             Some(&Span::Range(KeyRange::all()))
         ),
-        Reply::Elsewhere
+        Reply::NotServed
     );
-    let next = Step::Seal {
+    let next = ShardStep::Seal {
         at: "c".into(),
         to: GroupId(3),
     };
     assert!(matches!(step(&mut shard, &next), Progress::Refused(_)));
-    step(&mut shard, &Step::Release(GroupId(3)));
+    step(&mut shard, &ShardStep::Release(GroupId(3)));
     assert_eq!(step(&mut shard, &seal), Progress::Sealed);
-    step(&mut shard, &Step::Release(NEW_GROUP));
+    step(&mut shard, &ShardStep::Release(NEW_GROUP));
     assert_eq!(
         (step(&mut shard, &seal), half_of(&shard)),
         (Progress::Done, None)
@@ -150,9 +150,9 @@ fn seal_rejects_keys_and_keeps_half_until_release() {
     );
 }
 
-fn chunks(bytes: &Bytes, len: usize) -> Vec<Step> {
+fn chunks(bytes: &Bytes, len: usize) -> Vec<ShardStep> {
     let manifest = Manifest::of(upper(), 0, from_ref(bytes));
-    let chunk = |(number, chunk): (usize, &[u8])| Step::Take {
+    let chunk = |(number, chunk): (usize, &[u8])| ShardStep::Take {
         manifest: manifest.clone(),
         offset: (number * len) as u64,
         bytes: bytes.slice_ref(chunk),
@@ -170,7 +170,7 @@ fn take_chunks_in_any_order_opens_new_group() {
         let mut new_group = empty();
         let mut prng = Prng(seed);
         while step(&mut new_group, &all[prng.below(all.len() as u64) as usize]) != Progress::Done {
-            assert_eq!(append(&mut new_group, &["m"], 2), Reply::Elsewhere);
+            assert_eq!(append(&mut new_group, &["m"], 2), Reply::NotServed);
             new_group = restored(&new_group);
         }
         assert_eq!(append(&mut new_group, &["z", "m"], 3), Reply::Done(1));
@@ -182,7 +182,7 @@ fn take_chunks_in_any_order_opens_new_group() {
             new_group.state.0,
             [("m".into(), vec![1, 3]), ("z".into(), vec![1, 3])].into()
         );
-        assert_eq!(append(&mut new_group, &["a"], 4), Reply::Elsewhere);
+        assert_eq!(append(&mut new_group, &["a"], 4), Reply::NotServed);
     }
 }
 
@@ -191,7 +191,7 @@ fn take_damaged_half_is_rejected_and_failed_restore_stops_replica() {
     let (_, bytes) = half_of(&sealed()).unwrap();
     let mut damaged = bytes.to_vec();
     damaged[4] ^= 2;
-    let damaged = Step::Take {
+    let damaged = ShardStep::Take {
         manifest: Manifest::of(upper(), 0, from_ref(&bytes)),
         offset: 0,
         bytes: damaged.into(),
@@ -230,7 +230,7 @@ fn encoding_matches_released_bytes() {
         [&header[..], half, b"\x01\x01a\x01\x01"].concat()
     );
     assert_eq!(
-        step_bytes(&Step::Seal {
+        step_bytes(&ShardStep::Seal {
             at: "m".into(),
             to: NEW_GROUP
         })
@@ -244,16 +244,16 @@ fn encoding_matches_released_bytes() {
 #[test]
 fn encoding_of_responses_pages_and_imports_matches_golden_bytes() {
     let mut shard = empty();
-    step(&mut shard, &Step::Open(upper()));
+    step(&mut shard, &ShardStep::Open(upper()));
     let once = once_command(&["m"]);
     assert_eq!(once, b"\x03\x05\x06\x02\x08\x01\x01m\x01"[..]);
     assert_eq!(
         shard.apply(AT, ShardCommand::decode(once).unwrap()),
-        Reply::Once(Once::Applied(0))
+        Reply::ExactlyOnce(OnceOutcome::Applied(0))
     );
     step(
         &mut shard,
-        &Step::Import {
+        &ShardStep::Import {
             id: 7,
             span: upper(),
             step: ImportStep::Watch,
@@ -261,7 +261,7 @@ fn encoding_of_responses_pages_and_imports_matches_golden_bytes() {
     );
     step(
         &mut shard,
-        &Step::Import {
+        &ShardStep::Import {
             id: 7,
             span: upper(),
             step: ImportStep::Fence(AT.index),
@@ -274,7 +274,7 @@ fn encoding_of_responses_pages_and_imports_matches_golden_bytes() {
     };
     step(
         &mut shard,
-        &Step::Import {
+        &ShardStep::Import {
             id: 7,
             span: upper(),
             step: chunk,
@@ -291,9 +291,9 @@ fn encoding_of_responses_pages_and_imports_matches_golden_bytes() {
         bytes: 3,
         checksum: 4,
     };
-    let steps: [(Step, &[u8]); 3] = [
+    let steps: [(ShardStep, &[u8]); 3] = [
         (
-            Step::TakeResponses {
+            ShardStep::TakeResponses {
                 manifest: manifest.clone(),
                 offset: 2,
                 bytes: bytes.clone(),
@@ -301,7 +301,7 @@ fn encoding_of_responses_pages_and_imports_matches_golden_bytes() {
             b"\x01\x06\x00\x01m\x00\x01\0\0\x02\x01b",
         ),
         (
-            Step::TakePage {
+            ShardStep::TakePage {
                 start: "n".into(),
                 next: Some("o".into()),
                 manifest,
@@ -311,7 +311,7 @@ fn encoding_of_responses_pages_and_imports_matches_golden_bytes() {
             b"\x01\x07\x01n\x01\x01o\x00\x01m\x00\x01\0\0\x02\x01b",
         ),
         (
-            Step::Import {
+            ShardStep::Import {
                 id: 7,
                 span: upper(),
                 step: ImportStep::Load(image),
@@ -439,7 +439,7 @@ fn may_block_while_holding_half_is_true() {
     let manifest = Manifest::of(upper(), version, from_ref(&bytes));
     step(
         &mut new_group,
-        &Step::Take {
+        &ShardStep::Take {
             manifest: manifest.clone(),
             offset: 0,
             bytes: Bytes::new(),
@@ -449,7 +449,7 @@ fn may_block_while_holding_half_is_true() {
     assert_eq!(
         step(
             &mut new_group,
-            &Step::Take {
+            &ShardStep::Take {
                 manifest,
                 offset: 0,
                 bytes
@@ -457,7 +457,7 @@ fn may_block_while_holding_half_is_true() {
         ),
         Progress::Done
     );
-    step(&mut old, &Step::Release(NEW_GROUP));
+    step(&mut old, &ShardStep::Release(NEW_GROUP));
     assert_eq!((old.may_block(), new_group.may_block()), (false, false));
 }
 

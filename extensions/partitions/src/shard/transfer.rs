@@ -1,5 +1,5 @@
-//! [`Step`]: the commands by which a group receives its keys, or transfers some to another group.
-//! Each command may arrive twice, late, and from several hosts concurrently.
+//! [`ShardStep`]: the commands by which a group receives its keys, or transfers some to another
+//! group. Each command may arrive twice, late, and from several hosts concurrently.
 //!
 //! A *sealed half* is the state of the keys from a split key on, which the old group has stopped
 //! serving and keeps for the new group.
@@ -25,7 +25,8 @@ pub(crate) fn chunk_capacity(command_bytes_max: usize) -> usize {
 
 /// An internal command of a shard. Add new variants at the end: logs store the variant indexes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) enum Step {
+#[serde(rename = "Step")]
+pub(crate) enum ShardStep {
     /// A no-op barrier. Once it is committed, so are all earlier entries.
     Mark,
     /// Makes an initial partition serve its span, with an empty state.
@@ -75,7 +76,7 @@ pub(crate) enum Step {
     Unseal { to: GroupId, span: Span },
 }
 
-impl Step {
+impl ShardStep {
     pub(super) const fn version_needed(&self) -> u32 {
         match self {
             Self::Take { manifest, .. } | Self::TakePage { manifest, .. } => manifest.version,
@@ -114,7 +115,8 @@ impl Manifest {
     }
 }
 
-/// The response to a [`Step`]. Add new variants at the end: hosts exchange the variant indexes.
+/// The response to a [`ShardStep`]. Add new variants at the end: hosts exchange the variant
+/// indexes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Progress {
     /// The step is complete. In response to `Seal`: the half was also released. In response to a

@@ -38,11 +38,13 @@ fn operation_refused_after_lost_response_has_unknown_outcome() {
         let mut attempts = actor.partitions.context().attempts(RetrySafety::Idempotent);
         assert_eq!(
             attempts
-                .is_over(Err(Error::unknown("the response was lost")))
+                .succeeded_or_wait(Err(Error::unknown("the response was lost")))
                 .await,
             Ok(false)
         );
-        attempts.is_over(Err(Error::refused("no such host"))).await
+        attempts
+            .succeeded_or_wait(Err(Error::refused("no such host")))
+            .await
     });
     assert_eq!(outcome, Err(Error::unknown("no such host")));
 }

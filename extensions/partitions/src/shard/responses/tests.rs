@@ -36,7 +36,7 @@ fn retry_gets_response_until_client_expires() {
     );
     assert_eq!(
         attempt(&mut table, first, last_ms + 1, b"b"),
-        Admission::Untimely {
+        Admission::TimeRejected {
             now_ms: last_ms + 1
         }
     );
@@ -48,7 +48,7 @@ fn retry_gets_response_until_client_expires() {
     assert!(
         matches!(
             attempt(&mut table, first, 0, b"b"),
-            Admission::Untimely { .. }
+            Admission::TimeRejected { .. }
         ),
         "the entry is new"
     );
@@ -84,7 +84,7 @@ fn request_ahead_of_clock_is_rejected_without_record() {
     let early = id(1, 0, START_MS + AHEAD_MS_MAX + 1);
     assert_eq!(
         attempt(&mut table, early, START_MS, b""),
-        Admission::Untimely { now_ms: START_MS }
+        Admission::TimeRejected { now_ms: START_MS }
     );
     assert_eq!(
         attempt(&mut table, early, START_MS + 1, b""),
@@ -96,7 +96,7 @@ fn request_ahead_of_clock_is_rejected_without_record() {
 fn forget_all_rejects_earlier_requests_and_admits_restamped_requests() {
     let mut table = Responses::default();
     table.forget_all(LogTime(START_MS));
-    let Admission::Untimely { now_ms } =
+    let Admission::TimeRejected { now_ms } =
         attempt(&mut table, id(1, 0, START_MS + AHEAD_MS_MAX), START_MS, b"")
     else {
         panic!("the request may be in the image")
@@ -145,7 +145,7 @@ fn random_requests_are_admitted_once_within_limits() {
                 counts[match admission {
                     Admission::New => 0,
                     Admission::Applied(response) => 1 + usize::from(response.is_some()),
-                    Admission::Untimely { .. } => 3,
+                    Admission::TimeRejected { .. } => 3,
                 }] += 1;
             }
             if sequence % 50 == 49 {

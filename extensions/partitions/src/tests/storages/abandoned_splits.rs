@@ -4,7 +4,7 @@ use super::cluster::Cluster;
 use super::disk_table::OVERSIZED_KEY;
 use super::{Disk, FIRST, SECOND_GROUP};
 use crate::Error;
-use crate::shard::transfer::{Progress, Step};
+use crate::shard::transfer::{Progress, ShardStep};
 use crate::tests::assert_no_violation;
 
 #[test]
@@ -27,7 +27,7 @@ fn split_with_oversized_key_is_abandoned_and_succeeds_once_key_fits() {
             .router()
             .send_step(
                 FIRST,
-                &Step::Seal {
+                &ShardStep::Seal {
                     at: "i".into(),
                     to: SECOND_GROUP,
                 },
@@ -49,7 +49,7 @@ fn split_whose_new_group_has_declined_is_abandoned_by_next_leader() {
     let declined = cluster.world.run_ok_on(1, async |actor| {
         actor
             .router()
-            .send_step(SECOND_GROUP, &Step::Decline(SECOND_GROUP))
+            .send_step(SECOND_GROUP, &ShardStep::Decline(SECOND_GROUP))
             .await
     });
     assert_eq!(declined, Progress::Abandoned);

@@ -15,7 +15,7 @@ use tempfile::TempDir;
 use super::disk_table::{DiskCommand, DiskTable};
 use crate::image::Image;
 use crate::router::Router;
-use crate::shard::once::{Once, RequestId};
+use crate::shard::once::{OnceOutcome, RequestId};
 use crate::tests::actors::{Actor, all_keys};
 use crate::tests::properties::{ONCE, Write, WriteOutcome};
 use crate::tests::table::{Append, Lookup, Rows, Table};
@@ -110,15 +110,15 @@ impl<S: Storage> Actor<S> {
     }
 
     /// Makes an attempt, and records a final outcome. All final outcomes of a request must agree.
-    pub(crate) async fn attempt(&self, request: &Request) -> Result<Once<usize>, Error> {
+    pub(crate) async fn attempt(&self, request: &Request) -> Result<OnceOutcome<usize>, Error> {
         let keys = self.history().writes[request.value].keys.clone();
         let command = S::command(Append(keys, request.value as u64))
             .into_bytes()
             .unwrap();
         let result = self.router().propose_once(request.id, &command).await;
-        let result = result.map(|outcome| Once::decode(outcome).unwrap());
+        let result = result.map(|outcome| OnceOutcome::decode(outcome).unwrap());
         let outcome = match result {
-            Ok(Once::Applied(position)) => WriteOutcome::Acknowledged {
+            Ok(OnceOutcome::Applied(position)) => WriteOutcome::Acknowledged {
                 at: self.process.stamp(),
                 position,
             },
@@ -130,7 +130,7 @@ impl<S: Storage> Actor<S> {
             (WriteOutcome::Unknown, _) => history.writes[request.value].outcome = outcome,
             (WriteOutcome::Refused, WriteOutcome::Refused) => {}
             (WriteOutcome::Acknowledged { position, .. }, _)
-                if result == Ok(Once::Applied(position)) => {}
+                if result == Ok(OnceOutcome::Applied(position)) => {}
             (first, _) => {
                 history.record_violation(ONCE, format!("{first:?}, and then {outcome:?}"))
             }
@@ -141,7 +141,7 @@ impl<S: Storage> Actor<S> {
     pub(crate) async fn write_once(&self, keys: &[&str]) -> Result<Request, Error> {
         let request = self.request(keys.iter().map(|key| Key::from(*key)).collect());
         let outcome = self.attempt(&request).await?;
-        assert!(matches!(outcome, Once::Applied(_)), "{outcome:?}");
+        assert!(matches!(outcome, OnceOutcome::Applied(_)), "{outcome:?}");
         Ok(request)
     }
 

@@ -15,7 +15,7 @@ use crate::shard::backend::Disk as _;
 use crate::shard::contents::AnyShard;
 use crate::shard::once::RequestId;
 use crate::shard::request::{Reply, ShardCommand, ShardQuery, once_bytes, query_bytes, step_bytes};
-use crate::shard::transfer::Step;
+use crate::shard::transfer::ShardStep;
 use crate::shard::{Shard, database};
 use crate::tests::table::{Append, Lookup};
 
@@ -55,7 +55,7 @@ fn opened(root: &Path) -> Arc<dyn Database<Shard<Disk>>> {
         .unwrap();
     commit(
         &*database,
-        [step_bytes(&Step::Open(all())).unwrap(), once_command()],
+        [step_bytes(&ShardStep::Open(all())).unwrap(), once_command()],
     );
     database
 }
@@ -85,14 +85,14 @@ fn query_overlapping_release_is_rejected() {
     };
     assert_eq!(query(), Reply::Done([("m".into(), vec![1])].into()));
     let steps = [
-        Step::Seal {
+        ShardStep::Seal {
             at: "i".into(),
             to: SECOND_GROUP,
         },
-        Step::Release(SECOND_GROUP),
+        ShardStep::Release(SECOND_GROUP),
     ];
     commit(&*database, steps.map(|step| step_bytes(&step).unwrap()));
-    assert_eq!(query(), Reply::Elsewhere);
+    assert_eq!(query(), Reply::NotServed);
     mutation::ON.set(Some("shard/read-during-release"));
     assert_eq!(
         query(),

@@ -21,8 +21,8 @@ use super::{assert_no_violation, seeds};
 use crate::import::{self, ImportStage};
 use crate::map::placement::Stage;
 use crate::shard::import::ImportStep;
-use crate::shard::once::Once;
-use crate::shard::transfer::{Manifest, Progress, Step};
+use crate::shard::once::OnceOutcome;
+use crate::shard::transfer::{Manifest, Progress, ShardStep};
 use crate::{Error, Key, KeyRange, Map, Span};
 
 const FIRST: GroupId = Map::FIRST_GROUP;
@@ -60,7 +60,7 @@ fn retry_all<S: Storage>(
     cluster: &mut Cluster<S>,
     host: u64,
     requests: &[Request],
-) -> Vec<Once<usize>> {
+) -> Vec<OnceOutcome<usize>> {
     let requests = requests.to_vec();
     cluster.world.run_ok_on(host, async move |actor| {
         let mut outcomes = Vec::new();
@@ -96,8 +96,8 @@ pub(super) fn retries<S: Storage>() -> Violations {
     });
     outcomes.extend(retry_all(&mut cluster, 4, &requests));
     let violations = cluster.finish();
-    let is_as_expected =
-        apart == Some(Error::Apart) && outcomes == vec![Once::Applied(0); 3 * requests.len()];
+    let is_as_expected = apart == Some(Error::Apart)
+        && outcomes == vec![OnceOutcome::Applied(0); 3 * requests.len()];
     assert!(
         is_as_expected || !violations.is_empty(),
         "{apart:?} {outcomes:?}"
@@ -111,7 +111,7 @@ pub(super) fn expired_retry<S: Storage>() -> Violations {
     let outcomes = retry_all(&mut cluster, 1, &requests[..1]);
     let violations = cluster.finish();
     assert!(
-        matches!(outcomes[..], [Once::Untimely { .. }]) || !violations.is_empty(),
+        matches!(outcomes[..], [OnceOutcome::TimeRejected { .. }]) || !violations.is_empty(),
         "{outcomes:?}"
     );
     violations
@@ -241,7 +241,7 @@ pub(super) fn write_before_fence<S: Storage>() -> Violations {
     let mut cluster = Cluster::<S>::new(6, 1, false);
     let fenced = cluster.world.run_ok_on(1, async |actor| {
         let router = actor.router();
-        let step = |step| Step::Import {
+        let step = |step| ShardStep::Import {
             id: IMPORT,
             span: all(),
             step,
@@ -336,7 +336,7 @@ pub(super) fn split_with_lost_chunks<S: Storage>() -> Violations {
         .is_on_disk
     {
         let manifest = Manifest::of(Span::Range(KeyRange::starting_at("i")), 0, &[]);
-        let last = Step::TakePage {
+        let last = ShardStep::TakePage {
             start: "r".into(),
             next: None,
             manifest,
@@ -422,7 +422,7 @@ fn interrupt_split_on_disk(seed: u64) -> bool {
     assert_no_violation(format_args!("seed {seed}"), cluster.finish());
     assert_eq!(
         retry_all(&mut cluster, 1, &requests),
-        vec![Once::Applied(0); requests.len()],
+        vec![OnceOutcome::Applied(0); requests.len()],
         "seed {seed}"
     );
     was_in_progress
