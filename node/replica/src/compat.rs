@@ -189,27 +189,17 @@ impl From<Options> for NodeConfig {
             request_deadline,
             change_deadline,
             request_bytes_max,
-            ..
-        } = options;
-        let Options {
             command_bytes_max,
             entry_bytes_max,
             cache_bytes_max,
             apply_bytes_max,
-            ..
-        } = options;
-        let Options {
             apply_ahead_bytes_max,
             clock_ahead_max,
             compaction,
             snapshot_source,
-            ..
-        } = options;
-        let Options {
             apply_on,
             compare_every_entries,
             seed,
-            ..
         } = options;
         let Timing {
             heartbeat,

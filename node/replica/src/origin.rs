@@ -11,7 +11,7 @@ use consensus_api::internal::Optional;
 use consensus_api::{ClusterId, Identity, Index, Lineage, Membership, wire};
 use sha2::{Digest, Sha256};
 
-use crate::origin::initial_state::InitialState;
+use crate::origin::initial_state::{InitialState, NO_DIGEST};
 
 /// The data that distinguishes a cluster from other clusters of the same name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -62,7 +62,7 @@ impl Origin {
     /// snapshot of the state that the builder got.
     pub fn first_entry(&self) -> Index {
         let is_given = |state: &InitialState| {
-            state.index == Index(1) && state.content != [0; 16] && state.stored == [0; 16]
+            state.index == Index(1) && state.content != NO_DIGEST && state.stored == NO_DIGEST
         };
         if self.initial.as_ref().is_some_and(is_given) {
             Index(2)

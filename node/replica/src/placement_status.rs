@@ -82,8 +82,10 @@ impl fmt::Display for PlacementStatus {
             Some(reason) => write!(f, "Leader placement: {reason}.")?,
             None => f.write_str("Leader placement: no leader has reported a reason.")?,
         }
-        self.last_move
-            .map_or(Ok(()), |last_move| write!(f, " Last move: {last_move}."))
+        if let Some(last_move) = self.last_move {
+            write!(f, " Last move: {last_move}.")?;
+        }
+        Ok(())
     }
 }
 

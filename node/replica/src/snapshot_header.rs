@@ -1,4 +1,5 @@
-//! [`SnapshotHeader`]: the first part of a snapshot. The client sessions and the state machine's data follow it.
+//! [`SnapshotHeader`]: the first part of a snapshot. The client sessions and the state machine's
+//! data follow it.
 //!
 //! ```text
 //!  0  u64  format
@@ -23,6 +24,7 @@ pub struct SnapshotHeader {
     pub time: LogTime,
     /// The version that the members had agreed on.
     pub version: ClusterVersion,
+    /// The cluster ID and the digest of the cluster's initial state, if the writer stored them.
     pub(crate) origin: Option<Origin>,
     /// The encoded state of timers and labels, and the skipped commands. Written only together with
     /// an origin.
@@ -41,7 +43,11 @@ const ON_DISK: u64 = 4;
 const WITH_AGREEMENT: u64 = 3;
 /// The format with sessions and without an agreed version. Release 0.1.0 can read it.
 const WITH_SESSIONS: u64 = 2;
+/// The format with neither sessions nor an agreed version. It is only read.
 const WITHOUT_SESSIONS: u64 = 1;
+
+/// Size in bytes of the format and the log time, with which every header begins.
+const FIXED_BYTES: usize = 16;
 
 impl SnapshotHeader {
     pub(crate) const fn new(time: LogTime, version: ClusterVersion) -> Self {
@@ -116,12 +122,15 @@ impl SnapshotHeader {
         };
         let header = match u64_at(0)? {
             ON_DISK | WITH_AGREEMENT => {
-                20 + u32::from_le_bytes(*bytes.get(16..)?.first_chunk()?) as usize
+                let agreed_bytes = u32::from_le_bytes(*bytes.get(FIXED_BYTES..)?.first_chunk()?);
+                FIXED_BYTES + size_of::<u32>() + agreed_bytes as usize
             }
-            WITH_SESSIONS => 16,
-            _ => return Some(16),
+            WITH_SESSIONS => FIXED_BYTES,
+            _ => return Some(FIXED_BYTES as u64),
         };
-        Some(u64_at(header)?.saturating_add(header as u64 + 8))
+        // The sessions begin with their length.
+        let sessions_at = header + size_of::<u64>();
+        Some(u64_at(header)?.saturating_add(sessions_at as u64))
     }
 
     /// Reads the agreed version, the origin and the extension.
@@ -134,15 +143,14 @@ impl SnapshotHeader {
         let cut_short = |_| Failure("the agreed version in the snapshot is cut short".to_owned());
         let mut agreed = Bytes::from(agreed);
         let version = ClusterVersion::take(&mut agreed).map_err(cut_short)?;
-        let has_origin = version.has_cluster_ids() && !agreed.is_empty();
-        let origin = has_origin
-            .then(|| Origin::take(&mut agreed))
-            .transpose()
-            .map_err(cut_short)?;
+        if !version.has_cluster_ids() || agreed.is_empty() {
+            return Ok(Self { version, ..self });
+        }
+        let origin = Origin::take(&mut agreed).map_err(cut_short)?;
         Ok(Self {
             version,
-            origin,
-            extension: if has_origin { agreed } else { Bytes::new() },
+            origin: Some(origin),
+            extension: agreed,
             ..self
         })
     }

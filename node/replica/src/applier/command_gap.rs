@@ -1,4 +1,5 @@
-//! [`CommandGap`]: a part of the log without applied commands. A change stream can pass such a part after its compaction.
+//! [`CommandGap`]: a part of the log without applied commands. A change stream can pass such a part
+//! after its compaction.
 
 use bytes::{Buf, BufMut, Bytes};
 use consensus_api::{ChangePosition, Index};

@@ -29,6 +29,7 @@ pub(super) struct Comparison {
 }
 
 impl Comparison {
+    /// Passes the result of `view` to the caller, unless the caller has abandoned the comparison.
     fn finish(self, view: impl FnOnce() -> Result<(Index, DigestFn), Failure>) {
         if let Some(on_view) = self.on_view.upgrade() {
             on_view(view());
@@ -69,13 +70,14 @@ impl AnyApplier {
     /// Fails the comparisons, because a snapshot may have replaced the entries with their markers.
     pub(super) fn abandon_comparisons(&mut self) {
         let cause = "the member has installed a snapshot meanwhile; compare again";
-        self.comparisons
-            .drain(..)
-            .for_each(|comparison| comparison.finish(|| Err(Failure(cause.to_owned()))));
+        for comparison in self.comparisons.drain(..) {
+            comparison.finish(|| Err(Failure(cause.to_owned())));
+        }
     }
 
-    /// A state machine with its own digest may have snapshots that differ between equal replicas,
-    /// so its digest has precedence.
+    /// Captures the current state, and returns the function that computes its digest. A state
+    /// machine with its own digest may have snapshots that differ between equal replicas, so its
+    /// digest has precedence.
     fn digest_view(&self) -> Result<DigestFn, Failure> {
         if let Some(database) = self.database() {
             return database.digest_view();

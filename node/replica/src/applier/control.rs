@@ -1,5 +1,7 @@
 //! The applier's part in timers and in passing the members to the state machine.
 //! [`control_entry`](crate::control_entry) has the formats.
+//!
+//! An *announcement* is an entry with which a member records its labels in the log.
 
 use std::collections::BTreeMap;
 

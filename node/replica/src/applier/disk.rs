@@ -105,9 +105,10 @@ impl AnyApplier {
         if mutated("node/checkpoint-without-flush") {
             return Ok(());
         }
-        self.database().map_or(Ok(()), |database| {
-            catch_panic(|| database.flush(self.applied))
-        })
+        let Some(database) = self.database() else {
+            return Ok(());
+        };
+        catch_panic(|| database.flush(self.applied))
     }
 
     /// Applies the next entries, and returns the responses for each entry. A state on disk commits
@@ -131,7 +132,7 @@ impl AnyApplier {
                 .map(|agreement| agreement.version)
                 .unwrap_or_default();
             self.in_transaction(self.version.highest(agreed), |applier, transaction| {
-                entries.iter().try_for_each(|entry| {
+                for entry in entries {
                     let mut of_entry = Vec::new();
                     let mut keep = |reply: AnyReply<'_>| of_entry.push(reply.into_boxed());
                     let mut sink = if is_awaited(replies.len()) {
@@ -141,10 +142,12 @@ impl AnyApplier {
                     };
                     applier.apply_entry(entry, transaction, &mut sink)?;
                     replies.push(of_entry);
-                    Ok(())
-                })
+                }
+                Ok(())
             })?;
-            entries.last().inspect(|last| self.take_views(last));
+            if let Some(last) = entries.last() {
+                self.take_views(last);
+            }
         }
         Ok(replies)
     }
@@ -163,6 +166,8 @@ impl AnyApplier {
             .disk
             .as_ref()
             .is_some_and(|disk| disk.base_bytes.is_none());
+        // The database calls the closure, and might do so twice or never, or ignore its error. So
+        // `work` is taken once, and its result is kept outside.
         let mut work = Some(work);
         let mut result = None;
         let first = self.applied.next();
@@ -201,14 +206,16 @@ impl AnyApplier {
         let skipped = self.skipped.within(first..=self.applied);
         let mut has_changes = !changes.is_empty() || !skipped.is_empty();
         has_changes &= !mutated("node/sessions-not-journaled");
-        if disk
-            .base_bytes
-            .is_none_or(|base| disk.journal_bytes + changes.len() > base.max(JOURNAL_BYTES_MIN))
-        {
+        let needs_base = match disk.base_bytes {
+            Some(base) => disk.journal_bytes + changes.len() > base.max(JOURNAL_BYTES_MIN),
+            None => true,
+        };
+        if needs_base {
             let mut base = Vec::new();
             self.sessions.snapshot().write_to(self.time, &mut base)?;
             self.skipped.encode(&mut base);
-            (disk.base_bytes, disk.journal_bytes) = (Some(base.len()), 0);
+            disk.base_bytes = Some(base.len());
+            disk.journal_bytes = 0;
             records.push((BASE_KEY, base));
             records.extend(
                 (0..std::mem::take(&mut disk.journal_records))
@@ -291,7 +298,9 @@ impl AnyApplier {
 
     /// Restores the fields of the progress record, and returns the number of journal records.
     fn decode_progress(&mut self, from: &mut Bytes) -> Option<u32> {
-        from.try_get_u8().ok().filter(|format| *format == FORMAT)?;
+        if from.try_get_u8().ok()? != FORMAT {
+            return None;
+        }
         self.applied = Index::take(from).ok()?;
         self.generation = Generation::take(from).ok()?;
         self.time = LogTime::take(from).ok()?;
@@ -361,14 +370,21 @@ impl AnyApplier {
 
     /// Replaces all records in the database with the applier's state, durably.
     pub(super) fn rewrite_records(&mut self) -> Result<(), Failure> {
-        self.disk.iter_mut().for_each(|disk| disk.base_bytes = None);
+        self.require_new_base();
         self.in_transaction(self.version, |_, _| Ok(()))
     }
 
     /// Returns the records of a new database.
     fn all_records(&mut self) -> Result<Records, Failure> {
-        self.disk.iter_mut().for_each(|disk| disk.base_bytes = None);
+        self.require_new_base();
         self.records(self.applied)
+    }
+
+    /// Makes the next records include a new base.
+    fn require_new_base(&mut self) {
+        if let Some(disk) = &mut self.disk {
+            disk.base_bytes = None;
+        }
     }
 
     /// Fails if the database belongs to another cluster than the log or the snapshot.

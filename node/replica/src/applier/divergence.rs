@@ -1,4 +1,5 @@
-//! [`DivergenceDetector`]: replicas compare digests of their states, and a replica that differs from a majority stops.
+//! [`DivergenceDetector`]: replicas compare digests of their states, and a replica that differs
+//! from a majority stops.
 //!
 //! At regular indexes, each replica computes a digest of its state. It proposes the index and the
 //! digest in a [`Digest`](consensus_api::EntryKind::Digest) entry. Every replica counts these

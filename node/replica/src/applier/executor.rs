@@ -164,7 +164,7 @@ fn execute<T: Target>(
 ) -> Result<ResponseOf<T>, Failure> {
     let mut only_response = None;
     target.apply_commands(std::iter::once(Ok((at, command))), |response| {
-        only_response = Some(response)
+        only_response = Some(response);
     })?;
     only_response.ok_or_else(|| Failure("the state machine returned no response".to_owned()))
 }

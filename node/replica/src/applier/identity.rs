@@ -1,5 +1,7 @@
 //! The applier's part in cluster identity. It digests the initial state, checks the cluster ID of
 //! snapshots and of a persistent state machine, and derives session IDs.
+//!
+//! The *origin* is the cluster ID, with the digest of the cluster's initial state.
 
 use std::io;
 
@@ -117,11 +119,11 @@ impl AnyApplier {
     /// members support cluster IDs.
     pub(super) fn snapshot_header(&self) -> SnapshotHeader {
         let version = self.version_with_origin();
-        let origin = self
-            .origin
-            .get()
-            .copied()
-            .filter(|_| version.has_cluster_ids());
+        let origin = if version.has_cluster_ids() {
+            self.origin.get().copied()
+        } else {
+            None
+        };
         let mut extension = BytesMut::new();
         self.control.put(&mut extension);
         self.skipped.encode(&mut extension);

@@ -56,11 +56,15 @@ use crate::snapshot_header::SnapshotHeader;
 /// The methods exist only for the default of `M`, so they are compiled once, in this crate.
 #[derive(Debug)]
 pub struct AnyApplier<M: ?Sized = dyn AnyMachine> {
+    /// The index of the last applied entry.
     applied: Index,
+    /// The generation (term or ballot) of the last applied entry.
     generation: Generation,
     membership: Membership,
+    /// The highest log time of the applied entries.
     time: LogTime,
     sessions: Sessions,
+    /// The replicated state of timers and labels.
     control: ControlState,
     skipped: Skipped,
     /// The position after the last applied command, or a later position.
@@ -72,6 +76,7 @@ pub struct AnyApplier<M: ?Sized = dyn AnyMachine> {
     /// Set for a state on disk.
     disk: Option<Box<DiskState>>,
     divergence: DivergenceDetector,
+    /// The comparisons of replicas that wait for their entry.
     comparisons: Vec<Comparison>,
     /// The agreed cluster version as of the last applied entry.
     version: ClusterVersion,
@@ -80,6 +85,7 @@ pub struct AnyApplier<M: ?Sized = dyn AnyMachine> {
     /// The last index that the state machine had persisted at startup, if it persists its own
     /// state. Entries up to it are not applied again.
     persisted: Option<Index>,
+    /// The cluster ID and the digest of the cluster's initial state, once they are known.
     origin: SharedOrigin,
     /// The cluster ID that the state machine has stored.
     machine_cluster: Option<ClusterId>,
@@ -92,6 +98,10 @@ pub struct AnyApplier<M: ?Sized = dyn AnyMachine> {
 
 /// The open transaction of a state on disk. `None` for a state in memory.
 type OpenTransaction<'a> = Option<&'a mut dyn Executor>;
+
+/// The response to a session request. An [`Error`] fails only that request, whereas a [`Failure`]
+/// stops the node.
+type SessionResponse = Result<SessionAnswer, Error>;
 
 impl<S: StateMachine> AnyApplier<S> {
     /// Returns an applier with applied index 0.
@@ -134,7 +144,9 @@ impl AnyApplier {
     /// the applied index moves to the snapshot of that state.
     pub fn bootstrapped(&mut self, members: Membership) {
         let initial = self.origin.get().and_then(|origin| origin.initial);
-        if let Some(initial) = initial.filter(|_| !members.voters().is_empty()) {
+        if let Some(initial) = initial
+            && !members.voters().is_empty()
+        {
             self.applied = self.applied.max(initial.index);
         }
         self.membership = members;
@@ -197,9 +209,9 @@ impl AnyApplier {
     /// Applies the next entry like [`Applier::apply`].
     pub fn apply(&mut self, entry: &Entry, replies: &mut ReplySink<'_>) -> Result<(), Failure> {
         if self.disk.is_none() {
-            return self
-                .apply_entry(entry, &mut None, replies)
-                .map(|()| self.take_views(entry));
+            self.apply_entry(entry, &mut None, replies)?;
+            self.take_views(entry);
+            return Ok(());
         }
         for reply in self
             .apply_all(std::slice::from_ref(entry), &|_| true)?
@@ -300,6 +312,7 @@ impl AnyApplier {
         })
     }
 
+    /// Applies an entry of commands outside sessions. Fails unless each command gets a response.
     fn apply_commands(
         &mut self,
         entry: &Entry,
@@ -321,6 +334,7 @@ impl AnyApplier {
         Err(apply_failure(current.get(), &cause))
     }
 
+    /// Applies an entry of session requests.
     fn apply_sessions(
         &mut self,
         entry: &Entry,
@@ -365,7 +379,7 @@ impl AnyApplier {
         at: ApplyContext,
         mut command: Bytes,
         transaction: &mut OpenTransaction<'_>,
-    ) -> Result<Result<SessionAnswer, Error>, Failure> {
+    ) -> Result<SessionResponse, Failure> {
         let op = SessionOp::decode(&mut command).map_err(|error| Failure(error.to_string()))?;
         if let Some(request) = InternalRequest::decode(op) {
             return self.apply_internal(entry, at, request, command, transaction);
@@ -427,7 +441,7 @@ impl AnyApplier {
         request: InternalRequest,
         payload: Bytes,
         transaction: &mut OpenTransaction<'_>,
-    ) -> Result<Result<SessionAnswer, Error>, Failure> {
+    ) -> Result<SessionResponse, Failure> {
         match request {
             InternalRequest::Timer { seen, due } => {
                 let has_fired = self.fire_timer(at, seen, due, payload, transaction)?;
@@ -535,10 +549,9 @@ impl AnyApplier {
         let header = SnapshotHeader::read_from(from)?;
         self.supported_version
             .check(header.version, "the snapshot")?;
-        header
-            .origin
-            .filter(|_| is_own_cluster)
-            .map_or(Ok(()), |origin| self.accept_origin(origin))?;
+        if is_own_cluster && let Some(origin) = header.origin {
+            self.accept_origin(origin)?;
+        }
         let extension = Extension::decode(&header, mark.index)?;
         self.snapshot_gap = CommandGap {
             from: extension.commands_end,
@@ -579,12 +592,16 @@ impl AnyApplier {
             skipped,
             commands_end,
         } = Extension::decode(header, mark.index)?;
-        (self.control, self.skipped, self.commands_end) = (control, skipped, commands_end);
+        self.control = control;
+        self.skipped = skipped;
+        self.commands_end = commands_end;
         if mark.generation == Generation::ZERO {
             // The snapshot begins a new cluster, whose members announce their own labels.
             self.control.labels.clear();
         }
-        (self.version, self.time, self.have_members_changed) = (header.version, header.time, true);
+        self.version = header.version;
+        self.time = header.time;
+        self.have_members_changed = true;
         if mutated("node/log-time-not-restored") {
             self.time = LogTime::ZERO;
         }

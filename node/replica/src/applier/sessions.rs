@@ -89,12 +89,10 @@ enum CachedResponse {
 
 impl CachedResponse {
     fn cost_bytes(&self) -> usize {
-        RESPONSE_OVERHEAD_BYTES
-            + if let Self::Response(response) = self {
-                response.len()
-            } else {
-                0
-            }
+        match self {
+            Self::Response(response) => RESPONSE_OVERHEAD_BYTES + response.len(),
+            Self::TooLarge => RESPONSE_OVERHEAD_BYTES,
+        }
     }
 }
 
@@ -209,7 +207,10 @@ impl Sessions {
         let response = response.filter(|response| response.len() <= response_bytes_max);
         self.record_response(id, sequence, response.as_ref());
         let mut cached = response.map_or(CachedResponse::TooLarge, CachedResponse::Response);
-        while self.responses_bytes + cached.cost_bytes() > bytes_max && self.evict_first(Some(id)) {
+        while self.responses_bytes + cached.cost_bytes() > bytes_max {
+            if !self.evict_first(Some(id)) {
+                break;
+            }
         }
         if self.responses_bytes + cached.cost_bytes() > bytes_max {
             cached = CachedResponse::TooLarge;

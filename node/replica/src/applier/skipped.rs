@@ -1,4 +1,5 @@
-//! [`Skipped`]: the commands in the log that were not applied, such as the retries of a session. A change stream omits them.
+//! [`Skipped`]: the commands in the log that were not applied, such as the retries of a session. A
+//! change stream omits them.
 
 use std::collections::VecDeque;
 use std::ops::{Range, RangeInclusive};
@@ -75,11 +76,13 @@ impl Skipped {
     pub(crate) fn push(&mut self, index: Index, offsets: Range<u32>) {
         match self.runs.back_mut() {
             Some((last, run)) if *last == index && run.end == offsets.start => {
-                run.end = offsets.end
+                run.end = offsets.end;
             }
             _ => self.runs.push_back((index, offsets)),
         }
-        if let Some((oldest, _)) = self.runs.front().filter(|_| self.runs.len() > RUNS_MAX) {
+        if self.runs.len() > RUNS_MAX
+            && let Some((oldest, _)) = self.runs.front()
+        {
             self.forget_upto(*oldest);
         }
     }

@@ -307,7 +307,8 @@ impl StateMachine for Persistent {
                 reply(self.sum);
             }
         }
-        (self.upto, self.batches) = (index, [&self.batches[..], &[batch.len()]].concat());
+        self.upto = index;
+        self.batches.push(batch.len());
         Ok(())
     }
 

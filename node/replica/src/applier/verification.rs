@@ -1,4 +1,5 @@
-//! [`Verifier`]: reads a snapshot back as it is written. An unreadable snapshot is then detected before the log is compacted.
+//! [`Verifier`]: reads a snapshot back as it is written. An unreadable snapshot is then detected
+//! before the log is compacted.
 
 use std::io::{self, Read, Write};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -18,7 +19,8 @@ const CHUNKS_MAX: usize = 4;
 /// memory beside the live state.
 pub(crate) const VERIFY_BYTES_MAX: usize = 8 << 20;
 
-/// The function [`StateMachine::proofread`](consensus_api::StateMachine::proofread).
+/// The function [`StateMachine::proofread`](consensus_api::StateMachine::proofread), which checks
+/// that a snapshot in the format of the given version can be restored.
 pub(crate) type Proofread = fn(u32, &mut dyn Read) -> Result<(), Failure>;
 
 /// Verifies that a state machine can restore the snapshot that it writes.
@@ -51,8 +53,10 @@ impl Verifier {
             copy: Some(Vec::new()),
         };
         state.write_to(&mut tee)?;
-        tee.copy
-            .map_or(Ok(()), |copy| self.read(&mut copy.as_slice()))
+        match tee.copy {
+            Some(copy) => self.read(&mut copy.as_slice()),
+            None => Ok(()), // too large to verify
+        }
     }
 
     fn read(self, from: &mut dyn Read) -> io::Result<()> {
@@ -80,7 +84,7 @@ impl Write for Tee<'_> {
     fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
         match &mut self.copy {
             Some(copy) if copy.len() + bytes.len() <= VERIFY_BYTES_MAX => {
-                copy.extend_from_slice(bytes)
+                copy.extend_from_slice(bytes);
             }
             Some(_) => self.copy = None,
             None => {}
@@ -140,10 +144,11 @@ struct ChannelTee<'a> {
 impl ChannelTee<'_> {
     fn send(&mut self) {
         let chunk = mem::take(&mut self.chunk);
-        self.chunks = self
-            .chunks
-            .take()
-            .filter(|chunks| chunks.send(chunk).is_ok());
+        if let Some(chunks) = &self.chunks
+            && chunks.send(chunk).is_err()
+        {
+            self.chunks = None;
+        }
     }
 }
 
@@ -168,16 +173,18 @@ impl Write for ChannelTee<'_> {
 struct ChannelReader {
     received: Receiver<Vec<u8>>,
     chunk: Vec<u8>,
+    /// Number of bytes of `chunk` that have been read.
     at: usize,
 }
 
 impl Read for ChannelReader {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         while self.at == self.chunk.len() {
-            match self.received.recv() {
-                Ok(chunk) => (self.chunk, self.at) = (chunk, 0),
-                Err(_) => return Ok(0),
-            }
+            let Ok(chunk) = self.received.recv() else {
+                return Ok(0);
+            };
+            self.chunk = chunk;
+            self.at = 0;
         }
         let read = (&self.chunk[self.at..]).read(into)?;
         self.at += read;

@@ -35,20 +35,21 @@ pub(super) fn problems(health: &Health) -> Vec<Problem> {
             .iter()
             .any(|problem| problem.node == Some(member.node) && explains_absence(problem.kind));
         let lacks_state = problems.iter().any(|problem| {
-            (problem.node, problem.kind, problem.severity)
-                == (Some(member.node), ProblemKind::DataDamaged, Severity::Error)
+            problem.node == Some(member.node)
+                && problem.kind == ProblemKind::DataDamaged
+                && problem.severity == Severity::Error
         });
-        let conditions = [
-            absence(health, member, &broken).filter(|_| !is_explained),
-            lag(member).filter(|_| !is_explained && !lacks_state),
-            clock_skew(member),
-        ];
-        problems.extend(
-            conditions
-                .into_iter()
-                .flatten()
-                .map(|condition| new(Some(member.node), condition)),
-        );
+        let mut conditions = Vec::new();
+        if !is_explained {
+            conditions.extend(absence(health, member, &broken));
+        }
+        if !is_explained && !lacks_state {
+            conditions.extend(lag(member));
+        }
+        conditions.extend(clock_skew(member));
+        for condition in conditions {
+            problems.push(new(Some(member.node), condition));
+        }
     }
     let links = attribute(broken.clone()).into_iter();
     problems.extend(links.map(|(node, peers)| new(Some(node), broken_link(health, node, &peers))));
@@ -67,6 +68,7 @@ pub(super) fn problems(health: &Health) -> Vec<Problem> {
     problems
 }
 
+/// Returns whether a problem of this kind is the reason why its member takes no part.
 const fn explains_absence(kind: ProblemKind) -> bool {
     matches!(
         kind,
@@ -83,7 +85,9 @@ pub(super) fn outsider_problems(check: &Health) -> Vec<Problem> {
         return Vec::new();
     };
     let mut problems = own.problems.clone();
-    if let Some(cause) = own.why_no_leader.as_ref().filter(|_| problems.is_empty()) {
+    if problems.is_empty()
+        && let Some(cause) = &own.why_no_leader
+    {
         let condition = Condition::warning(ProblemKind::NoLeader, cause, "");
         problems.push(Problem::new(Some(own.node), condition, check.checked_at));
     }
@@ -92,7 +96,9 @@ pub(super) fn outsider_problems(check: &Health) -> Vec<Problem> {
 
 /// Returns the problem that the `foreign` checks come from other clusters than `health`.
 pub(super) fn cluster_mismatch(health: &Health, foreign: &[&Health]) -> Option<Problem> {
-    foreign.first()?;
+    if foreign.is_empty() {
+        return None;
+    }
     let clusters: BTreeMap<_, _> = foreign
         .iter()
         .rev()
@@ -137,10 +143,10 @@ fn absence(health: &Health, member: &MemberHealth, broken: &Pairs) -> Option<Con
     match &member.contact {
         _ if !peers_of(broken, node).is_empty() => None,
         Contact::Reported(report) => {
-            let cause = report
-                .why_no_leader
-                .as_ref()
-                .filter(|_| health.has_leader())?;
+            if !health.has_leader() {
+                return None;
+            }
+            let cause = report.why_no_leader.as_ref()?;
             let cause = format!("node {node} has no leader, although other members do: {cause}");
             Some(Condition::error(ProblemKind::NoLeader, cause, ""))
         }
@@ -164,6 +170,7 @@ fn absence(health: &Health, member: &MemberHealth, broken: &Pairs) -> Option<Con
     }
 }
 
+/// Returns the condition of a running `node` that has no working connection to `peers`.
 fn broken_link(health: &Health, node: NodeId, peers: &[NodeId]) -> Condition {
     let ends = peers.iter().flat_map(|peer| [(node, *peer), (*peer, node)]);
     let mut failures =
@@ -185,6 +192,7 @@ fn broken_link(health: &Health, node: NodeId, peers: &[NodeId]) -> Condition {
     Condition::warning(ProblemKind::BrokenLink, cause, CHECK_NETWORK)
 }
 
+/// Returns the condition of a member whose log or state machine is behind.
 fn lag(member: &MemberHealth) -> Option<Condition> {
     let MemberHealth {
         node,
@@ -343,6 +351,7 @@ fn version_skew(health: &Health) -> Option<Condition> {
     })
 }
 
+/// Returns the condition that a single zone has a majority of the voters.
 fn zone_majority(health: &Health) -> Option<Condition> {
     let voters = health
         .members

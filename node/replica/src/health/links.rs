@@ -90,6 +90,7 @@ pub(super) fn fit_voters(health: &Health, excluded: Option<NodeId>) -> Vec<NodeI
     fit
 }
 
+/// Returns whether `member` takes part, has no error, and has committed and applied the log.
 fn is_fit(health: &Health, member: &MemberHealth) -> bool {
     let problems = health.reports().flat_map(|report| &report.problems);
     let mut own = problems.filter(|problem| problem.node == Some(member.node));

@@ -94,9 +94,9 @@ pub(crate) fn add_findings(report: &mut MemberReport, findings: Findings, config
     {
         conditions.extend(disk.and_then(|disk| disk_low(disk, config)));
     }
-    certificates
-        .iter_mut()
-        .for_each(|certificate| truncate(&mut certificate.name));
+    for certificate in &mut certificates {
+        truncate(&mut certificate.name);
+    }
     certificates.sort_by(|a, b| (a.not_after, &a.name).cmp(&(b.not_after, &b.name)));
     certificates.dedup();
     certificates.truncate(FINDINGS_MAX);
@@ -111,27 +111,25 @@ pub(crate) fn add_findings(report: &mut MemberReport, findings: Findings, config
         .take(FINDINGS_MAX)
         .map(|condition| own_problem(report.node, condition, report.wall));
     report.problems.extend(problems.collect::<Vec<_>>());
-    (report.disk, report.certificates, report.client_address) =
-        (disk, certificates, client_address);
+    report.disk = disk;
+    report.certificates = certificates;
+    report.client_address = client_address;
 }
 
+/// Converts a condition of `node` into a problem that starts at `now`, and shortens its texts.
 fn own_problem(node: NodeId, mut condition: Condition, now: LogTime) -> Problem {
     let affected = (!condition.kind.is_cluster_wide()).then_some(node);
     if affected.is_some() {
         condition.cause = format!("node {node}: {}", condition.cause);
     }
-    [
-        &mut condition.cause,
-        &mut condition.remedy,
-        &mut condition.subject,
-    ]
-    .into_iter()
-    .for_each(truncate);
+    truncate(&mut condition.cause);
+    truncate(&mut condition.remedy);
+    truncate(&mut condition.subject);
     Problem::new(affected, condition, now)
 }
 
-/// A snapshot needs about as much space as the data has. The share of the capacity keeps a small,
-/// empty volume from being a problem.
+/// Returns the condition of a disk that is nearly full. A snapshot needs about as much space as the
+/// data has. The share of the capacity keeps a small, empty volume from being a problem.
 fn disk_low(disk: DiskUsage, config: &NodeConfig) -> Option<Condition> {
     let needed = config
         .disk_free_bytes_min
@@ -149,8 +147,9 @@ fn disk_low(disk: DiskUsage, config: &NodeConfig) -> Option<Condition> {
     })
 }
 
-/// The share of the lifetime keeps a short-lived certificate, which is renewed automatically, from
-/// being a permanent problem.
+/// Returns the condition of a certificate that has expired or expires soon. The share of the
+/// lifetime keeps a short-lived certificate, which is renewed automatically, from being a permanent
+/// problem.
 fn certificate_expiry(
     certificate: &CertificateValidity,
     now: LogTime,

@@ -1,8 +1,10 @@
-//! [`Health`]: the health model. It is the only source of problems for the status page, the metrics and the programs.
+//! [`Health`]: the health model. It is the only source of problems for the status page, the metrics
+//! and the programs.
 //!
-//! A health check is a [`RunningCheck`](survey::RunningCheck): a node asks all members for a [`MemberReport`],
-//! and waits briefly until each member has reached the commit index. [`assessment`] derives the
-//! problems from the reports, and [`tracker`] gives each problem its start time.
+//! In a health check ([`RunningCheck`](survey::RunningCheck)), a node called the *observer* asks
+//! all members for a [`MemberReport`], and waits briefly until each member has reached the commit
+//! index. [`assessment`] derives the problems from the reports, and [`tracker`] gives each problem
+//! its start time.
 
 mod assessment;
 mod gauges;
@@ -223,7 +225,8 @@ impl Health {
         self.member(self.observer)?.report()
     }
 
-    /// Returns by how many voters `nodes` exceed the quorum of each set of voters.
+    /// Returns the smallest number by which `nodes` exceed the quorum of a set of voters, or `None`
+    /// if they lack a quorum.
     fn surplus(&self, nodes: &[NodeId]) -> Option<usize> {
         let surplus = |(voters, quorum): &(Vec<NodeId>, usize)| {
             voters

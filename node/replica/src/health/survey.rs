@@ -18,12 +18,19 @@ use crate::status::Status;
 pub(crate) struct RunningCheck {
     pub(crate) id: u64,
     pub(crate) started_at: Time,
+    /// The index that each member must commit and apply in order not to lag.
     target: Index,
     /// The engine's quorum size, if it may differ from a majority.
     pub(crate) voters_needed: Option<usize>,
-    /// The newest report of each member, with the lowest and the highest possible offset of its
-    /// wall clock in milliseconds.
-    reports: BTreeMap<NodeId, (MemberReport, [i64; 2])>,
+    /// The newest report of each member, with the offset of its wall clock.
+    reports: BTreeMap<NodeId, (MemberReport, ClockOffset)>,
+}
+
+/// The lowest and the highest possible offset of a member's wall clock from the observer's.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct ClockOffset {
+    low_ms: i64,
+    high_ms: i64,
 }
 
 /// What an observer knows about a peer apart from the current check.
@@ -59,11 +66,12 @@ impl RunningCheck {
         }
         // The member read its clock between the start of the check and now.
         let elapsed = i64::try_from(now.since(self.started_at).as_millis()).unwrap_or(i64::MAX);
-        let offset = report.wall.0.wrapping_sub(wall.0).cast_signed();
-        self.reports.insert(
-            report.node,
-            (report, [offset, offset.saturating_add(elapsed)]),
-        );
+        let low_ms = report.wall.0.wrapping_sub(wall.0).cast_signed();
+        let offset = ClockOffset {
+            low_ms,
+            high_ms: low_ms.saturating_add(elapsed),
+        };
+        self.reports.insert(report.node, (report, offset));
     }
 
     /// Returns whether the check still waits for `node`.
@@ -115,6 +123,7 @@ impl RunningCheck {
         health
     }
 
+    /// Returns the result for the member `node`. A clock skew up to `skew_max` is reported as 0.
     fn member(
         &self,
         node: NodeId,
@@ -136,9 +145,14 @@ impl RunningCheck {
             .filter(|address| !address.is_empty())
             .map(str::to_owned);
         let known = peers.get(&node).cloned().unwrap_or_default();
-        let (client_address, zone) = report.map_or((known.client_address, known.zone), |report| {
-            (report.client_address.clone(), report.zone.clone())
-        });
+        let client_address = match report {
+            Some(report) => report.client_address.clone(),
+            None => known.client_address,
+        };
+        let zone = match report {
+            Some(report) => report.zone.clone(),
+            None => known.zone,
+        };
         let is_connected = match connection {
             Some(connection) => connection.reach == ConnectionState::Open && connection.calls,
             None => known.supports_health == Some(false),
@@ -184,11 +198,15 @@ impl RunningCheck {
     /// Returns the smallest possible offset of the wall clock of `node` from the median, in
     /// milliseconds.
     fn clock_skew(&self, node: NodeId) -> Option<i64> {
-        let mut offsets: Vec<[i64; 2]> = self.reports.values().map(|(_, offset)| *offset).collect();
+        let (_, offset) = self.reports.get(&node)?;
+        let mut offsets: Vec<ClockOffset> =
+            self.reports.values().map(|(_, offset)| *offset).collect();
         offsets.sort_unstable();
-        let [low, high] = self.reports.get(&node)?.1;
-        let [median_low, median_high] = offsets[(offsets.len() - 1) / 2];
-        Some(low.saturating_sub(median_high).max(0) + high.saturating_sub(median_low).min(0))
+        let median = offsets[(offsets.len() - 1) / 2];
+        // Both values are zero if the two ranges overlap.
+        let ahead_ms = offset.low_ms.saturating_sub(median.high_ms).max(0);
+        let behind_ms = offset.high_ms.saturating_sub(median.low_ms).min(0);
+        Some(ahead_ms + behind_ms)
     }
 }
 
@@ -202,16 +220,13 @@ pub(super) fn from_status(status: &Status, committed: Index, now: LogTime) -> He
         supports_health: Some(false),
         ..KnownPeer::default()
     };
-    let running_peers = status
-        .membership
-        .members()
-        .filter(|_| status.stopped.is_none());
-    let mut health = check.finish(
-        status,
-        &running_peers.map(|peer| (peer, unasked.clone())).collect(),
-        Duration::MAX,
-        now,
-    );
+    let mut peers = KnownPeers::new();
+    if status.stopped.is_none() {
+        for peer in status.membership.members() {
+            peers.insert(peer, unasked.clone());
+        }
+    }
+    let mut health = check.finish(status, &peers, Duration::MAX, now);
     health.warnings = status
         .notes
         .iter()
@@ -220,6 +235,7 @@ pub(super) fn from_status(status: &Status, committed: Index, now: LogTime) -> He
     health
 }
 
+/// Returns the state of the observer's connection to `node`, if the transport reports it.
 fn reach(status: &Status, node: NodeId) -> Option<ConnectionState> {
     status
         .connections

@@ -1,4 +1,5 @@
-//! [`ProblemTracker`]: gives each problem the time of the first health check that found it, and logs a member's own problems.
+//! [`ProblemTracker`]: gives each problem the time of the first health check that found it, and
+//! logs a member's own problems.
 
 use std::collections::BTreeMap;
 

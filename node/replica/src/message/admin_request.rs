@@ -139,8 +139,11 @@ impl AdminRequest {
         };
         let message = |error: MembershipError| error.to_string();
         let require_member = |node: &NodeId, remedy| {
-            let unknown = || format!("node {node} is no member; {remedy}");
-            to.contains(*node).then_some(()).ok_or_else(unknown)
+            if to.contains(*node) {
+                Ok(())
+            } else {
+                Err(format!("node {node} is no member; {remedy}"))
+            }
         };
         let changed = match self {
             Self::AddLearner { node, address } => {
@@ -175,6 +178,7 @@ impl AdminRequest {
             Self::Readmit { node, .. } if !to.contains(*node) => {
                 return require_member(node, "add it first").map(|()| None);
             }
+            // The request is stale, and changes nothing.
             Self::Readmit { node, lost, .. } if to.store(*node) != Some(*lost) => to.clone(),
             Self::Readmit { node, store, .. } => {
                 let mut loses_vote = to.is_voter(*node);

@@ -19,11 +19,15 @@ pub fn describe<M: Message>(frame: Frame) -> (String, Option<RangeInclusive<Inde
         PeerMessage::Engine(message) => {
             let mut entries = Vec::new();
             let is_complete = attachment.entries(&mut entries).is_ok();
-            let bounds = entries.first().zip(entries.last()).filter(|_| is_complete);
-            (
-                format!("{message:?}"),
-                bounds.map(|(first, last)| first.index..=last.index),
-            )
+            let range = if is_complete
+                && let Some(first) = entries.first()
+                && let Some(last) = entries.last()
+            {
+                Some(first.index..=last.index)
+            } else {
+                None
+            };
+            (format!("{message:?}"), range)
         }
         other => (format!("{other:?}"), None),
     }

@@ -17,6 +17,7 @@ const IS_READY: u8 = 2;
 /// 0.1.2 ignore the attachment and do not send it, so a missing hello identifies them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Hello {
+    /// The sender's cluster ID and the digest of that cluster's initial state, if it knows them.
     pub(crate) origin: Option<Origin>,
     /// The state that the sender is about to bootstrap a cluster with.
     pub(crate) initial: Option<InitialState>,

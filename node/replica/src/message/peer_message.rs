@@ -160,8 +160,12 @@ pub(crate) enum TransferProgress {
 /// The reason why a forwarded proposal was rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ForwardRefusal {
+    /// The receiver cannot accept the proposal now. The sender retries after a backoff.
     NotLeader,
+    /// The entry's time is too far ahead of the leader's clock. Only release 0.1.0 sends this
+    /// reason.
     ClockAhead,
+    /// The leader's disk is full.
     StorageFull,
 }
 

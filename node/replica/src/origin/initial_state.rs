@@ -7,6 +7,9 @@ use sha2::{Digest, Sha256};
 
 use crate::origin::truncated;
 
+/// The content digest of a blank state, and the stored digest of a state that was not restored.
+pub(super) const NO_DIGEST: [u8; 16] = [0; 16];
+
 /// A digest of the state that precedes a cluster's first entry. Initial members compare it during
 /// the bootstrap.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -26,8 +29,8 @@ impl InitialState {
     /// The state whose snapshot consists only of zeros.
     pub(crate) const BLANK: Self = Self {
         index: Index::ZERO,
-        content: [0; 16],
-        stored: [0; 16],
+        content: NO_DIGEST,
+        stored: NO_DIGEST,
     };
     /// Stands for a state that the state machine failed to write.
     pub(crate) const UNWRITABLE: Self = Self {
@@ -37,7 +40,7 @@ impl InitialState {
 
     /// Returns whether both describe the same state at the same index.
     pub(crate) fn matches(&self, other: &Self) -> bool {
-        let is_same_snapshot = self.stored == other.stored && self.stored != [0; 16];
+        let is_same_snapshot = self.stored == other.stored && self.stored != NO_DIGEST;
         self.index == other.index && (self.content == other.content || is_same_snapshot)
     }
 }

@@ -41,28 +41,35 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         // The state that was passed to the builder needs a digest only if no snapshot, entry or
         // earlier start has replaced or checked it.
         let has_initial_state = applier.has_initial_state() && !applier.has_stored_cluster_id();
-        let initial = match has_initial_state.then(|| applier.initial_state(keeps_snapshots)) {
-            Some(Ok((state, checksum))) => {
-                self.set_initial_state(&state, checksum);
-                Some(state)
+        let initial = if has_initial_state {
+            match applier.initial_state(keeps_snapshots) {
+                Ok((state, checksum)) => {
+                    self.set_initial_state(&state, checksum);
+                    Some(state)
+                }
+                // The only voter has to save the state as a snapshot during this start, so report
+                // the failure now.
+                Err(Failure(cause))
+                    if keeps_snapshots && is_only_voter && self.is_bootstrapping() =>
+                {
+                    return Err(StartError::Log {
+                        node,
+                        problem: initial_state_error(&cause),
+                    });
+                }
+                Err(_) => Some(InitialState::UNWRITABLE),
             }
-            // The only voter has to save the state as a snapshot during this start, so report the
-            // failure now.
-            Some(Err(failure)) if keeps_snapshots && is_only_voter && self.is_bootstrapping() => {
-                return Err(StartError::Log {
-                    node,
-                    problem: initial_state_error(&failure.0),
-                });
-            }
-            Some(Err(_)) => Some(InitialState::UNWRITABLE),
-            None => None,
+        } else {
+            None
         };
         if self.is_bootstrapping() {
             // Initial members compare their states, also a state that was restored from a backup.
             // The only voter compares nothing.
-            self.bootstrap_with(
-                initial.or_else(|| (!is_only_voter).then(|| applier.restored_state())),
-            );
+            if initial.is_none() && !is_only_voter {
+                self.bootstrap_with(Some(applier.restored_state()));
+            } else {
+                self.bootstrap_with(initial);
+            }
         } else if keeps_snapshots && initial.is_none_or(|state| state.index > Index::ZERO) {
             // The state may hold data that no entry contains, so a new member may need a snapshot
             // instead of entry 1.

@@ -1,4 +1,5 @@
-//! [`Context`]: the state that all parts of a replica share: identity, options, engine status, time, and the output queues.
+//! [`Context`]: the state that all parts of a replica share: identity, options, engine status,
+//! time, and the output queues.
 
 use std::mem;
 use std::sync::Arc;
@@ -21,8 +22,10 @@ use crate::replica::warnings::Warnings;
 #[derive(Debug)]
 pub(crate) struct Context {
     pub(crate) identity: Identity,
+    /// The cluster ID and the digest of the cluster's initial state, once they are known.
     pub(crate) origin: StoredOrigin,
     pub(crate) config: Arc<NodeConfig>,
+    /// Whether the replica does background work, or is quiescent.
     pub(crate) activity: Activity,
     /// Whether the replica belongs to a host, in a group other than 0.
     pub(crate) is_hosted: bool,
@@ -40,7 +43,9 @@ pub(crate) struct Context {
     /// The first generation (term or ballot) that this incarnation of the node led.
     pub(crate) led: Option<Generation>,
     pub(crate) warnings: Warnings,
+    /// The frames that the driver has not collected yet.
     pub(crate) frames: Vec<OutgoingFrame>,
+    /// The actions that the driver has not collected yet.
     pub(crate) actions: Vec<Action>,
     /// The buffer that frame heads are split from, so that a head needs no allocation of its own.
     pub(crate) scratch: BytesMut,
@@ -60,30 +65,22 @@ impl Context {
         engine_status: EngineStatus,
         now: Time,
     ) -> Self {
-        let warnings = Warnings::default();
-        let scratch = BytesMut::new();
-        let frames = Vec::new();
-        let actions = Vec::new();
-        let wall = LogTime::ZERO;
-        let led = None;
-        let activity = Activity::Awake;
-        let is_hosted = false;
         Self {
             identity,
             origin,
             config,
-            activity,
-            is_hosted,
+            activity: Activity::Awake,
+            is_hosted: false,
             health_enabled_at: None,
             capabilities,
             now,
-            wall,
+            wall: LogTime::ZERO,
             engine_status,
-            led,
-            warnings,
-            frames,
-            actions,
-            scratch,
+            led: None,
+            warnings: Warnings::default(),
+            frames: Vec::new(),
+            actions: Vec::new(),
+            scratch: BytesMut::new(),
         }
     }
 

@@ -7,7 +7,7 @@ use consensus_api::{
 
 use crate::message::attachment::Attachment;
 use crate::message::peer_message::{ForwardRefusal, PeerMessage};
-use crate::replica::log::entry_blocks::Block;
+use crate::replica::log::entry_blocks::{Block, OnDiskOnly};
 use crate::replica::members::admin_requests::AdminRequests;
 use crate::replica::outputs::Action;
 use crate::replica::requests::forwarding;
@@ -28,12 +28,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
         self.step_engine(event);
         self.execute();
+        // Executing effects may cause further events, whose steps have effects of their own.
         loop {
             if !self.buffers.sent.is_empty() {
                 let mut sent = std::mem::take(&mut self.buffers.sent);
                 let last = self.cx.engine_status.last;
-                sent.iter()
-                    .for_each(|sent| self.apply.retention.record_sent(self.cx.now, sent, last));
+                for block in &sent {
+                    self.apply.retention.record_sent(self.cx.now, block, last);
+                }
                 self.step_engine(Event::Sent(&sent));
                 sent.clear();
                 self.buffers.sent = sent;
@@ -110,7 +112,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             return;
         }
         let mut pending = std::mem::take(kind(&mut self.effects));
-        pending.drain(..).for_each(|effect| execute(self, effect));
+        for effect in pending.drain(..) {
+            execute(self, effect);
+        }
         *kind(&mut self.effects) = pending;
     }
 
@@ -162,7 +166,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             attachment,
         } = match self.log.blocks.fill(to, range, &self.log.cache) {
             Ok(block) => block,
-            Err(load) => return self.cx.actions.extend(load.map(Action::Load)),
+            Err(OnDiskOnly::NeedsLoad(load)) => return self.cx.actions.push(Action::Load(load)),
+            Err(OnDiskOnly::Loading) => return,
         };
         let bytes = attachment.len();
         if is_to_self {

@@ -24,9 +24,11 @@ const QUERIES_MAX: u32 = 20;
 #[derive(Default, Debug)]
 pub(crate) struct HealthChecks {
     peers: KnownPeers,
-    /// The check that each peer waits for a report in.
+    /// The peers that wait for this node's report, each with the ID of its check.
     queries: Vec<(NodeId, u64)>,
+    /// This node's own check, while it is in progress.
     running: Option<RunningCheck>,
+    /// Number of checks that this incarnation has started.
     started: u64,
     /// The time at which the check asks again.
     query_at: Time,
@@ -48,10 +50,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub fn start_health_check(&mut self, now: Time) {
         let checks = self.health.get_or_insert_default();
         checks.started += 1;
-        checks.running = Some(RunningCheck::new(
-            self.cx.identity.incarnation.0.wrapping_add(checks.started),
-            now,
-        ));
+        // The incarnation is random, so a response to an earlier process has another ID.
+        let id = self.cx.identity.incarnation.0.wrapping_add(checks.started);
+        checks.running = Some(RunningCheck::new(id, now));
         checks.query_at = now;
     }
 
@@ -85,16 +86,13 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             .health_enabled_at
             .map_or(0, |start| now.since(start).as_secs());
         report.zone = cx.config.own_zone().map(str::to_owned);
-        for problem in report
-            .problems
-            .iter_mut()
-            .filter(|problem| problem.kind == ProblemKind::StoreRefused)
-        {
-            if let Some(cause) = problem
-                .node
-                .and_then(|node| self.members.foreign_cluster_warning(node, status))
+        for problem in &mut report.problems {
+            if problem.kind == ProblemKind::StoreRefused
+                && let Some(node) = problem.node
+                && let Some(cause) = self.members.foreign_cluster_warning(node, status)
             {
-                (problem.kind, problem.cause) = (ProblemKind::ClusterMismatch, cause);
+                problem.kind = ProblemKind::ClusterMismatch;
+                problem.cause = cause;
             }
         }
         let in_flight = if log.writes.is_writing() {
@@ -162,6 +160,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         None
     }
 
+    /// Ends this node's check, and returns its result.
     fn finish_health_check(&mut self, now: Time, wall: LogTime, status: &Status) -> Option<Health> {
         let checks = self.health.as_mut()?;
         let config = &self.cx.config;
@@ -204,16 +203,19 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Adds the members that have only sent handshakes from another store, as a member with a wiped
     /// disk does.
     fn with_other_stores(&self, mut status: Status) -> Status {
-        let peers = self.health.iter().flat_map(|checks| &checks.peers);
-        let refusals = peers.filter_map(|(node, peer)| {
-            let refusal = StoreRefusal {
-                node: *node,
-                known: status.membership.store(*node)?,
-                found: peer.other_store?,
-            };
-            (refusal.known != refusal.found).then_some(refusal)
-        });
-        status.refused_stores.extend(refusals.collect::<Vec<_>>());
+        let Some(checks) = &self.health else {
+            return status;
+        };
+        for (&node, peer) in &checks.peers {
+            if let Some(known) = status.membership.store(node)
+                && let Some(found) = peer.other_store
+                && known != found
+            {
+                status
+                    .refused_stores
+                    .push(StoreRefusal { node, known, found });
+            }
+        }
         status
     }
 
@@ -242,20 +244,20 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             .as_mut()
             .and_then(|checks| checks.peers.get_mut(&peer))
         {
-            (known.supports_health, known.other_store) = (None, None);
+            known.supports_health = None;
+            known.other_store = None;
         }
     }
 
     /// Records whether `peer` responds to health queries.
     pub(super) fn set_supports_health(&mut self, peer: NodeId, supports_health: bool) {
         // A replica that has never run a check asks again when it needs to know.
-        let Some(checks) = self
-            .health
-            .as_mut()
-            .filter(|_| self.engine.membership().contains(peer))
-        else {
+        let Some(checks) = &mut self.health else {
             return;
         };
+        if !self.engine.membership().contains(peer) {
+            return;
+        }
         let known = checks.peers.entry(peer).or_default();
         known.other_store = None;
         if known.supports_health.replace(supports_health) != Some(supports_health) {
@@ -263,6 +265,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
+    /// Queues a peer's query, in place of any earlier query of that peer.
     pub(super) fn health_query_received(&mut self, from: NodeId, check_id: u64) {
         if self.cx.health_enabled_at.is_some() {
             let queries = &mut self.health.get_or_insert_default().queries;
@@ -271,6 +274,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
+    /// Records a member's encoded report, if `id` is the ID of the check in progress.
     pub(super) fn health_report_received(&mut self, from: NodeId, id: u64, bytes: &[u8]) {
         let Some(checks) = &mut self.health else {
             return;
@@ -282,8 +286,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             Ok(report) if report.node == from => {
                 let peer = checks.peers.entry(from).or_default();
                 peer.other_store = None;
-                (peer.client_address, peer.zone) =
-                    (report.client_address.clone(), report.zone.clone());
+                peer.client_address.clone_from(&report.client_address);
+                peer.zone.clone_from(&report.zone);
                 check.record(report, self.cx.now, self.cx.wall);
                 checks.has_new_report = true;
             }

@@ -1,4 +1,5 @@
-//! [`Replica`]: a consensus engine and all engine-independent logic, as one synchronous state machine.
+//! [`Replica`]: a consensus engine and all engine-independent logic, as one synchronous state
+//! machine.
 //!
 //! The replica owns the engine, the entry cache, the pending requests and the order of log writes.
 //! Its inputs are method calls, and its results are [`Outputs`]. It has no clock, no I/O and no
@@ -62,8 +63,11 @@ use crate::replica::snapshot_transfer::SnapshotTransfers;
 /// Buffers that are reused between steps.
 #[derive(Debug)]
 struct Buffers<M> {
+    /// The decoded entries of the frame that is being handled.
     entries: Vec<Entry>,
+    /// The entries that were sent and are not reported to the engine yet.
     sent: Vec<Sent>,
+    /// The messages that the engine has sent to itself and has not received yet.
     own_entries: Vec<effects::OwnEntries<M>>,
 }
 
@@ -82,11 +86,14 @@ impl<M> Default for Buffers<M> {
 ///
 /// A driver reports any number of inputs, calls [`advance`](Self::advance), and then executes the
 /// [`Outputs`]. Nothing is sent or written before that, so the inputs are batched. `P` and `R` are
-/// the driver's tickets for proposals and reads.
+/// the driver's *tickets* for proposals and reads: values, such as response channels, that the
+/// replica returns with the result of the request.
 #[derive(Debug)]
 pub struct Replica<E: Engine, P, R> {
+    /// The state that all parts share.
     cx: Context,
     engine: E,
+    /// The effects of the engine's current step.
     effects: Effects<E::Message>,
     log: LogState<E::Message>,
     apply: Apply,
@@ -103,7 +110,9 @@ pub struct Replica<E: Engine, P, R> {
     rollback: RollbackGuard,
     /// The earliest time at which this node, as a learner, reports its applied index again.
     report_applied_at: Time,
+    /// Whether an unsent commit index waits for the next entries.
     defers_commit_notice: bool,
+    /// The cause of the stop. `None` while the replica runs.
     stopped: Option<String>,
     buffers: Buffers<E::Message>,
     out: Outputs<P, R>,
@@ -151,7 +160,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         match level {
             // This read is ready at once, so it does not wake a quiescent group.
             ReadLevel::AtLeast(index) if index <= self.apply.queue.applied() => {
-                self.out.reads.push(ticket)
+                self.out.reads.push(ticket);
             }
             _ => self
                 .requests
@@ -187,7 +196,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if self.stopped.is_some() {
             return;
         }
-        (self.cx.now, self.cx.wall) = (now, wall);
+        self.cx.now = now;
+        self.cx.wall = wall;
         debug_assert!(
             !self.members.is_steady()
                 || self.members.has_no_work(self.engine.membership(), &self.cx),
@@ -263,6 +273,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.apply.complete_snapshot_waiters(&mut self.cx);
         self.apply_committed();
         if !self.defers_commit_notice && self.has_news() {
+            // No entry has carried the commit index, so the engine sends it alone.
             self.step(Event::Lull);
         }
     }

@@ -90,11 +90,13 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             return;
         }
         // Log time is unknown for a moment after startup. The sender retries.
-        let time = self.log_clock.log_time(self.cx.now);
-        // A removed member may not know yet that it was removed.
-        let Some(time) = time.filter(|_| members.contains(from)) else {
+        let Some(time) = self.log_clock.log_time(self.cx.now) else {
             return refuse(proposal, ForwardRefusal::NotLeader, &mut self.cx);
         };
+        // A removed member may not know yet that it was removed.
+        if !members.contains(from) {
+            return refuse(proposal, ForwardRefusal::NotLeader, &mut self.cx);
+        }
         let versions = &self.members.versions;
         let me = self.cx.identity.node;
         if versions.schemas.is_unreadable(from, &entry, me, members) {
@@ -111,7 +113,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Reports that the transport rejected a frame from
-    /// [`Outputs::frames`](crate::Outputs::frames).
+    /// [`Outputs::frames`](crate::Outputs::frames). `forwards` is the sequence number of the
+    /// proposal that the frame forwards, if any.
     pub fn not_sent(&mut self, now: Time, to: NodeId, forwards: Option<u64>, error: SendError) {
         self.cx.now = now;
         self.rollback.resend_history(to);
@@ -178,6 +181,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 }
 
+/// Returns the event that requests a read index. With `lease`, the leader may use its lease.
 pub(crate) fn read_event<M>(id: ReadId, lease: bool) -> Event<'static, M> {
     if lease {
         Event::LeaseRead(id)

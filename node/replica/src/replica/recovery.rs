@@ -70,16 +70,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             ..
         } = recovered;
         let node = identity.node;
-        let timing = config.timing();
-        let flow = config.flow();
         let mut effects = Effects::new();
         let setup = Setup {
             node,
             founders: initial_members.clone(),
             now,
             seed,
-            timing,
-            flow,
+            timing: config.timing(),
+            flow: config.flow(),
             options: engine,
         };
         if is_rolled_back(&summary) {
@@ -87,27 +85,23 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
         let origin = StoredOrigin::recover(&mut summary, node)?;
         begin_after_snapshot(&mut summary, snapshot.as_ref(), &mut effects);
-        // The snapshot of a backup has no store IDs. The bootstrap records them in the log at the
-        // same index.
-        let snapshot = snapshot.map(|mark| match &summary.snapshot {
-            Some(logged) if logged.index == mark.index && mark.generation == Generation::ZERO => {
-                logged.clone()
-            }
-            _ => mark,
-        });
-        let bootstrap = Bootstrap::of(&identity, &setup, &summary, snapshot.as_ref());
-        let bootstrap = bootstrap.filter(|_| origin.get().is_none()).map(Box::new);
+        let snapshot = snapshot.map(|mark| with_logged_stores(mark, &summary));
+        // A log that has a cluster ID has completed its bootstrap.
+        let bootstrap = if origin.get().is_none() {
+            Bootstrap::of(&identity, &setup, &summary, snapshot.as_ref()).map(Box::new)
+        } else {
+            None
+        };
         match &bootstrap {
             Some(bootstrap) => summary = bootstrap.summary().clone(),
             None => write_initial_members(&mut summary, &initial_members, &mut effects),
         }
         warn_of_other_members(&summary, &initial_members, &mut warnings);
-        warnings.extend(
-            config
-                .placement_warning(E::CAPABILITIES.leadership_transfer)
-                .map(str::to_owned),
-        );
-        let (marked, restored) = check_snapshot(identity.node, &summary, snapshot.as_ref())?;
+        if let Some(warning) = config.placement_warning(E::CAPABILITIES.leadership_transfer) {
+            warnings.push(warning.to_owned());
+        }
+        let SnapshotIndexes { logged, restored } =
+            check_snapshot(node, &summary, snapshot.as_ref())?;
         let engine = E::recover(setup, &summary)?;
         let members = Members::recover(
             &identity,
@@ -123,7 +117,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             apply: Apply::recover(&config, restored),
             requests: Requests::new(&identity, &config),
             scheduled: None,
-            placement: PlacementState::of(&config).filter(|_| E::CAPABILITIES.leadership_transfer),
+            placement: PlacementState::of(&config, E::CAPABILITIES.leadership_transfer),
             health: None,
             log_clock: LogClock::default(),
             transfers: SnapshotTransfers::new(config.election_timeout_min),
@@ -148,17 +142,42 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             engine,
             effects,
         };
-        warnings
-            .into_iter()
-            .for_each(|warning| replica.cx.warn(warning));
-        if let Some(mark) = snapshot.filter(|mark| mark.index > marked) {
-            // The snapshot was complete, but the node stopped before the log recorded it.
-            replica.step(Event::SnapshotReceived { from: node, mark });
-            replica.out.apply.clear(); // the state machine has already restored the snapshot
+        for warning in warnings {
+            replica.cx.warn(warning);
         }
-        replica.step(Event::Applied(restored));
+        replica.report_restored_state(snapshot, logged, restored);
         replica.store_origin();
         Ok(replica)
+    }
+
+    /// Informs the engine that the state machine was restored from `snapshot`, and has applied the
+    /// entries up to `restored`. `logged` is the snapshot index that the log records.
+    fn report_restored_state(
+        &mut self,
+        snapshot: Option<SnapshotMark>,
+        logged: Index,
+        restored: Index,
+    ) {
+        if let Some(mark) = snapshot
+            && mark.index > logged
+        {
+            // The snapshot was complete, but the node stopped before the log recorded it.
+            let from = self.cx.identity.node;
+            self.step(Event::SnapshotReceived { from, mark });
+            self.out.apply.clear(); // the state machine has already restored the snapshot
+        }
+        self.step(Event::Applied(restored));
+    }
+}
+
+/// Returns `mark` with the members' store IDs. The snapshot of a backup has none, so the bootstrap
+/// records them in the log at the same index.
+fn with_logged_stores(mark: SnapshotMark, summary: &LogSummary) -> SnapshotMark {
+    match &summary.snapshot {
+        Some(logged) if logged.index == mark.index && mark.generation == Generation::ZERO => {
+            logged.clone()
+        }
+        _ => mark,
     }
 }
 
@@ -187,14 +206,16 @@ fn begin_after_snapshot<M>(
     snapshot: Option<&SnapshotMark>,
     effects: &mut Effects<M>,
 ) {
+    let Some(mark) = snapshot else { return };
+    // No leader has written an initial state, so its snapshot has generation zero.
     let is_initial =
-        |mark: &&SnapshotMark| mark.index > Index::ZERO && mark.generation == Generation::ZERO;
+        |mark: &SnapshotMark| mark.index > Index::ZERO && mark.generation == Generation::ZERO;
     let is_unused = summary.hard_state.is_none() && summary.runs().is_empty();
-    let begins_earlier = |mark: &&SnapshotMark| match &summary.snapshot {
-        Some(logged) => is_unused && is_initial(&logged) && logged.index < mark.index,
+    let begins_earlier = match &summary.snapshot {
+        Some(logged) => is_unused && is_initial(logged) && logged.index < mark.index,
         None => *summary == LogSummary::default(),
     };
-    if let Some(mark) = snapshot.filter(is_initial).filter(begins_earlier) {
+    if is_initial(mark) && begins_earlier {
         for op in [
             Op::SnapshotMark(mark.clone()),
             Op::Compact {
@@ -208,22 +229,30 @@ fn begin_after_snapshot<M>(
     }
 }
 
-/// Returns the snapshot index that the log records, and the index of the newest snapshot. Fails if
-/// the snapshot is older.
+/// The last index of the newest snapshot, according to the log and to the snapshot itself. An index
+/// is zero if there is no snapshot.
+struct SnapshotIndexes {
+    /// The snapshot index that the log records.
+    logged: Index,
+    /// The index of the snapshot that the state machine was restored from.
+    restored: Index,
+}
+
+/// Fails if `snapshot` is older than the snapshot that the log records. Returns both indexes.
 fn check_snapshot(
     node: NodeId,
     summary: &LogSummary,
     snapshot: Option<&SnapshotMark>,
-) -> Result<(Index, Index), StartError> {
-    let marked = summary
+) -> Result<SnapshotIndexes, StartError> {
+    let logged = summary
         .snapshot
         .as_ref()
         .map_or(Index::ZERO, |mark| mark.index);
     let restored = snapshot.map_or(Index::ZERO, |mark| mark.index);
-    if restored < marked {
-        return Err(StartError::snapshot_missing(node, marked, restored));
+    if restored < logged {
+        return Err(StartError::snapshot_missing(node, logged, restored));
     }
-    Ok((marked, restored))
+    Ok(SnapshotIndexes { logged, restored })
 }
 
 /// Adds a warning if the configured initial members differ from the membership in the log.
@@ -252,10 +281,10 @@ fn warn_of_other_members(
             .join(", ")
     };
     // A node that waits to be added was given no members.
-    let differs = |in_log: &Membership| {
-        !initial_members.voters().is_empty() && ids(in_log) != ids(initial_members)
-    };
-    if let Some(in_log) = in_log.filter(differs) {
+    if let Some(in_log) = in_log
+        && !initial_members.voters().is_empty()
+        && ids(&in_log) != ids(initial_members)
+    {
         warnings.push(format!(
             "the members given ({}) differ from those in the log ({}); the node uses the members in the log",
             ids(initial_members),

@@ -1,4 +1,5 @@
-//! [`RollbackGuard`]: detects that a member runs on an older state of its disk, from what the other members have seen.
+//! [`RollbackGuard`]: detects that a member runs on an older state of its disk, from what the other
+//! members have seen.
 //!
 //! Votes, promises and acknowledgements assert a [`DurableState`]. Each node keeps, in memory, the
 //! highest state that it has seen of each peer's store. Each node also knows its own [`History`].
@@ -93,14 +94,14 @@ impl RollbackGuard {
     /// Returns a guard for the recovered `engine`. `restored` is the last index of the newest
     /// snapshot, which the log may not record yet.
     pub(crate) fn new(engine: &impl Engine, store: StoreId, restored: Index) -> Self {
-        let history = engine
-            .recovered_state()
-            .filter(|_| store != StoreId::default())
-            .map(|state| History {
+        let history = match engine.recovered_state() {
+            Some(state) if store != StoreId::default() => Some(History {
                 recovered: DurableState::new(state.generation, state.index.max(restored)),
                 first: DurableState::default(),
                 last: DurableState::default(),
-            });
+            }),
+            _ => None,
+        };
         Self {
             history,
             peers: BTreeMap::default(),
@@ -140,12 +141,15 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             history.extend(state);
         }
         let proposes = matches!(self.cx.engine_status.role, Role::Leader | Role::Peer);
-        let is_due = self.rollback.peers.get(&to).is_none_or(|peer| {
-            !peer.has_history
-                || proposes
+        let is_due = match self.rollback.peers.get(&to) {
+            // A node that proposes acknowledges no entries, so it repeats its history.
+            Some(peer) if peer.has_history => {
+                proposes
                     && self.cx.now >= peer.report_at
                     && self.log.durable_commit() > peer.reported_commit
-        });
+            }
+            _ => true,
+        };
         if is_due {
             self.send_history(to);
         }
@@ -185,14 +189,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let suspected_until =
             self.cx.now + self.cx.config.election_timeout_max * SUSPICION_TIMEOUTS;
         let peer = self.peer_with_store(from, store);
-        if (History {
+        let history = History {
             recovered,
             first,
             last,
-        })
-        .explains(peer.seen)
-        {
-            (peer.seen, peer.suspected_until) = (peer.seen.max(last), Time::ZERO);
+        };
+        if history.explains(peer.seen) {
+            peer.seen = peer.seen.max(last);
+            peer.suspected_until = Time::ZERO;
         } else {
             peer.suspected_until = suspected_until;
             let seen = peer.seen;
@@ -205,8 +209,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     #[cold]
     pub(super) fn seen_state_received(&mut self, peer: NodeId, store: StoreId, body: Attachment) {
         // The peer may have seen an earlier disk of this node.
-        let is_own = store == self.cx.identity.store && self.stopped.is_none();
-        let Some(history) = self.rollback.history.filter(|_| is_own) else {
+        if store != self.cx.identity.store || self.stopped.is_some() {
+            return;
+        }
+        let Some(history) = self.rollback.history else {
             return;
         };
         let Some([seen]) = decode_states(body.into_bytes()) else {
@@ -293,7 +299,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 timing.heartbeat
             };
         let peer = self.rollback_peer(to);
-        (peer.has_history, peer.reported_commit, peer.report_at) = (true, commit, report_at);
+        peer.has_history = true;
+        peer.reported_commit = commit;
+        peer.report_at = report_at;
     }
 
     /// Returns the record of `node`, and resets it if the node sends from another store than
@@ -302,8 +310,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     fn peer_with_store(&mut self, node: NodeId, store: StoreId) -> &mut ObservedPeer {
         let peer = self.rollback_peer(node);
         if peer.store != store {
-            (peer.store, peer.seen, peer.suspected_until) =
-                (store, DurableState::default(), Time::ZERO);
+            peer.store = store;
+            peer.seen = DurableState::default();
+            peer.suspected_until = Time::ZERO;
         }
         peer
     }

@@ -1,4 +1,10 @@
-//! [`Scheduled`]: proposes the state machine's timer when it is due, and this node's labels until the log has them.
+//! [`Scheduled`]: the entries that a node proposes on behalf of its applier. There are two kinds:
+//!
+//! * The *timer* is a command that the state machine wants applied at a given log time. It fires
+//!   when an entry with that command is applied.
+//! * The *announcement* is an entry that records this node's labels, such as its zone, in the log.
+//!
+//! A proposal may be lost, so the node repeats both kinds until the applier withdraws them.
 
 use std::time::Duration;
 
@@ -12,12 +18,15 @@ use crate::replica::requests::proposals::InternalProposal;
 /// them, and the applier skips duplicates.
 #[derive(Debug)]
 pub(crate) struct Scheduled {
+    /// The state machine's earliest timer.
     timer: Option<PendingTimer>,
     /// The earliest time at which the timer is proposed again.
     timer_retry_at: Time,
     /// The time at which this node saw the previous timer fire, or the first timer appear.
     timer_since: Time,
+    /// This node's labels, until the log has them.
     announcement: Option<Announcement>,
+    /// The time at which `announcement` is proposed next. [`Time::MAX`] without an announcement.
     announce_at: Time,
 }
 
@@ -42,7 +51,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let last_fired =
             |timer: &Option<PendingTimer>| timer.as_ref().map(|timer| timer.last_fired);
         if last_fired(&timer) != last_fired(&scheduled.timer) {
-            (scheduled.timer_retry_at, scheduled.timer_since) = (Time::ZERO, self.cx.now);
+            scheduled.timer_retry_at = Time::ZERO;
+            scheduled.timer_since = self.cx.now;
         }
         scheduled.timer = timer;
         if scheduled.timer.is_none() {
@@ -53,7 +63,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.drop_empty_schedule();
     }
 
-    /// Sets the announcement that this node has to propose.
+    /// Sets the announcement of its labels that this node has to propose. `None` withdraws it.
     #[doc(hidden)]
     pub fn set_announcement(&mut self, announcement: Option<Announcement>) {
         let scheduled = self.scheduled.get_or_insert_default();
@@ -77,6 +87,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             .has_internal(InternalProposal::Labels)
     }
 
+    /// Frees the schedule if it is empty, so that the replica skips it when it advances.
     fn drop_empty_schedule(&mut self) {
         self.scheduled
             .take_if(|scheduled| scheduled.timer.is_none() && scheduled.announcement.is_none());
@@ -84,18 +95,18 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Returns the time at which [`propose_scheduled`](Self::propose_scheduled) has work.
     pub(crate) fn scheduled_at(&self) -> Time {
-        let scheduled = self
-            .scheduled
-            .as_deref()
-            .filter(|_| !self.members.is_bootstrapping());
-        scheduled.map_or(Time::MAX, |scheduled| {
-            let has_leader = self.cx.engine_status.leader.is_some();
-            self.timer_at(scheduled).min(if has_leader {
-                scheduled.announce_at
-            } else {
-                Time::MAX
-            })
-        })
+        let Some(scheduled) = self.scheduled.as_deref() else {
+            return Time::MAX;
+        };
+        if self.members.is_bootstrapping() {
+            return Time::MAX;
+        }
+        let timer_at = self.timer_at(scheduled);
+        if self.cx.engine_status.leader.is_some() {
+            timer_at.min(scheduled.announce_at)
+        } else {
+            timer_at
+        }
     }
 
     /// Returns the time at which this node proposes the timer.
@@ -103,34 +114,42 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// The leader proposes it. With a leaderless engine, each voter waits an election timeout
     /// longer than the voter before it, also for a timer that is already overdue when it appears.
     fn timer_at(&self, scheduled: &Scheduled) -> Time {
-        let rank = match self.cx.engine_status.role {
-            Role::Leader => Some(0),
-            Role::Peer => self
-                .engine
-                .membership()
-                .voters()
-                .iter()
-                .position(|voter| *voter == self.cx.identity.node),
-            _ => None,
-        };
-        let Some((timer, rank)) = scheduled.timer.as_ref().zip(rank) else {
+        let Some(timer) = &scheduled.timer else {
             return Time::MAX;
         };
-        let Some(time) = self.log_time(self.cx.now) else {
-            return self.cx.now + self.cx.config.heartbeat;
+        let Some(position) = self.position_among_proposers() else {
+            return Time::MAX;
+        };
+        let now = self.cx.now;
+        let Some(log_time) = self.log_time(now) else {
+            // Log time is unknown for a moment after startup.
+            return now + self.cx.config.heartbeat;
         };
         let delay = self
             .cx
             .config
             .election_timeout_min
-            .saturating_mul(rank as u32);
-        let wait = Duration::from_millis(timer.due.0)
-            .saturating_add(delay)
-            .saturating_sub(Duration::from_millis(time.0));
-        scheduled
-            .timer_retry_at
-            .max(scheduled.timer_since + delay)
-            .max(self.cx.now + wait)
+            .saturating_mul(position as u32);
+        // The timer is due at a log time, and the result is a monotonic time.
+        let delayed_due = Duration::from_millis(timer.due.0).saturating_add(delay);
+        let due_at = now + delayed_due.saturating_sub(Duration::from_millis(log_time.0));
+        let not_before = scheduled.timer_retry_at.max(scheduled.timer_since + delay);
+        due_at.max(not_before)
+    }
+
+    /// Returns the number of members that propose a timer before this node does, or `None` if this
+    /// node proposes no timers.
+    fn position_among_proposers(&self) -> Option<usize> {
+        match self.cx.engine_status.role {
+            Role::Leader => Some(0),
+            Role::Peer => {
+                let voters = self.engine.membership().voters();
+                voters
+                    .iter()
+                    .position(|voter| *voter == self.cx.identity.node)
+            }
+            _ => None,
+        }
     }
 
     /// Queues the proposals that are due. A quiescent group wakes for them, as for any proposal.
@@ -153,7 +172,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             return;
         };
         let retry_at = now + cx.config.election_timeout_min;
-        if let Some(timer) = scheduled.timer.as_ref().filter(|_| is_timer_due) {
+        if is_timer_due && let Some(timer) = &scheduled.timer {
             scheduled.timer_retry_at = retry_at;
             let bytes_max = cx.config.command_bytes_max;
             match &timer.command {
@@ -179,15 +198,13 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
         if scheduled.announce_at <= now && cx.engine_status.leader.is_some() {
             scheduled.announce_at = retry_at;
-            let body = scheduled
-                .announcement
-                .as_ref()
-                .and_then(Announcement::entry_body);
-            body.into_iter().for_each(|body| {
+            if let Some(announcement) = &scheduled.announcement
+                && let Some(body) = announcement.entry_body()
+            {
                 requests
                     .proposals
-                    .push_internal(now, InternalProposal::Labels, body)
-            });
+                    .push_internal(now, InternalProposal::Labels, body);
+            }
         }
     }
 }

@@ -1,5 +1,7 @@
 //! [`StoredOrigin`]: stores the origin of a cluster in front of the engine's hard state.
 //!
+//! The *origin* is the cluster ID, with the digest of the cluster's initial state.
+//!
 //! Every storage treats the hard state as opaque bytes, and writes it in order with the entries. So
 //! no storage needs to know about cluster IDs, and no entry is durable before the ID of its
 //! cluster.
@@ -50,7 +52,10 @@ impl StoredOrigin {
 
     /// Returns the write that stores the origin, if the origin is known and not yet written.
     pub(crate) fn next_write(&mut self) -> Option<Op> {
-        let origin = self.shared.get().filter(|_| !self.is_written)?;
+        if self.is_written {
+            return None;
+        }
+        let origin = self.shared.get()?;
         self.is_written = true;
         let engine_state = self.engine_state.take().map(|state| *state);
         Some(Op::HardState(hard_state::with_origin(origin, engine_state)))
@@ -104,7 +109,8 @@ fn take_origin(summary: &mut LogSummary) -> Result<Option<Origin>, MessageError>
 #[doc(hidden)]
 pub fn outline_of_engine(summary: &LogSummary) -> Option<LogSummary> {
     let mut summary = summary.clone();
-    take_origin(&mut summary).ok().map(|_| summary)
+    take_origin(&mut summary).ok()?;
+    Some(summary)
 }
 
 #[cfg(test)]

@@ -1,4 +1,9 @@
 //! Dispatches transport events and peer messages to the parts of a [`Replica`].
+//!
+//! Each frame names its sender's *store*: the random ID of the sender's disk. Most messages count
+//! only if that store belongs to this cluster, and the membership records no other store for the
+//! sender. In the handshake, a *hello* identifies the sender's cluster, and a *verdict* says which
+//! store the sender has recorded for the receiver.
 
 use consensus_api::mutation::mutated;
 use consensus_api::{
@@ -18,7 +23,8 @@ use crate::replica::requests::forwarding::refuse;
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Handles an event from the transport.
     pub fn arrival(&mut self, now: Time, wall: LogTime, arrival: TransportEvent) {
-        (self.cx.now, self.cx.wall) = (now, wall);
+        self.cx.now = now;
+        self.cx.wall = wall;
         if let TransportEvent::Frame { from: peer, .. } | TransportEvent::Connected(peer) = &arrival
         {
             self.requests.forwarding.set_reachable(*peer);
@@ -113,12 +119,15 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 }
             }
             PeerMessage::StateChecksum(checksum) => match &mut self.members.bootstrap {
-                Some(bootstrap) => drop(bootstrap.checksums.insert(from, checksum)),
+                Some(bootstrap) => {
+                    bootstrap.checksums.insert(from, checksum);
+                }
                 None => self
                     .members
                     .before_log
                     .checksum_received(from, checksum, cx),
             },
+            // States of another store than the sender's are what the sender has seen of this node.
             PeerMessage::DurableStates { of } if of != store => {
                 self.seen_state_received(from, of, attachment);
             }
@@ -213,14 +222,13 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         attachment: Attachment,
     ) {
         let own_incarnation = self.cx.identity.incarnation;
-        let effective = self.engine.membership();
         let cx = &mut self.cx;
         match message {
             PeerMessage::Engine(message) => {
-                self.handle_engine_message(from, store, message, attachment)
+                self.handle_engine_message(from, store, message, attachment);
             }
             PeerMessage::Forward { generation } => {
-                self.handle_forward(generation, from, attachment)
+                self.handle_forward(generation, from, attachment);
             }
             PeerMessage::ForwardRefused {
                 incarnation,
@@ -277,6 +285,41 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                     self.members.admin_request_ended(sequence, outcome, cx);
                 }
             }
+            PeerMessage::Chunk { .. }
+            | PeerMessage::ChunkAck { .. }
+            | PeerMessage::SnapshotDelegated { .. }
+            | PeerMessage::SnapshotProgress { .. } => {
+                self.handle_transfer_message(from, store, message, attachment);
+            }
+            PeerMessage::DurableStates { .. } => self.history_received(from, store, attachment),
+            PeerMessage::Applied(index) => self.learner_applied(from, index),
+            PeerMessage::MembersWanted
+            | PeerMessage::Members(_)
+            | PeerMessage::PayloadSchema(_)
+            | PeerMessage::Version { .. } => self.handle_discovery_message(from, message),
+            PeerMessage::Placement(message) => self.placement_received(from, message),
+            PeerMessage::HealthQuery { check_id } => self.health_query_received(from, check_id),
+            PeerMessage::HealthReport { check_id } => {
+                self.health_report_received(from, check_id, &attachment.into_bytes());
+            }
+            PeerMessage::StoreQuery
+            | PeerMessage::Hello
+            | PeerMessage::StoreVerdict { .. }
+            | PeerMessage::StateChecksum(_)
+            | PeerMessage::Readmit { .. } => {} // handled in `handle_unchecked_message`
+        }
+    }
+
+    /// Handles a member's message about a snapshot transfer. Ignores any other message.
+    fn handle_transfer_message(
+        &mut self,
+        from: NodeId,
+        store: StoreId,
+        message: PeerMessage<E::Message>,
+        attachment: Attachment,
+    ) {
+        let cx = &mut self.cx;
+        match message {
             PeerMessage::Chunk {
                 mark,
                 total,
@@ -293,15 +336,22 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             }
             PeerMessage::ChunkAck { index, offset } => self.chunk_acknowledged(from, index, offset),
             PeerMessage::SnapshotDelegated { to, least } => {
-                self.snapshot_delegated(from, to, least)
+                self.snapshot_delegated(from, to, least);
             }
             PeerMessage::SnapshotProgress { to, progress } => {
                 if let Some(upto) = self.transfers.handle_progress(from, to, progress, cx) {
                     self.snapshot_sent(to, Some(upto));
                 }
             }
-            PeerMessage::DurableStates { .. } => self.history_received(from, store, attachment),
-            PeerMessage::Applied(index) => self.learner_applied(from, index),
+            _ => {}
+        }
+    }
+
+    /// Handles a message about addresses, versions or command schemas. Ignores any other message.
+    fn handle_discovery_message(&mut self, from: NodeId, message: PeerMessage<E::Message>) {
+        let effective = self.engine.membership();
+        let cx = &mut self.cx;
+        match message {
             PeerMessage::MembersWanted => self.members.peers.send_addresses(from, effective, cx),
             PeerMessage::Members(members) => {
                 self.members
@@ -312,9 +362,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 self.members
                     .versions
                     .schemas
-                    .record_schema(self.cx.now, from, schema);
+                    .record_schema(cx.now, from, schema);
             }
-            PeerMessage::Placement(message) => self.placement_received(from, message),
             PeerMessage::Version {
                 version,
                 asks,
@@ -322,22 +371,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 supports_placement,
                 supports_health,
             } => {
-                self.placement
-                    .iter_mut()
-                    .for_each(|placement| placement.version_received(from, supports_placement));
+                if let Some(placement) = &mut self.placement {
+                    placement.version_received(from, supports_placement);
+                }
                 self.members
                     .version_received(from, version, schema, asks, cx);
                 self.set_supports_health(from, supports_health);
             }
-            PeerMessage::HealthQuery { check_id } => self.health_query_received(from, check_id),
-            PeerMessage::HealthReport { check_id } => {
-                self.health_report_received(from, check_id, &attachment.into_bytes());
-            }
-            PeerMessage::StoreQuery
-            | PeerMessage::Hello
-            | PeerMessage::StoreVerdict { .. }
-            | PeerMessage::StateChecksum(_)
-            | PeerMessage::Readmit { .. } => {} // handled in `handle_unchecked_message`
+            _ => {}
         }
     }
 

@@ -95,11 +95,10 @@ impl Warnings {
     /// last log line.
     fn keep(&mut self, warning: &str) -> Option<u64> {
         self.count += 1;
-        let before = self.texts.iter().position(|text| text == warning);
-        if let Some(old) =
-            before.or_else(|| (self.texts.len() == WARNINGS_MAX).then(|| self.most_frequent()))
-        {
-            self.remove(old);
+        if let Some(repeated) = self.texts.iter().position(|text| text == warning) {
+            self.remove(repeated);
+        } else if self.texts.len() == WARNINGS_MAX {
+            self.remove(self.most_frequent());
         }
         self.texts.push(warning.to_owned());
         self.occurrences.push(Occurrence {

@@ -47,9 +47,9 @@ impl Sessions {
         journal.put_u8(kind);
         journal.put_u64_le(id.index.0);
         journal.put_u32_le(id.offset);
-        arguments
-            .iter()
-            .for_each(|argument| journal.put_u64_le(*argument));
+        for argument in arguments {
+            journal.put_u64_le(*argument);
+        }
         Some(journal)
     }
 
@@ -71,7 +71,10 @@ impl Sessions {
     /// Repeats the calls in a journal. Returns `None` if the journal is malformed.
     pub(crate) fn replay(&mut self, mut journal: Bytes) -> Option<()> {
         while journal.has_remaining() {
-            self.replay_call(&mut journal).ok()?.then_some(())?;
+            let is_valid = self.replay_call(&mut journal).ok()?;
+            if !is_valid {
+                return None;
+            }
         }
         Some(())
     }
@@ -83,16 +86,16 @@ impl Sessions {
             index: Index(from.try_get_u64_le()?),
             offset: from.try_get_u32_le()?,
         };
+        // The first argument is the log time, or the sequence number in a `CACHE` call.
         let first = from.try_get_u64_le()?;
         match kind {
             OPEN => self.open(id, from.try_get_u64_le()?, LogTime(first)),
             CLOSE => self.close(id, LogTime(first)),
-            RECEIVE => drop(self.receive(
-                id,
-                from.try_get_u64_le()?,
-                from.try_get_u64_le()?,
-                LogTime(first),
-            )),
+            RECEIVE => {
+                let sequence = from.try_get_u64_le()?;
+                let acknowledged = from.try_get_u64_le()?;
+                self.receive(id, sequence, acknowledged, LogTime(first));
+            }
             CACHE
                 if self
                     .table

@@ -84,7 +84,9 @@ impl SessionsSnapshot {
     }
 }
 
+/// Encoded size of a session without its responses.
 const SESSION_BYTES: usize = 8 + 4 + 8 + 8 + 8 + 4;
+/// Encoded size of a response's sequence number and length.
 const RESPONSE_BYTES: usize = 8 + 4;
 
 /// Returns the encoded length of `session` in bytes.

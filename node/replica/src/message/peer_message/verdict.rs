@@ -1,4 +1,6 @@
-//! [`StoreVerdict`]: a node's response to a store that sends as a member. A *store* is a node's disk, identified by a random ID.
+//! [`StoreVerdict`]: a node's response to a store that sends as a member. A *store* is a node's
+//! disk, identified by a random ID. The *verdict* says which store the responding node has recorded
+//! for that member.
 
 use bytes::{Bytes, BytesMut};
 use consensus_api::internal::{Encoding, Zeros};

@@ -1,4 +1,5 @@
-//! [`ApplyQueue`]: flow control for committed entries on their way to the state machine, and the snapshot schedule.
+//! [`ApplyQueue`]: flow control for committed entries on their way to the state machine, and the
+//! snapshot schedule.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use crate::replica::outputs::{Action, Load, LoadPurpose};
 #[derive(Debug)]
 pub(crate) struct ApplyQueue {
     config: Arc<NodeConfig>,
+    /// Maximum bytes of entries that are dispatched but not applied.
     bytes_max: usize,
     /// Index of the next entry to dispatch.
     next: Index,
@@ -30,12 +32,14 @@ pub(crate) struct ApplyQueue {
     bytes_ahead: usize,
     /// Entries that were read from disk, starting at `next`.
     loaded: VecDeque<Entry>,
+    /// Whether a read from disk is in flight.
     loading: bool,
     /// Bytes of entries dispatched since the newest snapshot.
     bytes_since_snapshot: u64,
     entries_since_snapshot: u64,
     /// The factor by which the size of the newest snapshot extends the snapshot interval.
     interval_factor: u64,
+    /// Whether a snapshot is being taken.
     snapshotting: bool,
     /// Whether a request waits for a snapshot.
     is_snapshot_requested: bool,
@@ -45,6 +49,7 @@ pub(crate) struct ApplyQueue {
     usual_offsets: LogOffsets,
     /// Log offsets that locate the retention limit for lagging members, `keep_bytes_max`.
     lagging_offsets: LogOffsets,
+    /// Bytes of all entries dispatched since startup, which is the log offset of entry `next`.
     bytes_total: u64,
 }
 
@@ -224,12 +229,11 @@ impl ApplyQueue {
 
     /// Records that all entries up to `index` are durable on this node.
     pub(crate) fn mark_durable_upto(&mut self, index: Index) {
-        while self
-            .ahead
-            .front()
-            .is_some_and(|(dispatched, _)| *dispatched <= index)
+        while let Some(&(dispatched, bytes)) = self.ahead.front()
+            && dispatched <= index
         {
-            self.bytes_ahead -= self.ahead.pop_front().map_or(0, |(_, bytes)| bytes);
+            self.ahead.pop_front();
+            self.bytes_ahead -= bytes;
         }
     }
 
@@ -252,12 +256,11 @@ impl ApplyQueue {
 
     /// Records that the state machine has applied all entries up to `index`.
     pub(crate) fn mark_applied_upto(&mut self, index: Index) {
-        while self
-            .in_flight
-            .front()
-            .is_some_and(|(dispatched, _)| *dispatched <= index)
+        while let Some(&(dispatched, bytes)) = self.in_flight.front()
+            && dispatched <= index
         {
-            self.bytes_in_flight -= self.in_flight.pop_front().map_or(0, |(_, bytes)| bytes);
+            self.in_flight.pop_front();
+            self.bytes_in_flight -= bytes;
         }
         self.applied = self.applied.max(index);
         self.restoring = self.restoring.filter(|upto| *upto > index);
@@ -266,14 +269,19 @@ impl ApplyQueue {
     /// Dispatches nothing until a snapshot at `least` or later is restored, because the state
     /// machine lacks the state of the newest snapshot.
     pub(crate) const fn await_restore(&mut self, least: Index) {
-        (self.applied, self.restoring) = (Index::ZERO, Some(least));
+        self.applied = Index::ZERO;
+        self.restoring = Some(least);
     }
 
     /// Skips the entries up to `index`, which a snapshot replaces.
     pub(crate) fn skip_to(&mut self, index: Index) {
         self.first_snapshot = FirstSnapshot::Unneeded;
         self.next = index.next();
-        self.restoring = Some(index).filter(|upto| *upto > self.applied);
+        self.restoring = if index > self.applied {
+            Some(index)
+        } else {
+            None
+        };
         self.loaded.clear();
         self.bytes_since_snapshot = 0;
         self.entries_since_snapshot = 0;

@@ -112,14 +112,17 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             return AppliedEntries::Compacted(self.log.compacted);
         }
         let last = self.apply.queue.applied().min(self.log.commit);
+        let mut cached = Vec::new();
         let mut bytes = 0;
-        let cached = (first.0..=last.0).map_while(|index| self.log.cache.get(Index(index)));
-        let fits = |entry: &&Entry| {
-            let has_space = bytes < bytes_max;
+        let mut next = first;
+        while next <= last
+            && bytes < bytes_max
+            && let Some(entry) = self.log.cache.get(next)
+        {
+            cached.push(entry.clone());
             bytes += entry.record_len();
-            has_space
-        };
-        let cached: Vec<Entry> = cached.take_while(fits).cloned().collect();
+            next = next.next();
+        }
         let durable = last.min(self.log.durable_commit());
         if cached.is_empty() && first <= durable {
             return AppliedEntries::InLog(first..durable.next());
@@ -248,8 +251,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 }
 
+/// Returns the membership that `entry` holds, or `None` for another kind of entry.
 fn membership_in(entry: &Entry) -> Option<Membership> {
-    (entry.kind == EntryKind::Membership)
-        .then(|| Membership::decode(&entry.body).ok())
-        .flatten()
+    if entry.kind != EntryKind::Membership {
+        return None;
+    }
+    Membership::decode(&entry.body).ok()
 }

@@ -12,7 +12,15 @@ pub(crate) struct LogOffsets {
     lookback_bytes: u64,
     /// The log size in bytes at which the next sample is due.
     due_bytes: u64,
-    pub(super) samples: VecDeque<(Index, u64)>,
+    /// The samples in log order.
+    samples: VecDeque<Sample>,
+}
+
+/// The log has `bytes` bytes up to the end of entry `index`.
+#[derive(Debug)]
+struct Sample {
+    index: Index,
+    bytes: u64,
 }
 
 impl LogOffsets {
@@ -32,14 +40,14 @@ impl LogOffsets {
             && self
                 .samples
                 .back()
-                .is_none_or(|(_, at)| bytes - at >= self.distance_bytes)
+                .is_none_or(|last| bytes - last.bytes >= self.distance_bytes)
         {
             self.due_bytes = bytes.saturating_add(self.distance_bytes);
-            self.samples.push_back((index, bytes));
+            self.samples.push_back(Sample { index, bytes });
             while self
                 .samples
                 .front()
-                .is_some_and(|(_, at)| bytes - at > self.lookback_bytes)
+                .is_some_and(|first| bytes - first.bytes > self.lookback_bytes)
             {
                 self.samples.pop_front();
             }
@@ -49,7 +57,11 @@ impl LogOffsets {
     /// Drops the samples before `index`.
     pub(crate) fn forget_before(&mut self, index: Index) {
         self.due_bytes = 0;
-        while self.samples.front().is_some_and(|(at, _)| *at < index) {
+        while self
+            .samples
+            .front()
+            .is_some_and(|first| first.index < index)
+        {
             self.samples.pop_front();
         }
     }
@@ -61,14 +73,19 @@ impl LogOffsets {
 
     /// Returns the first index of the last `bytes` bytes of log up to `index`.
     pub(crate) fn back_from(&self, index: Index, bytes: u64) -> Index {
-        let upto = self.samples.partition_point(|(at, _)| *at <= index);
-        let Some((_, end)) = upto.checked_sub(1).map(|last| self.samples[last]) else {
+        let count = self.samples.partition_point(|sample| sample.index <= index);
+        if count == 0 {
             return index.next();
-        };
-        let first = self.samples.range(..upto).find(|(_, at)| end - at <= bytes);
-        first
-            .map_or(index.next(), |(first, _)| *first)
-            .min(index.next())
+        }
+        let end = self.samples[count - 1].bytes;
+        let first = self
+            .samples
+            .range(..count)
+            .find(|sample| end - sample.bytes <= bytes);
+        match first {
+            Some(sample) => sample.index,
+            None => index.next(),
+        }
     }
 }
 

@@ -1,4 +1,5 @@
-//! [`Apply`]: dispatches committed entries to the state machine, schedules snapshots, and decides how much log is retained.
+//! [`Apply`]: dispatches committed entries to the state machine, schedules snapshots, and decides
+//! how much log is retained.
 
 pub(crate) mod apply_queue;
 pub(crate) mod committed_entries;
@@ -29,6 +30,7 @@ pub(crate) struct Apply {
 }
 
 impl Apply {
+    /// Returns the record of a state machine that was restored from the snapshot at `restored`.
     pub(crate) fn recover(config: &Arc<NodeConfig>, restored: Index) -> Self {
         Self {
             queue: ApplyQueue::new(config, restored),

@@ -70,7 +70,8 @@ impl Repairs {
             self.retry_at = now + BACKOFF.delay(self.failures);
             self.failures = self.failures.saturating_add(1);
         } else {
-            (self.failures, self.retry_at) = (0, now + SNAPSHOT_INTERVAL_MIN);
+            self.failures = 0;
+            self.retry_at = now + SNAPSHOT_INTERVAL_MIN;
         }
     }
 }

@@ -11,13 +11,24 @@ const REQUESTS_MAX: usize = 64;
 
 const NOTHING_APPLIED: &str = "this node has nothing yet to take a snapshot of: it has applied no entry, its cluster is not bootstrapped, or it waits to be added";
 
-/// The pending snapshot requests: each ticket, with the index that its snapshot must reach.
+/// The pending snapshot requests.
 #[derive(Debug, Default)]
-pub(crate) struct SnapshotWaiters(Vec<(u64, Index)>);
+pub(crate) struct SnapshotWaiters {
+    pending: Vec<Waiter>,
+}
+
+/// A pending snapshot request.
+#[derive(Debug)]
+struct Waiter {
+    /// The driver's ID for the request, which is returned with the result.
+    ticket: u64,
+    /// The index that the snapshot must reach.
+    upto: Index,
+}
 
 impl SnapshotWaiters {
     pub(crate) const fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.pending.is_empty()
     }
 }
 
@@ -30,10 +41,10 @@ impl Apply {
             NOTHING_APPLIED
         } else if self.repairs.is_damaged(upto) {
             "this node's snapshot is damaged, and is being replaced; ask again later, or ask another member"
-        } else if self.waiters.0.len() >= REQUESTS_MAX {
+        } else if self.waiters.pending.len() >= REQUESTS_MAX {
             "too many snapshot requests are pending; ask again later"
         } else {
-            return self.waiters.0.push((ticket, upto));
+            return self.waiters.pending.push(Waiter { ticket, upto });
         };
         cx.actions.push(Action::AnswerSnapshot(
             ticket,
@@ -47,25 +58,28 @@ impl Apply {
     /// other requests.
     #[inline]
     pub(crate) fn complete_snapshot_waiters(&mut self, cx: &mut Context) {
-        if !self.waiters.0.is_empty() {
+        if !self.waiters.is_empty() {
             self.complete_covered(cx);
         }
-        self.queue.want_snapshot(!self.waiters.0.is_empty());
+        self.queue.want_snapshot(!self.waiters.is_empty());
     }
 
     #[cold]
     fn complete_covered(&mut self, cx: &mut Context) {
         let snapshot = self.snapshot;
-        let covered = self.waiters.0.extract_if(.., |(_, upto)| *upto <= snapshot);
-        cx.actions
-            .extend(covered.map(|(ticket, _)| Action::AnswerSnapshot(ticket, Ok(snapshot))));
+        let pending = &mut self.waiters.pending;
+        for waiter in pending.extract_if(.., |waiter| waiter.upto <= snapshot) {
+            cx.actions
+                .push(Action::AnswerSnapshot(waiter.ticket, Ok(snapshot)));
+        }
     }
 
     /// Fails all pending snapshot requests with `error`.
     pub(crate) fn fail_snapshot_waiters(&mut self, error: &Error, cx: &mut Context) {
-        let failed = self.waiters.0.drain(..);
-        cx.actions
-            .extend(failed.map(|(ticket, _)| Action::AnswerSnapshot(ticket, Err(error.clone()))));
+        for waiter in self.waiters.pending.drain(..) {
+            cx.actions
+                .push(Action::AnswerSnapshot(waiter.ticket, Err(error.clone())));
+        }
     }
 }
 

@@ -44,7 +44,9 @@ impl Cache {
             if self.base.since(entry.index) as usize > HOLE_MAX {
                 return;
             }
-            (entry.index.0..self.base.0).for_each(|_| self.slots.push_front(None));
+            for _ in 0..self.base.since(entry.index) {
+                self.slots.push_front(None);
+            }
             self.base = entry.index;
         }
         let at = entry.index.since(self.base) as usize;

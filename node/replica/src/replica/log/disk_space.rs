@@ -1,4 +1,5 @@
-//! [`DiskSpaceMonitor`]: while the disk is full, a node makes no new proposals, and transfers leadership if the engine supports that.
+//! [`DiskSpaceMonitor`]: while the disk is full, a node makes no new proposals, and transfers
+//! leadership if the engine supports that.
 //!
 //! The node still writes entries that it accepted earlier and entries from other leaders, until
 //! only the log's reserve for hard state and compactions is left. From then on it drops messages

@@ -1,5 +1,5 @@
-//! [`EntryBlocks`]: encodes entries for replication. A block is encoded once for all peers, and a single entry is not copied. Entries for
-//! lagging peers are read from disk.
+//! [`EntryBlocks`]: encodes entries for replication. A block is encoded once for all peers, and a
+//! single entry is not copied. Entries for lagging peers are read from disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,6 +19,7 @@ pub(crate) struct EntryBlocks {
     block: Option<(EntryRange, Block)>,
     /// Entries that were read from disk for a lagging peer, until the engine sends them.
     loaded: BTreeMap<NodeId, Vec<Entry>>,
+    /// The peers for which a disk read is in flight.
     loading: BTreeSet<NodeId>,
     /// Number of log truncations. Entries that were read before the last truncation are discarded.
     epoch: u64,
@@ -33,24 +34,31 @@ pub(crate) struct Block {
     pub(crate) attachment: Attachment,
 }
 
+/// The state of requested entries that are not in memory.
+#[derive(Debug)]
+pub(crate) enum OnDiskOnly {
+    /// The caller must start this read.
+    NeedsLoad(Load),
+    /// A read for the same peer is in flight.
+    Loading,
+}
+
 impl EntryBlocks {
     /// Returns whether no disk read is in flight.
     pub(crate) fn is_idle(&self) -> bool {
         self.loading.is_empty()
     }
 
-    /// Returns a block with a prefix of `range`. If the entries are only on disk, returns `Err`
-    /// with the read to start, or `Err(None)` if that read is in flight.
+    /// Returns a block with a prefix of `range` for the peer `to`. Fails if the entries are only on
+    /// disk.
     pub(crate) fn fill(
         &mut self,
         to: NodeId,
         range: EntryRange,
         cache: &Cache,
-    ) -> Result<Block, Option<Load>> {
-        if let Some((_, block)) = self
-            .block
-            .as_ref()
-            .filter(|(requested, _)| *requested == range)
+    ) -> Result<Block, OnDiskOnly> {
+        if let Some((requested, block)) = &self.block
+            && *requested == range
         {
             return Ok(block.clone());
         }
@@ -60,15 +68,16 @@ impl EntryBlocks {
             self.block = Some((range, block.clone()));
             return Ok(block);
         }
-        if let Some(loaded) = self
-            .loaded
-            .remove(&to)
-            .filter(|entries| entries[0].index == range.first)
+        if let Some(loaded) = self.loaded.remove(&to)
+            && loaded[0].index == range.first
         {
             let entries = loaded.iter().take_while(|entry| entry.index <= range.last);
             return Ok(encode_block(&mut self.scratch, entries, range));
         }
-        Err(self.loading.insert(to).then(|| Load {
+        if !self.loading.insert(to) {
+            return Err(OnDiskOnly::Loading);
+        }
+        Err(OnDiskOnly::NeedsLoad(Load {
             purpose: LoadPurpose::Peer(to),
             range: range.first..range.last.next(),
             bytes_max: range.bytes_max,
@@ -78,7 +87,8 @@ impl EntryBlocks {
 
     /// Frees the cached block and the scratch buffer.
     pub(crate) fn free_buffers(&mut self) {
-        (self.block, self.scratch) = (None, BytesMut::new());
+        self.block = None;
+        self.scratch = BytesMut::new();
     }
 
     /// Stores the entries that the driver has read for the peer `to`.
@@ -123,16 +133,18 @@ fn encode_block<'a>(
 ) -> Block {
     let mut last = range.first;
     let mut bytes = 0;
-    let fits = |entry: &&Entry| {
+    let mut count = 0;
+    for entry in entries.clone() {
         let bytes_with_entry = bytes + Attachment::encoded_len_max(entry);
-        let fits =
-            entry.index <= last.next() && (bytes_with_entry <= range.bytes_max || bytes == 0);
-        if fits {
-            (last, bytes) = (entry.index, bytes_with_entry);
+        let is_consecutive = entry.index <= last.next();
+        let fits = bytes_with_entry <= range.bytes_max || bytes == 0;
+        if !is_consecutive || !fits {
+            break;
         }
-        fits
-    };
-    let count = entries.clone().take_while(fits).count();
+        last = entry.index;
+        bytes = bytes_with_entry;
+        count += 1;
+    }
     let attachment = match entries.next() {
         Some(only_entry) if count == 1 => Attachment::of(only_entry),
         first => {
@@ -225,10 +237,9 @@ mod tests {
             last: Index(1),
             bytes_max: 1 << 20,
         };
-        let load = blocks
-            .fill(NodeId(2), range, &cache)
-            .unwrap_err()
-            .expect("the entry is not cached");
+        let Err(OnDiskOnly::NeedsLoad(load)) = blocks.fill(NodeId(2), range, &cache) else {
+            panic!("the entry is not cached");
+        };
         blocks.invalidate_all();
         blocks.store_loaded(NodeId(2), load.epoch, vec![entry(1, "a")]);
         assert!(

@@ -46,7 +46,8 @@ impl<M> LogState<M> {
         }
     }
 
-    /// Queues the engine's log writes and updates the cache. Adds the origin to each hard state.
+    /// Queues the engine's log writes and updates the cache. Adds the cluster ID in `origin` to
+    /// each hard state.
     pub(crate) fn take_writes(&mut self, effects: &mut Effects<M>, origin: &mut StoredOrigin) {
         let Some((seq, batch)) = effects.take_batch() else {
             return;

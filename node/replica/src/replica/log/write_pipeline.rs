@@ -23,7 +23,9 @@ const HELD_MAX: usize = 1 << 14;
 /// are.
 #[derive(Debug)]
 pub struct WritePipeline<M> {
+    /// The merged writes that are not submitted yet.
     queued: Batch,
+    /// The sequence number of the newest write.
     queued_seq: WriteSeq,
     /// The bytes of the queued entries.
     queued_bytes: usize,
@@ -31,10 +33,12 @@ pub struct WritePipeline<M> {
     in_flight: VecDeque<(WriteSeq, usize)>,
     /// Total bytes of the entries in flight.
     in_flight_bytes: usize,
+    /// The sequence number up to which all writes are durable.
     durable: WriteSeq,
     /// Monotonic queue of (write, lowest index in the write). A write is dropped when a later write
     /// has a lower or equal index, so the front has the lowest index.
     undurable: VecDeque<(WriteSeq, Index)>,
+    /// The messages that must not be sent yet, each with the write that it waits for.
     held: VecDeque<(WriteSeq, Outgoing<M>)>,
 }
 

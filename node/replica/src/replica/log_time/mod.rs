@@ -1,4 +1,5 @@
-//! [`LogClock`]: polls the voters' clocks for the [`Timekeeper`], detects local clock skew, and advances log time in an idle cluster.
+//! [`LogClock`]: polls the voters' clocks for the [`Timekeeper`], detects local clock skew, and
+//! advances log time in an idle cluster.
 
 mod timekeeper;
 
@@ -13,7 +14,7 @@ use crate::legacy::reserved_sessions::{is_time_tick, time_tick};
 use crate::message::peer_message::{ClockMessage, PeerMessage};
 use crate::replica::Replica;
 use crate::replica::context::Context;
-use crate::replica::log_time::timekeeper::Timekeeper;
+use crate::replica::log_time::timekeeper::{Skews, Timekeeper};
 use crate::replica::requests::proposals::InternalProposal;
 
 /// Interval between polls of the voters' clocks, in heartbeats.
@@ -36,6 +37,7 @@ const ENTRY_TIME_TOLERANCE_MS: u64 = 1_000;
 #[derive(Default, Debug)]
 pub(crate) struct LogClock {
     timekeeper: Timekeeper,
+    /// The time of the next poll of the voters' clocks.
     query_at: Time,
     /// The last generation in which this member polled the clocks.
     polled_in: Generation,
@@ -61,7 +63,9 @@ struct IdlePeriod {
 struct Skew {
     /// Number of transfer attempts. Writes stall during an attempt, so the backoff grows.
     attempts: u32,
+    /// The earliest time of the next attempt.
     transfer_at: Time,
+    /// Whether this member has lost leadership after an attempt.
     has_transferred: bool,
 }
 
@@ -69,9 +73,10 @@ impl LogClock {
     /// Returns the log time, based on a majority of clocks. Returns `None` after startup, while
     /// responses that could change it are outstanding.
     pub(crate) fn log_time(&self, now: Time) -> Option<LogTime> {
-        self.timekeeper
-            .time(now)
-            .filter(|_| self.timekeeper.is_known(now))
+        if !self.timekeeper.is_known(now) {
+            return None;
+        }
+        self.timekeeper.time(now)
     }
 
     /// Returns whether this member's wall clock is skewed.
@@ -96,7 +101,8 @@ impl LogClock {
     ) -> bool {
         self.timekeeper
             .advance(cx.now, cx.wall, members, cx.identity.node, timeout);
-        if cx.now < self.query_at && !(cx.leads() && self.polled_in < cx.engine_status.generation) {
+        let is_new_leader = cx.leads() && self.polled_in < cx.engine_status.generation;
+        if cx.now < self.query_at && !is_new_leader {
             return false;
         }
         self.poll(members, cx);
@@ -212,19 +218,18 @@ impl LogClock {
         }
     }
 
-    /// Warns when this member's wall clock becomes skewed or correct again. `skews` are the offsets
-    /// in milliseconds of this member's clock and of a peer's clock from the median. Returns
-    /// whether the peer's clock is correct.
-    fn check_own_skew(&mut self, skews: Option<(i64, i64)>, cx: &mut Context) -> bool {
-        let Some((ahead_ms, other_ahead_ms)) = skews else {
+    /// Warns when this member's wall clock becomes skewed or correct again. Returns whether the
+    /// peer's clock is correct.
+    fn check_own_skew(&mut self, skews: Option<Skews>, cx: &mut Context) -> bool {
+        let Some(Skews { own_ms, peer_ms }) = skews else {
             return false;
         };
-        let skew = Duration::from_millis(ahead_ms.unsigned_abs());
+        let skew = Duration::from_millis(own_ms.unsigned_abs());
         let skew_max = cx.config.clock_ahead_max;
         match self.skew {
             None if skew > skew_max => {
                 let seconds = skew.as_secs();
-                let direction = if ahead_ms > 0 { "ahead of" } else { "behind" };
+                let direction = if own_ms > 0 { "ahead of" } else { "behind" };
                 cx.warn(format!(
                     "this node's wall clock is {seconds} s {direction} those of the other members; set it right, \
                      and see that it is kept so (NTP). Log time follows the other members' clocks"
@@ -240,7 +245,7 @@ impl LogClock {
             }
             _ => {}
         }
-        Duration::from_millis(other_ahead_ms.unsigned_abs()) <= skew_max / 2
+        Duration::from_millis(peer_ms.unsigned_abs()) <= skew_max / 2
     }
 
     /// Returns whether this node is a leader with a skewed clock whose transfer backoff has passed.

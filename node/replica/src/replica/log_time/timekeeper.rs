@@ -42,6 +42,8 @@ const STEP_MICROS: i64 = 24 * 3600 * 1_000_000;
 /// The start of 2020, in milliseconds. A clock that shows an earlier time has not been set since
 /// its machine started.
 const EARLIEST_VALID_MS: u64 = 1_577_836_800_000;
+/// Minimum number of clocks that can show which clock is wrong.
+const COMPARED_CLOCKS_MIN: usize = 3;
 
 /// A clock, represented by its offset in microseconds from this member's monotonic clock. The
 /// offset is constant while both clocks run.
@@ -49,6 +51,7 @@ const EARLIEST_VALID_MS: u64 = 1_577_836_800_000;
 struct Offset(i64);
 
 impl Offset {
+    /// Returns the clock that shows `reading_time` at the monotonic time `now`.
     fn of(reading_time: LogTime, now: Time) -> Self {
         let reading_time = i64::try_from(reading_time.0)
             .unwrap_or(i64::MAX)
@@ -56,6 +59,7 @@ impl Offset {
         Self(reading_time.saturating_sub(micros(now)))
     }
 
+    /// Returns what this clock shows at the monotonic time `now`.
     fn time_at(self, now: Time) -> LogTime {
         LogTime(u64::try_from(self.0.saturating_add(micros(now)) / 1000).unwrap_or_default())
     }
@@ -72,6 +76,7 @@ impl Offset {
         )
     }
 
+    /// Returns the microseconds by which this clock is ahead of `other`.
     const fn ahead_of(self, other: Self) -> i64 {
         self.0.saturating_sub(other.0)
     }
@@ -90,6 +95,22 @@ struct ClockOffsets {
     is_accurate: bool,
 }
 
+/// The median of the clocks that the voters have reported.
+#[derive(Clone, Copy, Debug)]
+struct Median {
+    offset: Offset,
+    /// Whether a majority of the voters has reported a clock.
+    is_majority: bool,
+}
+
+/// The milliseconds by which two wall clocks are ahead of the median. A negative value means that
+/// the clock is behind.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Skews {
+    pub(crate) own_ms: i64,
+    pub(crate) peer_ms: i64,
+}
+
 /// Computes log time from the clocks of all voters. The module documentation has the rules.
 #[derive(Default, Debug)]
 pub(crate) struct Timekeeper {
@@ -97,6 +118,7 @@ pub(crate) struct Timekeeper {
     /// The time at which log time settles, some time after a majority has reported. Until then,
     /// every report sets log time again.
     settles_at: Option<Time>,
+    /// This member's wall clock.
     wall: Offset,
     others: BTreeMap<NodeId, ClockOffsets>,
     /// This member's log time. `None` until a majority of voters has reported.
@@ -126,9 +148,14 @@ impl Timekeeper {
     /// Returns the readings that this member reports to its peers.
     pub(crate) fn reading(&self, now: Time, wall: LogTime) -> ClockReading {
         let is_majority_based = self.is_majority_based && self.is_settled(now);
+        let log = if is_majority_based {
+            self.time(now)
+        } else {
+            None
+        };
         ClockReading {
             wall: Some(wall),
-            log: self.time(now).filter(|_| is_majority_based),
+            log,
         }
     }
 
@@ -171,7 +198,9 @@ impl Timekeeper {
     pub(crate) fn observe(&mut self, now: Time, time: LogTime) {
         if time > self.newest {
             self.newest = time;
-            self.log = self.log.max(self.log.map(|_| Offset::of(time, now)));
+            if let Some(log) = self.log {
+                self.log = Some(log.max(Offset::of(time, now)));
+            }
         }
     }
 
@@ -200,45 +229,53 @@ impl Timekeeper {
     #[cold]
     fn correct(&mut self, now: Time, wall: LogTime, members: &Membership, timeout: Duration) {
         let elapsed = now.since(self.corrected_at);
-        (self.corrected_at, self.has_new_report) = (now, false);
+        self.corrected_at = now;
+        self.has_new_report = false;
         self.wall = Offset::of(wall, now);
         self.others.retain(|node, _| members.contains(*node));
-        let (median, is_majority) = self.median_wall(now, members);
-        let (majority_log_time, is_of_majority) = self.majority_log_time(now, members);
-        let newest = Offset::of(self.newest, now);
-        let Some(log) = self.log.filter(|_| self.is_settled(now)) else {
-            if members.quorum_holds(|node| node == self.node || self.others.contains_key(&node)) {
-                let settles_at = now + timeout;
-                self.settles_at = Some(
-                    self.settles_at
-                        .map_or(settles_at, |before| before.min(settles_at)),
-                );
-                self.is_majority_based = is_majority || majority_log_time.is_some();
-                self.has_enough_reports =
-                    self.can_ignore_missing_reports(members) || is_of_majority;
-                self.log = Some(majority_log_time.unwrap_or(median).max(newest));
-            }
-            return;
-        };
-        let behind = median.ahead_of(log);
-        // Either this member's monotonic clock stood still, as on a suspended machine, or it set
-        // its log time from too few reports.
-        let is_far_off = |majority_log_time: &Offset| {
-            majority_log_time.ahead_of(log).saturating_abs() > RESYNC_MICROS
-        };
-        let corrected = if let Some(majority_log_time) = majority_log_time
-            .filter(is_far_off)
-            .filter(|_| is_of_majority)
+        if let Some(log) = self.log
+            && self.is_settled(now)
         {
-            majority_log_time
+            self.slew_or_step(log, now, elapsed, members);
+        } else if members.quorum_holds(|node| node == self.node || self.others.contains_key(&node))
+        {
+            self.set_from_reports(now, members, timeout);
+        }
+    }
+
+    /// Sets log time before it has settled: to the log time of the running members, or else to the
+    /// median wall clock. A majority must have reported. Log time settles within `timeout`.
+    fn set_from_reports(&mut self, now: Time, members: &Membership, timeout: Duration) {
+        let wall_median = self.median_wall(now, members);
+        let log_median = self.median_log_time(now, members);
+        self.settles_at = Some(self.settles_at.unwrap_or(Time::MAX).min(now + timeout));
+        self.is_majority_based = wall_median.is_majority || log_median.is_some();
+        self.has_enough_reports = self.can_ignore_missing_reports(members)
+            || log_median.is_some_and(|median| median.is_majority);
+        let adopted = log_median.unwrap_or(wall_median).offset;
+        self.log = Some(adopted.max(Offset::of(self.newest, now)));
+    }
+
+    /// Corrects the settled log time `log`. `elapsed` is the time since the last correction.
+    fn slew_or_step(&mut self, log: Offset, now: Time, elapsed: Duration, members: &Membership) {
+        let wall_median = self.median_wall(now, members);
+        let behind = wall_median.offset.ahead_of(log);
+        let corrected = if let Some(log_median) = self.median_log_time(now, members)
+            && log_median.is_majority
+            && log_median.offset.ahead_of(log).saturating_abs() > RESYNC_MICROS
+        {
+            // Either this member's monotonic clock stood still, as on a suspended machine, or it
+            // set its log time from too few reports.
+            log_median.offset
         } else if behind >= STEP_MICROS {
-            median
+            wall_median.offset
         } else {
             let slew_max = micros(Time::ZERO + elapsed) / SLEW_DIVISOR;
             Offset(log.0.saturating_add(behind.clamp(-slew_max, slew_max)))
         };
-        self.log = Some(corrected.max(newest));
-        self.is_majority_based |= is_majority && behind.saturating_abs() < SYNCED_MICROS;
+        self.log = Some(corrected.max(Offset::of(self.newest, now)));
+        self.is_majority_based |=
+            wall_median.is_majority && behind.saturating_abs() < SYNCED_MICROS;
     }
 
     /// Returns whether the missing reports cannot change the result, because all voters have
@@ -274,30 +311,29 @@ impl Timekeeper {
         self.settles_at.is_some_and(|settles_at| now >= settles_at)
     }
 
-    /// Returns the offsets in milliseconds of this member's wall clock and of `other`'s wall clock
-    /// from the median. Positive means ahead. Returns `None` while too few voters have reported to
-    /// determine which clock is wrong.
+    /// Compares this member's wall clock and `other`'s wall clock with the median. Returns `None`
+    /// while too few voters have reported to determine which clock is wrong.
     pub(crate) fn skews(
         &mut self,
         now: Time,
         wall: LogTime,
         members: &Membership,
         other: NodeId,
-    ) -> Option<(i64, i64)> {
+    ) -> Option<Skews> {
         self.wall = Offset::of(wall, now);
-        let median = self.median_wall(now, members).0;
+        let median = self.median_wall(now, members).offset;
         let reported = members
             .voters()
             .iter()
             .filter(|voter| self.wall_of(**voter).is_some())
             .count();
-        let others = self
-            .wall_of(other)
-            .filter(|_| reported >= 3 && members.is_voter(other))?;
-        Some((
-            self.wall.ahead_of(median) / 1000,
-            others.ahead_of(median) / 1000,
-        ))
+        if reported < COMPARED_CLOCKS_MIN || !members.is_voter(other) {
+            return None;
+        }
+        Some(Skews {
+            own_ms: self.wall.ahead_of(median) / 1000,
+            peer_ms: self.wall_of(other)?.ahead_of(median) / 1000,
+        })
     }
 
     fn wall_of(&self, node: NodeId) -> Option<Offset> {
@@ -308,8 +344,8 @@ impl Timekeeper {
         }
     }
 
-    /// Returns the median of the voters' wall clocks, and whether a majority has reported a clock.
-    fn median_wall(&self, now: Time, members: &Membership) -> (Offset, bool) {
+    /// Returns the median of the voters' wall clocks that have been set.
+    fn median_wall(&self, now: Time, members: &Membership) -> Median {
         let is_set = |wall: &Offset| wall.time_at(now).0 >= EARLIEST_VALID_MS;
         let offset_of = |voter| self.wall_of(voter).filter(is_set);
         // A time that a majority agrees on is correct, whichever voter is missing. As a last
@@ -318,23 +354,25 @@ impl Timekeeper {
             .voters()
             .iter()
             .any(|voter| offset_of(*voter).is_none());
-        let agreed = if is_missing {
-            agreed(members, offset_of)
+        if is_missing && let Some(offset) = agreed(members, offset_of) {
+            return Median {
+                offset,
+                is_majority: true,
+            };
+        }
+        median(members, offset_of).unwrap_or(Median {
+            offset: self.wall,
+            is_majority: false,
+        })
+    }
+
+    /// Returns the median log time of the voters whose log time is based on a majority of clocks.
+    fn median_log_time(&self, now: Time, members: &Membership) -> Option<Median> {
+        let own = if self.is_majority_based && self.is_settled(now) {
+            self.log
         } else {
             None
         };
-        agreed
-            .map(|agreed| (agreed, true))
-            .or_else(|| median(members, offset_of))
-            .unwrap_or((self.wall, false))
-    }
-
-    /// Returns the median log time of the voters whose log time is based on a majority, and whether
-    /// those voters are a majority.
-    fn majority_log_time(&self, now: Time, members: &Membership) -> (Option<Offset>, bool) {
-        let own = self
-            .log
-            .filter(|_| self.is_majority_based && self.is_settled(now));
         let offset_of = |voter| {
             if voter == self.node {
                 own
@@ -342,9 +380,7 @@ impl Timekeeper {
                 self.others.get(&voter)?.log
             }
         };
-        median(members, offset_of).map_or((None, false), |(majority_log_time, is_majority)| {
-            (Some(majority_log_time), is_majority)
-        })
+        median(members, offset_of)
     }
 }
 
@@ -368,13 +404,10 @@ fn agreed(members: &Membership, offset_of: impl Fn(NodeId) -> Option<Offset>) ->
     reported.get((reported.len() - 1) / 2).copied()
 }
 
-/// Returns the median of the voters' reports, and whether a majority has reported. If reports are
-/// missing, a lower value is chosen. So the result is never ahead of all correct clocks, as long as
-/// a majority of all clocks is correct.
-fn median(
-    members: &Membership,
-    offset_of: impl Fn(NodeId) -> Option<Offset>,
-) -> Option<(Offset, bool)> {
+/// Returns the median of the voters' reports, or `None` without a report. If reports are missing, a
+/// lower value is chosen. So the result is never ahead of all correct clocks, as long as a majority
+/// of all clocks is correct.
+fn median(members: &Membership, offset_of: impl Fn(NodeId) -> Option<Offset>) -> Option<Median> {
     let mut reported: Vec<Offset> = members
         .voters()
         .iter()
@@ -383,11 +416,11 @@ fn median(
     reported.sort_unstable();
     let last = reported.len().checked_sub(1)?;
     let wrong_max = (members.voters().len() - 1) / 2;
-    let median = *reported.get((last / 2).min(last.saturating_sub(wrong_max)))?;
-    Some((
-        median,
-        members.quorum_holds(|node| offset_of(node).is_some()),
-    ))
+    let position = (last / 2).min(last.saturating_sub(wrong_max));
+    Some(Median {
+        offset: *reported.get(position)?,
+        is_majority: members.quorum_holds(|node| offset_of(node).is_some()),
+    })
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! [`AdminDedup`]: deduplicates the admin requests that other nodes forward to this node, and caches their outcomes.
+//! [`AdminDedup`]: deduplicates the admin requests that other nodes forward to this node, and
+//! caches their outcomes.
 //!
 //! A frame may be duplicated, delayed or lost. So a node resends its admin request, unchanged,
 //! until it gets the outcome. The leader caches the outcome and sends it again (*Patterns of

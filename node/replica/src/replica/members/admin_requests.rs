@@ -1,4 +1,5 @@
-//! [`AdminRequests`]: forwards this node's admin requests to the leader, and tracks them until their outcome arrives.
+//! [`AdminRequests`]: forwards this node's admin requests to the leader, and tracks them until
+//! their outcome arrives.
 //!
 //! An admin request has a `ProposalId` with an [`AdminSequence`]. The engine puts that ID into the
 //! entries that it writes for the request. So a later leader that completes the change knows which
@@ -37,7 +38,9 @@ const PENDING_MAX: usize = 64;
 /// requests of all nodes.
 #[derive(Debug)]
 pub(crate) struct AdminRequests {
+    /// The number of the last request of this incarnation.
     sequence: u64,
+    /// This node's requests, by the sequence number of their `ProposalId`.
     pending: BTreeMap<u64, PendingRequest>,
     /// The requests that other nodes have forwarded to this node.
     dedup: AdminDedup,
@@ -58,6 +61,7 @@ pub(crate) struct AdminRequests {
 /// An admin request of this node that has no outcome yet.
 #[derive(Debug)]
 struct PendingRequest {
+    /// The driver's ID for the request, which is returned with the outcome.
     ticket: u64,
     request: AdminRequest,
     /// Whether the quorum check is skipped.
@@ -161,17 +165,17 @@ impl AdminRequests {
         effective: &Membership,
         cx: &mut Context,
     ) {
-        let unsupported = unsupported(&request, cx.capabilities)
-            .map(|what| Refusal::Unsupported(what).to_string());
-        let too_long = || match &request {
-            AdminRequest::Replace { membership } => too_long(effective, membership, cx),
-            _ => None,
+        let refusal = if let Some(what) = unsupported(&request, cx.capabilities) {
+            Some(Refusal::Unsupported(what).to_string())
+        } else if let AdminRequest::Replace { membership } = &request
+            && let Some(reason) = too_long(effective, membership, cx)
+        {
+            Some(reason)
+        } else if self.has_capacity() {
+            None
+        } else {
+            Some("too many admin requests wait already; ask again later".to_owned())
         };
-        let too_many = || {
-            (!self.has_capacity())
-                .then(|| "too many admin requests wait already; ask again later".to_owned())
-        };
-        let refusal = unsupported.or_else(too_long).or_else(too_many);
         match refusal {
             Some(reason) => cx
                 .actions
@@ -274,11 +278,13 @@ impl AdminRequests {
         let EngineStatus {
             generation, leader, ..
         } = cx.engine_status;
-        let leader = leader.filter(|leader| *leader != cx.identity.node);
         for (sequence, pending) in &mut self.pending {
             if pending.forwarded_to.is_some() && cx.now >= pending.resend_at {
                 pending.resend_at = cx.now + cx.config.election_timeout_max;
-                if let Some(leader) = leader.filter(|_| pending.forwarded_to == Some(generation)) {
+                if let Some(leader) = leader
+                    && leader != cx.identity.node
+                    && pending.forwarded_to == Some(generation)
+                {
                     pending.send(leader, *sequence, cx);
                 }
             }
@@ -344,9 +350,9 @@ impl AdminRequests {
                 reason: LEADER_LOST,
             }),
         };
-        let pending = self.pending.remove(&sequence);
-        cx.actions
-            .extend(pending.map(|pending| Action::AnswerAdmin(pending.ticket, result)));
+        if let Some(pending) = self.pending.remove(&sequence) {
+            cx.actions.push(Action::AnswerAdmin(pending.ticket, result));
+        }
     }
 
     /// Fails all admin requests, because the node is stopping.
@@ -415,8 +421,10 @@ fn unsupported(request: &AdminRequest, capabilities: Capabilities) -> Option<&'s
     }
 }
 
+/// Reason for an unknown outcome: the leader changed.
 const LEADER_LOST: &str =
     "the leader that began the change lost leadership; check the current members";
+/// Reason for an unknown outcome: this node has had no leader for a request timeout.
 const CUT_OFF: &str = "this node has no leader to ask for the outcome; check the current members";
 
 #[cfg(test)]

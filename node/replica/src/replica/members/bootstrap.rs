@@ -1,4 +1,5 @@
-//! [`Bootstrap`]: the initial members of a cluster exchange their store IDs before anything is committed.
+//! [`Bootstrap`]: the initial members of a cluster exchange their store IDs before anything is
+//! committed.
 //!
 //! A member is identified by its node ID and its store. A node that restarts with another store has
 //! lost its votes and acknowledgements, so it must not count. Therefore the first membership
@@ -40,6 +41,7 @@ use crate::replica::members::{Members, names};
 /// The state of an initial member that does not know the stores of all other initial members yet.
 #[derive(Debug)]
 pub(crate) struct Bootstrap<O> {
+    /// The setup with which the engine is created again after the bootstrap.
     setup: Setup<O>,
     /// The log summary, with the initial membership.
     summary: LogSummary,
@@ -67,6 +69,15 @@ pub(crate) struct Bootstrap<O> {
     warn_at: Time,
     /// The text of the last warning.
     last_warning: String,
+}
+
+/// The data with which a node starts its engine after the bootstrap.
+pub(crate) struct EngineStart<O> {
+    pub(crate) setup: Setup<O>,
+    /// The log summary, with `writes` applied.
+    pub(crate) summary: LogSummary,
+    /// The log writes that record the bootstrap.
+    pub(crate) writes: Vec<Op>,
 }
 
 /// The response of an initial member.
@@ -108,10 +119,9 @@ impl<O: Clone> Bootstrap<O> {
         };
         summary.snapshot = Some(first_mark);
         let warn_at = setup.now + setup.timing.election_timeout_max;
-        let (setup, query_interval) = (setup.clone(), setup.timing.heartbeat);
         Some(Self {
             query_at: setup.now,
-            setup,
+            setup: setup.clone(),
             summary,
             state,
             lineage: None,
@@ -121,7 +131,7 @@ impl<O: Clone> Bootstrap<O> {
             saving: None,
             bootstrapped_by: None,
             differs: None,
-            query_interval,
+            query_interval: setup.timing.heartbeat,
             warn_at,
             last_warning: String::new(),
         })
@@ -131,14 +141,14 @@ impl<O: Clone> Bootstrap<O> {
         &self.summary
     }
 
-    /// Returns the engine's setup and log summary for the membership `members`, and the writes that
-    /// record the bootstrap. The log begins after the snapshot at `index`.
+    /// Ends the bootstrap with the membership `members`. The log begins after the snapshot at
+    /// `index`.
     pub(crate) fn into_setup(
         self,
         members: &Membership,
         index: Index,
         now: Time,
-    ) -> (Setup<O>, LogSummary, Vec<Op>) {
+    ) -> EngineStart<O> {
         let Self {
             setup, mut summary, ..
         } = self;
@@ -151,22 +161,27 @@ impl<O: Clone> Bootstrap<O> {
             generation,
             membership: members.clone(),
         })];
-        writes.extend((index > Index::ZERO).then_some(Op::Compact {
-            upto: index,
-            generation,
-        }));
-        writes.iter().for_each(|op| summary.replay(op));
-        (
-            Setup {
+        if index > Index::ZERO {
+            writes.push(Op::Compact {
+                upto: index,
+                generation,
+            });
+        }
+        for op in &writes {
+            summary.replay(op);
+        }
+        EngineStart {
+            setup: Setup {
                 founders: members.clone(),
                 now,
                 ..setup
             },
             summary,
             writes,
-        )
+        }
     }
 
+    /// Returns the initial membership, which may lack store IDs.
     fn initial(&self) -> Membership {
         self.summary
             .snapshot
@@ -274,16 +289,11 @@ impl<O: Clone> Bootstrap<O> {
         if !knows_all {
             return None;
         }
-        let known = self
-            .responded
-            .iter()
-            .map(|(node, response)| (*node, response.store))
-            .chain([(self.setup.node, own_store)]);
-        known
-            .into_iter()
-            .try_fold(self.initial(), |initial, (node, store)| {
-                initial.with_store(node, store).ok()
-            })
+        let mut members = self.initial();
+        for (node, response) in &self.responded {
+            members = members.with_store(*node, response.store).ok()?;
+        }
+        members.with_store(self.setup.node, own_store).ok()
     }
 }
 
@@ -303,9 +313,11 @@ impl<O: Clone> Members<O> {
             self.stores.clear_substitute();
         }
         let is_substitute = self.stores.is_substitute();
-        let initial = bootstrap
-            .complete(cx.identity.store)
-            .filter(|_| mismatched.is_empty() && !is_substitute);
+        let initial = if mismatched.is_empty() && !is_substitute {
+            bootstrap.complete(cx.identity.store)
+        } else {
+            None
+        };
         let was_ready = bootstrap.is_ready;
         bootstrap.is_ready = initial.is_some() && bootstrap.all_know_cluster_ids();
         let decision = initial.and_then(|members| bootstrap.decision(&cx.identity, members));
@@ -335,8 +347,8 @@ impl<O: Clone> Members<O> {
     /// Queries the other initial members again, and warns the operator about the wait. `mismatched`
     /// have a different initial state.
     fn retry_bootstrap(&mut self, mismatched: &[NodeId], cx: &mut Context) {
-        let (Some(bootstrap), is_substitute) = (&mut self.bootstrap, self.stores.is_substitute())
-        else {
+        let is_substitute = self.stores.is_substitute();
+        let Some(bootstrap) = &mut self.bootstrap else {
             return;
         };
         let mut asked = Vec::new();
@@ -359,9 +371,9 @@ impl<O: Clone> Members<O> {
                 });
             }
         }
-        asked
-            .into_iter()
-            .for_each(|member| self.query_store(member, cx));
+        for member in asked {
+            self.query_store(member, cx);
+        }
     }
 
     /// Asks `member` which store it has recorded for this node.
@@ -392,7 +404,8 @@ impl<O: Clone> Members<O> {
                     .get(&from)
                     .is_some_and(|response| response.store != store)
                 {
-                    bootstrap.responded.remove(&from); // the member has another store now, and has to respond again
+                    // The member has another store now, and has to respond again.
+                    bootstrap.responded.remove(&from);
                     bootstrap.checksums.remove(&from);
                 }
                 queries_back = !bootstrap.responded.contains_key(&from);
@@ -435,8 +448,8 @@ impl<O: Clone> Members<O> {
         );
     }
 
-    /// Handles a verdict on this node's store during the bootstrap. Returns `true` if the node
-    /// should stop bootstrapping and wait to be added.
+    /// Handles a peer's verdict during the bootstrap, which says what the peer has recorded as this
+    /// node's store. Returns `true` if the node should stop bootstrapping and wait to be added.
     pub(crate) fn verdict_in_bootstrap(
         &mut self,
         from: NodeId,
@@ -477,7 +490,7 @@ impl<O: Clone> Members<O> {
                 bootstrap.record_response(from, store, hello);
             }
             StoreVerdict::KnownBy(known) => {
-                self.own_store_refused(from, store, known, effective, cx)
+                self.own_store_refused(from, store, known, effective, cx);
             }
             StoreVerdict::Awaited => return true,
             // The sender is also bootstrapping, or knows of no committed entry in its cluster.
@@ -485,7 +498,8 @@ impl<O: Clone> Members<O> {
             StoreVerdict::Unknown { .. } => {
                 self.own_store_refused(from, store, StoreId::default(), effective, cx);
             }
-            StoreVerdict::KnownSince { .. } => {} // sent only to a node that rejects stores, which a bootstrapping node never does
+            // Sent only to a node that rejects stores, which a bootstrapping node never does.
+            StoreVerdict::KnownSince { .. } => {}
         }
         false
     }

@@ -205,6 +205,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
+    /// Starts the quorum check of a request on the leader.
     fn begin_admin_request(&mut self, id: ProposalId, request: &AdminRequest) {
         let check = self
             .members
@@ -318,9 +319,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.cx.now = now;
         let mut can = E::CAPABILITIES.leadership_transfer;
         can &= !mutated("node/leaves-without-handing-over");
-        self.placement
-            .iter_mut()
-            .for_each(|placement| placement.stop());
+        if let Some(placement) = &mut self.placement {
+            placement.stop();
+        }
         // The engine would refuse a second transfer, and that refusal would end the wait for the
         // first.
         if can && self.cx.leads() && !self.members.admin.is_transferring {

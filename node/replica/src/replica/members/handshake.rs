@@ -1,9 +1,11 @@
-//! [`Handshakes`]: checks that a peer belongs to this node's cluster, and not to another cluster of the same name.
+//! [`Handshakes`]: checks that a peer belongs to this node's cluster, and not to another cluster of
+//! the same name.
 //!
 //! Store IDs are random, so a store that the membership records belongs to the cluster. With any
 //! other store, the node first exchanges a [`Hello`], and drops the store's messages until then.
-//! The hello is attached to store queries and verdicts. So the handshake works on every transport,
-//! for each group of a host, and with versions that have no cluster IDs.
+//! The hello is attached to store queries, and to the *verdicts* that respond to them with the
+//! store that is recorded for the querying node. So the handshake works on every transport, for
+//! each group of a host, and with versions that have no cluster IDs.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +37,6 @@ impl<O: Clone> Members<O> {
             && self
                 .removal
                 .committed_membership()
-                .1
                 .members()
                 .next()
                 .is_some();
@@ -71,7 +72,7 @@ impl<O: Clone> Members<O> {
             && effective.contains(peer)
             && effective.store(peer).is_none();
         is_recorded(effective)
-            || is_recorded(self.removal.committed_membership().1)
+            || is_recorded(self.removal.committed_membership())
             || is_unchecked
             || self.handshakes.get(&peer) == Some(&(store, Relation::SameCluster))
     }
@@ -79,7 +80,7 @@ impl<O: Clone> Members<O> {
     /// Records the membership that entry `at` commits. Removed stores stay known, because their
     /// last messages need a response.
     pub(crate) fn record_membership(&mut self, now: Time, at: Index, members: Membership) {
-        let before = self.removal.committed_membership().1;
+        let before = self.removal.committed_membership();
         for member in before
             .members()
             .filter(|member| !members.voters().contains(member))

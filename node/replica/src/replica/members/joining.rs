@@ -1,5 +1,5 @@
 //! The methods of [`Replica`] that bootstrap or join a cluster, and establish its initial state and
-//! its ID.
+//! its ID. The ID and the digest of the initial state together are the cluster's *origin*.
 
 use consensus_api::{ClusterId, Engine, Event, Index, Lineage, Membership, NodeId, StoreId};
 
@@ -10,6 +10,7 @@ use crate::message::peer_message::StoreVerdict;
 use crate::message::state_checksum::StateChecksum;
 use crate::origin::initial_state::InitialState;
 use crate::origin::{Origin, SharedOrigin};
+use crate::replica::members::bootstrap::EngineStart;
 use crate::replica::members::bootstrap::decision::BootstrapDecision;
 use crate::replica::members::handshake::Relation;
 use crate::replica::{ApplyWork, Replica};
@@ -17,7 +18,7 @@ use crate::replica::{ApplyWork, Replica};
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Returns the newest committed membership.
     pub(crate) fn committed_members(&self) -> &Membership {
-        self.members.removal.committed_membership().1
+        self.members.removal.committed_membership()
     }
 
     /// Records the digest of the initial state that the state machine still holds.
@@ -153,7 +154,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         };
         self.apply.queue.mark_applied_upto(index);
         self.apply.queue.skip_to(index);
-        (self.apply.snapshot, self.log.commit) = (index, index);
+        self.apply.snapshot = index;
+        self.log.commit = index;
         self.members.before_log.is_saved = index == Index::ZERO;
         self.become_member(members);
         self.guard_first_entry(Index::ZERO);
@@ -165,8 +167,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let Some(bootstrap) = self.members.bootstrap.take() else {
             return;
         };
-        let (setup, summary, writes) =
-            bootstrap.into_setup(&members, self.apply.snapshot, self.cx.now);
+        let EngineStart {
+            setup,
+            summary,
+            writes,
+        } = bootstrap.into_setup(&members, self.apply.snapshot, self.cx.now);
         match E::recover(setup, &summary) {
             Ok(engine) => self.engine = engine,
             Err(error) => return self.stop(error.to_string()),
@@ -233,7 +238,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         relation
     }
 
-    /// Handles a peer's verdict on the store `asked`.
+    /// Handles a peer's verdict, which says whether the peer has recorded `asked` as this node's
+    /// store. `store` is the peer's own store.
     pub(crate) fn verdict_received(
         &mut self,
         peer: NodeId,

@@ -23,6 +23,7 @@ pub(crate) struct RemovalDetector {
     members: Membership,
     /// The index of the entry that holds `members`.
     at: Index,
+    /// Whether this node is an initial member, or any committed membership has listed it.
     was_member: bool,
     /// Whether this node is a learner that lost its vote with its store.
     returns: bool,
@@ -35,6 +36,7 @@ pub(crate) struct RemovalDetector {
     /// The time of the next query whether the other members know this node. Set while this node has
     /// no leader.
     query_at: Option<Time>,
+    /// The earliest time at which the detector has work, or [`Time::MAX`].
     deadline: Time,
 }
 
@@ -44,21 +46,17 @@ impl RemovalDetector {
     fn new(me: NodeId, at: Index, members: Membership, is_initial: bool) -> Self {
         let was_member = is_initial || members.contains(me);
         let returns = members.returns(me);
-        let removed = None;
-        let query_at = None;
-        let promotion_at = Time::ZERO;
-        let deadline = Time::MAX;
         Self {
             me,
             members,
             at,
             was_member,
             returns,
-            promotion_at,
-            removed,
+            promotion_at: Time::ZERO,
+            removed: None,
             is_confirmed: false,
-            query_at,
-            deadline,
+            query_at: None,
+            deadline: Time::MAX,
         }
     }
 
@@ -91,7 +89,8 @@ impl RemovalDetector {
         self.removed.is_none()
             && !self.is_confirmed
             && !self.returns
-            && (self.query_at, self.deadline) == (None, Time::MAX)
+            && self.query_at.is_none()
+            && self.deadline == Time::MAX
             && self.members.effective_from().is_none()
     }
 
@@ -114,14 +113,15 @@ impl RemovalDetector {
         is_removed |= mutated("node/removed-before-it-was-added");
         let mut is_back = is_member;
         is_back &= !mutated("node/removed-for-ever");
-        self.removed = match self.removed.take() {
-            _ if is_back => None,
-            None if is_removed => Some((Removal { at, told_by: None }, now)),
-            removed => removed,
-        };
+        if is_back {
+            self.removed = None;
+        } else if is_removed && self.removed.is_none() {
+            self.removed = Some((Removal { at, told_by: None }, now));
+        }
         self.was_member |= is_member;
         self.returns = members.returns(self.me);
-        (self.members, self.at) = (members, at);
+        self.members = members;
+        self.at = at;
     }
 
     /// Records that all entries up to `index` are committed. Outgoing members of a change with an
@@ -153,10 +153,14 @@ impl RemovalDetector {
         }
     }
 
-    /// Returns the newest committed membership that was dispatched to the state machine, with its
-    /// index.
-    pub(crate) const fn committed_membership(&self) -> (Index, &Membership) {
-        (self.at, &self.members)
+    /// Returns the newest committed membership that was dispatched to the state machine.
+    pub(crate) const fn committed_membership(&self) -> &Membership {
+        &self.members
+    }
+
+    /// Returns the index of the entry that holds the committed membership.
+    pub(crate) const fn committed_membership_index(&self) -> Index {
+        self.at
     }
 
     /// Returns whether this node should request its promotion now. A returning learner does so once
@@ -172,15 +176,17 @@ impl RemovalDetector {
         is_due
     }
 
+    /// Returns whether the committed membership lists `node`.
     pub(crate) fn knows(&self, node: NodeId) -> bool {
         self.members.contains(node)
     }
 
+    /// Returns the evidence of this node's removal, once it is confirmed.
     pub(crate) fn removal(&self) -> Option<Removal> {
-        self.removed
-            .as_ref()
-            .filter(|_| self.is_confirmed)
-            .map(|(removal, _)| *removal)
+        if !self.is_confirmed {
+            return None;
+        }
+        self.removed.map(|(removal, _)| removal)
     }
 }
 
@@ -198,7 +204,8 @@ impl RemovalDetector {
     #[inline]
     pub(crate) fn check(&mut self, effective: &Membership, cx: &mut Context) -> Option<Index> {
         if cx.engine_status.leader.is_some() && self.removed.is_none() && !self.is_confirmed {
-            (self.query_at, self.deadline) = (None, Time::MAX);
+            self.query_at = None;
+            self.deadline = Time::MAX;
             return None; // the common case
         }
         self.check_evidence(effective, cx)
@@ -212,35 +219,41 @@ impl RemovalDetector {
         let has_leader = cx.engine_status.leader.is_some();
         let is_listed = effective.contains(self.me);
         self.deadline = Time::MAX;
-        // Whether the evidence still holds, and the time from which it counts as confirmed.
-        // Evidence from the node's own log has to last for an election timeout, because the node
-        // may have been added again.
-        let evidence = self
-            .removed
-            .as_ref()
-            .map(|(removal, since)| match removal.told_by {
-                Some(_) => (!has_leader, cx.now),
-                None => (!is_listed, *since + timeout),
-            });
-        let before = self.is_confirmed;
-        self.is_confirmed = evidence.is_some_and(|(is_valid, from)| is_valid && from <= cx.now);
-        match evidence {
-            Some((true, from)) if from > cx.now => self.deadline = from,
-            Some((false, _)) if has_leader => self.removed = None, // a leader sends to this node, so it was added again
-            _ => {}
+        let was_confirmed = self.is_confirmed;
+        self.is_confirmed = false;
+        let mut removed_at = None;
+        if let Some((removal, found_at)) = self.removed {
+            let is_reported = removal.told_by.is_some();
+            let still_holds = if is_reported { !has_leader } else { !is_listed };
+            // Evidence from the node's own log has to last for an election timeout, because the
+            // node may have been added again.
+            let confirmed_at = if is_reported {
+                cx.now
+            } else {
+                found_at + timeout
+            };
+            if still_holds {
+                // Requests fail before the removal is confirmed. If this node is being added again,
+                // its clients merely retry on another member.
+                removed_at = Some(removal.at);
+                if confirmed_at <= cx.now {
+                    self.is_confirmed = true;
+                } else {
+                    self.deadline = confirmed_at;
+                }
+            } else if has_leader {
+                // A leader sends to this node, so it was added again.
+                self.removed = None;
+            }
         }
-        if self.is_confirmed != before {
-            let back = || "this node is a member of the cluster again".to_owned();
-            cx.warn(
-                self.removal()
-                    .map_or_else(back, |removal| removal.to_string()),
-            );
+        if self.is_confirmed != was_confirmed {
+            cx.warn(match self.removal() {
+                Some(removal) => removal.to_string(),
+                None => "this node is a member of the cluster again".to_owned(),
+            });
         }
         self.ask_whether_known(has_leader, cx);
-        // Requests fail before the removal is confirmed. If this node is being added again, its
-        // clients merely retry on another member.
-        evidence.filter(|(is_valid, _)| *is_valid)?;
-        self.removed.as_ref().map(|(removal, _)| removal.at)
+        removed_at
     }
 
     /// Asks the other members whether they know this node, once it has had no leader for twice

@@ -23,11 +23,19 @@ use crate::replica::context::Context;
 pub(crate) struct StateBeforeLog {
     /// The digest and the checksum of the state that was passed to the builder, unless a snapshot
     /// or persistent data has replaced it.
-    local_state: Option<([u8; 16], Option<StateChecksum>)>,
+    local_state: Option<LocalState>,
     /// The initial members with their stores, if the log still contains them.
     initial_members: Membership,
     /// Whether the state is stored as a snapshot at index 0, as versions before 0.1.2 store it.
     pub(crate) is_saved: bool,
+}
+
+/// The values by which members compare the state that was passed to the builder.
+#[derive(Clone, Copy, Debug)]
+struct LocalState {
+    digest: [u8; 16],
+    /// The checksum that version 0.1.1 compares, if it could be computed.
+    checksum: Option<StateChecksum>,
 }
 
 impl StateBeforeLog {
@@ -48,11 +56,14 @@ impl StateBeforeLog {
     }
 
     pub(crate) fn set_initial(&mut self, state: &InitialState, checksum: Option<StateChecksum>) {
-        self.local_state = Some((state.content, checksum));
+        self.local_state = Some(LocalState {
+            digest: state.content,
+            checksum,
+        });
     }
 
     pub(crate) fn checksum(&self) -> Option<StateChecksum> {
-        self.local_state?.1
+        self.local_state?.checksum
     }
 
     pub(crate) fn set_initial_members(&mut self, members: Membership) {
@@ -68,14 +79,16 @@ impl StateBeforeLog {
     /// Fails unless this node may apply entry 1 to its state.
     #[cold]
     pub(crate) fn check(&self, cx: &Context) -> Result<(), String> {
-        let initial = cx.origin.get().and_then(|origin| origin.initial);
-        let (Some(initial), Some((local_state, _))) = (initial, self.local_state) else {
+        let Some(initial) = cx.origin.get().and_then(|origin| origin.initial) else {
+            return Ok(());
+        };
+        let Some(local_state) = self.local_state else {
             return Ok(());
         };
         // An initial member may have been upgraded to a program that can write its state.
         let is_unknown =
             initial == InitialState::UNWRITABLE && self.initial_members.contains(cx.identity.node);
-        let mut is_same = local_state == initial.content || is_unknown;
+        let mut is_same = local_state.digest == initial.content || is_unknown;
         is_same |= mutated("node/any-given-state");
         if is_same {
             return Ok(());
@@ -93,7 +106,7 @@ impl StateBeforeLog {
     pub(crate) fn send_checksum(&self, to: NodeId, cx: &mut Context) {
         let is_wanted =
             cx.origin.get().is_none() && self.initial_members.contains(cx.identity.node);
-        if let Some(checksum) = self.checksum().filter(|_| is_wanted) {
+        if is_wanted && let Some(checksum) = self.checksum() {
             cx.send(to, PeerMessage::StateChecksum(checksum));
         }
     }

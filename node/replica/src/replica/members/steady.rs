@@ -1,4 +1,5 @@
-//! [`WatchedMembers`]: a dirty flag around [`Members`], which lets a replica skip membership upkeep for most entries.
+//! [`WatchedMembers`]: a dirty flag around [`Members`], which lets a replica skip membership upkeep
+//! for most entries.
 
 use std::ops::{Deref, DerefMut};
 
@@ -18,18 +19,26 @@ pub(crate) struct WatchedMembers<O> {
 /// The engine's leadership and membership at the time when the members were found steady.
 #[derive(Debug)]
 struct Steady {
-    leadership: (Role, Generation, Option<NodeId>),
+    leadership: Leadership,
     effective: Membership,
     /// A copy of the upgrade counter, which the driver reads in every round.
     upgrade_changes: u64,
 }
 
-const fn leadership(engine_status: &EngineStatus) -> (Role, Generation, Option<NodeId>) {
-    (
-        engine_status.role,
-        engine_status.generation,
-        engine_status.leader,
-    )
+/// The part of the engine's status that membership upkeep depends on.
+#[derive(PartialEq, Eq, Debug)]
+struct Leadership {
+    role: Role,
+    generation: Generation,
+    leader: Option<NodeId>,
+}
+
+const fn leadership(engine_status: &EngineStatus) -> Leadership {
+    Leadership {
+        role: engine_status.role,
+        generation: engine_status.generation,
+        leader: engine_status.leader,
+    }
 }
 
 impl<O> WatchedMembers<O> {
@@ -49,11 +58,12 @@ impl<O> WatchedMembers<O> {
         !self.is_steady() && self.members.bootstrap.is_some()
     }
 
+    /// Returns a counter that increases whenever the progress of an upgrade changes.
     pub(crate) fn upgrade_changes(&self) -> u64 {
-        self.steady.as_ref().map_or_else(
-            || self.members.versions.changes(),
-            |steady| steady.upgrade_changes,
-        )
+        match &self.steady {
+            Some(steady) => steady.upgrade_changes,
+            None => self.members.versions.changes(),
+        }
     }
 
     /// Clears the steady flag if the engine's last step changed the leadership or the membership.

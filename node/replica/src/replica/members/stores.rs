@@ -1,4 +1,5 @@
-//! [`StoreGuard`]: checks that a member's messages come from the store that holds its votes and acknowledgements.
+//! [`StoreGuard`]: checks that a member's messages come from the store that holds its votes and
+//! acknowledgements.
 //!
 //! The log records each member's store. A lagging node may still know the old store, and reject the
 //! new store. If the rejected member is the leader, the lagging node would never catch up. So a
@@ -72,12 +73,13 @@ impl StoreGuard {
 impl<O: Clone> Members<O> {
     /// Returns the rejected stores. This node's own store may be among them.
     pub(crate) fn refused_stores(&self, effective: &Membership, cx: &Context) -> Vec<StoreRefusal> {
-        let own = self
-            .stores
-            .own
-            .iter()
-            .filter(|_| !cx.is_listed_in(effective));
-        self.stores.refused.values().chain(own).copied().collect()
+        let mut refused: Vec<StoreRefusal> = self.stores.refused.values().copied().collect();
+        if let Some(own) = self.stores.own
+            && !cx.is_listed_in(effective)
+        {
+            refused.push(own);
+        }
+        refused
     }
 
     /// Returns whether messages from `store` count as messages of the member `from`. If not,
@@ -118,7 +120,8 @@ impl<O: Clone> Members<O> {
         false
     }
 
-    /// Handles a verdict on this node's store, outside the bootstrap.
+    /// Handles a peer's verdict outside the bootstrap. The verdict says what the peer has recorded
+    /// as this node's store. `store` is the peer's own store.
     pub(crate) fn verdict_for_member(
         &mut self,
         from: NodeId,
@@ -151,13 +154,12 @@ impl<O: Clone> Members<O> {
     /// Returns whether `store` is recorded for `member` by an entry that this node has not reached,
     /// and `known` is the previous store.
     fn is_ahead(&self, member: NodeId, store: StoreId, known: StoreId) -> bool {
-        let claimed = self
-            .stores
-            .ahead
-            .get(&member)
-            .filter(|(ahead, _)| *ahead == store);
-        let (upto, members) = self.removal.committed_membership();
-        claimed.is_some_and(|(_, as_of)| *as_of > upto) && members.store(member) == Some(known)
+        let Some(&(claimed, as_of)) = self.stores.ahead.get(&member) else {
+            return false;
+        };
+        claimed == store
+            && as_of > self.removal.committed_membership_index()
+            && self.removal.committed_membership().store(member) == Some(known)
     }
 
     /// Handles a member's report that the committed entry `as_of` records its store. The transport
@@ -170,7 +172,8 @@ impl<O: Clone> Members<O> {
         effective: &Membership,
         cx: &mut Context,
     ) {
-        let (upto, members) = self.removal.committed_membership();
+        let upto = self.removal.committed_membership_index();
+        let members = self.removal.committed_membership();
         if mutated("node/behind-for-ever") {
             return;
         }
@@ -196,8 +199,9 @@ impl<O: Clone> Members<O> {
         effective: &Membership,
         cx: &mut Context,
     ) {
-        let (as_of, members) = self.removal.committed_membership();
-        if cx.is_listed_in(members) {
+        if cx.is_listed_in(self.removal.committed_membership()) {
+            // The other node lags, so name the entry that records this node's store.
+            let as_of = self.removal.committed_membership_index();
             let verdict = StoreVerdict::KnownSince { as_of };
             return self.send_hello(by, &PeerMessage::StoreVerdict { asked, verdict }, cx);
         }
@@ -232,10 +236,10 @@ impl<O> Members<O> {
     /// Returns whether the engine may get ticks. While another store is recorded for this node, the
     /// node learns committed entries but does not campaign.
     pub(crate) fn may_tick(&self, effective: &Membership, cx: &Context) -> bool {
-        let known = effective.store(cx.identity.node);
-        let has_other_store = known.map_or(self.stores.own.is_some(), |known| {
-            known != cx.identity.store
-        });
+        let has_other_store = match effective.store(cx.identity.node) {
+            Some(known) => known != cx.identity.store,
+            None => self.stores.own.is_some(),
+        };
         self.bootstrap.is_none() && !has_other_store
     }
 }

@@ -1,4 +1,5 @@
-//! [`TransportPeers`]: keeps the transport's peer addresses and store IDs in sync with the effective membership.
+//! [`TransportPeers`]: keeps the transport's peer addresses and store IDs in sync with the
+//! effective membership.
 
 mod address_discovery;
 mod address_records;
@@ -108,20 +109,19 @@ impl TransportPeers {
         if is_new {
             for node in members.members() {
                 self.leaving.remove(&node);
-                let address = members
-                    .address(node)
-                    .filter(|address| self.known.address(node) != Some(address));
-                actions.extend(
-                    address.map(|address| Action::SetAddress(node, Some(address.to_owned()))),
-                );
+                if let Some(address) = members.address(node)
+                    && self.known.address(node) != Some(address)
+                {
+                    actions.push(Action::SetAddress(node, Some(address.to_owned())));
+                }
             }
             let removed = || self.known.members().filter(|node| !members.contains(*node));
-            let stores = members
-                .members()
-                .chain(removed())
-                .map(|node| (node, members.store(node)));
-            let changed = stores.filter(|(node, store)| self.known.store(*node) != *store);
-            actions.extend(changed.map(|(node, store)| Action::SetStore(node, store)));
+            for node in members.members().chain(removed()) {
+                let store = members.store(node);
+                if self.known.store(node) != store {
+                    actions.push(Action::SetStore(node, store));
+                }
+            }
             self.leaving
                 .extend(removed().map(|node| (node, now + self.timeout)));
             self.known = members.clone().into_owned();
@@ -145,19 +145,18 @@ fn logged_members(summary: &LogSummary) -> Option<(Index, Membership)> {
 
 /// Returns `members` with the addresses that `others` lists.
 fn with_addresses<'a>(members: &'a Membership, others: &Membership) -> Cow<'a, Membership> {
-    let new = members
-        .members()
-        .filter_map(|node| Some((node, others.address(node)?)));
-    new.fold(Cow::Borrowed(members), |members, (node, address)| {
-        let moved = (members.address(node) != Some(address)).then(|| {
-            members
-                .clone()
-                .into_owned()
-                .with_address(node, address)
-                .ok()
-        });
-        moved.flatten().map_or(members, Cow::Owned)
-    })
+    let mut updated = Cow::Borrowed(members);
+    for node in members.members() {
+        let Some(address) = others.address(node) else {
+            continue;
+        };
+        if updated.address(node) != Some(address)
+            && let Ok(moved) = Membership::clone(&updated).with_address(node, address)
+        {
+            updated = Cow::Owned(moved);
+        }
+    }
+    updated
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! [`Versions`]: exchanges the members' versions, and proposes a new [`ClusterVersion`] once all members support it.
+//! [`Versions`]: exchanges the members' versions, and proposes a new [`ClusterVersion`] once all
+//! members support it.
 //!
 //! A member that runs a version above the agreed version queries the others, and includes its own
 //! version. The leader, or the first voter of a leaderless engine, proposes the lowest version once
@@ -25,6 +26,7 @@ pub(crate) struct Versions {
     reports: BTreeMap<NodeId, VersionReport>,
     /// The time of the next round of queries.
     query_at: Time,
+    /// The time of the next query or timeout, or [`Time::MAX`].
     deadline: Time,
     /// The deadline of the agreement proposal in flight.
     agreeing_until: Time,
@@ -151,17 +153,16 @@ impl Versions {
     /// Returns the lowest version of all members, if each has reported its version at or after
     /// `since`.
     fn lowest(&self, members: &Membership, me: NodeId, since: Time) -> Option<ClusterVersion> {
-        members
-            .members()
-            .filter(|member| *member != me)
-            .try_fold(self.own, |lowest, member| {
-                match self.reports.get(&member)? {
-                    VersionReport::Runs(version, at) if *at >= since => {
-                        Some(lowest.lowest(*version))
-                    }
-                    _ => None,
+        let mut lowest = self.own;
+        for member in members.members().filter(|member| *member != me) {
+            match self.reports.get(&member)? {
+                VersionReport::Runs(version, at) if *at >= since => {
+                    lowest = lowest.lowest(*version);
                 }
-            })
+                _ => return None,
+            }
+        }
+        Some(lowest)
     }
 }
 
@@ -171,7 +172,8 @@ impl Versions {
         let agreed = self.agreed.highest(version);
         if agreed != self.agreed {
             self.agreed = agreed;
-            (self.ahead_since, self.waited) = (None, None);
+            self.ahead_since = None;
+            self.waited = None;
             self.changes += 1;
         }
     }
@@ -192,16 +194,15 @@ impl Versions {
             behind: Vec::new(),
         };
         if self.is_ahead() {
-            let others = members.members().filter(|node| *node != me);
-            upgrade.behind = others
-                .filter_map(|node| match reports.get(&node)? {
-                    VersionReport::Runs(version, _) => {
-                        (!version.covers(*own)).then_some((node, Some(*version)))
+            for node in members.members().filter(|node| *node != me) {
+                match reports.get(&node) {
+                    Some(VersionReport::Runs(version, _)) if !version.covers(*own) => {
+                        upgrade.behind.push((node, Some(*version)));
                     }
-                    VersionReport::TimedOut => Some((node, None)),
-                    VersionReport::Pending(_) => None,
-                })
-                .collect();
+                    Some(VersionReport::TimedOut) => upgrade.behind.push((node, None)),
+                    _ => {}
+                }
+            }
         }
         upgrade
     }
@@ -326,31 +327,32 @@ impl Versions {
         let timeout = cx.config.election_timeout_max;
         let has_no_peers = is_bootstrapping || !members.contains(me);
         if has_no_peers != self.has_no_peers {
-            (self.has_no_peers, self.ahead_since, self.waited) = (has_no_peers, None, None);
+            self.has_no_peers = has_no_peers;
+            self.ahead_since = None;
+            self.waited = None;
             self.changes += 1;
         }
         self.track_agreement_wait(cx.now, cx.config.request_deadline);
         if has_no_peers {
             return None;
         }
-        let is_due = self.query_at <= cx.now;
-        if is_due {
+        if self.query_at <= cx.now {
             let is_awaited = self
                 .reports
                 .values()
                 .any(|report| matches!(report, VersionReport::Pending(_)));
-            self.query_at = cx.now
-                + if is_awaited {
-                    cx.config.heartbeat
-                } else {
-                    timeout
-                };
+            let interval = if is_awaited {
+                cx.config.heartbeat
+            } else {
+                timeout
+            };
+            self.query_at = cx.now + interval;
+            for node in members.members().filter(|node| *node != me) {
+                self.record_query(cx.now, node, timeout);
+                self.send_version(node, true, cx);
+            }
         }
         self.deadline = self.query_at.min(self.deadline);
-        for node in members.members().filter(|node| is_due && *node != me) {
-            self.record_query(cx.now, node, timeout);
-            self.send_version(node, true, cx);
-        }
         self.next_agreement(members, cx)
     }
 

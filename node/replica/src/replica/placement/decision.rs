@@ -71,9 +71,12 @@ pub(super) fn preferred<'a>(
             },
         ));
     }
-    let (before, after) = leader.latency.zip(best.latency)?;
-    (best.rank == leader.rank && has_gain(before, after))
-        .then_some((best, MoveReason::Latency { before, after }))
+    let before = leader.latency?;
+    let after = best.latency?;
+    if best.rank != leader.rank || !has_gain(before, after) {
+        return None;
+    }
+    Some((best, MoveReason::Latency { before, after }))
 }
 
 /// Returns whether a fall in latency from `before` to `after` is large enough for a move.
@@ -88,7 +91,8 @@ pub(super) fn has_gain(before: Duration, after: Duration) -> bool {
 /// trip to another member. Returns `None` without writes, or if a round trip is missing.
 pub(super) fn write_latency(
     candidate: NodeId,
-    (voters, quorum): (&[NodeId], usize),
+    voters: &[NodeId],
+    quorum: usize,
     writers: &[(NodeId, u64)],
     round_trip: impl Fn(NodeId) -> Option<Duration>,
 ) -> Option<Duration> {
@@ -219,7 +223,7 @@ mod tests {
                 .iter()
                 .map(|&(node, weight)| (NodeId(node), weight))
                 .collect();
-            write_latency(NodeId(1), (&voters, quorum), &writers, round_trip)
+            write_latency(NodeId(1), &voters, quorum, &writers, round_trip)
         };
         assert_eq!(estimate(3, &[(1, 3), (2, 1)]), Some(ms(20 + 10)));
         assert_eq!(estimate(2, &[(1, 1)]), Some(ms(4)));

@@ -25,6 +25,7 @@ const OPERATOR_TIMEOUTS: u32 = 300;
 #[derive(Default, Debug)]
 pub(super) struct Reporter {
     report: PlacementReport,
+    /// The time until which `report` counts. Zero if the member has not reported in this term.
     expires_at: Time,
     /// See [`Candidate::ready_reports`].
     ready_reports: u32,
@@ -75,7 +76,7 @@ impl PlacementState {
                 gain_reports,
                 ..
             } = *reporter;
-            let latency = decision::write_latency(node, (voters, quorum), &writers, |to| {
+            let latency = decision::write_latency(node, voters, quorum, &writers, |to| {
                 report.round_trips.get(&to).copied()
             });
             Some(Candidate {
@@ -86,7 +87,7 @@ impl PlacementState {
                 gain_reports,
             })
         });
-        let latency = decision::write_latency(me, (voters, quorum), &writers, |to| {
+        let latency = decision::write_latency(me, voters, quorum, &writers, |to| {
             measurements?.shortest_round_trip(to)
         });
         (
@@ -104,12 +105,14 @@ impl PlacementState {
     /// Returns the reason for the move that began the current term, if that was less than `count`
     /// election timeouts ago.
     fn moved_within(&self, count: u32, cx: &Context) -> Option<MoveReason> {
-        let (term, moved) = self.term.zip(self.status.last_move)?;
+        let term = self.term?;
+        let moved = self.status.last_move?;
         let is_recent =
             moved.generation == term.generation && cx.now.since(term.since) < timeouts(count, cx);
-        is_recent.then_some(moved.reason)
+        if is_recent { Some(moved.reason) } else { None }
     }
 
+    /// Returns whether placement is suspended, because an operator has recently chosen the leader.
     fn is_suspended(&self, cx: &Context) -> bool {
         self.moved_within(OPERATOR_TIMEOUTS, cx) == Some(MoveReason::Operator)
     }
@@ -122,9 +125,10 @@ impl PlacementState {
             Some((best, _)) => PlacementReason::Waiting { node: best.node },
             None if rank.is_in_preferred_zone => PlacementReason::Zone,
             None if rank > Rank::default() => PlacementReason::Priority,
-            None => leader.latency.map_or(PlacementReason::Elected, |estimate| {
-                PlacementReason::Latency { estimate }
-            }),
+            None => match leader.latency {
+                Some(estimate) => PlacementReason::Latency { estimate },
+                None => PlacementReason::Elected,
+            },
         };
         self.set_status(PlacementStatus {
             reason: Some(reason),
@@ -142,7 +146,9 @@ impl PlacementState {
         members.is_voter(node)
             && !members.is_joint()
             && engine.hears(node) != Some(false)
-            && peer.is_some_and(|peer| !peer.needs_snapshot && peer.matched >= self.commits[0])
+            && peer.is_some_and(|peer| {
+                !peer.needs_snapshot && peer.matched >= self.previous_round_commit
+            })
     }
 
     /// Records the report of `from`, and counts it towards the reports that a move needs.
@@ -276,6 +282,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
+    /// Begins a leadership transfer to `to`, and announces it unless the engine refuses it.
     fn move_leadership(&mut self, to: NodeId, reason: MoveReason) {
         self.members.admin.is_transferring = true;
         self.transfer_leadership_to(Some(to));

@@ -1,4 +1,5 @@
-//! [`Measurements`]: this member's round trips to the other members, and the write rates that a leader sees.
+//! [`Measurements`]: this member's round trips to the other members, and the write rates that a
+//! leader sees.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -55,17 +56,13 @@ impl Measurements {
     /// Returns the recent samples of `node` in ascending order. Returns none if `node` is
     /// unreachable.
     fn sorted_samples(&self, node: NodeId) -> Vec<Duration> {
-        let is_reachable =
-            |samples: &&VecDeque<_>| samples.iter().take(SILENT_ROUNDS_MAX).any(Option::is_some);
-        let mut sorted: Vec<_> = self
-            .samples
-            .get(&node)
-            .filter(is_reachable)
-            .into_iter()
-            .flatten()
-            .flatten()
-            .copied()
-            .collect();
+        let Some(samples) = self.samples.get(&node) else {
+            return Vec::new();
+        };
+        if samples.iter().take(SILENT_ROUNDS_MAX).all(Option::is_none) {
+            return Vec::new();
+        }
+        let mut sorted: Vec<Duration> = samples.iter().flatten().copied().collect();
         sorted.sort_unstable();
         sorted
     }

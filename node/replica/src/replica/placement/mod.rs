@@ -1,4 +1,5 @@
-//! [`PlacementState`]: moves leadership to the preferred voter, by zone, priority and write latency.
+//! [`PlacementState`]: moves leadership to the preferred voter, by zone, priority and write
+//! latency.
 //!
 //! A member with placement options reports to its leader in each *round*, twice per election
 //! timeout. The leader needs no options of its own. It decides when a report arrives, and transfers
@@ -53,10 +54,13 @@ pub(crate) struct PlacementState {
     term: Option<Term>,
     /// The transfer that a leader has announced, until its outcome is known.
     transfer: Option<Transfer>,
+    /// The time of the next round.
     round_at: Time,
-    /// The commit indexes at the start of the previous and of the current round. A member that has
-    /// reached the first has caught up.
-    commits: [Index; 2],
+    /// The commit index at the start of the previous round. A member that has reached it has caught
+    /// up.
+    previous_round_commit: Index,
+    /// The commit index at the start of the current round.
+    round_commit: Index,
     /// This member's newest log write at the start of the current round.
     newest_write: WriteSeq,
     /// The backoff after this member lost leadership.
@@ -118,16 +122,17 @@ fn rounds(count: u32, cx: &Context) -> Duration {
 }
 
 impl PlacementState {
-    /// Returns the state for a member with placement options.
-    pub(crate) fn of(config: &NodeConfig) -> Option<Box<Self>> {
-        let measurements =
-            (config.leader_placement == LeaderPlacement::Latency).then(Measurements::default);
-        config.has_placement().then(|| {
-            Box::new(Self {
-                measurements,
-                ..Self::default()
-            })
-        })
+    /// Returns the state for a member with placement options. `can_transfer` says whether the
+    /// engine transfers leadership. If not, there is no placement.
+    pub(crate) fn of(config: &NodeConfig, can_transfer: bool) -> Option<Box<Self>> {
+        if !can_transfer || !config.has_placement() {
+            return None;
+        }
+        let mut placement = Box::<Self>::default();
+        if config.leader_placement == LeaderPlacement::Latency {
+            placement.measurements = Some(Measurements::default());
+        }
+        Some(placement)
     }
 
     /// Returns whether this leader is about to move leadership, and so must not quiesce.
@@ -219,18 +224,22 @@ impl PlacementState {
             if led.is_some() && self.transfer.is_none() {
                 self.backoff.start(cx);
             }
-            self.reporters.values_mut().for_each(Reporter::expire);
+            for reporter in self.reporters.values_mut() {
+                reporter.expire();
+            }
             self.set_status(PlacementStatus {
                 reason: None,
                 ..self.status
             });
             // The commit index of a new leader may be far behind its log.
-            self.commits = [if cx.leads() {
+            self.round_commit = if cx.leads() {
                 cx.engine_status.last
             } else {
                 cx.engine_status.commit
-            }; 2];
-            (self.round_at, self.awake_until) = (Time::ZERO, Time::ZERO);
+            };
+            self.previous_round_commit = self.round_commit;
+            self.round_at = Time::ZERO;
+            self.awake_until = Time::ZERO;
         }
         if let Some(to) = leader
             && let Some(transfer) = self
@@ -257,9 +266,9 @@ impl PlacementState {
 fn log(cx: &Context, message: std::fmt::Arguments<'_>) {
     let node = log_field(cx.identity.node);
     if cx.is_hosted {
-        tracing::debug!(node, "{message}")
+        tracing::debug!(node, "{message}");
     } else {
-        tracing::info!(node, "{message}")
+        tracing::info!(node, "{message}");
     }
 }
 
@@ -328,10 +337,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let members = engine.membership();
         let me = cx.identity.node;
         placement.round_at = cx.now + rounds(1, cx);
-        placement.commits = [
-            placement.commits[1],
-            placement.commits[1].max(cx.engine_status.commit),
-        ];
+        placement.previous_round_commit = placement.round_commit;
+        placement.round_commit = placement.round_commit.max(cx.engine_status.commit);
         placement.newest_write = self.effects.newest_write();
         placement
             .reporters
@@ -416,10 +423,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                     .term
                     .is_some_and(|term| (term.generation, term.leader) == (generation, from))
                 {
-                    status
-                        .last_move
-                        .into_iter()
-                        .for_each(|moved| placement.record_move(moved, cx));
+                    if let Some(moved) = status.last_move {
+                        placement.record_move(moved, cx);
+                    }
                     placement.set_status(PlacementStatus {
                         reason: status.reason,
                         ..placement.status
@@ -476,7 +482,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             && !log.disk_space.is_full()
             && !is_disk_stalled
             && log.writes.is_durable(placement.newest_write)
-            && self.apply.queue.applied() >= placement.commits[1]
+            && self.apply.queue.applied() >= placement.round_commit
     }
 
     /// Returns this member's rank.

@@ -1,4 +1,5 @@
-//! [`Forwarding`]: the state for forwarding proposals to the leader, and for deduplicating them on the leader.
+//! [`Forwarding`]: the state for forwarding proposals to the leader, and for deduplicating them on
+//! the leader.
 
 use bytes::Bytes;
 use consensus_api::internal::DedupTable;
@@ -73,8 +74,10 @@ impl Forwarding {
         if leader == cx.identity.node {
             return log_time;
         }
-        let sends_time = self.omits_time_in != Some(cx.engine_status.generation);
-        Some(log_time.filter(|_| sends_time).unwrap_or_default())
+        if self.omits_time_in == Some(cx.engine_status.generation) {
+            return Some(LogTime::ZERO);
+        }
+        Some(log_time.unwrap_or(LogTime::ZERO))
     }
 
     /// Records a forwarded proposal, and returns whether it is new. A frame may be duplicated, and

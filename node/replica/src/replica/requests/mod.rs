@@ -52,9 +52,11 @@ impl GenerationLimit {
     /// Returns the generation once, when `next`, the next entry to dispatch, has passed the limit's
     /// index.
     fn take_valid(&mut self, next: Index) -> Option<Generation> {
-        self.valid_after
-            .take_if(|upto| next > *upto)
-            .map(|_| self.generation)
+        if next <= self.valid_after? {
+            return None;
+        }
+        self.valid_after = None;
+        Some(self.generation)
     }
 }
 
@@ -145,12 +147,12 @@ impl<P, R> Requests<P, R> {
         cx: &mut Context,
     ) {
         let index = index.ok();
-        if let Some((node, incarnation, id)) = self.reads.end_round(cx.now, id, index) {
+        if let Some(requester) = self.reads.end_round(cx.now, id, index) {
             cx.send(
-                node,
+                requester.node,
                 PeerMessage::ReadResponse {
-                    incarnation,
-                    id,
+                    incarnation: requester.incarnation,
+                    id: requester.id,
                     index,
                 },
             );

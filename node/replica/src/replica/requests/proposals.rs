@@ -15,13 +15,16 @@ use crate::replica::outputs::Tickets;
 use crate::replica::requests::queue::{ProposalBatch, Queue, QueuedCommand};
 use crate::replica::requests::waiting_list::WaitingList;
 
-/// The queued commands, and the batches that are in flight or wait for a retry. `P` is the ticket
-/// type.
+/// The queued commands, and the batches that are in flight or wait for a retry. `P` is the *ticket*
+/// of a command: a value of the driver, such as a response channel, that is returned with the
+/// result.
 #[derive(Debug)]
 pub(crate) struct Proposals<P> {
     identity: Identity,
+    /// The request timeout.
     deadline: Duration,
     entry_bytes_max: usize,
+    /// The sequence number of the last entry. A retry of a batch gets a new number.
     sequence: u64,
     queue: Queue<P>,
     /// The deadline and the body of each queued internal proposal. A newer proposal replaces an
@@ -151,10 +154,10 @@ impl<P> Proposals<P> {
             return !self.is_idle();
         }
         // The batch that was proposed last has the highest order number.
-        self.in_flight
-            .last()
-            .zip(self.retries.values().next())
-            .is_none_or(|(last, first)| last.order < first.order)
+        match (self.in_flight.last(), self.retries.values().next()) {
+            (Some(last_in_flight), Some(first_retry)) => last_in_flight.order < first_retry.order,
+            _ => true,
+        }
     }
 
     /// Returns whether a batch from an earlier generation is in flight. Until its outcome is known,
@@ -177,7 +180,7 @@ impl<P> Proposals<P> {
             match self.retries.pop_first() {
                 // A later batch took effect while this one waited for its retry.
                 Some(pending) if pending.order < self.newest_applied => {
-                    self.fail_overtaken(pending)
+                    self.fail_overtaken(pending);
                 }
                 Some(pending) => break pending,
                 None => break self.next_batch()?,
@@ -221,6 +224,7 @@ impl<P> Proposals<P> {
         })
     }
 
+    /// Takes the queued internal proposal with the highest priority, as a batch without tickets.
     fn next_internal(&mut self) -> Option<ProposalBatch<P>> {
         let (batch, (deadline, body)) = self.internal.pop_first()?;
         let (kind, count) = match batch {
@@ -238,11 +242,10 @@ impl<P> Proposals<P> {
     /// Removes the batch of an entry that is about to be applied. Returns the tickets of its
     /// commands.
     pub(crate) fn take(&mut self, proposal: ProposalId) -> Tickets<P> {
-        let own_batch = self
-            .is_own_proposal(proposal)
-            .then(|| self.in_flight.remove(proposal.sequence))
-            .flatten();
-        let Some(pending) = own_batch else {
+        if !self.is_own_proposal(proposal) {
+            return Tickets::new(0, Vec::new());
+        }
+        let Some(pending) = self.in_flight.remove(proposal.sequence) else {
             return Tickets::new(0, Vec::new());
         };
         self.newest_applied = self.newest_applied.max(pending.order);
@@ -305,6 +308,7 @@ impl<P> Proposals<P> {
         }
     }
 
+    /// Fails a batch that did not take effect, and cannot be retried because a later batch did.
     fn fail_overtaken(&mut self, pending: PendingBatch<P>) {
         let error = Error::NoLeader {
             waited: self.deadline,
@@ -394,16 +398,19 @@ impl<P> Proposals<P> {
                 removed: None,
             }
         };
-        let mut end = |ticket| self.failed.push((ticket, error.clone()));
-        self.retries
-            .values_mut()
-            .for_each(|pending| pending.batch.take_expired(now).for_each(&mut end));
+        let fail = |ticket| (ticket, error.clone());
+        for pending in self.retries.values_mut() {
+            self.failed
+                .extend(pending.batch.take_expired(now).map(fail));
+        }
         let late = self
             .retries
             .take_where(|pending| pending.batch.deadline <= now);
-        late.into_iter()
-            .for_each(|(_, pending)| pending.batch.tickets.into_iter().for_each(&mut end));
-        self.queue.take_expired(now).for_each(end);
+        for (_, pending) in late {
+            self.failed
+                .extend(pending.batch.tickets.into_iter().map(fail));
+        }
+        self.failed.extend(self.queue.take_expired(now).map(fail));
     }
 
     /// Fails all commands that are not in flight with `error`. None of them took effect.
@@ -424,9 +431,9 @@ impl<P> Proposals<P> {
     /// in flight are not affected.
     pub(crate) fn refuse_where(&mut self, is_refused: impl Fn(&[u8]) -> bool, error: &Error) {
         let mut refused = self.queue.take_where(&is_refused);
-        self.retries
-            .values_mut()
-            .for_each(|pending| refused.extend(pending.batch.take_where(&is_refused)));
+        for pending in self.retries.values_mut() {
+            refused.extend(pending.batch.take_where(&is_refused));
+        }
         self.retries.take_where(|pending| pending.batch.is_empty());
         self.failed
             .extend(refused.into_iter().map(|ticket| (ticket, error.clone())));

@@ -15,6 +15,8 @@ use crate::replica::outputs::Tickets;
 
 /// Commands of an entry that arrived within this interval share a deadline.
 const DEADLINE_GRANULARITY: Duration = Duration::from_millis(1);
+/// Size in bytes of the length that precedes each command in an entry.
+const LENGTH_PREFIX_BYTES: usize = 4;
 
 /// Returns the client commands in an entry of `kind`, without their `SessionOp` prefixes.
 pub(crate) fn client_commands(kind: EntryKind, commands: Commands) -> impl Iterator<Item = Bytes> {
@@ -30,7 +32,8 @@ pub(crate) fn client_commands(kind: EntryKind, commands: Commands) -> impl Itera
         })
 }
 
-/// Commands in the order of their arrival.
+/// Commands in the order of their arrival. `P` is the *ticket* of a command: a value of the driver,
+/// such as a response channel, that is returned with the result.
 #[derive(Debug)]
 pub(crate) struct Queue<P> {
     queued: VecDeque<Queued<P>>,
@@ -90,16 +93,14 @@ impl<P> ProposalBatch<P> {
         tickets: Vec<P>,
         deadline: Time,
     ) -> Self {
-        let later_deadlines = VecDeque::new();
-        let expired = Position::default();
         Self {
             kind,
             count,
             body,
             tickets,
             deadline,
-            later_deadlines,
-            expired,
+            later_deadlines: VecDeque::new(),
+            expired: Position::default(),
             omitted: 0,
         }
     }
@@ -122,9 +123,10 @@ impl<P> ProposalBatch<P> {
     pub(crate) fn take_expired(&mut self, now: Time) -> impl Iterator<Item = P> + '_ {
         let before = self.expired.tickets;
         while self.deadline <= now
-            && let Some(later_deadlines) = self.later_deadlines.pop_front()
+            && let Some((position, deadline)) = self.later_deadlines.pop_front()
         {
-            (self.expired, self.deadline) = later_deadlines;
+            self.expired = position;
+            self.deadline = deadline;
         }
         self.tickets.drain(..self.expired.tickets - before)
     }
@@ -208,7 +210,9 @@ impl QueuedCommand {
     /// Returns the size in an entry, including length prefixes but not the session operation.
     const fn bytes(&self) -> usize {
         match self {
-            Self::Command(command) | Self::InSession(_, command) => command.len() + 4,
+            Self::Command(command) | Self::InSession(_, command) => {
+                command.len() + LENGTH_PREFIX_BYTES
+            }
             Self::Batch(_, body) => body.len(),
         }
     }
@@ -330,7 +334,8 @@ impl<P> Queue<P> {
             if with_next > bytes_max && commands > 0 {
                 break;
             }
-            (commands, bytes) = (commands + 1, with_next);
+            commands += 1;
+            bytes = with_next;
         }
         (commands, bytes)
     }
@@ -360,7 +365,9 @@ impl<P> Queue<P> {
     /// queue is sorted by deadline.
     pub(crate) fn take_expired(&mut self, now: Time) -> impl Iterator<Item = P> + '_ {
         std::iter::from_fn(move || {
-            self.deadline().filter(|deadline| *deadline <= now)?;
+            if self.deadline()? > now {
+                return None;
+            }
             self.queued.pop_front().map(|expired| expired.ticket)
         })
     }

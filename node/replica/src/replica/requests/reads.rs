@@ -1,4 +1,5 @@
-//! [`Reads`]: reads that wait for their read index, and then for the state machine to reach that index.
+//! [`Reads`]: reads that wait for their read index, and then for the state machine to reach that
+//! index.
 //!
 //! A linearizable read requests a read index from the leader. All queued reads share a *round*: 1
 //! request to the leader, and 1 confirmation by a quorum (Ongaro's thesis, section 6.4). A read has
@@ -16,14 +17,18 @@ use crate::replica::requests::waiting_list::WaitingList;
 use crate::replica::retry_timer::RetryTimer;
 
 /// The pending reads of this node's clients, and the rounds that other nodes have requested from
-/// this node.
+/// this node. `R` is the *ticket* of a read: a value of the driver that is returned when the read
+/// can run or has failed.
 #[derive(Debug)]
 pub(crate) struct Reads<R> {
+    /// The request timeout.
     deadline: Duration,
     /// Timeout of a `Stale` read that needs a leader because the local state is too old.
     stale_deadline: Duration,
+    /// Time without a response after which a round is retried.
     retry_after: Duration,
     next_id: u64,
+    /// Queued reads that need a confirmation by a quorum.
     queue: Vec<QueuedRead<R>>,
     /// Queued reads that the leader may serve from its lease.
     leased: Vec<QueuedRead<R>>,
@@ -35,6 +40,7 @@ pub(crate) struct Reads<R> {
     by_read_index: BTreeMap<Index, Vec<QueuedRead<R>>>,
     /// Backoff after a rejection. The leader may not be known yet.
     backoff: RetryTimer,
+    /// A lower bound on the deadlines of all reads.
     next_expiry: Time,
     /// Reads that have failed without running.
     pub(crate) failed: Vec<(R, Error)>,
@@ -66,8 +72,14 @@ enum Round<R> {
     Remote(Requester),
 }
 
-/// The origin of a remote round: the node, its incarnation, and its own ID for the round.
-pub(crate) type Requester = (NodeId, Incarnation, ReadId);
+/// The node that has requested a remote round.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Requester {
+    pub(crate) node: NodeId,
+    pub(crate) incarnation: Incarnation,
+    /// The requester's own ID for the round.
+    pub(crate) id: ReadId,
+}
 
 impl<R> Reads<R> {
     pub(crate) fn new(deadline: Duration, stale_deadline: Duration, retry_after: Duration) -> Self {
@@ -185,7 +197,11 @@ impl<R> Reads<R> {
         incarnation: Incarnation,
         id: ReadId,
     ) -> ReadId {
-        self.insert(Round::Remote((node, incarnation, id)))
+        self.insert(Round::Remote(Requester {
+            node,
+            incarnation,
+            id,
+        }))
     }
 
     fn insert(&mut self, round: Round<R>) -> ReadId {
@@ -257,9 +273,9 @@ impl<R> Reads<R> {
 
     fn queue_again(&mut self, lease: bool, reads: Vec<QueuedRead<R>>) {
         if lease {
-            self.leased.extend(reads)
+            self.leased.extend(reads);
         } else {
-            self.queue.extend(reads)
+            self.queue.extend(reads);
         }
     }
 
@@ -318,33 +334,25 @@ impl<R> Reads<R> {
         }
         let mut next = Time::MAX;
         let mut fail_expired = |reads: &mut Vec<QueuedRead<R>>, is_committed: bool| {
-            let late = reads.extract_if(.., |read| read.deadline <= now);
-            self.failed.extend(late.map(|read| {
+            for read in reads.extract_if(.., |read| read.deadline <= now) {
                 let waited = now.since(read.asked);
-                let is_lagging = is_committed || read.is_confirmed;
-                (
-                    read.ticket,
-                    if is_lagging {
-                        Error::Lagging { waited }
-                    } else {
-                        Error::NoLeader {
-                            waited,
-                            removed: None,
-                        }
-                    },
-                )
-            }));
-            next = reads
-                .iter()
-                .map(|read| read.deadline)
-                .min()
-                .map_or(next, |first| next.min(first));
+                let error = if is_committed || read.is_confirmed {
+                    Error::Lagging { waited }
+                } else {
+                    Error::NoLeader {
+                        waited,
+                        removed: None,
+                    }
+                };
+                self.failed.push((read.ticket, error));
+            }
+            next = reads.iter().map(|read| read.deadline).fold(next, Time::min);
         };
         fail_expired(&mut self.queue, false);
         fail_expired(&mut self.leased, false);
-        self.by_read_index
-            .iter_mut()
-            .for_each(|(index, reads)| fail_expired(reads, *index <= commit));
+        for (index, reads) in &mut self.by_read_index {
+            fail_expired(reads, *index <= commit);
+        }
         for round in self.rounds.values_mut() {
             if let Round::Local { reads, .. } = round {
                 fail_expired(reads, false);

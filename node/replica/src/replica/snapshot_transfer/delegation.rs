@@ -1,4 +1,5 @@
-//! [`Delegations`]: snapshots that followers send on behalf of the leader, to save the leader's disk and network bandwidth.
+//! [`Delegations`]: snapshots that followers send on behalf of the leader, to save the leader's
+//! disk and network bandwidth.
 //!
 //! The leader delegates a transfer to a follower, and expects progress reports. The follower sends
 //! its own newest snapshot, if that reaches the start of the leader's log. The receiver accepts

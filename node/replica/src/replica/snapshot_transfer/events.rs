@@ -18,14 +18,13 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             return;
         }
         // A transfer in flight from this node continues, even if a former leader delegated it.
-        match self
-            .best_follower(to)
-            .filter(|_| !self.transfers.sending.is_sending(to))
+        if let Some(by) = self.best_follower(to)
+            && !self.transfers.sending.is_sending(to)
         {
-            Some(by) => self
-                .transfers
-                .delegate(to, by, self.log.compacted, &mut self.cx),
-            None => self.transfers.send(to, &mut self.cx),
+            self.transfers
+                .delegate(to, by, self.log.compacted, &mut self.cx);
+        } else {
+            self.transfers.send(to, &mut self.cx);
         }
     }
 

@@ -1,4 +1,5 @@
-//! [`Fetch`]: gets the state from a peer, for a node that starts with a damaged snapshot, or with a database that does not fit its log.
+//! [`Fetch`]: gets the state from a peer, for a node that starts with a damaged snapshot, or with a
+//! database that does not fit its log.
 //!
 //! The log is intact, so the node keeps its votes and entries, and takes part in the consensus
 //! protocol as before. Only its state machine waits, as during a long restore. The node requests a

@@ -1,4 +1,5 @@
-//! [`SnapshotTransfers`]: sends snapshots to members that need compacted entries, and receives snapshots.
+//! [`SnapshotTransfers`]: sends snapshots to members that need compacted entries, and receives
+//! snapshots.
 
 pub(crate) mod delegation;
 mod events;
@@ -11,7 +12,7 @@ use consensus_api::{Index, NodeId, StoreId, WriteSeq};
 
 use self::delegation::Delegations;
 use self::fetch::Fetch;
-use self::sending::{EndedTransfer, OutgoingTransfers};
+use self::sending::{EndedTransfer, OutgoingTransfers, Overdue};
 use crate::log_field::log_field;
 use crate::message::peer_message::{PeerMessage, TransferProgress};
 use crate::replica::context::Context;
@@ -24,6 +25,7 @@ pub(crate) struct SnapshotTransfers {
     pub(crate) delegations: Delegations,
     /// Set while the state machine waits for a snapshot from a peer.
     pub(crate) fetch: Option<Box<Fetch>>,
+    /// Set until the cluster ID is durable. No received chunk is written before that.
     origin_write: Option<Box<OriginWrite>>,
 }
 
@@ -74,11 +76,11 @@ impl SnapshotTransfers {
     ) {
         let index = chunk.mark.index;
         let total = chunk.total;
-        if !self
-            .fetch
-            .as_mut()
-            .map_or(index > commit, |fetch| fetch.accept_chunk(index, cx))
-        {
+        let is_needed = match &mut self.fetch {
+            Some(fetch) => fetch.accept_chunk(index, cx),
+            None => index > commit,
+        };
+        if !is_needed {
             // This node already has the entries, or needs a newer snapshot. The acknowledgement
             // ends the transfer.
             cx.send(
@@ -212,8 +214,8 @@ impl SnapshotTransfers {
     pub(crate) fn retry(&mut self, cx: &mut Context) -> Option<NodeId> {
         loop {
             match self.sending.take_overdue(cx.now)? {
-                Ok(again) => request_read(Some(again), cx),
-                Err(to) => return Some(to),
+                Overdue::Resend(again) => request_read(Some(again), cx),
+                Overdue::Failed(to) => return Some(to),
             }
         }
     }
@@ -249,8 +251,11 @@ impl SnapshotTransfers {
     }
 }
 
+/// Asks the driver to read `chunk`, if there is a chunk to read.
 fn request_read(chunk: Option<ChunkRead>, cx: &mut Context) {
-    cx.actions.extend(chunk.map(Action::ReadChunk));
+    if let Some(chunk) = chunk {
+        cx.actions.push(Action::ReadChunk(chunk));
+    }
 }
 
 #[cfg(test)]

@@ -28,8 +28,11 @@ pub(crate) struct OutgoingTransfers {
 struct OutgoingTransfer {
     /// The index of the snapshot. `None` until the first chunk has been read.
     index: Option<Index>,
+    /// The length of the snapshot in bytes.
     total: u64,
+    /// The byte offset of the chunk in flight.
     offset: u64,
+    /// Number of consecutive attempts without progress.
     attempts: u32,
     /// The time at which the chunk in flight was sent.
     sent_at: Time,
@@ -40,6 +43,7 @@ struct OutgoingTransfer {
     retry_at: Time,
     /// The time since which the transport has reported the peer as unreachable.
     lost_since: Option<Time>,
+    /// Set if a leader has delegated the transfer to this node.
     on_behalf_of: Option<OnBehalfOf>,
 }
 
@@ -56,6 +60,16 @@ struct OnBehalfOf {
 pub(crate) struct EndedTransfer {
     /// The leader that delegated the transfer. `None` if this node's own engine requested it.
     pub(crate) leader: Option<NodeId>,
+}
+
+/// The next step for a transfer that has timed out.
+#[derive(PartialEq, Eq, Debug)]
+pub(crate) enum Overdue {
+    /// This chunk must be read and sent again.
+    Resend(ChunkRead),
+    /// The transfer to this peer must fail, after too many attempts or too long without a
+    /// connection.
+    Failed(NodeId),
 }
 
 /// Number of consecutive unacknowledged attempts after which a transfer fails. The engine may
@@ -88,25 +102,16 @@ impl OutgoingTransfers {
             }
             return None;
         }
-        let timeout = self.retry_after;
-        let sent_at = Time::ZERO;
-        let offset = 0;
-        let attempts = 0;
-        let retry_at = Time::MAX;
-        let index = None;
-        let total = 0;
-        let lost_since = None;
-        let on_behalf_of = None;
         let sending = OutgoingTransfer {
-            index,
-            total,
-            offset,
-            attempts,
-            sent_at,
-            timeout,
-            retry_at,
-            lost_since,
-            on_behalf_of,
+            index: None,
+            total: 0,
+            offset: 0,
+            attempts: 0,
+            sent_at: Time::ZERO,
+            timeout: self.retry_after,
+            retry_at: Time::MAX,
+            lost_since: None,
+            on_behalf_of: None,
         };
         self.sending.insert(to, sending);
         Some(ChunkRead {
@@ -134,14 +139,17 @@ impl OutgoingTransfers {
     /// sent while the receiver does not respond, because the leader may be able to reach it.
     pub(crate) fn progress_report_due(&mut self, now: Time) -> Option<(NodeId, NodeId)> {
         let interval = self.retry_after / 2;
-        self.sending.iter_mut().find_map(|(to, sending)| {
-            let due = sending
-                .on_behalf_of
-                .as_mut()
-                .filter(|delegation| delegation.report_at <= now)?;
-            due.report_at = now + interval;
-            (sending.attempts < UNACKNOWLEDGED_MAX).then_some((due.leader, *to))
-        })
+        for (to, sending) in &mut self.sending {
+            if let Some(delegation) = &mut sending.on_behalf_of
+                && delegation.report_at <= now
+            {
+                delegation.report_at = now + interval;
+                if sending.attempts < UNACKNOWLEDGED_MAX {
+                    return Some((delegation.leader, *to));
+                }
+            }
+        }
+        None
     }
 
     /// Returns whether a transfer to `to` is in flight for this node's own engine.
@@ -233,7 +241,11 @@ impl OutgoingTransfers {
     /// Records whether the transport can reach `to`.
     pub(crate) fn set_reachable(&mut self, now: Time, to: NodeId, is_reachable: bool) {
         if let Some(sending) = self.sending.get_mut(&to) {
-            sending.lost_since = (!is_reachable).then(|| sending.lost_since.unwrap_or(now));
+            if is_reachable {
+                sending.lost_since = None;
+            } else {
+                sending.lost_since.get_or_insert(now);
+            }
         }
     }
 
@@ -258,36 +270,31 @@ impl OutgoingTransfers {
     }
 
     pub(crate) fn next_deadline(&self) -> Time {
-        let report_at = |sending: &OutgoingTransfer| {
-            sending
-                .on_behalf_of
-                .map_or(Time::MAX, |delegation| delegation.report_at)
-        };
-        let fails_at = |sending: &OutgoingTransfer| self.fails_at(sending);
-        let due = self.sending.values().map(|sending| {
-            sending
-                .retry_at
-                .min(report_at(sending))
-                .min(fails_at(sending))
-        });
-        due.min().unwrap_or(Time::MAX)
+        let mut deadline = Time::MAX;
+        for sending in self.sending.values() {
+            deadline = deadline.min(sending.retry_at).min(self.fails_at(sending));
+            if let Some(delegation) = sending.on_behalf_of {
+                deadline = deadline.min(delegation.report_at);
+            }
+        }
+        deadline
     }
 
+    /// Returns the time at which `sending` fails because its peer is unreachable, or [`Time::MAX`].
     fn fails_at(&self, sending: &OutgoingTransfer) -> Time {
         sending.lost_since.map_or(Time::MAX, |since| {
             since + self.retry_after * ABSENCE_FACTOR_MAX
         })
     }
 
-    /// Returns `Ok` with a chunk that has timed out and must be read again. Returns `Err` with a
-    /// peer whose transfer must fail, after too many attempts or too long without a connection.
-    pub(crate) fn take_overdue(&mut self, now: Time) -> Option<Result<ChunkRead, NodeId>> {
+    /// Returns the next step for a transfer that has timed out, if there is such a transfer.
+    pub(crate) fn take_overdue(&mut self, now: Time) -> Option<Overdue> {
         if let Some((to, _)) = self
             .sending
             .iter()
             .find(|(_, sending)| self.fails_at(sending) <= now)
         {
-            return Some(Err(*to));
+            return Some(Overdue::Failed(*to));
         }
         let (to, sending) = self
             .sending
@@ -295,12 +302,12 @@ impl OutgoingTransfers {
             .find(|(_, sending)| sending.retry_at <= now)?;
         sending.attempts += 1;
         if sending.attempts > ATTEMPTS_MAX {
-            return Some(Err(*to));
+            return Some(Overdue::Failed(*to));
         }
         sending.retry_at = Time::MAX;
         let backoff = Backoff::new(self.retry_after, self.retry_after * TIMEOUT_FACTOR_MAX);
         sending.timeout = backoff.after(sending.timeout);
-        Some(Ok(ChunkRead {
+        Some(Overdue::Resend(ChunkRead {
             to: *to,
             index: sending.index,
             offset: sending.offset,
@@ -368,8 +375,10 @@ mod tests {
                 }
                 next = transfers.handle_ack(now, PEER, Index(9), offset);
             } else {
-                next = transfers.take_overdue(now).and_then(Result::ok);
-                assert!(next.is_some(), "the transfer failed");
+                let Some(Overdue::Resend(again)) = transfers.take_overdue(now) else {
+                    panic!("the transfer failed");
+                };
+                next = Some(again);
             }
         }
     }
@@ -396,20 +405,13 @@ mod tests {
         let mut transfers = started_transfer();
         for _ in 0..ATTEMPTS_MAX {
             let now = transfers.next_deadline();
-            let again = transfers
-                .take_overdue(now)
-                .expect("the chunk is overdue")
-                .expect("the chunk is resent");
+            let Some(Overdue::Resend(again)) = transfers.take_overdue(now) else {
+                panic!("the chunk is not resent");
+            };
             assert!(transfers.record_sent(now, PEER, &chunk(again.offset)));
         }
         let now = transfers.next_deadline();
-        assert_eq!(
-            transfers
-                .take_overdue(now)
-                .expect("the chunk is overdue")
-                .err(),
-            Some(PEER)
-        );
+        assert_eq!(transfers.take_overdue(now), Some(Overdue::Failed(PEER)));
         assert!(now < Time::ZERO + RETRY_AFTER * TIMEOUT_FACTOR_MAX * ATTEMPTS_MAX);
     }
 
@@ -423,8 +425,10 @@ mod tests {
         let ended = loop {
             let now = transfers.next_deadline();
             match transfers.take_overdue(now).expect("the chunk is overdue") {
-                Ok(again) => assert!(transfers.record_sent(now, PEER, &chunk(again.offset))),
-                Err(gone) => break (gone, now),
+                Overdue::Resend(again) => {
+                    assert!(transfers.record_sent(now, PEER, &chunk(again.offset)));
+                }
+                Overdue::Failed(gone) => break (gone, now),
             }
         };
         assert_eq!(ended, (PEER, Time(3) + RETRY_AFTER * ABSENCE_FACTOR_MAX));

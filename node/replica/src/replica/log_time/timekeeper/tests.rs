@@ -164,7 +164,10 @@ fn slow_round_trip_causes_no_skew() {
                 cluster
                     .timekeeper
                     .skews(cluster.now, wall, members, NodeId(2)),
-                Some((0, 0))
+                Some(Skews {
+                    own_ms: 0,
+                    peer_ms: 0
+                })
             );
             cluster.advance(CORRECTION_INTERVAL);
             assert_eq!(cluster.log_offset(), Some(0));
@@ -291,6 +294,7 @@ fn skews_with_three_clocks_identify_wrong_clock() {
         cluster
             .timekeeper
             .skews(cluster.now, wall, &cluster.members, NodeId(2))
+            .map(|skews| (skews.own_ms, skews.peer_ms))
     };
     assert_eq!(skews(&[HOUR, 5, 0]), Some((HOUR - 5, 0)));
     assert_eq!(skews(&[-HOUR, HOUR, 0]), Some((-HOUR, HOUR)));

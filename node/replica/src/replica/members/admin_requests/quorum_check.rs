@@ -1,4 +1,5 @@
-//! [`QuorumChecks`]: a leader confirms that a quorum of the new voters is reachable before it begins a membership change.
+//! [`QuorumChecks`]: a leader confirms that a quorum of the new voters is reachable before it
+//! begins a membership change.
 //!
 //! With node 2 down, a cluster of 3 continues, but node 3 must not be removed: node 1 alone is no
 //! majority of nodes 1 and 2, so nothing could be committed any more. Recent contact is no proof,
@@ -42,7 +43,9 @@ pub(crate) struct QuorumCheck {
     arrived: Time,
     /// Queries up to this time may have been sent before the request arrived.
     stale_until: Time,
+    /// The members that have responded to a probe since the request arrived.
     responded: Vec<NodeId>,
+    /// The time of the next probe.
     probe_at: Time,
 }
 
@@ -165,11 +168,15 @@ impl QuorumCheck {
         let outstanding = self.outstanding(current, next, cx.identity.node);
         let mut unreachable = Vec::new();
         let mut undecided = 0;
-        let mut learners = Vec::new();
+        let mut silent_learners = Vec::new();
         for &voter in voters {
             let has_responded = !outstanding.contains(&voter);
             match engine.hears(voter) {
-                _ if !current.is_voter(voter) => learners.extend((!has_responded).then_some(voter)),
+                _ if !current.is_voter(voter) => {
+                    if !has_responded {
+                        silent_learners.push(voter);
+                    }
+                }
                 Some(true) if has_responded => {}
                 Some(false) => unreachable.push(voter),
                 _ if !has_responded && waited >= timeout => unreachable.push(voter),
@@ -180,23 +187,26 @@ impl QuorumCheck {
         let failures_max = voters
             .len()
             .saturating_sub(quorum_size(engine, voters.len()));
-        if unreachable.len() + undecided + learners.len() <= failures_max {
+        if unreachable.len() + undecided + silent_learners.len() <= failures_max {
             return QuorumStatus::Confirmed;
         }
         if unreachable.len() > failures_max {
             return QuorumStatus::Failed(AdminOutcome::Refused(refusal(&unreachable, voters)));
         }
-        match learners
-            .first()
-            .filter(|_| unreachable.len() + learners.len() > failures_max)
+        if let Some(&learner) = silent_learners.first()
+            && unreachable.len() + silent_learners.len() > failures_max
         {
-            Some(&learner) if waited >= timeout.saturating_mul(LEARNER_TIMEOUTS) => {
-                QuorumStatus::Failed(AdminOutcome::Refused(
-                    Refusal::NotCaughtUp(learner).to_string(),
-                ))
+            // The quorum needs a learner, which gets more time than a voter.
+            if waited < timeout.saturating_mul(LEARNER_TIMEOUTS) {
+                return QuorumStatus::Pending;
             }
-            None if waited >= timeout => QuorumStatus::Failed(AdminOutcome::NotTaken),
-            _ => QuorumStatus::Pending,
+            let reason = Refusal::NotCaughtUp(learner).to_string();
+            return QuorumStatus::Failed(AdminOutcome::Refused(reason));
+        }
+        if waited >= timeout {
+            QuorumStatus::Failed(AdminOutcome::NotTaken)
+        } else {
+            QuorumStatus::Pending
         }
     }
 }
@@ -206,11 +216,11 @@ impl QuorumCheck {
 fn quorum_size(engine: &impl Engine, voters: usize) -> usize {
     let configured = engine.commit_quorum();
     let exceeds_majority = configured > majority(engine.membership().voters().len());
-    majority(voters).max(if exceeds_majority {
-        configured.min(voters)
+    if exceeds_majority {
+        majority(voters).max(configured.min(voters))
     } else {
-        0
-    })
+        majority(voters)
+    }
 }
 
 /// Returns the error message for a change whose new `voters` have no reachable majority.

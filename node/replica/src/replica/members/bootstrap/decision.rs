@@ -1,4 +1,5 @@
-//! [`BootstrapDecision`]: the initial members agree on the initial state and the ID of their cluster.
+//! [`BootstrapDecision`]: the initial members agree on the initial state and the ID of their
+//! cluster.
 //!
 //! Each response carries the sender's initial state. A member is *ready* once all others have
 //! responded with the same state. It derives the cluster's origin once all others are ready too.
@@ -37,20 +38,23 @@ impl<O: Clone> Bootstrap<O> {
             return Vec::new();
         }
         let state_in = |hello: Hello| hello.initial.or_else(|| hello.origin?.initial);
-        let differs = |(member, hello): &(NodeId, Option<Hello>)| match hello.and_then(state_in) {
-            Some(other) => !self.state.matches(&other),
-            None => checksum
-                .zip(self.checksums.get(member))
-                .is_some_and(|(own_checksum, other)| own_checksum != *other),
-        };
-        let responses = self
-            .responded
-            .iter()
-            .map(|(member, response)| (*member, response.hello));
-        responses
-            .filter(differs)
-            .map(|(member, _)| member)
-            .collect()
+        let mut mismatched = Vec::new();
+        for (member, response) in &self.responded {
+            let differs = if let Some(other) = response.hello.and_then(state_in) {
+                !self.state.matches(&other)
+            } else if let Some(own) = checksum
+                && let Some(other) = self.checksums.get(member)
+            {
+                // A member of version 0.1.1 sends only a checksum.
+                own != *other
+            } else {
+                false
+            };
+            if differs {
+                mismatched.push(*member);
+            }
+        }
+        mismatched
     }
 
     /// Returns whether all members that have responded are also bootstrapping, and support cluster

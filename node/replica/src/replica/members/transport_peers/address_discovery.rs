@@ -1,4 +1,5 @@
-//! [`AddressDiscovery`]: a node that lacks peer addresses requests them from the members that it can reach.
+//! [`AddressDiscovery`]: a node that lacks peer addresses requests them from the members that it
+//! can reach.
 //!
 //! The log lists the members' addresses, but a new node has no log yet. If it was given only a
 //! single member, it cannot dial the others, and rejects their connections. So it queries the
@@ -29,6 +30,7 @@ pub(crate) struct AddressDiscovery {
     leaderless_since: Option<Time>,
     /// The earliest time of the next query.
     query_at: Time,
+    /// The earliest time at which discovery has work, or [`Time::MAX`].
     deadline: Time,
     /// Whether connections have changed since `AddressRecords` was last updated.
     pub(crate) have_connections_changed: bool,
@@ -68,10 +70,10 @@ impl AddressDiscovery {
 
     /// Returns the address at which `node` is connected.
     pub(crate) fn connected_address(&self, node: NodeId) -> Option<&str> {
-        self.known
-            .get(&node)
-            .filter(|_| self.reachable.contains(&node))
-            .map(String::as_str)
+        if !self.reachable.contains(&node) {
+            return None;
+        }
+        self.known.get(&node).map(String::as_str)
     }
 
     /// Returns whether no query is needed while this node has a leader.
@@ -150,24 +152,21 @@ impl AddressDiscovery {
 impl TransportPeers {
     /// Responds to a request for the members' addresses.
     pub(crate) fn send_addresses(&self, to: NodeId, members: &Membership, cx: &mut Context) {
-        let known = &self.discovery.known;
-        let found = members
-            .members()
-            .filter_map(|node| Some((node, known.get(&node)?)));
+        let mut reported = without_stores(members);
         // The address of a live connection is more recent than the address in the log.
-        let members = found.fold(without_stores(members), |members, (node, address)| {
-            members
-                .clone()
-                .with_address(node, address)
-                .unwrap_or(members)
-        });
+        for node in members.members() {
+            if let Some(address) = self.discovery.known.get(&node)
+                && let Ok(updated) = reported.clone().with_address(node, address)
+            {
+                reported = updated;
+            }
+        }
         // For itself, this node reports only its advertised address.
         let own = self.records.own.as_deref().unwrap_or_default();
-        let members = members
-            .clone()
-            .with_address(cx.identity.node, own)
-            .unwrap_or(members);
-        cx.send(to, PeerMessage::Members(members));
+        if let Ok(updated) = reported.clone().with_address(cx.identity.node, own) {
+            reported = updated;
+        }
+        cx.send(to, PeerMessage::Members(reported));
     }
 
     /// Handles the addresses that `from` reports. The transport dials each reported node whose

@@ -41,9 +41,11 @@ pub(crate) struct AddressRecords {
     is_writing: bool,
     /// Whether a leadership transfer waits for that entry.
     has_deferred_transfer: bool,
+    /// The earliest time of the next round of queries.
     query_at: Time,
     /// Timeout for responses. It doubles with each round, because some members never respond.
     wait: Duration,
+    /// The time at which the leader next compares the addresses with the log, or [`Time::MAX`].
     deadline: Time,
 }
 
@@ -78,13 +80,12 @@ impl AddressRecords {
 
     /// Returns whether the recorded leadership is current, and no leadership transfer is deferred.
     pub(crate) fn is_steady(&self, cx: &Context) -> bool {
-        self.generation
-            == if cx.leads() {
-                cx.engine_status.generation
-            } else {
-                Generation::ZERO
-            }
-            && !self.has_deferred_transfer
+        let led = if cx.leads() {
+            cx.engine_status.generation
+        } else {
+            Generation::ZERO
+        };
+        self.generation == led && !self.has_deferred_transfer
     }
 
     /// Discards all reports and queries again, because the members or their addresses have changed.
@@ -107,7 +108,9 @@ impl AddressRecords {
     /// Schedules an immediate query, if this node is the leader.
     fn query_now(&mut self, now: Time) {
         if self.generation != Generation::ZERO {
-            (self.query_at, self.wait, self.deadline) = (now, Duration::ZERO, now);
+            self.query_at = now;
+            self.wait = Duration::ZERO;
+            self.deadline = now;
         }
     }
 
@@ -145,7 +148,9 @@ impl AddressRecords {
     ) {
         let generation = leads.unwrap_or_default();
         if self.generation != generation {
-            (self.generation, self.deadline, self.is_writing) = (generation, Time::MAX, false);
+            self.generation = generation;
+            self.deadline = Time::MAX;
+            self.is_writing = false;
             self.reset(now);
         }
         if have_connections_changed {
@@ -251,17 +256,18 @@ impl<O> Members<O> {
         let me = cx.identity.node;
         let records = &self.peers.records;
         let actual = if node == me {
-            let own = records.own.as_deref();
-            own.filter(|_| {
-                records
-                    .reports
-                    .values()
-                    .any(|report| report.reaches_us_at.as_deref() == own)
-            })
+            let own = records.own.as_deref()?;
+            let is_confirmed = records
+                .reports
+                .values()
+                .any(|report| report.reaches_us_at.as_deref() == Some(own));
+            if !is_confirmed {
+                return None;
+            }
+            own
         } else {
-            self.peers.discovery.connected_address(node)
+            self.peers.discovery.connected_address(node)?
         };
-        let actual = actual?;
         let former = effective.moves_from(node);
         if effective.address(node) == Some(actual) {
             return former.map(|_| actual); // the announced move has happened
@@ -286,7 +292,7 @@ impl TransportPeers {
     /// member that is about to move.
     pub(crate) fn with_moves(
         &mut self,
-        target: Membership,
+        mut target: Membership,
         before: &Membership,
         cx: &Context,
     ) -> Membership {
@@ -311,20 +317,26 @@ impl TransportPeers {
             .members()
             .filter(|node| before.contains(*node))
             .collect();
-        remaining.into_iter().fold(target, |target, node| {
+        for node in remaining {
             let Some(to) = target.address(node) else {
-                return target;
+                continue;
             };
-            let former = match before.address(node) {
-                Some(address) if address == to => before.moves_from(node),
-                _ => Some(self.current_address(node, before, cx)).filter(|former| *former != to),
+            let former = if before.address(node) == Some(to) {
+                // A move that was announced earlier stays pending.
+                before.moves_from(node)
+            } else {
+                let current = self.current_address(node, before, cx);
+                if current == to { None } else { Some(current) }
             };
             let updated = match former {
                 Some(former) => target.clone().with_move(node, to, former),
                 None => target.clone().with_address(node, to),
             };
-            updated.unwrap_or(target)
-        })
+            if let Ok(updated) = updated {
+                target = updated;
+            }
+        }
+        target
     }
 
     /// Returns the current address of a member that is about to move, or an empty string if it is
@@ -335,13 +347,13 @@ impl TransportPeers {
         logged: &'a Membership,
         cx: &Context,
     ) -> &'a str {
-        let own = self
-            .records
-            .own
-            .as_deref()
-            .filter(|_| node == cx.identity.node);
-        let actual = own.or_else(|| self.discovery.connected_address(node));
-        actual
+        if node == cx.identity.node
+            && let Some(own) = &self.records.own
+        {
+            return own;
+        }
+        self.discovery
+            .connected_address(node)
             .or_else(|| logged.moves_from(node))
             .or_else(|| logged.address(node))
             .unwrap_or_default()
@@ -351,22 +363,29 @@ impl TransportPeers {
 /// Returns `members` with the `new` addresses, or `None` if nothing changes. Skips an address that
 /// another member has.
 fn with_new_addresses(members: &Membership, new: &[(NodeId, &str)]) -> Option<Membership> {
-    let set = |to: &Membership, (node, address): &(NodeId, &str)| {
-        to.clone().with_address(*node, address).ok()
-    };
-    let all = new
-        .iter()
-        .try_fold(members.clone(), |updated, address_change| {
-            set(&updated, address_change)
-        });
     // Try all addresses at once first, because members may have swapped addresses.
-    let all = all.filter(|all| check_addresses(all, members).is_ok());
-    let one_by_one = || {
-        new.iter().fold(members.clone(), |updated, address_change| {
-            let next = set(&updated, address_change)
-                .filter(|next| check_addresses(next, &updated).is_ok());
-            next.unwrap_or(updated)
-        })
-    };
-    Some(all.unwrap_or_else(one_by_one)).filter(|updated| updated != members)
+    let all_at_once = new
+        .iter()
+        .try_fold(members.clone(), |updated, &(node, address)| {
+            updated.with_address(node, address).ok()
+        });
+    let mut updated = members.clone();
+    if let Some(all) = all_at_once
+        && check_addresses(&all, members).is_ok()
+    {
+        updated = all;
+    } else {
+        for &(node, address) in new {
+            if let Ok(next) = updated.clone().with_address(node, address)
+                && check_addresses(&next, &updated).is_ok()
+            {
+                updated = next;
+            }
+        }
+    }
+    if updated == *members {
+        None
+    } else {
+        Some(updated)
+    }
 }

@@ -1,4 +1,5 @@
-//! [`UnknownPeers`]: a member that has lost contact with its cluster accepts connections from nodes that it does not know.
+//! [`UnknownPeers`]: a member that has lost contact with its cluster accepts connections from nodes
+//! that it does not know.
 //!
 //! All peers of a member may have been replaced while the member was offline. The member then dials
 //! only nodes that are gone, and its transport refuses the new members. So it adds a refused node

@@ -1,4 +1,5 @@
-//! [`CommandSchemas`]: checks that members can decode each other's commands, by comparing their command schemas.
+//! [`CommandSchemas`]: checks that members can decode each other's commands, by comparing their
+//! command schemas.
 //!
 //! A state machine that declares a version is upgraded through
 //! [`ClusterVersion`](crate::ClusterVersion). Many declare none, and a committed command that a
@@ -63,6 +64,14 @@ enum SchemaDecision {
     Undecided,
 }
 
+/// The voters with a known schema, split by whether they can decode this node's commands.
+struct Sides {
+    /// Number of voters that can decode the commands, including this node.
+    compatible: usize,
+    /// The voters that cannot decode the commands.
+    others: Vec<NodeId>,
+}
+
 impl CommandSchemas {
     pub(crate) fn own(&self) -> &PayloadSchema {
         &self.own
@@ -88,8 +97,11 @@ impl CommandSchemas {
                 other: None,
                 is_unreachable: false,
             });
-            peer.other.take_if(|_| peer.digest != digest);
-            (peer.digest, peer.is_unreachable) = (digest, false);
+            if peer.digest != digest {
+                peer.other = None;
+            }
+            peer.digest = digest;
+            peer.is_unreachable = false;
         }
         self.update_mixed(now);
         self.peers
@@ -117,7 +129,11 @@ impl CommandSchemas {
             .peers
             .values()
             .any(|peer| self.decodable_by(peer) != Some(Reads::All));
-        self.mixed_since = is_mixed.then(|| self.mixed_since.unwrap_or(now));
+        if is_mixed {
+            self.mixed_since.get_or_insert(now);
+        } else {
+            self.mixed_since = None;
+        }
     }
 
     /// Returns how much of this node's commands `peer` can decode, if that is known.
@@ -157,16 +173,22 @@ impl CommandSchemas {
         behind.collect()
     }
 
-    /// Returns the number of voters that can decode this node's commands, including this node, and
-    /// the voters that cannot.
-    fn split_voters(&self, me: NodeId, voters: &[NodeId]) -> (usize, Vec<NodeId>) {
-        let known = voters
-            .iter()
-            .filter_map(|voter| Some((*voter, self.decodable_by(self.peers.get(voter)?)?)));
-        let (others, compatible): (Vec<_>, Vec<_>) =
-            known.partition(|(_, reads)| *reads == Reads::Nothing);
-        let others = others.into_iter().map(|(node, _)| node).collect();
-        (compatible.len() + usize::from(voters.contains(&me)), others)
+    /// Splits `voters` by whether they can decode this node's commands.
+    fn split_voters(&self, me: NodeId, voters: &[NodeId]) -> Sides {
+        let mut compatible = usize::from(voters.contains(&me));
+        let mut others = Vec::new();
+        for voter in voters {
+            match self
+                .peers
+                .get(voter)
+                .and_then(|peer| self.decodable_by(peer))
+            {
+                Some(Reads::All | Reads::KnownVariants) => compatible += 1,
+                Some(Reads::Nothing) => others.push(*voter),
+                None => {}
+            }
+        }
+        Sides { compatible, others }
     }
 
     /// Returns whether a reachable member's full schema is outstanding.
@@ -179,7 +201,7 @@ impl CommandSchemas {
     /// Decides whether this node may propose commands. Once `has_waited` is set, only the voters
     /// with a known schema count.
     fn decide(&self, me: NodeId, voters: &[NodeId], has_waited: bool) -> SchemaDecision {
-        let (compatible, others) = self.split_voters(me, voters);
+        let Sides { compatible, others } = self.split_voters(me, voters);
         let unknown = voters.len() - compatible - others.len();
         // The larger side continues. Voters with an unknown schema may belong to either side, so
         // wait if they could decide.
@@ -212,19 +234,21 @@ impl CommandSchemas {
     ) -> bool {
         self.undecided_until = None;
         let Some(since) = self.mixed_since else {
-            return true;
-        }; // the common case
+            return true; // the common case
+        };
         if proposals.is_idle() {
             return true;
         }
         let me = cx.identity.node;
         let known_at = since + cx.config.election_timeout_max;
         let decision = self.decide(me, members.voters(), cx.now >= known_at);
-        self.undecided_until = (decision == SchemaDecision::Undecided).then_some(known_at);
         match decision {
-            SchemaDecision::Undecided => return false,
+            SchemaDecision::Undecided => {
+                self.undecided_until = Some(known_at);
+                return false;
+            }
             SchemaDecision::Refused => {
-                let (_, others) = self.split_voters(me, members.voters());
+                let Sides { others, .. } = self.split_voters(me, members.voters());
                 let reason = format!(
                     "this node's program has commands of another form than {}, which could not read them; start the same program \
                      here, or one whose commands they can read",
@@ -267,7 +291,7 @@ impl CommandSchemas {
                 commands.any(|command| !self.own.knows(&command))
             }
             Some(Reads::Nothing) => {
-                let (compatible, others) = self.split_voters(me, members.voters());
+                let Sides { compatible, others } = self.split_voters(me, members.voters());
                 compatible >= others.len() && commands.next().is_some()
             }
             None => commands.next().is_some(),
@@ -281,14 +305,15 @@ impl CommandSchemas {
         members: &Membership,
         cx: &Context,
     ) -> bool {
-        self.mixed_since.is_none_or(|since| {
-            let has_waited = cx.now >= since + cx.config.election_timeout_max;
-            self.decide(cx.identity.node, members.voters(), has_waited) == SchemaDecision::Accepted
-                && self
-                    .behind(members)
-                    .into_iter()
-                    .all(|(_, schema)| schema.knows(command))
-        })
+        let Some(since) = self.mixed_since else {
+            return true;
+        };
+        let has_waited = cx.now >= since + cx.config.election_timeout_max;
+        self.decide(cx.identity.node, members.voters(), has_waited) == SchemaDecision::Accepted
+            && self
+                .behind(members)
+                .into_iter()
+                .all(|(_, schema)| schema.knows(command))
     }
 }
 
