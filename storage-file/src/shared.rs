@@ -11,6 +11,7 @@ use consensus_api::{DiskSpace, GroupId, StorageError, WriteSeq};
 
 use crate::damage::Damage;
 use crate::format::operation::{LogId, Seed};
+use crate::format::segment::SegmentPosition;
 use crate::index::logs::Logs;
 
 /// State shared by all threads of an open log. No lock is held during file I/O.
@@ -18,11 +19,12 @@ use crate::index::logs::Logs;
 pub(crate) struct Shared {
     logs: Mutex<Logs>,
     progress: Mutex<Progress>,
+    /// Checksum seed of the current segment.
     seed: AtomicU32,
     pub(crate) damage: Damage,
     disk_usage: Mutex<Option<DiskUsage>>,
     /// Segment number and offset up to which the log is durable.
-    synced_position: Mutex<(u64, u64)>,
+    synced_position: Mutex<SegmentPosition>,
     /// Number of the oldest segment that is not being removed.
     oldest_needed_segment: AtomicU64,
 }
@@ -30,6 +32,7 @@ pub(crate) struct Shared {
 /// Results of the writer for the task that polls the log.
 #[derive(Default)]
 struct Progress {
+    /// Sequence number of the last durable batch.
     durable: Option<WriteSeq>,
     /// Last sequence number that `poll` returned.
     reported: Option<WriteSeq>,
@@ -92,12 +95,12 @@ impl Shared {
     }
 
     /// Returns the segment number and the offset up to which the log is durable.
-    pub(crate) fn synced_position(&self) -> (u64, u64) {
+    pub(crate) fn synced_position(&self) -> SegmentPosition {
         *lock(&self.synced_position)
     }
 
-    pub(crate) fn set_synced_position(&self, segment: u64, end: u64) {
-        *lock(&self.synced_position) = (segment, end);
+    pub(crate) fn set_synced_position(&self, seq: u64, offset: u64) {
+        *lock(&self.synced_position) = SegmentPosition { seq, offset };
     }
 
     /// Returns the number of the oldest segment that is not being removed. The files of older
@@ -154,6 +157,7 @@ impl Shared {
         });
     }
 
+    /// Replaces the groups that keep old segments from being freed and should take a snapshot.
     pub(crate) fn set_overdue(&self, groups: Vec<GroupId>) {
         self.update_progress(|progress| {
             progress.overdue = groups;
@@ -161,6 +165,8 @@ impl Shared {
         });
     }
 
+    /// Appends to `groups` the groups that should take a snapshot, or whose needed repair has
+    /// changed.
     pub(crate) fn take_overdue(&self, groups: &mut Vec<GroupId>) {
         groups.append(&mut lock(&self.progress).overdue);
         self.damage.take_groups_to_wake(groups);
@@ -234,12 +240,12 @@ impl Shared {
     pub(crate) fn poll(&self, cx: &mut Context<'_>) -> Poll<Result<WriteSeq, StorageError>> {
         let mut progress = lock(&self.progress);
         progress.take_failure()?;
-        let Some(durable) = progress
-            .durable
-            .filter(|durable| Some(*durable) != progress.reported)
-        else {
-            progress.waker = Some(cx.waker().clone());
-            return Poll::Pending;
+        let durable = match progress.durable {
+            Some(durable) if progress.reported != Some(durable) => durable,
+            _ => {
+                progress.waker = Some(cx.waker().clone());
+                return Poll::Pending;
+            }
         };
         progress.reported = Some(durable);
         Poll::Ready(Ok(durable))

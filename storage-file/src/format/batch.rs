@@ -5,6 +5,8 @@
 //! operation headers, which in turn cover the operations. Batches are numbered without gaps and
 //! each contains its predecessor's checksum, so a missing batch is always detected.
 
+use std::ops::Range;
+
 use bytes::{Buf, BufMut};
 use consensus_api::mutation::mutated;
 use consensus_api::{Index, Op};
@@ -13,6 +15,8 @@ use crate::format::decode_error::DecodeError;
 use crate::format::operation::{self, DecodedOp, LogId, LogOp, Seed};
 
 pub(crate) const HEADER_BYTES: usize = 48;
+/// Position of the header's own checksum, which covers the bytes after it.
+const CHECKSUM_FIELD: Range<usize> = 4..8;
 /// Page size in bytes, and the unit of [`BatchHeader::file_pages`].
 pub(crate) const PAGE_BYTES: u64 = 4096;
 /// Alignment of batches in a segment, in bytes.
@@ -55,7 +59,7 @@ impl BatchHeader {
         let mut bytes = [0; HEADER_BYTES];
         let mut out = &mut bytes[..];
         out.put_u32_le(if self.is_end { MAGIC_CLOSED } else { MAGIC });
-        out.put_u32_le(0);
+        out.put_u32_le(0); // the checksum, which is set below
         out.put_u32_le(self.body_bytes);
         out.put_u32_le(self.op_count);
         out.put_u32_le(self.ops_checksum);
@@ -65,7 +69,7 @@ impl BatchHeader {
         out.put_u32_le(self.prev_checksum);
         out.put_u32_le(self.segments_needed);
         let checksum = header_checksum(&bytes, seed, offset);
-        bytes[4..8].copy_from_slice(&checksum.to_le_bytes());
+        bytes[CHECKSUM_FIELD].copy_from_slice(&checksum.to_le_bytes());
         (bytes, checksum)
     }
 
@@ -93,13 +97,16 @@ impl BatchHeader {
             segments_needed: from.get_u32_le(),
             is_end: magic == MAGIC_CLOSED,
         };
-        (header.seq <= NUMBER_MAX).then_some((header, checksum))
+        if header.seq > NUMBER_MAX {
+            return None;
+        }
+        Some((header, checksum))
     }
 }
 
 fn header_checksum(bytes: &[u8; HEADER_BYTES], seed: Seed, offset: u64) -> u32 {
     let offset_checksum = crc32c::crc32c_append(seed.0, &offset.to_le_bytes());
-    crc32c::crc32c_append(offset_checksum, &bytes[8..])
+    crc32c::crc32c_append(offset_checksum, &bytes[CHECKSUM_FIELD.end..])
 }
 
 /// Location of a batch in a segment, with the header fields that do not depend on the operations.
@@ -238,7 +245,8 @@ pub(crate) fn encode(
         }
         let mut rest = &ops[..];
         while !rest.is_empty() {
-            rest = &rest[body.push(rest, position.seed, out)..];
+            let consumed = body.push(rest, position.seed, out);
+            rest = &rest[consumed..];
         }
     }
     out.put_bytes(0, padding);
@@ -296,10 +304,10 @@ pub(crate) fn salvage_indices(mut body: &[u8], seed: Seed) -> Option<(Index, Ind
     while !body.is_empty() {
         // Operations are aligned, so trying every aligned offset finds the next intact operation.
         let mut bytes = ALIGNMENT as usize;
-        if let Some((first, last, op_bytes)) = operation::decode_indices(body, seed) {
-            let (low, high) = found.unwrap_or((first, last));
-            found = Some((low.min(first), high.max(last)));
-            bytes = op_bytes;
+        if let Some(entries) = operation::decode_indices(body, seed) {
+            let (low, high) = found.unwrap_or((entries.first, entries.last));
+            found = Some((low.min(entries.first), high.max(entries.last)));
+            bytes = entries.op_bytes;
         }
         body = body.get(bytes..).unwrap_or_default();
     }

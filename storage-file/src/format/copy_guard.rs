@@ -25,16 +25,20 @@ const MAGIC: [u8; 8] = *b"QRMPLACE";
 /// Format version without a file system ID. Version 1 held the inode of `IDENTITY`, which does not
 /// change when a copy is written over the files.
 const VERSION: u32 = 2;
+/// Length of a file of [`VERSION`] in bytes.
 const BYTES: u64 = 48;
 /// Format version with a file system ID, used if snapshots of the file system get another ID.
 /// Programs that know only version 2 treat the file as absent.
 const VERSION_WITH_VOLUME: u32 = 3;
+/// Length of a file of [`VERSION_WITH_VOLUME`] in bytes.
 const BYTES_WITH_VOLUME: u64 = 56;
 
 /// Decoded content of `PLACE`.
 struct Place {
     store: StoreId,
+    /// The [file number](Folder::file_number) that `PLACE` had when it was written.
     number: u128,
+    /// The ID of the file system, if its snapshots get another ID.
     volume: Option<u64>,
 }
 
@@ -50,11 +54,16 @@ pub(crate) fn check(
     let Some(recorded) = read(directory).map_err(StorageError::io("cannot read", &path))? else {
         return Ok(());
     };
-    let current = directory
+    let number = directory
         .file_number(FILE)
-        .and_then(|number| Ok((number, directory.volume()?)));
-    let (number, volume) = current.map_err(StorageError::io("cannot stat", &path))?;
-    let is_same_file = number.is_none_or(|number| is_same_file_number(recorded.number, number));
+        .map_err(StorageError::io("cannot stat", &path))?;
+    let volume = directory
+        .volume()
+        .map_err(StorageError::io("cannot stat", &path))?;
+    let is_same_file = match number {
+        Some(number) => is_same_file_number(recorded.number, number),
+        None => true, // without inode numbers, a copy cannot be detected
+    };
     let is_same_volume =
         recorded.volume.is_none() || volume.number.is_none() || recorded.volume == volume.number;
     if mutated("file/older-copy-believed") {
@@ -102,9 +111,11 @@ const RENUMBERED_REMEDY: &str = "this kind of file system may give its files oth
 /// Returns whether two [file numbers](Folder::file_number) belong to the same file. A system
 /// upgrade may add birth times, so an unknown birth time matches any other.
 const fn is_same_file_number(one: u128, other: u128) -> bool {
-    let number = one >> 64 == other >> 64;
-    let birth_time = [one as u64, other as u64];
-    number && (birth_time[0] == birth_time[1] || birth_time[0] == 0 || birth_time[1] == 0)
+    // The upper half is the inode number, and the lower half is the birth time, or 0 if unknown.
+    let is_same_inode = one >> 64 == other >> 64;
+    let birth_time = one as u64;
+    let other_birth_time = other as u64;
+    is_same_inode && (birth_time == other_birth_time || birth_time == 0 || other_birth_time == 0)
 }
 
 /// Reads `PLACE`. Returns `None` if the file is missing or damaged.
@@ -119,25 +130,32 @@ fn read(directory: &dyn Folder) -> io::Result<Option<Place>> {
     }
     let mut bytes = vec![0; len as usize];
     file.read_at(&mut bytes, 0)?;
-    let (content, checksum) = bytes.split_at(bytes.len() - 4);
-    let mut from = &content[8..];
+    let (content, checksum) = bytes.split_at(bytes.len() - size_of::<u32>());
+    let (magic, mut from) = content.split_at(MAGIC.len());
     let version = from.get_u32_le();
     let store = StoreId(from.get_u128_le());
     let number = from.get_u128_le();
     let volume = from.try_get_u64_le().ok();
-    let is_known = version
-        == if volume.is_some() {
-            VERSION_WITH_VOLUME
-        } else {
-            VERSION
-        };
-    let is_valid =
-        content[..8] == MAGIC && is_known && checksum == crc32c::crc32c(content).to_le_bytes();
-    Ok(is_valid.then_some(Place {
+    let is_valid = *magic == MAGIC
+        && version == version_for(volume)
+        && checksum == crc32c::crc32c(content).to_le_bytes();
+    if !is_valid {
+        return Ok(None);
+    }
+    Ok(Some(Place {
         store,
         number,
         volume,
     }))
+}
+
+/// Returns the format version of a file with or without a file system ID.
+const fn version_for(volume: Option<u64>) -> u32 {
+    if volume.is_some() {
+        VERSION_WITH_VOLUME
+    } else {
+        VERSION
+    }
 }
 
 /// Replaces `PLACE` with a new file, so that all earlier copies of the directory are rejected.
@@ -158,21 +176,18 @@ fn write(directory: &dyn Folder, store: StoreId) -> io::Result<()> {
         created => created?,
     };
     let Some(number) = directory.file_number(FILE_NEW)? else {
+        // The file system has no inode numbers, so a guard could detect nothing.
         return directory.remove(FILE_NEW);
     };
     let volume = directory.volume()?.number;
     let mut bytes = Vec::with_capacity(BYTES_WITH_VOLUME as usize);
     bytes.put_slice(&MAGIC);
-    bytes.put_u32_le(if volume.is_some() {
-        VERSION_WITH_VOLUME
-    } else {
-        VERSION
-    });
+    bytes.put_u32_le(version_for(volume));
     bytes.put_u128_le(store.0);
     bytes.put_u128_le(number);
-    volume
-        .into_iter()
-        .for_each(|volume| bytes.put_u64_le(volume));
+    if let Some(volume) = volume {
+        bytes.put_u64_le(volume);
+    }
     bytes.put_u32_le(crc32c::crc32c(&bytes));
     file.write_at(&bytes, 0)?;
     file.sync()?;

@@ -9,7 +9,13 @@ use crate::error::DamageKind;
 /// Why the bytes of a batch or of an operation do not decode.
 #[derive(Debug)]
 pub(crate) enum DecodeError {
-    /// The bytes are torn or damaged. The text says what is wrong with them.
+    /// The bytes end within an operation.
+    CutShort,
+    /// The payload of an operation lacks fields that its kind has.
+    PayloadTooShort,
+    /// The payload of an operation continues after the fields of its kind.
+    PayloadTooLong,
+    /// The bytes are torn or damaged in another way. The text is only for the operator.
     Invalid(String),
     /// The operation has a kind that this version does not know.
     UnknownKind(u8),
@@ -27,7 +33,11 @@ impl DecodeError {
             | Self::Record(RecordError::Kind { .. } | RecordError::Reserved) => {
                 DamageKind::Undecodable
             }
-            Self::Invalid(_) | Self::Record(_) => DamageKind::Lost,
+            Self::CutShort
+            | Self::PayloadTooShort
+            | Self::PayloadTooLong
+            | Self::Invalid(_)
+            | Self::Record(_) => DamageKind::Lost,
         }
     }
 }
@@ -47,6 +57,9 @@ impl From<&str> for DecodeError {
 impl fmt::Display for DecodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::CutShort => f.write_str("an operation is cut short"),
+            Self::PayloadTooShort => f.write_str("an operation is shorter than its kind requires"),
+            Self::PayloadTooLong => f.write_str("an operation is longer than its kind allows"),
             Self::Invalid(fault) => f.write_str(fault),
             Self::UnknownKind(kind) => {
                 write!(

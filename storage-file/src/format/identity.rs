@@ -8,7 +8,7 @@ use consensus_api::{Identity, NodeId, StorageError, StoreId};
 
 use crate::disk::Folder;
 use crate::error::{DamagedLog, ReadError};
-use crate::format::segment::{self, ASIDE, checksum};
+use crate::format::segment::{self, ASIDE, CHECKSUM_FIELD, checksum};
 
 pub(crate) const FILE: &str = "IDENTITY";
 
@@ -35,7 +35,7 @@ pub(crate) fn create(
     } else {
         FORMAT_VERSION
     });
-    bytes.put_u32_le(0);
+    bytes.put_u32_le(0); // the checksum, which is set below
     bytes.put_u128_le(store.0);
     bytes.put_u64_le(identity.node.0);
     for name in [identity.cluster.as_str(), identity.engine.0] {
@@ -43,7 +43,7 @@ pub(crate) fn create(
         bytes.put_slice(name.as_bytes());
     }
     let checksum = checksum(&bytes);
-    bytes[12..16].copy_from_slice(&checksum.to_le_bytes());
+    bytes[CHECKSUM_FIELD].copy_from_slice(&checksum.to_le_bytes());
     segment::write_atomically(directory, FILE, &bytes).map_err(StorageError::io(
         "cannot write",
         directory.path().join(FILE),
@@ -53,7 +53,8 @@ pub(crate) fn create(
 fn read(directory: &dyn Folder, name: &str) -> io::Result<Vec<u8>> {
     let file = directory.open(name)?;
     let mut bytes = vec![0; file.size()?.min(FILE_BYTES_MAX) as usize];
-    file.read_at(&mut bytes, 0).map(|()| bytes)
+    file.read_at(&mut bytes, 0)?;
+    Ok(bytes)
 }
 
 /// Reads `IDENTITY` without comparing the owner. Fails if the file is damaged or has a newer
@@ -61,18 +62,19 @@ fn read(directory: &dyn Folder, name: &str) -> io::Result<Vec<u8>> {
 pub(crate) fn owner(directory: &dyn Folder) -> Result<Owner, ReadError> {
     let path = directory.path().join(FILE);
     let bytes = read(directory, FILE).map_err(StorageError::io("cannot read", &path))?;
-    let Some((version, found)) = decode(&bytes) else {
-        let fault = "its content is invalid, so the owner of the log is unknown";
-        return Err(DamagedLog::lost(path, 0, fault).into());
-    };
-    let oldest = FORMAT_VERSION;
-    let supported = FORMAT_VERSION_REPLACEMENT;
-    Ok(found.ok_or(StorageError::Version {
-        path,
-        found: version,
-        oldest,
-        supported,
-    })?)
+    match decode(&bytes) {
+        Some(Decoded::Owner(owner)) => Ok(owner),
+        Some(Decoded::NewerVersion(version)) => Err(ReadError::Other(StorageError::Version {
+            path,
+            found: version,
+            oldest: FORMAT_VERSION,
+            supported: FORMAT_VERSION_REPLACEMENT,
+        })),
+        None => {
+            let fault = "its content is invalid, so the owner of the log is unknown";
+            Err(DamagedLog::lost(path, 0, fault).into())
+        }
+    }
 }
 
 /// Reads `IDENTITY` and fails unless the log belongs to `identity`. Returns the store ID, and
@@ -81,42 +83,38 @@ pub(crate) fn check(
     directory: &dyn Folder,
     identity: &Identity,
 ) -> Result<(StoreId, bool), ReadError> {
-    let found = owner(directory)?;
-    let store = (found.store, found.is_substitute);
-    let fields = [
-        (
-            "cluster",
-            found.cluster,
-            identity.cluster.to_string(),
-            "start with that cluster's name, or give this cluster its own directory",
-        ),
-        (
-            "node",
-            NodeId(found.node).to_string(),
-            identity.node.to_string(),
-            "start as that node, or give this node its own directory",
-        ),
-        (
-            "engine",
-            found.engine,
-            identity.engine.to_string(),
-            "start with that engine, in a program that was built with it; to move the data to another engine, restore a backup with `quorate restore --engine`",
-        ),
-    ];
-    for (field, found, expected, remedy) in fields {
-        if found != expected {
-            let path = directory.path().to_owned();
-            return Err(StorageError::Foreign {
-                path,
-                field,
-                found,
-                expected,
-                remedy,
-            }
-            .into());
+    let recorded = owner(directory)?;
+    let compare = |field: &'static str, found: String, expected: String, remedy: &'static str| {
+        if found == expected {
+            return Ok(());
         }
-    }
-    Ok(store)
+        Err(StorageError::Foreign {
+            path: directory.path().to_owned(),
+            field,
+            found,
+            expected,
+            remedy,
+        })
+    };
+    compare(
+        "cluster",
+        recorded.cluster,
+        identity.cluster.to_string(),
+        "start with that cluster's name, or give this cluster its own directory",
+    )?;
+    compare(
+        "node",
+        NodeId(recorded.node).to_string(),
+        identity.node.to_string(),
+        "start as that node, or give this node its own directory",
+    )?;
+    compare(
+        "engine",
+        recorded.engine,
+        identity.engine.to_string(),
+        "start with that engine, in a program that was built with it; to move the data to another engine, restore a backup with `quorate restore --engine`",
+    )?;
+    Ok((recorded.store, recorded.is_substitute))
 }
 
 /// Returns the store ID without comparing the owner, or `None` if the file is missing or damaged.
@@ -134,25 +132,27 @@ pub(crate) fn engine_of(directory: &dyn Folder) -> Result<Option<String>, Storag
     let names = directory
         .list()
         .map_err(StorageError::io("cannot list", directory.path()))?;
-    let aside = names
-        .iter()
-        .filter(|name| name.starts_with(FILE) && name.ends_with(ASIDE));
-    Ok(aside
-        .filter_map(|name| read_valid_owner(directory, name).ok()?)
-        .map(|found| found.engine)
-        .next())
+    for name in &names {
+        if name.starts_with(FILE)
+            && name.ends_with(ASIDE)
+            && let Ok(Some(owner)) = read_valid_owner(directory, name)
+        {
+            return Ok(Some(owner.engine));
+        }
+    }
+    Ok(None)
 }
 
 /// Returns the content of the identity file `name`, or `None` if the file is missing, damaged or of
 /// a newer version.
 fn read_valid_owner(directory: &dyn Folder, name: &str) -> Result<Option<Owner>, StorageError> {
-    match read(directory, name) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        read => {
-            let bytes =
-                read.map_err(StorageError::io("cannot read", directory.path().join(name)))?;
-            Ok(decode(&bytes).and_then(|(_, found)| found))
-        }
+    let bytes = match read(directory, name) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        read => read.map_err(StorageError::io("cannot read", directory.path().join(name)))?,
+    };
+    match decode(&bytes) {
+        Some(Decoded::Owner(owner)) => Ok(Some(owner)),
+        Some(Decoded::NewerVersion(_)) | None => Ok(None),
     }
 }
 
@@ -160,15 +160,22 @@ fn read_valid_owner(directory: &dyn Folder, name: &str) -> Result<Option<Owner>,
 #[derive(Debug)]
 pub(crate) struct Owner {
     pub(crate) store: StoreId,
+    /// True if the log replaced a damaged log.
     is_substitute: bool,
     pub(crate) node: u64,
     pub(crate) cluster: String,
     pub(crate) engine: String,
 }
 
-/// Returns the format version and the content. The content is `None` for a newer version. Returns
-/// `None` if the file is damaged.
-fn decode(bytes: &[u8]) -> Option<(u32, Option<Owner>)> {
+/// An identity file whose checksum matches.
+enum Decoded {
+    Owner(Owner),
+    /// The file has this format version, which is too new to be decoded.
+    NewerVersion(u32),
+}
+
+/// Decodes an identity file. Returns `None` if the file is damaged.
+fn decode(bytes: &[u8]) -> Option<Decoded> {
     let mut from = bytes.strip_prefix(&MAGIC)?;
     let version = from.try_get_u32_le().ok()?;
     let stated_checksum = from.try_get_u32_le().ok()?;
@@ -176,25 +183,26 @@ fn decode(bytes: &[u8]) -> Option<(u32, Option<Owner>)> {
         return None;
     }
     if version > FORMAT_VERSION_REPLACEMENT {
-        return Some((version, None));
+        return Some(Decoded::NewerVersion(version));
     }
     let store = StoreId(from.try_get_u128_le().ok()?);
     let node = from.try_get_u64_le().ok()?;
     let cluster = take_name(&mut from)?;
     let engine = take_name(&mut from)?;
     let is_substitute = version == FORMAT_VERSION_REPLACEMENT;
-    from.is_empty().then_some((
-        version,
-        Some(Owner {
-            store,
-            is_substitute,
-            node,
-            cluster,
-            engine,
-        }),
-    ))
+    if !from.is_empty() {
+        return None;
+    }
+    Some(Decoded::Owner(Owner {
+        store,
+        is_substitute,
+        node,
+        cluster,
+        engine,
+    }))
 }
 
+/// Consumes a UTF-8 string with a `u16` length prefix.
 fn take_name(from: &mut &[u8]) -> Option<String> {
     let len = usize::from(from.try_get_u16_le().ok()?);
     let (name, rest) = from.split_at_checked(len)?;

@@ -2,6 +2,7 @@
 //! file is called a *spare*.
 
 use std::io;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
@@ -20,7 +21,10 @@ pub(crate) const HEADER_BYTES: u64 = 4096;
 /// Offset of the header's second copy. The copies are in different sectors, so one damaged sector
 /// loses nothing.
 const COPY_AT: usize = 2048;
+/// Size in bytes of one copy of the header.
 const FIELDS_BYTES: usize = 88;
+/// Position of the checksum in a segment header and in `IDENTITY`.
+pub(crate) const CHECKSUM_FIELD: Range<usize> = 12..16;
 const MAGIC: [u8; 8] = *b"QRMWAL\r\n";
 /// First bytes of a spare, in place of the segment header.
 pub(crate) const SPARE_MAGIC: [u8; 16] = *b"QRM SPARE FILE\r\n";
@@ -34,6 +38,15 @@ pub(crate) const FORMAT_VERSION_WITH_GROUPS: u16 = 6;
 /// Oldest format version that this program reads. Version 1 had no seals: markers at the end of a
 /// finished segment, without which a missing next segment may go undetected.
 const FORMAT_VERSION_MIN: u16 = 2;
+
+/// A byte position in the log's files.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) struct SegmentPosition {
+    /// Number of the segment.
+    pub(crate) seq: u64,
+    /// Offset from the start of the segment's file.
+    pub(crate) offset: u64,
+}
 
 /// Decoded header of a segment.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -64,8 +77,8 @@ impl SegmentHeader {
         let mut fields = Vec::with_capacity(FIELDS_BYTES);
         fields.put_slice(&MAGIC);
         fields.put_u16_le(self.version);
-        fields.put_u16_le(self.version);
-        fields.put_u32_le(0);
+        fields.put_u16_le(self.version); // the oldest version that can read the segment
+        fields.put_u32_le(0); // the checksum, which is set below
         fields.put_u128_le(self.store.0);
         for number in [
             self.seq,
@@ -79,7 +92,7 @@ impl SegmentHeader {
             fields.put_u64_le(number);
         }
         let checksum = checksum(&fields);
-        fields[12..16].copy_from_slice(&checksum.to_le_bytes());
+        fields[CHECKSUM_FIELD].copy_from_slice(&checksum.to_le_bytes());
         (page(&fields), checksum)
     }
 
@@ -96,57 +109,53 @@ impl SegmentHeader {
             &page[COPY_AT..COPY_AT + FIELDS_BYTES],
         ];
         // One valid copy is enough, even if a torn write left the spare's magic in the other copy.
-        let found = copies.into_iter().find_map(Self::decode_fields);
-        found.unwrap_or_else(|| {
-            let is_spare = copies.iter().any(|copy| copy.starts_with(&SPARE_MAGIC));
-            Err(if is_spare {
-                HeaderProblem::Spare
-            } else {
-                HeaderProblem::Damaged
-            })
-        })
+        for copy in copies {
+            let decoded = Self::decode_fields(copy);
+            if decoded != Err(HeaderProblem::Damaged) {
+                return decoded;
+            }
+        }
+        if copies.iter().any(|copy| copy.starts_with(&SPARE_MAGIC)) {
+            Err(HeaderProblem::Spare)
+        } else {
+            Err(HeaderProblem::Damaged)
+        }
     }
 
-    fn decode_fields(fields: &[u8]) -> Option<Result<(Self, u32), HeaderProblem>> {
-        let mut from = fields.strip_prefix(&MAGIC)?;
+    /// Decodes one copy of the header, and returns it with its checksum.
+    fn decode_fields(fields: &[u8]) -> Result<(Self, u32), HeaderProblem> {
+        let mut from = fields.strip_prefix(&MAGIC).ok_or(HeaderProblem::Damaged)?;
         let version = from.get_u16_le();
         let min_reader_version = from.get_u16_le();
         let stated_checksum = from.get_u32_le();
         if stated_checksum != checksum(fields) {
-            return None;
+            return Err(HeaderProblem::Damaged);
         }
         if min_reader_version > FORMAT_VERSION_WITH_GROUPS {
-            return Some(Err(HeaderProblem::Version(min_reader_version)));
+            return Err(HeaderProblem::Version(min_reader_version));
         }
         if version < FORMAT_VERSION_MIN {
-            return Some(Err(HeaderProblem::Version(version)));
+            return Err(HeaderProblem::Version(version));
         }
-        let store = StoreId(from.get_u128_le());
-        let [
-            seq,
-            salt,
-            prepared_bytes,
-            prev_end,
-            prev_last_batch,
-            first_batch,
-            oldest_needed,
-        ] = std::array::from_fn(|_| from.get_u64_le());
         let header = Self {
             version,
-            store,
-            seq,
-            salt,
-            prepared_bytes,
-            prev_end,
-            prev_last_batch,
-            first_batch,
-            oldest_needed,
+            store: StoreId(from.get_u128_le()),
+            seq: from.get_u64_le(),
+            salt: from.get_u64_le(),
+            prepared_bytes: from.get_u64_le(),
+            prev_end: from.get_u64_le(),
+            prev_last_batch: from.get_u64_le(),
+            first_batch: from.get_u64_le(),
+            oldest_needed: from.get_u64_le(),
         };
-        (first_batch <= batch::NUMBER_MAX).then_some(Ok((header, stated_checksum)))
+        if header.first_batch > batch::NUMBER_MAX {
+            return Err(HeaderProblem::Damaged);
+        }
+        Ok((header, stated_checksum))
     }
 }
 
-/// Returns a header page with 2 copies of `fields`.
+/// Returns a header page with two copies of `fields`.
 pub(crate) fn page(fields: &[u8]) -> Vec<u8> {
     let mut page = vec![0; HEADER_BYTES as usize];
     for at in [0, COPY_AT] {
@@ -155,9 +164,11 @@ pub(crate) fn page(fields: &[u8]) -> Vec<u8> {
     page
 }
 
-/// Computes the checksum of a header, skipping the checksum field at bytes 12 to 15.
+/// Computes the checksum of a header, skipping its [`CHECKSUM_FIELD`].
 pub(crate) fn checksum(fields: &[u8]) -> u32 {
-    crc32c::crc32c_append(crc32c::crc32c(&fields[..12]), &fields[16..])
+    let before = &fields[..CHECKSUM_FIELD.start];
+    let after = &fields[CHECKSUM_FIELD.end..];
+    crc32c::crc32c_append(crc32c::crc32c(before), after)
 }
 
 /// Reason why a header page holds no valid header.
@@ -307,7 +318,8 @@ pub(crate) fn damaged(file: PathBuf, problem: &str) -> ReadError {
     .into()
 }
 
-/// File name suffix of a file that was set aside. The store ID precedes the suffix.
+/// File name suffix of a file that was *set aside*: renamed after damage, and no longer part of the
+/// log. The store ID precedes the suffix.
 pub(crate) const ASIDE: &str = "aside";
 
 /// Suffix of a temporary file. A complete file is renamed, and a start removes the remaining

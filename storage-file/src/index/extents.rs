@@ -1,6 +1,6 @@
 //! In-memory index from log indices to positions in segments. The index is sparse: it has one
 //! extent per [`EXTENT_BYTES_MAX`] of log, or per operation if operations are larger, not one per
-//! entry.
+//! entry. An entry is *live* until it is truncated, overwritten or compacted.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use consensus_api::{Index, Op, record};
 
 use crate::format::operation::EXTENT_BYTES_MAX;
-use crate::format::segment::Segment;
+use crate::format::segment::{Segment, SegmentPosition};
 use crate::index::parts::Part;
 
 /// Index range and disk position of consecutive entries.
@@ -19,10 +19,12 @@ use crate::index::parts::Part;
 pub(crate) struct Span {
     pub(crate) first: Index,
     pub(crate) last: Index,
-    /// Offset of the first operation. `bytes` is the length from there to the end of the last
-    /// operation.
+    /// Offset of the first operation.
     pub(crate) offset: u64,
+    /// Length from `offset` to the end of the last operation.
     pub(crate) bytes: u32,
+    /// Total size of the entries as separate records, which is what a read counts against its
+    /// limit.
     pub(crate) record_bytes: u32,
 }
 
@@ -84,14 +86,16 @@ impl Extent {
 #[derive(Default)]
 pub(crate) struct Extents {
     by_first: VecDeque<Extent>,
+    /// Sum of the extents' lengths on disk.
     bytes: u64,
+    /// Index up to which the log is compacted.
     compacted: Index,
     /// Upper bound of all live indices. Avoids reading the newest extent, which is a cache miss
     /// when there are many logs.
     highest: Index,
-    /// Segment number and end offset of the entry written last, whether or not that entry is still
-    /// live.
-    last_put: Option<(u64, u64)>,
+    /// End of the entry written last, whether or not that entry is still live. `None` if the newest
+    /// extent must not grow.
+    last_put: Option<SegmentPosition>,
 }
 
 impl fmt::Debug for Extents {
@@ -155,9 +159,13 @@ impl Extents {
             self.insert_range(span, segment);
             self.highest = self.highest.max(span.last);
         }
-        self.last_put = Some((segment.header.seq, span.offset + u64::from(span.bytes)));
+        self.last_put = Some(SegmentPosition {
+            seq: segment.header.seq,
+            offset: span.offset + u64::from(span.bytes),
+        });
     }
 
+    /// Indexes the entries of `span` that are not compacted. Extends the newest extent if possible.
     fn insert_range(&mut self, span: &Span, segment: &Arc<Segment>) {
         let Span {
             first,
@@ -167,10 +175,13 @@ impl Extents {
             record_bytes,
         } = *span;
         let is_all_live = first > self.compacted;
-        if let Some(newest) = self.last_put.and(self.by_first.back_mut()) {
+        if let Some(last_put) = self.last_put
+            && let Some(newest) = self.by_first.back_mut()
+        {
             // Merge only adjacent spans: a reader could not distinguish a dead entry in between
             // from the live entries.
-            let adjoins = self.last_put == Some((newest.segment.header.seq, newest.end()))
+            let adjoins = last_put.seq == newest.segment.header.seq
+                && last_put.offset == newest.end()
                 && Arc::ptr_eq(&newest.segment, segment)
                 && offset >= newest.end();
             let fits = adjoins && offset + u64::from(bytes) - newest.offset <= EXTENT_BYTES_MAX;
@@ -222,6 +233,7 @@ impl Extents {
         }
         let start = self.by_first.partition_point(|extent| extent.last < first);
         let end = self.by_first.partition_point(|extent| extent.first <= last);
+        // The parts of the first and the last extent that lie outside of the range stay.
         let mut below = None;
         let mut above = None;
         for extent in self.by_first.drain(start..end) {
@@ -243,10 +255,12 @@ impl Extents {
             }
         }
         let at = start + usize::from(below.is_some());
-        above
-            .into_iter()
-            .chain(below)
-            .for_each(|rest| self.insert(start, rest));
+        if let Some(above) = above {
+            self.insert(start, above);
+        }
+        if let Some(below) = below {
+            self.insert(start, below);
+        }
         at
     }
 

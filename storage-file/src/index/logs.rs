@@ -1,4 +1,5 @@
-//! [`Logs`]: the summary and entry index of every log in a data directory. A single node has only the log of group 0.
+//! [`Logs`]: the summary and entry index of every log in a data directory. A single node has only
+//! the log of group 0.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use crate::index::parts::Part;
 /// In-memory state of one group's log.
 #[derive(Default, Debug)]
 pub(crate) struct Log {
-    /// See [`LogId::number`].
+    /// The number that distinguishes the log from removed logs of the same group.
     number: u64,
     pub(crate) summary: LogSummary,
     pub(crate) extents: Extents,
@@ -95,9 +96,9 @@ impl Logs {
                 }
                 _ => &mut self.first,
             };
-            section
-                .iter()
-                .for_each(|part| part.replay(&mut log.summary));
+            for part in section {
+                part.replay(&mut log.summary);
+            }
         }
     }
 
@@ -123,9 +124,9 @@ impl Logs {
             if !adjoins {
                 log.extents.end_extent();
             }
-            section
-                .iter()
-                .for_each(|part| log.extents.apply_part(part, body_at, segment));
+            for part in section {
+                log.extents.apply_part(part, body_at, segment);
+            }
         }
     }
 
@@ -141,9 +142,9 @@ impl Logs {
     /// Removes the entries in `segment` from the index, after they have moved to another file.
     pub(crate) fn remove_segment(&mut self, segment: u64) {
         self.first.extents.remove_segment(segment);
-        self.others
-            .values_mut()
-            .for_each(|log| log.extents.remove_segment(segment));
+        for log in self.others.values_mut() {
+            log.extents.remove_segment(segment);
+        }
     }
 
     /// Returns the log `id`. Creates an empty log if the group has no log with that number.

@@ -1,4 +1,5 @@
-//! [`Part`]: operations with consecutive entries merged, so that summary and index are updated once per run instead of once per entry.
+//! [`Part`]: operations with consecutive entries merged, so that summary and index are updated once
+//! per run instead of once per entry.
 
 use consensus_api::{Entry, EntryKind, Generation, LogSummary, Op, Run};
 
@@ -12,6 +13,7 @@ pub(crate) enum Part {
     Entries(Span, Generation),
     /// A membership entry, which is never merged.
     Membership(Span, Entry),
+    /// An operation without entries, such as a hard state or a truncation.
     Other(Op),
     /// Selects or removes a log. Determines the log of the following parts.
     Log(LogOp),

@@ -1,4 +1,5 @@
-//! [`Scrub`]: the background threads that verify a log's files and measure its disk usage. `docs/scrub.md` describes the repairs.
+//! [`Scrub`]: the background threads that verify a log's files and measure its disk usage.
+//! `docs/scrub.md` describes the repairs.
 //!
 //! The threads only read. They open the files themselves and bypass the `Folder` abstraction, so
 //! they run only in a directory of the operating system, and a simulated disk never sees them. They
@@ -94,8 +95,8 @@ impl Drop for Scrub {
     fn drop(&mut self) {
         self.stop.set();
         // The panic hook has already reported a panic.
-        self.threads
-            .drain(..)
-            .for_each(|thread| drop(thread.join()));
+        for thread in self.threads.drain(..) {
+            drop(thread.join());
+        }
     }
 }

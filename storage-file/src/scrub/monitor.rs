@@ -20,6 +20,7 @@ const LISTING_DIVISOR: u32 = 100;
 pub(super) struct Monitor {
     target: Target,
     stop: Arc<Stop>,
+    /// Total length of the log's files when they were last summed up.
     data_bytes: u64,
     /// The earliest time at which the files are summed up again.
     list_at: Instant,
@@ -79,6 +80,7 @@ impl Monitor {
         shared.wake();
     }
 
+    /// Returns whether the damaged file `subject` has been repaired, or is no longer needed.
     fn is_gone(&self, subject: Subject) -> bool {
         let Target {
             directory,

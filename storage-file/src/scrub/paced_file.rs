@@ -1,4 +1,5 @@
-//! [`PacedFile`]: a read-only file whose reads are rate-limited, and bypass the page cache on Linux.
+//! [`PacedFile`]: a read-only file whose reads are rate-limited, and bypass the page cache on
+//! Linux.
 
 use std::fs;
 use std::io;
@@ -38,7 +39,7 @@ impl Pace {
     }
 }
 
-/// The first bytes of a file.
+/// A read-only view of the first `bytes` bytes of a file, whose reads wait for the rate limit.
 pub(super) struct PacedFile {
     file: fs::File,
     bytes: u64,
@@ -48,7 +49,10 @@ pub(super) struct PacedFile {
 impl PacedFile {
     /// Opens the file `path`, and hides its bytes from `bytes_max` on.
     pub(super) fn open(path: &Path, bytes_max: u64, pace: &Pace) -> io::Result<Arc<dyn File>> {
-        let file = open_direct(path).map_or_else(|| fs::File::open(path), Ok)?;
+        let file = match open_direct(path) {
+            Some(file) => file,
+            None => fs::File::open(path)?,
+        };
         let bytes = file.metadata()?.len().min(bytes_max);
         Ok(Arc::new(Self {
             file,
@@ -65,8 +69,10 @@ fn open_direct(path: &Path) -> Option<fs::File> {
     use rustix::fs::{Mode, OFlags};
     let flags = OFlags::RDONLY | OFlags::DIRECT | OFlags::CLOEXEC;
     let file = fs::File::from(rustix::fs::open(path, flags, Mode::empty()).ok()?);
-    let probe = read_aligned(&file, &mut [0], 0);
-    (!probe.is_err_and(|error| error.kind() == io::ErrorKind::InvalidInput)).then_some(file)
+    match read_aligned(&file, &mut [0], 0) {
+        Err(error) if error.kind() == io::ErrorKind::InvalidInput => None,
+        _ => Some(file),
+    }
 }
 
 #[cfg(not(target_os = "linux"))]
@@ -104,12 +110,12 @@ impl File for PacedFile {
     }
 
     fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<()> {
-        into.chunks_mut(READ_BYTES_MAX)
-            .zip((offset..).step_by(READ_BYTES_MAX))
-            .try_for_each(|(chunk, offset)| {
-                self.pace.wait(chunk.len())?;
-                read_aligned(&self.file, chunk, offset)
-            })
+        let offsets = (offset..).step_by(READ_BYTES_MAX);
+        for (chunk, offset) in into.chunks_mut(READ_BYTES_MAX).zip(offsets) {
+            self.pace.wait(chunk.len())?;
+            read_aligned(&self.file, chunk, offset)?;
+        }
+        Ok(())
     }
 
     fn write_at(&self, _: &[u8], _: u64) -> io::Result<()> {

@@ -28,8 +28,18 @@ use crate::snapshots::{self, FinishedFile};
 /// cache.
 const FIRST_DELAY_MAX: Duration = Duration::from_secs(600);
 
-/// A failed read, with the file offset at which it failed.
-type Failed = (StorageError, u64);
+/// The failure to read or verify a file.
+struct FailedRead {
+    error: StorageError,
+    /// The file offset at which the read failed.
+    offset: u64,
+}
+
+impl FailedRead {
+    fn at_start(error: StorageError) -> Self {
+        Self { error, offset: 0 }
+    }
+}
 
 /// The state of the thread `quorate-scrub`.
 pub(super) struct Verifier {
@@ -82,7 +92,7 @@ impl Verifier {
         } = &self.target;
         let owner = identity::owner(&**directory)
             .map(drop)
-            .map_err(|error| (error.into(), 0));
+            .map_err(|error| FailedRead::at_start(error.into()));
         self.record(Subject::Identity, owner, || true);
         let logs: Vec<LogId> = shared.logs().iter().map(|(id, _)| id).collect();
         let is_running = || !self.pace.stop.is_set();
@@ -97,16 +107,21 @@ impl Verifier {
                 );
             }
         }
-        logs.into_iter()
-            .take_while(|_| is_running())
-            .for_each(|log| self.verify_newest_snapshot(log));
+        for log in logs.into_iter().take_while(|_| is_running()) {
+            self.verify_newest_snapshot(log);
+        }
     }
 
     /// Records the result of verifying `subject`. A failure counts only if `is_needed` returns
     /// `true`.
-    fn record(&self, subject: Subject, result: Result<(), Failed>, is_needed: impl Fn() -> bool) {
+    fn record(
+        &self,
+        subject: Subject,
+        result: Result<(), FailedRead>,
+        is_needed: impl Fn() -> bool,
+    ) {
         let damage = &self.target.shared.damage;
-        let Err((error, offset)) = result else {
+        let Err(FailedRead { error, offset }) = result else {
             return damage.clear(|damaged| damaged == subject);
         };
         if self.pace.stop.is_set() || !is_needed() {
@@ -119,18 +134,19 @@ impl Verifier {
         }
     }
 
+    /// Returns the durable part of each segment, oldest first.
     fn durable_segments(&self) -> Vec<DurableSegment> {
-        let (synced_seq, synced_end) = self.target.shared.synced_position();
+        let synced = self.target.shared.synced_position();
         let segments = lock(&self.target.segments);
         let ends = segments
             .iter()
             .skip(1)
             .map(|next| next.header.prev_end)
-            .chain([synced_end]);
+            .chain([synced.offset]);
         let durable = segments
             .iter()
             .zip(ends)
-            .take_while(|(segment, _)| segment.header.seq <= synced_seq);
+            .take_while(|(segment, _)| segment.header.seq <= synced.seq);
         durable
             .map(|(segment, end)| DurableSegment {
                 header: segment.header,
@@ -141,7 +157,7 @@ impl Verifier {
     }
 
     /// Verifies the header and the batches of a segment, and the checksum of each entry.
-    fn verify_segment(&self, durable: &DurableSegment) -> Result<(), Failed> {
+    fn verify_segment(&self, durable: &DurableSegment) -> Result<(), FailedRead> {
         let DurableSegment {
             header,
             checksum,
@@ -149,16 +165,15 @@ impl Verifier {
         } = *durable;
         let directory = &*self.target.directory;
         let path = directory.path().join(segment::file_name(header.seq));
-        let unreadable = |error| (StorageError::io("cannot read", &path)(error), 0);
-        let damaged = |offset, problem| {
-            (
-                StorageError::Corrupt {
-                    file: path.clone(),
-                    offset,
-                    problem,
-                },
+        let unreadable =
+            |error| FailedRead::at_start(StorageError::io("cannot read", &path)(error));
+        let damaged = |offset, problem| FailedRead {
+            error: StorageError::Corrupt {
+                file: path.clone(),
                 offset,
-            )
+                problem,
+            },
+            offset,
         };
         let file = PacedFile::open(&path, end, &self.pace).map_err(unreadable)?;
         let mut page = vec![0; segment::HEADER_BYTES as usize];
@@ -167,20 +182,25 @@ impl Verifier {
             return Err(damaged(0, "its header is invalid".to_owned()));
         }
         let segment = Segment::new(header, checksum, path.clone(), file);
-        let mut scan = Scan::new(&segment, directory).map_err(|error| (error, 0))?;
+        let mut scan = Scan::new(&segment, directory).map_err(FailedRead::at_start)?;
         while scan.offset < end {
             let offset = scan.offset;
             let number = scan.expected;
-            let mut invalid_entry = None;
-            let scanned = scan.next(|op, _, _| {
-                invalid_entry = invalid_entry
-                    .take()
-                    .or_else(|| op.into_ops().into_iter().find_map(Result::err));
+            // The scan skips the entries' own checksums, which `into_ops` verifies.
+            let mut invalid_entry: Option<String> = None;
+            let mut scanned = scan.next(|op, _, _| {
+                if invalid_entry.is_none() {
+                    invalid_entry = op.into_ops().into_iter().find_map(Result::err);
+                }
             });
-            match scanned.and_then(|()| invalid_entry.map_or(Ok(()), |problem| Err(problem.into())))
+            if scanned.is_ok()
+                && let Some(problem) = invalid_entry
             {
+                scanned = Err(problem.into());
+            }
+            match scanned {
                 Ok(()) => {}
-                Err(ScanError::Failed(error)) => return Err((error, offset)),
+                Err(ScanError::Failed(error)) => return Err(FailedRead { error, offset }),
                 Err(ScanError::InvalidBatch(problem)) => {
                     return Err(damaged(offset, format!("batch {number}: {problem}")));
                 }
@@ -220,23 +240,26 @@ impl Verifier {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(_) => return None,
         };
-        newest
-            .map(Index)
-            .max(Some(logged).filter(|logged| *logged > Index::ZERO))
+        match newest {
+            Some(newest) => Some(Index(newest).max(logged)),
+            None if logged > Index::ZERO => Some(logged),
+            None => None,
+        }
     }
 
-    fn verify_snapshot(&self, path: &Path) -> Result<(), Failed> {
+    fn verify_snapshot(&self, path: &Path) -> Result<(), FailedRead> {
         let file = PacedFile::open(path, u64::MAX, &self.pace)
             .map_err(StorageError::io("cannot open", path));
         let file = file
             .and_then(|file| FinishedFile::new(file, path.to_owned()))
-            .map_err(|error| (error, 0))?;
+            .map_err(FailedRead::at_start)?;
         let mut read = 0;
         while read < file.len() {
-            read += file
-                .read_at(read, usize::MAX)
-                .map_err(|error| (error, file.block_offset(read)))?
-                .len() as u64;
+            let block = file.read_at(read, usize::MAX).map_err(|error| FailedRead {
+                error,
+                offset: file.block_offset(read),
+            })?;
+            read += block.len() as u64;
         }
         Ok(())
     }

@@ -4,6 +4,7 @@
 //! found by division.
 
 use std::io;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -21,6 +22,8 @@ const FORMAT_VERSION: u32 = 1;
 const END_MAGIC: [u8; 8] = *b"QRMSEND\n";
 /// Header size in bytes, without the membership.
 const HEADER_BYTES: usize = 64;
+/// Position of the header's checksum, which covers the format version and the rest of the header.
+const CHECKSUM_FIELD: Range<usize> = 12..16;
 /// Maximum size of the encoded membership in bytes.
 const MEMBERSHIP_BYTES_MAX: usize = Membership::BYTES_MAX;
 /// Data size of a block in bytes. The last block may be shorter.
@@ -28,10 +31,14 @@ const BLOCK_BYTES: usize = 256 << 10;
 /// Size in bytes of the length and checksum that precede each block.
 const BLOCK_HEADER_BYTES: usize = 8;
 const FOOTER_BYTES: usize = 24;
+/// The block number in the footer's checksum. No block has this number.
+const FOOTER_NUMBER: u64 = u64::MAX;
 /// Number of bytes between syncs, so that the final sync is short and does not delay the log's
 /// syncs.
 const SYNC_BYTES: u64 = 8 << 20;
 
+/// Computes the checksum of the block `number`. The file's random `salt` and the number keep a
+/// block from verifying in another file or at another position.
 fn checksum(salt: u64, number: u64, bytes: &[u8]) -> u32 {
     let seed = crc32c::crc32c_append(crc32c::crc32c(&salt.to_le_bytes()), &number.to_le_bytes());
     crc32c::crc32c_append(seed, bytes)
@@ -45,12 +52,16 @@ pub(crate) struct UnfinishedFile {
     salt: u64,
     /// Buffered bytes that do not fill a block yet.
     buffered: Vec<u8>,
+    /// Number of blocks written.
     blocks: u64,
+    /// File offset of the next block.
     end: u64,
+    /// File offset up to which the blocks are synced.
     synced: u64,
 }
 
 impl UnfinishedFile {
+    /// Creates the file `name`, and writes its header.
     pub(crate) fn create(
         directory: &dyn Folder,
         name: &str,
@@ -62,16 +73,16 @@ impl UnfinishedFile {
         let mut header = Vec::with_capacity(HEADER_BYTES + membership.len());
         header.put_slice(&MAGIC);
         header.put_u32_le(FORMAT_VERSION);
-        header.put_u32_le(0);
+        header.put_u32_le(0); // the checksum, which is set below
         header.put_u32_le(membership.len() as u32);
         header.put_u32_le(BLOCK_BYTES as u32);
         header.put_u64_le(salt);
         header.put_u64_le(mark.index.0);
         mark.generation.encode(&mut header);
-        header.put_u64_le(0);
+        header.put_u64_le(0); // reserved
         header.put_slice(&membership);
-        let checksum = checksum(0, FORMAT_VERSION.into(), &header[16..]);
-        header[12..16].copy_from_slice(&checksum.to_le_bytes());
+        let checksum = checksum(0, FORMAT_VERSION.into(), &header[CHECKSUM_FIELD.end..]);
+        header[CHECKSUM_FIELD].copy_from_slice(&checksum.to_le_bytes());
         let recycled = recycled.clone();
         let file = recycled.retry_when_full(|| directory.create(name))?;
         recycled.retry_when_full(|| file.write_at(&header, 0))?;
@@ -104,12 +115,12 @@ impl UnfinishedFile {
         let size = file.size()?;
         let mut head = vec![0; size.min((HEADER_BYTES + MEMBERSHIP_BYTES_MAX) as u64) as usize];
         file.read_at(&mut head, 0)?;
-        let header = decode_header(&head)
-            .and_then(Result::ok)
-            .filter(|(found, ..)| found == mark);
-        let Some((_, salt, mut end)) = header else {
-            return Ok(None);
+        let header = match decode_header(&head) {
+            Ok(header) if header.mark == *mark => header,
+            _ => return Ok(None),
         };
+        let salt = header.salt;
+        let mut end = header.blocks_start;
         let mut buffered = Vec::new();
         let mut blocks = 0;
         while buffered.is_empty() {
@@ -119,7 +130,10 @@ impl UnfinishedFile {
                 break;
             }
             match read_block(&*file, end, salt, blocks, bytes)? {
-                Some(_) if bytes == BLOCK_BYTES => (blocks, end) = (blocks + 1, next),
+                Some(_) if bytes == BLOCK_BYTES => {
+                    blocks += 1;
+                    end = next;
+                }
                 Some(last) => buffered = last.to_vec(), // the short last block is rewritten by `finish`
                 None => break,
             }
@@ -177,8 +191,8 @@ impl UnfinishedFile {
         let mut footer = Vec::with_capacity(FOOTER_BYTES);
         footer.put_slice(&END_MAGIC);
         footer.put_u64_le(len);
-        footer.put_u32_le(0);
-        footer.put_u32_le(checksum(self.salt, u64::MAX, &footer));
+        footer.put_u32_le(0); // reserved
+        footer.put_u32_le(checksum(self.salt, FOOTER_NUMBER, &footer));
         self.recycled
             .retry_when_full(|| self.file.write_at(&footer, self.end))?;
         if mutated("file/snapshot-not-synced") {
@@ -205,7 +219,9 @@ pub(crate) struct FinishedFile {
     path: PathBuf,
     mark: SnapshotMark,
     salt: u64,
+    /// File offset of the first block.
     start: u64,
+    /// Length of the snapshot's data in bytes, without header, block headers and footer.
     len: u64,
 }
 
@@ -231,8 +247,8 @@ impl FinishedFile {
         };
         let head = read(0, size.min((HEADER_BYTES + MEMBERSHIP_BYTES_MAX) as u64))?;
         let header = match decode_header(&head) {
-            Some(Ok(header)) => header,
-            Some(Err(found)) => {
+            Ok(header) => header,
+            Err(HeaderError::Version(found)) => {
                 return Err(StorageError::Version {
                     path,
                     found,
@@ -240,9 +256,10 @@ impl FinishedFile {
                     supported: FORMAT_VERSION,
                 });
             }
-            None => return Err(damaged(path, 0, "its header is invalid")),
+            Err(HeaderError::Damaged) => return Err(damaged(path, 0, "its header is invalid")),
         };
-        let (mark, salt, start) = header;
+        let salt = header.salt;
+        let start = header.blocks_start;
         let footer_at = size.saturating_sub(FOOTER_BYTES as u64).max(start);
         let footer = read(footer_at, size.saturating_sub(footer_at))?;
         let len =
@@ -253,7 +270,7 @@ impl FinishedFile {
         Ok(Self {
             file,
             path,
-            mark,
+            mark: header.mark,
             salt,
             start,
             len,
@@ -304,7 +321,10 @@ fn read_block(
     let mut block = Bytes::from(block);
     let stored_len = block.get_u32_le() as usize;
     let stored = block.get_u32_le();
-    Ok(Some(block).filter(|block| stored_len == len && stored == checksum(salt, number, block)))
+    if stored_len != len || stored != checksum(salt, number, &block) {
+        return Ok(None);
+    }
+    Ok(Some(block))
 }
 
 fn damaged(file: PathBuf, offset: u64, fault: &str) -> StorageError {
@@ -320,42 +340,61 @@ fn damaged(file: PathBuf, offset: u64, fault: &str) -> StorageError {
     }
 }
 
-/// Returns the mark, the salt and the offset of the first block, or `Err` with an unsupported
-/// version. Returns `None` if the header is damaged.
-fn decode_header(bytes: &[u8]) -> Option<Result<(SnapshotMark, u64, u64), u32>> {
-    let mut from = bytes.strip_prefix(&MAGIC)?;
-    let version = from.try_get_u32_le().ok()?;
-    let stored = from.try_get_u32_le().ok()?;
-    let membership_bytes = from.try_get_u32_le().ok()? as usize;
-    let start = HEADER_BYTES.checked_add(membership_bytes)?;
-    if stored != checksum(0, version.into(), bytes.get(16..start)?) {
-        return None;
+/// Decoded header of a snapshot file.
+struct Header {
+    mark: SnapshotMark,
+    /// Random value that seeds the checksums of the blocks and of the footer.
+    salt: u64,
+    /// File offset of the first block.
+    blocks_start: u64,
+}
+
+/// Reason why the header of a snapshot file does not decode.
+enum HeaderError {
+    Damaged,
+    /// The header is intact and has this format version, but its version or its block size is not
+    /// supported.
+    Version(u32),
+}
+
+fn decode_header(bytes: &[u8]) -> Result<Header, HeaderError> {
+    use HeaderError::Damaged;
+    let mut from = bytes.strip_prefix(&MAGIC).ok_or(Damaged)?;
+    let version = from.try_get_u32_le().map_err(|_| Damaged)?;
+    let stored = from.try_get_u32_le().map_err(|_| Damaged)?;
+    let membership_bytes = from.try_get_u32_le().map_err(|_| Damaged)? as usize;
+    let start = HEADER_BYTES.checked_add(membership_bytes).ok_or(Damaged)?;
+    let covered = bytes.get(CHECKSUM_FIELD.end..start).ok_or(Damaged)?;
+    if stored != checksum(0, version.into(), covered) {
+        return Err(Damaged);
     }
     if version > FORMAT_VERSION || from.get_u32_le() as usize != BLOCK_BYTES {
-        return Some(Err(version));
+        return Err(HeaderError::Version(version));
     }
     let salt = from.get_u64_le();
     let index = Index(from.get_u64_le());
-    let generation = Generation::decode(&mut from).ok()?;
-    let membership = Membership::decode(bytes.get(HEADER_BYTES..start)?).ok()?;
-    Some(Ok((
-        SnapshotMark {
+    let generation = Generation::decode(&mut from).map_err(|_| Damaged)?;
+    let membership = bytes.get(HEADER_BYTES..start).ok_or(Damaged)?;
+    let membership = Membership::decode(membership).map_err(|_| Damaged)?;
+    Ok(Header {
+        mark: SnapshotMark {
             index,
             generation,
             membership,
         },
         salt,
-        start as u64,
-    )))
+        blocks_start: start as u64,
+    })
 }
 
 /// Returns the snapshot's length in bytes, or `None` if the footer is damaged.
 fn decode_footer(bytes: &[u8], salt: u64) -> Option<u64> {
     let mut from = bytes.strip_prefix(&END_MAGIC)?;
     let len = from.try_get_u64_le().ok()?;
-    from.try_get_u32_le().ok()?;
+    from.try_get_u32_le().ok()?; // reserved
     let stored = from.try_get_u32_le().ok()?;
-    (stored == checksum(salt, u64::MAX, &bytes[..FOOTER_BYTES - 4])).then_some(len)
+    let covered = &bytes[..FOOTER_BYTES - size_of::<u32>()];
+    (stored == checksum(salt, FOOTER_NUMBER, covered)).then_some(len)
 }
 
 /// Returns the end offset of the blocks that hold `len` bytes and begin at `start`.

@@ -233,6 +233,10 @@ fn decode_indices_verifies_only_headers() {
     );
     assert_eq!(
         operation::decode_indices(&bytes, SEED),
-        Some((Index(1), Index(2), bytes.len()))
+        Some(operation::EntryIndices {
+            first: Index(1),
+            last: Index(2),
+            op_bytes: bytes.len()
+        })
     );
 }
