@@ -99,6 +99,7 @@ struct State {
 }
 
 impl State {
+    /// Returns the index of the newest damaged snapshot of `log`.
     fn damaged_snapshot(&self, log: LogId) -> Option<Index> {
         let snapshots =
             Subject::Snapshot(log, Index::ZERO)..=Subject::Snapshot(log, Index(u64::MAX));
@@ -123,7 +124,7 @@ impl Damage {
         let Condition { cause, remedy, .. } = condition(subject, &fault);
         let is_new = self.update(|state| {
             let is_new = state.faults.insert(subject, fault).is_none();
-            if let (true, Subject::Snapshot(log, _)) = (is_new, subject) {
+            if is_new && let Subject::Snapshot(log, _) = subject {
                 state.to_wake.push(log.group);
             }
             is_new
@@ -142,7 +143,9 @@ impl Damage {
         self.update(|state| {
             state.faults.retain(|subject, fault| {
                 let is_gone = is_gone(*subject);
-                files.extend(is_gone.then(|| fault.file.clone()));
+                if is_gone {
+                    files.push(fault.file.clone());
+                }
                 !is_gone
             });
         });
@@ -195,7 +198,10 @@ impl Damage {
 
     /// Returns the number of the newest damaged segment.
     pub(crate) fn newest_segment(&self) -> Option<u64> {
-        Some(self.newest_segment.load(Ordering::Acquire)).filter(|seq| *seq > 0)
+        match self.newest_segment.load(Ordering::Acquire) {
+            0 => None,
+            seq => Some(seq),
+        }
     }
 
     /// Returns the work that the node of `log` has to do.
@@ -235,6 +241,7 @@ impl Damage {
     }
 }
 
+/// Describes a fault for the health report, with the remedy for that kind of file.
 fn condition(
     subject: Subject,
     Fault {

@@ -70,7 +70,9 @@ type Listener = dyn Fn(Operation, &str) + Send + Sync;
 #[derive(Default)]
 struct Plan {
     counts: BTreeMap<Operation, u64>,
+    /// Planned failures, by kind of operation and by the count at which the operation fails.
     failures: BTreeMap<(Operation, u64), Failure>,
+    /// Remaining disk space in bytes, or `None` if it is unlimited.
     free_bytes: Option<u64>,
     /// Number of writes to reject before the space limit is lifted.
     refusals_left: Option<u64>,
@@ -97,13 +99,15 @@ impl FaultPlan {
     /// truncating a file frees its space.
     pub fn set_room(&self, bytes: Option<u64>) {
         let mut plan = lock(&self.plan);
-        (plan.free_bytes, plan.refusals_left) = (bytes, None);
+        plan.free_bytes = bytes;
+        plan.refusals_left = None;
     }
 
     /// Limits the free space to `bytes` until `refusals` writes have been rejected.
     pub fn set_room_for_a_while(&self, bytes: u64, refusals: u64) {
         let mut plan = lock(&self.plan);
-        (plan.free_bytes, plan.refusals_left) = (Some(bytes), Some(refusals));
+        plan.free_bytes = Some(bytes);
+        plan.refusals_left = Some(refusals);
     }
 
     /// Cancels all pending faults and the space limit.
@@ -170,10 +174,13 @@ impl FaultPlan {
         };
         let taken = bytes.min(*free);
         *free -= taken;
-        if let Some(left) = plan.refusals_left.as_mut().filter(|_| taken < bytes) {
+        if taken < bytes
+            && let Some(left) = &mut plan.refusals_left
+        {
             *left = left.saturating_sub(1);
             if *left == 0 {
-                (plan.free_bytes, plan.refusals_left) = (None, None);
+                plan.free_bytes = None;
+                plan.refusals_left = None;
             }
         }
         taken

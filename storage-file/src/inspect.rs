@@ -356,10 +356,12 @@ fn walk_batches(
         let mut mentions_group = false;
         let read = scan.next(|op, _, _| match op {
             DecodedOp::Log(LogOp::Select(id)) => {
-                (selected, mentions_group) = (id.group, mentions_group || id.group == group);
+                selected = id.group;
+                mentions_group |= id.group == group;
             }
             DecodedOp::Log(LogOp::Remove { group: removed, .. }) => {
-                (selected, mentions_group) = (GroupId::ZERO, mentions_group || removed == group);
+                selected = GroupId::ZERO;
+                mentions_group |= removed == group;
             }
             op if selected == group => ops.extend(op.into_ops()),
             _ => {}

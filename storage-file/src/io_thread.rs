@@ -82,7 +82,9 @@ impl IoThread {
                 job();
                 Ok(())
             });
-            done.unwrap_or_else(|panic| shared.fail(panic));
+            if let Err(panic) = done {
+                shared.fail(panic);
+            }
         });
     }
 

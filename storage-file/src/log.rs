@@ -39,6 +39,7 @@ pub struct FileLog {
     pub(crate) resources: Resources,
     config: FileLogConfig,
     pub(crate) queue: Arc<Queue>,
+    /// The thread that reads entries for all readers of the log.
     reads: IoThread,
     /// `None` until the log is attached.
     pub(crate) writer_thread: Option<WriterThread>,
@@ -299,7 +300,10 @@ pub(crate) fn rejection_reason(batch: &Batch) -> Option<&'static str> {
         }
         bytes += entry.record_len();
     }
-    (bytes > BATCH_BYTES_MAX).then_some("a batch of more than 1 GiB cannot be written")
+    if bytes > BATCH_BYTES_MAX {
+        return Some("a batch of more than 1 GiB cannot be written");
+    }
+    None
 }
 
 impl Drop for FileLog {

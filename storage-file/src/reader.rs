@@ -75,12 +75,14 @@ impl LogReader for FileReader {
 fn report(shared: &Shared, extent: &Extent, error: &StorageError) {
     let seq = extent.segment.header.seq;
     let is_needed = shared.damage.is_monitored() && seq >= shared.oldest_needed_segment();
-    if let Some(fault) = Fault::of(error, extent.offset).filter(|_| is_needed) {
+    if is_needed && let Some(fault) = Fault::of(error, extent.offset) {
         shared.damage.record(Subject::Segment(seq), fault);
         shared.plan_compactions();
     }
 }
 
+/// Reads the entries of `extents` until their records have `bytes_max` bytes, but at least one
+/// entry. Records any damage in `shared`.
 fn read(
     directory: &dyn Folder,
     shared: &Shared,

@@ -320,12 +320,13 @@ impl Folder for RealFolder {
         let kind = rustix::fs::statfs(&self.path)?.f_type as u32;
         // Other file systems return their device number, which may change, or an ID that their
         // snapshots share.
-        let number = WITH_SNAPSHOT_IDS
-            .contains(&kind)
-            .then(|| rustix::fs::statvfs(&self.path))
-            .transpose()?;
+        let number = if WITH_SNAPSHOT_IDS.contains(&kind) {
+            Some(rustix::fs::statvfs(&self.path)?.f_fsid)
+        } else {
+            None
+        };
         Ok(Volume {
-            number: number.map(|found| found.f_fsid),
+            number,
             renumbers: RENUMBERING_FILE_SYSTEMS.contains(&kind),
         })
     }

@@ -1,5 +1,5 @@
-//! [`ReadOnlyFolder`]: a directory in which nothing is created, changed or opened for writing. The directory may be on a read-only mount
-//! or belong to another user.
+//! [`ReadOnlyFolder`]: a directory in which nothing is created, changed or opened for writing. The
+//! directory may be on a read-only mount or belong to another user.
 
 use std::fs;
 use std::io;

@@ -78,7 +78,11 @@ impl LogStorage for GroupLog {
             return Err(StorageError::Unsupported { what });
         }
         // An empty batch needs no write and no sync.
-        let selection = self.id.selection().filter(|_| !batch.is_empty());
+        let selection = if batch.is_empty() {
+            None
+        } else {
+            self.id.selection()
+        };
         self.shared
             .submit(selection, &batch, Waiter::Group(self.progress.clone(), seq));
         Ok(())
@@ -91,9 +95,10 @@ impl LogStorage for GroupLog {
         self.check()?;
         let durable = self.progress.durable();
         let reported = std::mem::replace(&mut self.reported, durable);
-        durable
-            .filter(|_| durable != reported)
-            .map_or(Poll::Pending, |seq| Poll::Ready(Ok(seq)))
+        match durable {
+            Some(seq) if durable != reported => Poll::Ready(Ok(seq)),
+            _ => Poll::Pending,
+        }
     }
 
     fn room(&self) -> DiskSpace {

@@ -1,4 +1,5 @@
-//! [`SharedFileLog`]: the logs of many groups in one directory, with one writer and one sync for all queued batches.
+//! [`SharedFileLog`]: the logs of many groups in one directory, with one writer and one sync for
+//! all queued batches.
 //!
 //! Every batch gets a sequence number in the shared log. The writer reports the durable sequence
 //! number to one task, and that task notifies the groups. A sync therefore costs one cross-thread
@@ -35,13 +36,28 @@ use crate::log::{FileLog, NOT_ATTACHED};
 /// A failed sync, damage or a full disk affects all groups. To use two disks, run two hosts.
 pub struct SharedFileLog {
     shared: Arc<SharedLog>,
-    /// Log number of each group, and the group's progress while its log is open or has batches in
-    /// flight.
-    logs: BTreeMap<GroupId, (u64, Weak<Progress>)>,
+    logs: BTreeMap<GroupId, KnownLog>,
     /// Removal counter, including removals in progress. A new log gets the current value as its
     /// number.
     removals: u64,
     is_attached: bool,
+}
+
+/// The record of a group's log, whether or not the log is open.
+struct KnownLog {
+    /// The number that distinguishes the log from removed logs of the same group.
+    number: u64,
+    /// The group's progress, while its log is open or has batches in flight.
+    progress: Weak<Progress>,
+}
+
+impl KnownLog {
+    fn closed(number: u64) -> Self {
+        Self {
+            number,
+            progress: Weak::new(),
+        }
+    }
 }
 
 impl SharedFileLog {
@@ -104,16 +120,15 @@ impl SharedFileLog {
     }
 
     fn progress(&self, group: GroupId) -> Option<Arc<Progress>> {
-        self.logs
-            .get(&group)
-            .and_then(|(_, progress)| progress.upgrade())
+        self.logs.get(&group)?.progress.upgrade()
     }
 
     fn wake_all(&self) {
-        self.logs
-            .values()
-            .filter_map(|(_, progress)| progress.upgrade())
-            .for_each(|progress| progress.wake());
+        for log in self.logs.values() {
+            if let Some(progress) = log.progress.upgrade() {
+                progress.wake();
+            }
+        }
     }
 
     /// Queues the removal of a group's log. `done` is notified once the removal is durable.
@@ -128,10 +143,10 @@ impl SharedFileLog {
                 what: "the log of group 0 is removed only with its directory",
             });
         }
-        let removed = self
-            .logs
-            .remove(&group)
-            .map(|(number, _)| LogId { group, number });
+        let removed = self.logs.remove(&group).map(|log| LogId {
+            group,
+            number: log.number,
+        });
         self.removals += u64::from(removed.is_some());
         // If the group has no log, the caller still waits for an earlier removal to become durable.
         let log_op = removed.map(|_| LogOp::Remove {
@@ -158,20 +173,22 @@ impl GroupStorage for SharedFileLog {
         let shared = Arc::get_mut(&mut self.shared).ok_or(already_attached)?;
         let store_before = identity::store_of(&*shared.log.resources.directory)?;
         let recovered = shared.log.attach_logs(identity, true)?;
-        (shared.store, shared.is_substitute) = (recovered.store, recovered.is_substitute);
+        shared.store = recovered.store;
+        shared.is_substitute = recovered.is_substitute;
         shared.is_new = store_before != Some(recovered.store);
         let logs = shared.log.resources.shared.logs();
+        // The index always has group 0, so that group counts only if its log has content.
         let found = logs.iter().filter(|(id, _)| {
             *id != LogId::FIRST || recovered.outline != consensus_api::LogSummary::default()
         });
         self.logs = found
-            .map(|(id, _)| (id.group, (id.number, Weak::new())))
+            .map(|(id, _)| (id.group, KnownLog::closed(id.number)))
             .collect();
         self.removals = logs.removals();
         drop(logs);
         // A crash may leave a log with a snapshot but without a batch. Create such logs again.
         for id in snapshots::recover_directories(shared)? {
-            self.logs.insert(id.group, (id.number, Weak::new()));
+            self.logs.insert(id.group, KnownLog::closed(id.number));
             self.removals = self.removals.max(id.number);
             shared.submit(id.selection(), &Batch::new(), Waiter::None);
         }
@@ -194,7 +211,7 @@ impl GroupStorage for SharedFileLog {
             // previous owner left queued.
             self.shared.write_now(&progress)?;
         }
-        let known_number = self.logs.get(&group).map(|(number, _)| *number);
+        let known_number = self.logs.get(&group).map(|log| log.number);
         // The store ID derives from this number. After a crash before the log's first write, the ID
         // changes only if a log was removed in between.
         let number = if group == GroupId::ZERO {
@@ -208,7 +225,13 @@ impl GroupStorage for SharedFileLog {
             self.shared
                 .submit(id.selection(), &Batch::new(), Waiter::None);
         }
-        self.logs.insert(group, (number, Arc::downgrade(&progress)));
+        self.logs.insert(
+            group,
+            KnownLog {
+                number,
+                progress: Arc::downgrade(&progress),
+            },
+        );
         Ok(GroupLog::new(self.shared.clone(), id, progress))
     }
 

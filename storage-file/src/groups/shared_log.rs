@@ -26,6 +26,7 @@ pub(super) struct SharedLog {
     pub(super) is_new: bool,
     pub(super) snapshot_directories: Arc<SnapshotDirectories>,
     in_flight: Mutex<InFlight>,
+    /// The last [`DiskSpace`] level, as its discriminant.
     disk_space: AtomicU8,
     failure: OnceLock<StorageError>,
 }
@@ -206,9 +207,10 @@ impl SharedLog {
 
     /// Returns the recorded failure, if any. Every group gets the original error.
     pub(super) fn check(&self) -> Result<(), StorageError> {
-        self.failure
-            .get()
-            .map_or(Ok(()), |failure| Err(failure.clone()))
+        match self.failure.get() {
+            Some(failure) => Err(failure.clone()),
+            None => Ok(()),
+        }
     }
 
     pub(super) fn disk_space(&self) -> DiskSpace {

@@ -176,12 +176,18 @@ pub(super) fn remove_leftovers(shared: &SharedLog, id: LogId) -> Result<(), Stor
 
 /// Deletes the snapshots of a removed log in the background, then notifies `done`.
 pub(super) fn remove(shared: &SharedLog, id: Option<LogId>, done: oneshot::Sender<()>) {
-    let name = id
-        .filter(|id| lock(&shared.snapshot_directories.logs).remove(id))
-        .map(|id| directory_name(id, shared.store));
+    let mut name = None;
+    if let Some(id) = id {
+        let has_directory = lock(&shared.snapshot_directories.logs).remove(&id);
+        if has_directory {
+            name = Some(directory_name(id, shared.store));
+        }
+    }
     let root = shared.log.resources.directory.clone();
     shared.log.resources.background.post(move || {
-        if let Some(Err(error)) = name.map(|name| remove_directory(&*root, &name)) {
+        if let Some(name) = name
+            && let Err(error) = remove_directory(&*root, &name)
+        {
             tracing::warn!(%error, "cannot remove the snapshots of a removed group; the next start tries again");
         }
         // The receiver may have been dropped.

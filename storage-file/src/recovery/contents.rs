@@ -64,6 +64,7 @@ impl Contents {
         let mut parts = Vec::new();
         let mut problem = None;
         while next.is_none_or(|next| scan.offset < next.header.prev_end) {
+            // A batch may extend the last part, so a rollback needs that part's span too.
             let count = parts.len();
             let last = if let Some(Part::Entries(span, _)) = parts.last() {
                 Some(*span)
@@ -71,15 +72,15 @@ impl Contents {
                 None
             };
             match scan.next(|op, offset, bytes| push_op(&mut parts, op, offset, bytes)) {
-                // Every batch begins in group 0.
-                Ok(())
-                    if parts[count..]
+                Ok(()) => {
+                    let has_log_op = parts[count..]
                         .iter()
-                        .any(|part| matches!(part, Part::Log(_))) =>
-                {
-                    parts.push(Part::Log(LogOp::Select(LogId::FIRST)));
+                        .any(|part| matches!(part, Part::Log(_)));
+                    if has_log_op {
+                        // The next batch begins in group 0 again.
+                        parts.push(Part::Log(LogOp::Select(LogId::FIRST)));
+                    }
                 }
-                Ok(()) => {}
                 Err(ScanError::Failed(error)) => return Err(error.into()),
                 Err(ScanError::InvalidBatch(found)) => {
                     // Roll back the parts that the invalid batch has added.

@@ -103,9 +103,19 @@ pub(crate) fn recover(
     };
     let first = segments[0].header.seq;
     let needed = last.oldest_needed;
-    // If needed segments are missing, the snapshot replaces them. It covers only group 0, so it
-    // cannot repair a shared log.
-    if let Some(mark) = snapshot.filter(|_| first > needed && !logs.is_shared()) {
+    if first > needed {
+        // Needed segments are missing, and only the snapshot can replace them. It covers only group
+        // 0, so it cannot repair a shared log.
+        let mark = match snapshot {
+            Some(mark) if !logs.is_shared() => mark,
+            _ => {
+                let problem = format!(
+                    "it is missing, though segment {:016x} needs it",
+                    last.segment.header.seq
+                );
+                return Err(missing_segment_error(directory, first - 1, &problem));
+            }
+        };
         for op in [
             Op::SnapshotMark(mark.clone()),
             Op::Compact {
@@ -116,12 +126,6 @@ pub(crate) fn recover(
             logs.first.summary.replay(&op);
             logs.first.extents.replay(&op);
         }
-    } else if first > needed {
-        let problem = format!(
-            "it is missing, though segment {:016x} needs it",
-            last.segment.header.seq
-        );
-        return Err(missing_segment_error(directory, first - 1, &problem));
     }
     Ok(RecoveredLog {
         logs,
@@ -218,11 +222,9 @@ fn open_all(
 /// Closes the segment that has just dropped out of the newest [`OPEN_MAX`](segment::OPEN_MAX)
 /// segments.
 pub(crate) fn close_older<'a>(segments: impl DoubleEndedIterator<Item = &'a Arc<Segment>>) {
-    segments
-        .rev()
-        .nth(segment::OPEN_MAX)
-        .into_iter()
-        .for_each(|older| older.close());
+    if let Some(older) = segments.rev().nth(segment::OPEN_MAX) {
+        older.close();
+    }
 }
 
 /// Returns the numbers of all segment files, in ascending order.
@@ -367,10 +369,11 @@ fn unclean_shutdown_warning(
     // stale data. After an idle end marker, every acknowledged batch would have left a trace. After
     // any other batch, the disk may have lost an acknowledged batch.
     let is_clean = contents.is_closed || (contents.has_end_marker && tail.is_blank);
-    (!is_clean).then(|| {
-        format!(
-            "{path}: the node was not shut down cleanly; its log ends at entry {last}, byte {end}, without an end marker. \
-             If batch {expected} was being written, it was never acknowledged, and is cut off"
-        )
-    })
+    if is_clean {
+        return None;
+    }
+    Some(format!(
+        "{path}: the node was not shut down cleanly; its log ends at entry {last}, byte {end}, without an end marker. \
+         If batch {expected} was being written, it was never acknowledged, and is cut off"
+    ))
 }

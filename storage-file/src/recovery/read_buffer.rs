@@ -72,7 +72,8 @@ impl<'a> ReadBuffer<'a> {
             }
             _ => 0,
         };
-        (self.start, self.filled) = (offset, retained_bytes);
+        self.start = offset;
+        self.filled = retained_bytes;
         let remaining = usize::try_from(self.file_bytes - offset).unwrap_or(usize::MAX);
         let capacity = READ_BYTES.max(wanted).min(remaining);
         if self.buffer.len() < capacity {

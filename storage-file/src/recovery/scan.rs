@@ -175,12 +175,10 @@ impl<'a> Scan<'a> {
     /// Updates the scan state with the header of the valid batch that was just read.
     fn record_batch(&mut self, header: &BatchHeader) {
         let before = self.confirmed_end;
-        while let Some((_, end)) = self
-            .unconfirmed_batches
-            .front()
-            .filter(|(seq, _)| *seq <= header.durable_seq)
+        while let Some(&(seq, end)) = self.unconfirmed_batches.front()
+            && seq <= header.durable_seq
         {
-            self.confirmed_end = *end;
+            self.confirmed_end = end;
             self.unconfirmed_batches.pop_front();
         }
         if let Some(unconfirmed) = &mut self.unconfirmed {
@@ -207,13 +205,12 @@ impl<'a> Scan<'a> {
         let SegmentHeader {
             seq, oldest_needed, ..
         } = self.segment.header;
-        let from_batches = self
-            .segments_needed
-            .checked_sub(1)
-            .map(|back| seq.saturating_sub(back.into()));
-        from_batches.map_or(oldest_needed, |from_batches| {
-            from_batches.max(oldest_needed)
-        })
+        if self.segments_needed == 0 {
+            return oldest_needed;
+        }
+        // The count includes this segment.
+        let earlier_segments = u64::from(self.segments_needed - 1);
+        seq.saturating_sub(earlier_segments).max(oldest_needed)
     }
 
     /// Returns header and body of the invalid batch at the current offset, if the header is valid
@@ -285,13 +282,14 @@ impl<'a> Scan<'a> {
             };
             for at in (0..scanned_bytes).step_by(ALIGNMENT as usize) {
                 let offset = from + at as u64;
-                // A number higher than the file could hold shows that the bytes only look like a
-                // header.
-                let Some((header, _)) = BatchHeader::decode(&chunk[at..], seed, offset)
-                    .filter(|(header, _)| header.seq < batch_number_limit)
-                else {
+                let Some((header, _)) = BatchHeader::decode(&chunk[at..], seed, offset) else {
                     continue;
                 };
+                // A number higher than the file could hold shows that the bytes only look like a
+                // header.
+                if header.seq >= batch_number_limit {
+                    continue;
+                }
                 tail.is_torn = true;
                 tail.highest_seq = tail.highest_seq.max(header.seq);
                 tail.file_pages = tail.file_pages.max(header.file_pages);

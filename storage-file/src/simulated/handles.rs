@@ -12,6 +12,7 @@ use crate::disk::{File, Folder, Lock, Volume};
 
 pub(super) struct SimulatedFolder {
     pub(super) path: PathBuf,
+    /// The disk's number of crashes and kills when this handle was opened.
     pub(super) restarts: u64,
     pub(super) disk: SimulatedDisk,
 }
@@ -171,6 +172,7 @@ impl Drop for SimulatedLock {
 }
 
 struct SimulatedFile {
+    /// Position of the file in the disk's file table.
     file: usize,
     restarts: u64,
     disk: SimulatedDisk,

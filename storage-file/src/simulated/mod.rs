@@ -36,8 +36,11 @@ pub struct SimulatedDisk {
 
 #[derive(Default)]
 struct State {
+    /// The file table: the content of every file ever created. A file's position is its inode
+    /// number.
     files: Vec<Contents>,
     directories: BTreeMap<PathBuf, Names>,
+    /// The locked files, each with the value of `restarts` when it was locked.
     locks: BTreeMap<PathBuf, u64>,
     /// Number of crashes and kills so far. Handles opened before the latest restart are invalid.
     restarts: u64,
@@ -240,7 +243,9 @@ impl SimulatedDisk {
             state.has_power = false;
             return Err(io::Error::other("the power failed"));
         }
-        if let Some((_, error)) = state.faults.fail_at.filter(|(at, _)| *at == number) {
+        if let Some((at, error)) = state.faults.fail_at
+            && at == number
+        {
             // After a failed sync the data is readable, marked clean, and never written.
             if let Operation::Sync(file) = kind {
                 state.files[file].unsynced.clear();
@@ -251,11 +256,14 @@ impl SimulatedDisk {
     }
 }
 
+/// Kind of a mutating operation.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Operation {
     Write,
+    /// A sync of the file at this position of the file table.
     Sync(usize),
     FolderSync,
+    /// The creation, renaming or removal of a file.
     Name,
 }
 
@@ -276,6 +284,7 @@ impl State {
         }
     }
 
+    /// Returns the position of the file `path` in the file table.
     fn find(&self, path: &Path) -> Option<usize> {
         let name = path.file_name()?.to_str()?;
         self.directories

@@ -12,9 +12,11 @@ pub(super) struct Names {
     unsynced: Vec<NameChange>,
 }
 
+/// A change of a directory's entries. `usize` is the file's position in the disk's file table.
 #[derive(Clone)]
 pub(super) enum NameChange {
     Created(String, usize),
+    /// The old name, the new name and the file.
     Renamed(String, String, usize),
     Removed(String),
 }
@@ -32,9 +34,9 @@ impl Names {
 
     /// Maps every file to a new number, and makes all names durable.
     pub(super) fn renumber(&mut self, other: impl Fn(usize) -> usize) {
-        self.current
-            .values_mut()
-            .for_each(|file| *file = other(*file));
+        for file in self.current.values_mut() {
+            *file = other(*file);
+        }
         self.sync();
     }
 
@@ -46,7 +48,9 @@ impl Names {
                 continue;
             }
             let replaced = change.apply(&mut self.durable);
-            if let Some(name) = replaced.filter(|_| loses_replaced && prng.roll().is_multiple_of(2))
+            if let Some(name) = replaced
+                && loses_replaced
+                && prng.roll().is_multiple_of(2)
             {
                 self.durable.remove(name);
             }

@@ -332,6 +332,7 @@ impl UnfinishedSnapshot {
         Ok(())
     }
 
+    /// Makes the snapshot durable under its final name, and removes the older snapshots.
     fn finish(&mut self) -> Result<(), StorageError> {
         let file = self.file.take().ok_or(StorageError::Poisoned)?;
         if self
@@ -372,6 +373,7 @@ impl UnfinishedSnapshot {
                 .is_ok_and(|newest| newest < Some(self.mark.index.0))
     }
 
+    /// Returns the log index of the newest finished snapshot in the directory.
     fn newest(&self) -> io::Result<Option<u64>> {
         finished_indices(&*self.directory).map(|mut indices| indices.pop())
     }
@@ -547,7 +549,7 @@ impl GuardedFile {
             finished, owner, ..
         } = self;
         let report = |error: &StorageError| {
-            owner.report(finished.mark().index, error, finished.block_offset(offset))
+            owner.report(finished.mark().index, error, finished.block_offset(offset));
         };
         finished.read_at(offset, bytes_max).inspect_err(report)
     }

@@ -45,10 +45,10 @@ pub(crate) fn attach(
     resync_tail(&*directory, &last)?;
     // Keep the first spare (a preallocated, unused segment file) if it has the configured size.
     // Remove all other spares.
-    let spare_file = spares
-        .first()
-        .map(|seq| spare::adopt(&*directory, *seq, resources.segment_bytes));
-    let spare_file = spare_file.transpose()?.flatten();
+    let spare_file = match spares.first() {
+        Some(seq) => spare::adopt(&*directory, *seq, resources.segment_bytes)?,
+        None => None,
+    };
     validation::remove_leftovers(&*directory, &spares[usize::from(spare_file.is_some())..])?;
     snapshots::remove_leftovers(&*directory)?;
     snapshots::copy_identity(&*directory, identity, store, is_substitute)?;

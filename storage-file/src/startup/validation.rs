@@ -135,9 +135,9 @@ fn recover_or_create(
     if config.confirmed == RecoveryMode::Quarantine || config.confirmed.truncates(store) {
         // Recovery skips the checksums of small entries that are stored together, so the damage may
         // be visible only to a reader.
-        recovery.logs.iter().try_for_each(|(_, log)| {
-            reader::read_all_entries(directory, &log.extents, |_| Ok(()))
-        })?;
+        for (_, log) in recovery.logs.iter() {
+            reader::read_all_entries(directory, &log.extents, |_| Ok(()))?;
+        }
     }
     Ok(Validated {
         store,

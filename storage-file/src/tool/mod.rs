@@ -241,8 +241,12 @@ fn inspect(
         Part::Batch(batch) => {
             bar.inc(batch.bytes);
             print(&report::batch(&batch, json))?;
-            let mut ops = batch.ops.iter().filter(|_| records);
-            ops.try_for_each(|op| print(&report::record(op, json)))
+            if records {
+                for op in &batch.ops {
+                    print(&report::record(op, json))?;
+                }
+            }
+            Ok(())
         }
         Part::Unreadable(error) => print(&report::unreadable(&error, json)),
     })?;

@@ -1,4 +1,5 @@
-//! [`Repair`]: the subcommands that apply an operator's decision to the log of a stopped node, so that its service needs no option for it.
+//! [`Repair`]: the subcommands that apply an operator's decision to the log of a stopped node, so
+//! that its service needs no option for it.
 
 use std::fs;
 use std::io;
@@ -91,11 +92,12 @@ impl Repair {
             RepairOutcome::Changed(text) => (true, text),
             RepairOutcome::Unchanged(text) => (false, text),
         };
-        Ok(print(&if self.is_json() {
+        let line = if self.is_json() {
             json!({ "changed": is_changed, "text": text }).to_string()
         } else {
             text
-        })?)
+        };
+        Ok(print(&line)?)
     }
 }
 
@@ -108,7 +110,9 @@ fn locate(path: &Path) -> Result<PathBuf, StorageError> {
         .iter()
         .find_map(|name| fs::metadata(path.join(name)).ok())
         .map(|file| file.uid());
-    if let Some(user) = user.filter(|user| *user != rustix::process::geteuid().as_raw()) {
+    if let Some(user) = user
+        && user != rustix::process::geteuid().as_raw()
+    {
         let problem = format!(
             "its files belong to user {user}; run this command as that user: sudo -u '#{user}' ..."
         );
@@ -200,6 +204,8 @@ fn quarantine(path: &Path) -> Result<RepairOutcome, StorageError> {
     )))
 }
 
+/// Cuts a damaged log off before the damage, if `accepted` is the log's store ID in hexadecimal.
+/// Without `accepted`, only describes the loss.
 fn truncate(path: &Path, accepted: Option<&str>) -> Result<RepairOutcome, StartError> {
     let log = FileLog::open(path)?;
     let directory = log.resources.directory.clone();

@@ -5,6 +5,7 @@ use serde_json::json;
 
 use crate::inspect::{BatchSummary, SegmentSummary, Verdict, entries_in};
 
+/// Formats the result of `verify`.
 pub(crate) fn verdict(found: &Verdict, json: bool) -> String {
     let summary = &found.outline;
     let store = found.store;
@@ -108,6 +109,7 @@ pub(crate) fn unreadable(error: &StorageError, json: bool) -> String {
     }
 }
 
+/// Formats an operation of a batch, for `inspect --records`.
 pub(crate) fn record(op: &Op, json: bool) -> String {
     let (kind, index, detail) = match op {
         Op::Put(entry) => {
@@ -138,6 +140,7 @@ pub(crate) fn record(op: &Op, json: bool) -> String {
     format!("    {kind}{index} {detail}").trim_end().to_owned()
 }
 
+/// Formats an entry as a JSON object, for `export`.
 pub(crate) fn entry(entry: &Entry) -> String {
     json!({
         "index": entry.index.0,

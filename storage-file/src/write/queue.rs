@@ -83,9 +83,8 @@ impl Queue {
     /// to. Needed after another thread has written batches.
     pub(crate) fn wake_for_deadline(&self) {
         let mut state = lock(&self.state);
-        if !std::mem::replace(&mut state.needs_deadline, true)
-            && state.writer == WriterState::Sleeping
-        {
+        let was_requested = std::mem::replace(&mut state.needs_deadline, true);
+        if !was_requested && state.writer == WriterState::Sleeping {
             drop(state);
             self.condvar.notify_one();
         }

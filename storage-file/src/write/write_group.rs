@@ -18,6 +18,7 @@ const BUFFER_KEPT_BYTES: usize = 1 << 20;
 #[derive(Default)]
 pub(crate) struct WriteGroup {
     bytes: Vec<u8>,
+    /// The operations of all batches, in the form that updates the log summaries and the index.
     parts: Vec<Part>,
     batches: Vec<EncodedBatch>,
     /// Number of batches written. The remaining batches wait for disk space.
@@ -31,8 +32,10 @@ pub(crate) struct EncodedBatch {
     /// Start offset in the group's buffer. Equal to `end` if the batch has no operations.
     pub(crate) start: usize,
     pub(crate) end: usize,
+    /// The batch's parts are `first_part..end_of_parts` of the group's parts.
     first_part: usize,
     end_of_parts: usize,
+    /// The seed with which the checksums of the operations were computed.
     seed: Seed,
     body: Body,
 }

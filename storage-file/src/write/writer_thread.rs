@@ -136,7 +136,13 @@ impl WriterCell {
         }
         // A panic leaves the writer in an unknown state, so it fails the log like an I/O error.
         let done = catch_panic(&self.directory, || work(self, &mut writer));
-        done.map_err(|error| self.shared.fail(error)).ok()
+        match done {
+            Ok(result) => Some(result),
+            Err(error) => {
+                self.shared.fail(error);
+                None
+            }
+        }
     }
 
     /// Writes the queued batches until the disk is full, and reports them as durable.
@@ -146,9 +152,14 @@ impl WriterCell {
         let mut has_copied = false;
         loop {
             writer.evict_damaged()?;
-            let copies_first = !has_copied && writer.group().is_done() && writer.copy_forward()?;
-            has_copied = copies_first || !self.queue.refill(writer.group());
-            if has_copied && !copies_first && !writer.copy_forward()? {
+            if !has_copied && writer.group().is_done() && writer.copy_forward()? {
+                has_copied = true;
+            } else if self.queue.refill(writer.group()) {
+                has_copied = false;
+            } else if writer.copy_forward()? {
+                // No batch is queued, so copying continues.
+                has_copied = true;
+            } else {
                 break;
             }
             if let Some(durable) = writer.write()? {
@@ -196,18 +207,16 @@ impl WriterCell {
 /// Returns how long the writer thread may wait for batches before idle work is due.
 fn idle_timeout(writer: &mut Writer) -> Option<Duration> {
     let waits_for_space = writer.is_full() || !writer.group().is_done();
-    let unmarked = writer
-        .unmarked_for()
-        .map(|unmarked| IDLE_AFTER.saturating_sub(unmarked));
-    unmarked
-        .or_else(|| waits_for_space.then_some(FULL_DISK_RETRY_INTERVAL))
-        // A write on a caller's thread does not interrupt a wait with a timeout, and needs its end
-        // marker in time.
-        .or_else(|| {
-            writer
-                .startup_remaining()
-                .map(|remaining| remaining.min(IDLE_AFTER))
-        })
+    if let Some(unmarked) = writer.unmarked_for() {
+        return Some(IDLE_AFTER.saturating_sub(unmarked));
+    }
+    if waits_for_space {
+        return Some(FULL_DISK_RETRY_INTERVAL);
+    }
+    // A write on a caller's thread does not interrupt a wait with a timeout, and needs its end
+    // marker in time.
+    let remaining = writer.startup_remaining()?;
+    Some(remaining.min(IDLE_AFTER))
 }
 
 /// Retries writes on a full disk, ends the startup phase, and writes the idle end marker when due.

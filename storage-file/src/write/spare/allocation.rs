@@ -21,7 +21,9 @@ static ZEROS: [u8; CHUNK_BYTES_MAX as usize] = [0; CHUNK_BYTES_MAX as usize];
 
 /// A spare in progress. The file has a temporary name, so that the next start removes it.
 pub(crate) struct Allocation {
+    /// Number of the segment that the spare will become.
     seq: u64,
+    /// Length of the finished spare.
     bytes: u64,
     file: Arc<dyn File>,
     /// Offset up to which the file is durably filled.
@@ -92,7 +94,10 @@ impl Allocation {
     ) -> Result<Self, StorageError> {
         attempt(directory, seq, || {
             let name = unfinished_name(seq);
-            let is_recycled = recycled.map_or(Ok(false), |recycled| recycled.take(&name))?;
+            let is_recycled = match recycled {
+                Some(recycled) => recycled.take(&name)?,
+                None => false,
+            };
             let file = if is_recycled {
                 directory.open(&name)?
             } else {

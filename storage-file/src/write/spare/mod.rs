@@ -46,6 +46,7 @@ struct State {
     is_preparing: bool,
     /// A partly filled spare that no job is working on.
     partial: Option<Allocation>,
+    /// The finished spare or its error, until the writer takes it.
     ready: Option<Result<Arc<dyn File>, StorageError>>,
     /// True if there was no disk space for the last spare.
     is_full: bool,

@@ -55,7 +55,8 @@ impl Writer {
     pub(crate) fn copy_forward(&mut self) -> Result<bool, StorageError> {
         let when_full = self.is_full().then(|| self.oldest_needed());
         if !self.cleaning.is_planned || when_full != self.cleaning.planned_when_full {
-            (self.cleaning.is_planned, self.cleaning.planned_when_full) = (true, when_full);
+            self.cleaning.is_planned = true;
+            self.cleaning.planned_when_full = when_full;
             self.plan_cleaning(when_full.is_some());
         }
         // Reading a damaged entry would fail the log. The groups compact their entries in the
@@ -77,11 +78,11 @@ impl Writer {
             });
             let mut batch = Batch::new();
             for extent in old.unwrap_or_default() {
-                (bytes_left, copied) =
-                    (bytes_left.saturating_sub(extent.bytes.into()), extent.last);
-                read_extent(&*self.directory, &extent)?
-                    .into_iter()
-                    .for_each(|entry| batch.push(Op::Put(entry)));
+                bytes_left = bytes_left.saturating_sub(extent.bytes.into());
+                copied = extent.last;
+                for entry in read_extent(&*self.directory, &extent)? {
+                    batch.push(Op::Put(entry));
+                }
             }
             if !batch.is_empty() {
                 let mut log_op = id.selection();
@@ -139,18 +140,19 @@ impl Writer {
             self.cleaning.segments_of_copies = 0;
             return;
         }
-        let mut groups = 0;
-        let mut live_bytes = 0;
-        let mut old_bytes = 0;
+        let mut groups: u64 = 0;
+        let mut live_bytes: u64 = 0;
+        let mut old_bytes: u64 = 0;
+        // The logs with entries in the excess segments, each with the size of all its live entries.
         let mut old = Vec::new();
         for (id, log) in logs.iter() {
             let bytes = log.extents.bytes_before(free_before);
-            (groups, live_bytes, old_bytes) = (
-                groups + 1,
-                live_bytes + log.extents.bytes(),
-                old_bytes + bytes,
-            );
-            old.extend((bytes > 0).then_some((id, log.extents.bytes())));
+            groups += 1;
+            live_bytes += log.extents.bytes();
+            old_bytes += bytes;
+            if bytes > 0 {
+                old.push((id, log.extents.bytes()));
+            }
         }
         drop(logs);
         // A group may be unable to take a snapshot, or may not be running. Copying large logs pays

@@ -1,4 +1,5 @@
-//! [`Writer`]: the only code that appends to segments. Each write group takes one write and one sync.
+//! [`Writer`]: the only code that appends to segments. Each write group takes one write and one
+//! sync.
 
 mod cleaning;
 mod end_marker;
@@ -59,6 +60,7 @@ pub(crate) struct Writer {
     directory: Arc<dyn Folder>,
     store: StoreId,
     shared: Arc<Shared>,
+    /// The thread that seals and removes segments, and renews the copy guard.
     background: IoThread,
     recycled: Arc<Recycled>,
     /// The next segment file, which is preallocated in the background.
@@ -68,11 +70,13 @@ pub(crate) struct Writer {
     startup_ends_at: Option<Instant>,
     segment_bytes: u64,
     shared_segments_max: u64,
+    /// The plan for freeing old segments that idle groups still have entries in.
     cleaning: Cleaning,
     /// Sequence number of the last submitted batch that was written.
     last_written: WriteSeq,
     /// Segments on disk, oldest first. The last element is the current segment.
     segments: Segments,
+    /// The current segment, to which batches are appended.
     segment: Arc<Segment>,
     file: Arc<dyn File>,
     /// Durable length of the current segment's file in bytes. Nothing is written beyond this
@@ -98,8 +102,12 @@ pub(crate) struct Writer {
     /// True if writing staged batches failed on a full disk: some file systems need new space even
     /// to overwrite. The write is retried before any other write.
     write_lacked_space: bool,
+    /// Number of the next batch in the log's files. Unlike a [`WriteSeq`], it also counts the
+    /// writer's own batches.
     next_batch: u64,
+    /// Number of the last batch that is synced.
     durable_batch: u64,
+    /// Checksum of the last staged header, which the next batch header repeats.
     prev_checksum: u32,
     /// Time of the last sync, or `None` if an end marker already confirms that sync.
     unmarked_since: Option<Instant>,

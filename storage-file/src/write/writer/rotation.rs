@@ -15,7 +15,7 @@ use crate::format::batch::{self, BatchHeader, HEADER_BYTES};
 use crate::format::copy_guard;
 use crate::format::segment::{self, Segment, SegmentHeader};
 use crate::recovery;
-use crate::write::recycled::RECYCLED_MAX;
+use crate::write::recycled::{RECYCLED_MAX, Recycled};
 use crate::write::spare;
 
 /// Creates a [`Segment`] in the preallocated `file`. `header` receives a random salt and the file's
@@ -144,7 +144,8 @@ impl Writer {
         self.pending_seal = Some(Seal::new(&self.segment, self.end, self.next_batch, false));
         self.prev_checksum = segment.checksum;
         self.capacity = segment.header.prepared_bytes;
-        (self.segment, self.file) = (segment, file);
+        self.segment = segment;
+        self.file = file;
         self.shared.set_seed(self.segment.seed);
         self.end = segment::HEADER_BYTES;
         self.buffer = page;
@@ -188,12 +189,13 @@ impl Writer {
             let directory = self.directory.clone();
             let shared = self.shared.clone();
             self.background.post(move || {
-                match seal.write(&*directory).map_err(StorageError::io("cannot write to", &seal.segment.path))
-                {
+                let sealed = seal.write(&*directory);
+                match sealed.map_err(StorageError::io("cannot write to", &seal.segment.path)) {
+                    Ok(()) => {}
                     Err(error @ StorageError::Full { .. }) => {
                         tracing::warn!(%error, "the loss of the log's newest segment might go undetected");
                     }
-                    sealed => sealed.unwrap_or_else(|error| shared.fail(error)),
+                    Err(error) => shared.fail(error),
                 }
             });
             self.renew_copy_guard();
@@ -224,9 +226,10 @@ impl Writer {
             .iter()
             .find(|segment| segment.extents.load(Relaxed) > 0)
             .map(|segment| segment.header.seq);
-        oldest.map_or(self.group_began_in, |oldest| {
-            oldest.min(self.group_began_in)
-        })
+        match oldest {
+            Some(oldest) => oldest.min(self.group_began_in),
+            None => self.group_began_in,
+        }
     }
 
     /// Removes the segments without live entries after a compaction. First records the oldest
@@ -263,11 +266,11 @@ impl Writer {
         let recycled = self.recycled.clone();
         // Busy groups compact together, which frees all segments at once. Every file that is not
         // recycled has to be zero-filled again.
-        let pool_files_max = RECYCLED_MAX.max(if self.shared.logs().is_shared() {
-            self.shared_segments_max
+        let pool_files_max = if self.shared.logs().is_shared() {
+            RECYCLED_MAX.max(self.shared_segments_max)
         } else {
-            0
-        });
+            RECYCLED_MAX
+        };
         self.shared.set_oldest_needed_segment(oldest_needed);
         // The blocks of a damaged segment may be bad, so its file is not recycled.
         let pool_files_max = if self.shared.damage.newest_segment().is_some() {
@@ -279,30 +282,37 @@ impl Writer {
             let front = || lock(&segments).front().filter(|oldest| oldest.header.seq < oldest_needed).cloned();
             while let Some(segment) = front() {
                 let seq = segment.header.seq;
-                // The segment has no live entries, so no new reader can appear. An existing reader
-                // holds a reference to the segment.
-                let has_no_reader = Arc::strong_count(&segment) == 2;
-                let file = match segment.file(&*directory) {
-                    // An interrupted attempt has already unlinked the file.
-                    Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-                    opened => opened.map(Some),
-                };
-                let removed = file.and_then(|file| {
-                    if let Some(file) = file.clone().filter(|_| !has_no_reader) {
-                        segment.keep_open(file);
-                    }
-                    // Each removal is durable before the next, so that a crash cannot restore an
-                    // older segment without the newer segment.
-                    recycled.dispose(seq, file.as_deref().filter(|_| has_no_reader), pool_files_max)
-                });
-                match removed {
-                    Err(error) => {
-                        tracing::warn!(%error, segment = seq, "cannot remove a compacted segment; trying again later");
-                        return;
-                    }
-                    Ok(()) => drop(lock(&segments).pop_front()),
+                if let Err(error) = remove_segment(&*directory, &recycled, &segment, pool_files_max) {
+                    tracing::warn!(%error, segment = seq, "cannot remove a compacted segment; trying again later");
+                    return;
                 }
+                drop(lock(&segments).pop_front());
             }
         });
     }
+}
+
+/// Durably removes a segment without live entries. Recycles its file if no reader uses it, and the
+/// pool has fewer than `pool_files_max` files.
+fn remove_segment(
+    directory: &dyn Folder,
+    recycled: &Recycled,
+    segment: &Arc<Segment>,
+    pool_files_max: u64,
+) -> io::Result<()> {
+    // The list of segments and the caller hold two references, and each reader holds another. The
+    // segment has no live entries, so no new reader can appear.
+    let has_reader = Arc::strong_count(segment) != 2;
+    let file = match segment.file(directory) {
+        // An interrupted attempt has already unlinked the file.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+        opened => Some(opened?),
+    };
+    if has_reader && let Some(file) = &file {
+        segment.keep_open(file.clone());
+    }
+    let unused_file = if has_reader { None } else { file.as_deref() };
+    // Each removal is durable before the next, so that a crash cannot restore an older segment
+    // without the newer segment.
+    recycled.dispose(segment.header.seq, unused_file, pool_files_max)
 }

@@ -71,7 +71,7 @@ fn retry_smaller<T>(
     loop {
         match attempt(bytes) {
             Err(StorageError::Full { .. }) if bytes > bytes_min => {
-                bytes = (bytes / 2).max(bytes_min)
+                bytes = (bytes / 2).max(bytes_min);
             }
             done => return done,
         }
@@ -82,8 +82,11 @@ fn retry_smaller<T>(
 struct Replacement {
     segment: Arc<Segment>,
     allocation: Allocation,
+    /// The copy as recovery would read it.
     contents: Contents,
+    /// Offset at which the copy's only batch ends.
     bytes: u64,
+    /// Checksum of the header of the copy's only batch.
     checksum: u32,
 }
 
@@ -368,7 +371,10 @@ impl Writer {
         // Verify the copy by reading it as the next start would, before anything depends on it.
         let contents = Contents::read(directory, &segment, None)?;
         let bytes = page.len() as u64;
-        Ok((contents.end == bytes).then_some(Replacement {
+        if contents.end != bytes {
+            return Ok(None);
+        }
+        Ok(Some(Replacement {
             segment,
             allocation,
             contents,
