@@ -20,6 +20,7 @@ use crate::{pem, x509};
 /// only [warns](Self::warn), because a running node can reload its certificates.
 #[derive(Clone, Default, Debug)]
 pub struct CertificateAudit {
+    /// The certificates that this process presents, with their intermediates.
     own: Vec<CertificateValidity>,
     authorities: Vec<CertificateValidity>,
     fault: Option<String>,
@@ -47,7 +48,9 @@ impl CertificateAudit {
             let Some(validity) = validity(der, &what, source) else {
                 continue;
             };
-            self.fault = self.fault.take().or_else(|| period_fault(&validity));
+            if self.fault.is_none() {
+                self.fault = period_fault(&validity);
+            }
             self.own.push(validity);
         }
     }
@@ -60,8 +63,13 @@ impl CertificateAudit {
             .iter()
             .filter_map(|der| validity(der, &named("the authority", der), source));
         let added: Vec<_> = added.collect();
-        let faults: Option<Vec<_>> = added.iter().map(period_fault).collect();
-        self.fault = self.fault.take().or_else(|| faults?.pop());
+        // `None` if any authority is valid now.
+        let faults: Option<Vec<String>> = added.iter().map(period_fault).collect();
+        if self.fault.is_none()
+            && let Some(mut faults) = faults
+        {
+            self.fault = faults.pop();
+        }
         self.authorities.extend(added);
     }
 
@@ -91,9 +99,10 @@ impl CertificateAudit {
     /// # Errors
     /// If a certificate has expired, is not valid yet, or is not signed by a required authority.
     pub fn check(&self) -> Result<(), TransportError> {
-        self.fault
-            .clone()
-            .map_or(Ok(()), |fault| Err(TransportError(fault)))
+        match &self.fault {
+            Some(fault) => Err(TransportError(fault.clone())),
+            None => Ok(()),
+        }
     }
 
     /// Logs the error of [`check`](Self::check), if any.
@@ -155,6 +164,7 @@ fn verify(
     Ok(())
 }
 
+/// Returns the fault and the remedy if a certificate has expired or is not valid yet.
 fn period_fault(
     CertificateValidity {
         name,
@@ -189,10 +199,10 @@ fn validity(der: &CertificateDer<'_>, what: &str, source: &Source) -> Option<Cer
 
 /// Appends the certificate's common name to `role`, because a file may hold several certificates.
 fn named(role: &str, der: &CertificateDer<'_>) -> String {
-    x509::common_name(der).map_or_else(
-        || role.to_owned(),
-        |name| format!("{role} \"{}\"", printable(&name)),
-    )
+    match x509::common_name(der) {
+        Some(name) => format!("{role} \"{}\"", printable(&name)),
+        None => role.to_owned(),
+    }
 }
 
 fn location(source: &Source) -> String {

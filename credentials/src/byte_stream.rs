@@ -39,17 +39,20 @@ impl ByteStream {
     /// Wraps `stream`. A [`TcpStream`] gets `TCP_NODELAY`, and a `ByteStream` is returned
     /// unchanged.
     pub fn new(stream: impl AsyncRead + AsyncWrite + Send + 'static) -> Self {
-        match downcast::<TcpStream, _>(stream).map_err(downcast::<Self, _>) {
-            Ok(stream) => {
+        let stream = match downcast::<TcpStream, _>(stream) {
+            Ok(tcp) => {
                 // This fails only on a broken connection, which the first read reports.
-                let _ = stream.set_nodelay(true);
-                Self {
-                    remote_addr: stream.peer_addr().ok(),
-                    io: Io::Tcp(stream),
-                }
+                let _ = tcp.set_nodelay(true);
+                return Self {
+                    remote_addr: tcp.peer_addr().ok(),
+                    io: Io::Tcp(tcp),
+                };
             }
-            Err(Ok(wrapped)) => wrapped,
-            Err(Err(stream)) => Self {
+            Err(other) => other,
+        };
+        match downcast::<Self, _>(stream) {
+            Ok(wrapped) => wrapped,
+            Err(stream) => Self {
                 io: Io::Other {
                     stream: Box::pin(stream),
                     peeked: None,
@@ -143,7 +146,8 @@ impl AsyncRead for ByteStream {
         bytes: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         if let Io::Other { peeked, .. } = &mut self.io
-            && let Some(byte) = peeked.take_if(|_| bytes.remaining() > 0)
+            && bytes.remaining() > 0
+            && let Some(byte) = peeked.take()
         {
             bytes.put_slice(&[byte]);
             return Poll::Ready(Ok(()));

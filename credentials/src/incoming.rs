@@ -112,12 +112,16 @@ impl Incoming {
         let Some(accepted) = connections.next().await else {
             // Dropping the stream releases its listener, so that callers are refused instead of
             // left waiting.
-            (*connections, self.has_ended) = (empty().boxed(), true);
+            *connections = empty().boxed();
+            self.has_ended = true;
             return Err(io::Error::other(
                 "the stream of incoming connections has ended; keep it open, or only existing connections are served",
             ));
         };
-        accepted.inspect_err(|_| self.resume_at = Some(Instant::now() + ACCEPT_BACKOFF))
+        if accepted.is_err() {
+            self.resume_at = Some(Instant::now() + ACCEPT_BACKOFF);
+        }
+        accepted
     }
 }
 

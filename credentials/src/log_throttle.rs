@@ -22,7 +22,9 @@ pub struct LogThrottle<K> {
 
 #[derive(Debug)]
 struct Logged {
+    /// Time of the subject's last log line.
     last: Instant,
+    /// Minimum interval from `last` to the next log line.
     wait: Duration,
     /// Number of repetitions suppressed since `last`.
     suppressed: u64,

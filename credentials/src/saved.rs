@@ -9,13 +9,13 @@ const UTF_8_BOM: &[u8] = &[0xef, 0xbb, 0xbf];
 /// Decodes the contents of a file as UTF-8 or UTF-16, without the byte order mark. Returns `None`
 /// for binary data.
 pub fn text(bytes: &[u8]) -> Option<Cow<'_, str>> {
-    match (bytes, u16::from_le_bytes, u16::from_be_bytes) {
-        ([0xff, 0xfe, rest @ ..], little, _) => utf_16(rest, little),
-        ([0xfe, 0xff, rest @ ..], _, big) => utf_16(rest, big),
+    match bytes {
+        [0xff, 0xfe, rest @ ..] => utf_16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => utf_16(rest, u16::from_be_bytes),
         // Without a byte order mark, UTF-16 is recognised only for ASCII text, in which every other
         // byte is zero.
-        ([1..=0xff, 0, ..], little, _) => utf_16(bytes, little).filter(|text| text.is_ascii()),
-        ([0, 1..=0xff, ..], _, big) => utf_16(bytes, big).filter(|text| text.is_ascii()),
+        [1..=0xff, 0, ..] => utf_16(bytes, u16::from_le_bytes).filter(|text| text.is_ascii()),
+        [0, 1..=0xff, ..] => utf_16(bytes, u16::from_be_bytes).filter(|text| text.is_ascii()),
         _ => std::str::from_utf8(without_bom(bytes))
             .ok()
             .map(Cow::Borrowed),
@@ -27,6 +27,7 @@ pub(crate) fn without_bom(bytes: &[u8]) -> &[u8] {
     bytes.strip_prefix(UTF_8_BOM).unwrap_or(bytes)
 }
 
+/// Decodes UTF-16. `unit` converts two bytes to a code unit, and so determines the byte order.
 fn utf_16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<Cow<'static, str>> {
     let (pairs, rest) = bytes.as_chunks();
     let units = pairs.iter().map(|pair| unit(*pair));

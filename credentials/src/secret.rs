@@ -98,7 +98,9 @@ impl Secret {
     /// If the file cannot be read or holds no secret.
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, TransportError> {
         let (keys, warning) = Keys::read(path.as_ref())?;
-        warning.inspect(|warning| tracing::warn!("{warning}"));
+        if let Some(warning) = warning {
+            tracing::warn!("{warning}");
+        }
         Ok(Self::with_keys(Some(path.as_ref().to_owned()), keys))
     }
 
@@ -120,9 +122,12 @@ impl Secret {
             || TransportError("the secret came from memory; replace it from there".to_owned());
         let (keys, warning) = Keys::read(self.0.file.as_ref().ok_or_else(in_memory)?)?;
         let previous = std::mem::replace(&mut *self.keys(), keys.clone());
-        warning
-            .filter(|_| previous != keys)
-            .inspect(|warning| tracing::warn!("{warning}"));
+        // An unchanged file has had its warning already.
+        if let Some(warning) = warning
+            && previous != keys
+        {
+            tracing::warn!("{warning}");
+        }
         Ok(())
     }
 
@@ -242,11 +247,13 @@ impl Keys {
             .chain(&self.legacy)
     }
 
+    /// Returns the key for a proof: the current key, or the legacy key if there is any and the peer
+    /// has `refused` a proof.
     pub(crate) fn proving(&self, refused: bool) -> &Key {
-        self.legacy
-            .as_ref()
-            .filter(|_| refused)
-            .unwrap_or(&self.current)
+        match &self.legacy {
+            Some(legacy) if refused => legacy,
+            _ => &self.current,
+        }
     }
 
     pub(crate) fn verify(

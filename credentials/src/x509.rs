@@ -63,8 +63,9 @@ fn take_time(from: &mut &[u8]) -> Option<LogTime> {
     if year < 1970 {
         return Some(LogTime(0));
     }
-    let earlier_months = months().take_while(|(it, _)| *it < (year, month));
-    let days = earlier_months.map(|(_, days)| days).sum::<u64>() + day.checked_sub(1)?;
+    let earlier_months =
+        months().take_while(|earlier| (earlier.year, earlier.number) < (year, month));
+    let days = earlier_months.map(|earlier| earlier.days).sum::<u64>() + day.checked_sub(1)?;
     Some(LogTime(
         (days * DAY_SECONDS + hour * 3600 + minute * 60 + second) * 1000,
     ))
@@ -74,10 +75,12 @@ fn take_time(from: &mut &[u8]) -> Option<LogTime> {
 pub(crate) fn utc(time: LogTime) -> String {
     let seconds = time.0 / 1000;
     let mut days = seconds / DAY_SECONDS;
-    let mut date = (0, 0);
-    for (month, month_days) in months() {
-        date = month;
-        let Some(rest) = days.checked_sub(month_days) else {
+    let mut year = 0;
+    let mut month = 0;
+    for candidate in months() {
+        year = candidate.year;
+        month = candidate.number;
+        let Some(rest) = days.checked_sub(candidate.days) else {
             break;
         };
         days = rest;
@@ -85,16 +88,20 @@ pub(crate) fn utc(time: LogTime) -> String {
     let hour = seconds / 3600 % 24;
     let minute = seconds / 60 % 60;
     let second = seconds % 60;
-    format!(
-        "{}-{:02}-{:02} {hour:02}:{minute:02}:{second:02} UTC",
-        date.0,
-        date.1,
-        days + 1
-    )
+    let day = days + 1;
+    format!("{year}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02} UTC")
 }
 
-/// Returns each year and month from 1970 to 9999, with its number of days.
-fn months() -> impl Iterator<Item = ((u64, u64), u64)> {
+/// A month of the Gregorian calendar.
+struct Month {
+    year: u64,
+    /// The number of the month in its year, from 1 to 12.
+    number: u64,
+    days: u64,
+}
+
+/// Returns each month from 1970 to 9999.
+fn months() -> impl Iterator<Item = Month> {
     (1970..=9999_u64).flat_map(|year| {
         let is_leap =
             year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400));
@@ -114,7 +121,7 @@ fn months() -> impl Iterator<Item = ((u64, u64), u64)> {
         ];
         (1..)
             .zip(days)
-            .map(move |(month, days)| ((year, month), days))
+            .map(move |(number, days)| Month { year, number, days })
     })
 }
 
@@ -132,6 +139,7 @@ fn take_der_value<'a>(from: &mut &'a [u8]) -> Option<(u8, &'a [u8])> {
     let (&[tag, length], mut rest) = from.split_first_chunk()?;
     let mut length = usize::from(length);
     if length > 0x7f {
+        // In the long form, the low bits of the first byte count the bytes of the length.
         let bytes = rest
             .split_off(..length - 0x80)
             .filter(|bytes| bytes.len() <= 4)?;

@@ -26,7 +26,13 @@ const TLS_PREFIX: [u8; 2] = [0x16, 0x03];
 const CLIENT_PREFIX: [u8; 2] = *b"qr";
 
 /// An inbound connection whose handshake succeeded.
-type InboundConnection = (Socket<ByteStream>, Handshake, Arc<PeerProcess>);
+#[derive(Debug)]
+struct InboundConnection {
+    socket: Socket<ByteStream>,
+    handshake: Handshake,
+    /// The incarnation of the peer that has dialled.
+    process: Arc<PeerProcess>,
+}
 
 /// Accepts connections and owns their tasks. Dropping the acceptor aborts these tasks.
 #[derive(Debug)]
@@ -75,7 +81,12 @@ impl Acceptor {
 
     /// Spawns the reader of a connection, and aborts the peer's previous reader for the same
     /// purpose.
-    fn start_reading(&mut self, (socket, handshake, process): InboundConnection) {
+    fn start_reading(&mut self, connection: InboundConnection) {
+        let InboundConnection {
+            socket,
+            handshake,
+            process,
+        } = connection;
         let key = (handshake.peer, handshake.purpose);
         if !self.registry.knows(handshake.peer) {
             return; // the peer was removed during the handshake
@@ -122,7 +133,11 @@ async fn accept_handshake(
     let handshake = async {
         let mut socket = registry.security.accept(stream).await?;
         let (handshake, process) = Handshake::accept(&mut socket, source, registry).await?;
-        Ok((socket, handshake, process))
+        Ok(InboundConnection {
+            socket,
+            handshake,
+            process,
+        })
     };
     timeout(wait_max, handshake)
         .await
@@ -135,7 +150,7 @@ fn log_refusal(registry: &Registry, address: Caller, close_reason: &CloseReason)
     match close_reason {
         CloseReason::Refused(_) => {} // logged already
         CloseReason::Closed => {
-            debug!(%address, "an incoming connection was closed before its handshake")
+            debug!(%address, "an incoming connection was closed before its handshake");
         }
         CloseReason::Frame(FrameError::Magic { first: TLS_PREFIX }) => {
             let reason = format!(

@@ -25,7 +25,9 @@ const SLICES_MAX: usize = 64;
 #[derive(Debug)]
 pub(crate) struct Batch {
     encoder: FrameEncoder,
+    /// The write queue: the unwritten bytes, in order.
     pieces: VecDeque<Bytes>,
+    /// Headers and small parts that follow `pieces`.
     shared_buffer: BytesMut,
 }
 
@@ -89,7 +91,8 @@ impl Batch {
                     }
                     let piece = &piece[..piece.len().min(bytes_max - bytes)];
                     *slice = IoSlice::new(piece);
-                    (count, bytes) = (count + 1, bytes + piece.len());
+                    count += 1;
+                    bytes += piece.len();
                 }
                 let written = Pin::new(&mut *to).poll_write_vectored(cx, &slices[..count]);
                 waited |= written.is_pending();

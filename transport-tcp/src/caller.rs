@@ -1,4 +1,4 @@
-//! [`Caller`]: the origin of an inbound connection.
+//! [`Caller`]: the remote address of an inbound connection.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};

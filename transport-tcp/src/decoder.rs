@@ -28,9 +28,12 @@ pub(crate) struct Decoder {
     bytes: BytesMut,
     /// The header of the frame whose payload is incomplete.
     header: Option<Header>,
+    /// The protocol version that each frame must have.
     version: u8,
+    /// The sequence number that the next frame must have.
     sequence: u32,
     payload_bytes_max: usize,
+    /// Minimum capacity of the read buffer.
     read_bytes: usize,
 }
 

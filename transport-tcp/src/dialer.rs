@@ -1,4 +1,5 @@
-//! [`Dialer`]: the task that maintains an outbound connection to a peer and writes the queued frames.
+//! [`Dialer`]: the task that maintains an outbound connection to a peer and writes the queued
+//! frames.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -47,8 +48,13 @@ pub(crate) struct Dialer {
     pub(crate) has_recorded_refusal: AtomicBool,
 }
 
-/// The dialled address, and the connection after its handshake.
-type Dialled = (Arc<str>, Socket<ByteStream>, Handshake);
+/// An outbound connection whose handshake succeeded.
+struct Dialled {
+    /// The peer's address as it is configured, before name resolution.
+    address: Arc<str>,
+    socket: Socket<ByteStream>,
+    handshake: Handshake,
+}
 
 /// Initial timeout per resolved address; doubles after every failed attempt. A dead address thus
 /// costs little time while the peer restarts at another address, and a slow address is still
@@ -107,7 +113,11 @@ impl Dialer {
             self.outbox.wait_until_nonempty().await; // dialled only when there are frames to send
         }
         match self.dial_candidates(sources, address_timeout).await {
-            Ok((address, socket, handshake)) => {
+            Ok(Dialled {
+                address,
+                socket,
+                handshake,
+            }) => {
                 let (process, pongs) = DialledProcess::new(
                     handshake.incarnation,
                     handshake.store,
@@ -210,7 +220,7 @@ impl Dialer {
                 break;
             }
         }
-        self.addresses.record_working_address(&found.0);
+        self.addresses.record_working_address(&found.address);
         found
     }
 
@@ -246,7 +256,13 @@ impl Dialer {
                 .await
                 .unwrap_or(Err(CloseReason::HandshakeTimeout { wait_max }))
             {
-                Ok((socket, handshake)) => return Ok((Arc::clone(name), socket, handshake)),
+                Ok((socket, handshake)) => {
+                    return Ok(Dialled {
+                        address: Arc::clone(name),
+                        socket,
+                        handshake,
+                    });
+                }
                 Err(error) => close_reason = close_reason.or(error),
             }
         }
@@ -320,7 +336,7 @@ impl Dialer {
                     .record_refusal(peer, refusal.code(), &refusal.to_string());
             }
             CloseReason::RefusedByPeer { code, reason } => {
-                self.registry.record_refusal(peer, *code, reason)
+                self.registry.record_refusal(peer, *code, reason);
             }
             _ => {}
         }
@@ -402,19 +418,21 @@ impl Dialer {
             mut decoder,
             ..
         } = handshake;
-        let rate = self.registry.config.bulk_bytes_per_second_max;
-        let mut rate = rate
-            .filter(|_| self.purpose == Purpose::Bulk)
-            .map(RateLimit::new);
+        let mut rate = match self.purpose {
+            Purpose::Consensus => None,
+            Purpose::Bulk => self
+                .registry
+                .config
+                .bulk_bytes_per_second_max
+                .map(RateLimit::new),
+        };
         let write = async {
             let mut batch = Batch::new(encoder);
             let mut frames: Vec<(Lane, Frame)> = Vec::new();
             loop {
-                if self
-                    .outbox
-                    .take(&mut frames, self.registry.config.write_bytes_max)
-                    .await
-                {
+                let bytes_max = self.registry.config.write_bytes_max;
+                let is_ping_due = self.outbox.take(&mut frames, bytes_max).await;
+                if is_ping_due {
                     process.count_ping();
                     batch.push(Kind::Ping, Lane::Control, &Frame::default());
                 }

@@ -132,11 +132,11 @@ impl Handshake {
                 refusal => refusal,
             })?;
         let sent: Bytes = local_hello.encode().into();
-        let secret = registry
-            .security
-            .secret
-            .as_ref()
-            .filter(|_| agreement.proofs);
+        let secret = if agreement.proofs {
+            registry.security.secret.as_ref()
+        } else {
+            None
+        };
         // A caller that must prove the secret is admitted only after its proof.
         let Some(secret) = secret else {
             let process = registry.admit_process(peer_hello, source).await?;

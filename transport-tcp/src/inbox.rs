@@ -32,6 +32,7 @@ struct State {
     /// Memory budget per peer and purpose. A budget outlasts its connection, whose frames may still
     /// be queued.
     budgets: HashMap<(NodeId, Purpose), Arc<Budget>>,
+    /// Number of connections so far, from which each connection gets its ID.
     connections: u64,
 }
 

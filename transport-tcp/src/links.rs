@@ -1,4 +1,5 @@
-//! [`Links`]: the peers that this node dials, with 2 connections each. Every connection has its own outbox (send queue).
+//! [`Links`]: the peers that this node dials, with two connections each. Every connection has its
+//! own outbox (send queue).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! [`PeerAddresses`]: the candidate addresses of a peer, the last working address, and the current outage.
+//! [`PeerAddresses`]: the candidate addresses of a peer, the last working address, and the current
+//! outage.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -142,11 +143,10 @@ impl PeerAddresses {
     /// Records that the peer is reachable. Returns the duration of the outage, if the outage was
     /// reported.
     pub(crate) fn end_outage(&self) -> Option<Duration> {
-        self.contact()
-            .outage
-            .take()
-            .filter(|outage| outage.is_reported)
-            .map(|outage| outage.since.elapsed())
+        match self.contact().outage.take() {
+            Some(outage) if outage.is_reported => Some(outage.since.elapsed()),
+            _ => None,
+        }
     }
 
     /// Records that the peer is unreachable. Returns `true` once per outage, when the outage has
@@ -167,11 +167,10 @@ impl PeerAddresses {
 
     /// Returns the reason for the current outage, if the outage was reported.
     pub(crate) fn problem(&self) -> Option<Arc<str>> {
-        self.contact()
-            .outage
-            .as_ref()
-            .filter(|outage| outage.is_reported)
-            .map(|outage| Arc::clone(&outage.reason))
+        match &self.contact().outage {
+            Some(outage) if outage.is_reported => Some(Arc::clone(&outage.reason)),
+            _ => None,
+        }
     }
 
     fn contact(&self) -> MutexGuard<'_, Contact> {

@@ -9,10 +9,12 @@ use consensus_api::{Incarnation, StoreId};
 /// Number of replaced incarnations that are remembered per peer.
 const PAST_INCARNATIONS_MAX: usize = 8;
 
-/// The incarnations of a peer that have connected to this node.
+/// The incarnations of a peer that have connected to this node. An *incarnation* is the ID of one
+/// run of the peer's process.
 #[derive(Debug)]
 pub(crate) struct PeerProcesses {
     current: Arc<PeerProcess>,
+    /// The incarnations that were replaced, newest first.
     past: VecDeque<Incarnation>,
     /// The store ID that the membership records for this peer, if any.
     recorded_store: Option<StoreId>,
@@ -23,6 +25,7 @@ pub(crate) struct PeerProcesses {
 pub(crate) struct PeerProcess {
     incarnation: Incarnation,
     store: StoreId,
+    /// Whether the process has sent data after a handshake.
     has_sent: AtomicBool,
 }
 

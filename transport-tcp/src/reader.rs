@@ -76,7 +76,7 @@ impl Reader {
                     .log_closed_connection(self.peer, close_reason.name(), &close_reason);
             }
             close_reason => {
-                debug!(peer = %self.peer, reason = %close_reason, "closed a connection")
+                debug!(peer = %self.peer, reason = %close_reason, "closed a connection");
             }
         }
     }

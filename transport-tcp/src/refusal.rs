@@ -15,7 +15,8 @@ use crate::caller::Caller;
 use crate::frame::FrameError;
 
 /// The reason why two nodes cannot connect. The messages name both nodes, so that they read the
-/// same on either side.
+/// same on either side. In the variants, `me` is the node that refuses, and `ours` is its value.
+/// `peer` is the other node, and `theirs` is its value.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub(crate) enum Refusal {
     #[error(

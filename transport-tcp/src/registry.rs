@@ -1,4 +1,5 @@
-//! [`Registry`]: the state that all tasks of a transport share. Admits peers and throttles reports to the operator.
+//! [`Registry`]: the state that all tasks of a transport share. Admits peers and throttles reports
+//! to the operator.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Display;
@@ -62,6 +63,7 @@ struct State {
     closings: LogThrottle<(NodeId, &'static str)>,
     /// Peers whose process was admitted again after another process had replaced it.
     readmissions: LogThrottle<NodeId>,
+    /// The incarnations of each peer that have connected to this node.
     processes: HashMap<NodeId, PeerProcesses>,
     /// The address of each peer's most recently admitted process.
     admitted_from: HashMap<NodeId, Arc<str>>,
@@ -131,10 +133,9 @@ impl Registry {
         let is_due = state
             .unknown_peer_at
             .is_none_or(|at| now >= at + UNKNOWN_PEER_INTERVAL);
-        if let Some(address) = source
-            .listening_on(peer_hello.port)
-            .0
-            .filter(|_| is_due && peer_hello.port != 0)
+        if is_due
+            && peer_hello.port != 0
+            && let Caller(Some(address)) = source.listening_on(peer_hello.port)
         {
             state.unknown_peer_at = Some(now);
             drop(state);
@@ -189,10 +190,17 @@ impl Registry {
             } else {
                 !processes.is_some_and(|processes| processes.is_current(peer_hello.incarnation))
             };
-            needs_probe.then(|| Arc::clone(dialled))?
+            if !needs_probe {
+                return None;
+            }
+            Arc::clone(dialled)
         };
         let wait_max = PROBE_TIMEOUT.min(self.config.handshake_wait_max / 2);
-        dialled.is_running(wait_max).await.then_some(dialled)
+        if dialled.is_running(wait_max).await {
+            Some(dialled)
+        } else {
+            None
+        }
     }
 
     /// Makes the sender of `peer_hello` the peer's current process, or refuses the sender.
@@ -231,8 +239,8 @@ impl Registry {
             .peers
             .entry(peer)
             .and_modify(|refusal| *refusal = None);
-        if let Some(known) = state.incarnations.get(&peer).filter(|_| !is_readmitted) {
-            known.send_if_modified(|known| known.replace(incarnation) != Some(incarnation));
+        if !is_readmitted && let Some(watchers) = state.incarnations.get(&peer) {
+            watchers.send_if_modified(|known| known.replace(incarnation) != Some(incarnation));
         }
         // A single return may be a delayed hello. Two processes that keep replacing each other must
         // be reported.
@@ -347,6 +355,7 @@ impl Registry {
         self.state().dialled.insert(peer, process);
     }
 
+    /// Makes `peer` a peer, whose inbound connections are admitted.
     pub(crate) fn add(&self, peer: NodeId) {
         self.state().peers.entry(peer).or_default();
     }

@@ -296,9 +296,10 @@ impl Transport for Tcp {
         if self.pending_events.is_empty() {
             self.inbox.take(&mut self.pending_events, cx);
         }
-        self.pending_events
-            .pop_front()
-            .map_or(Poll::Pending, |item| Poll::Ready(item.release()))
+        match self.pending_events.pop_front() {
+            Some(item) => Poll::Ready(item.release()),
+            None => Poll::Pending,
+        }
     }
 
     fn frame_bytes_max(&self) -> usize {

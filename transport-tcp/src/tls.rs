@@ -52,6 +52,7 @@ pub struct Tls {
 
 #[derive(Debug)]
 struct Shared {
+    /// The files to reload, or `None` if the certificates came from memory.
     files: Option<Sources>,
     configs: TlsConfigs,
     /// The name that the certificate must contain, once a node has attached the transport.
@@ -218,13 +219,13 @@ impl Tls {
                     Err(Refusal::Application { peer }.into())
                 }
             }
-            Err(error) => Err(refusal_in(&error, me, peer).map_or_else(
-                || {
-                    let problem = format!("node {peer} did not answer with TLS ({error})");
-                    Refusal::Encryption { problem }.into()
-                },
-                CloseReason::Refused,
-            )),
+            Err(error) => {
+                if let Some(refusal) = refusal_in(&error, me, peer) {
+                    return Err(refusal.into());
+                }
+                let problem = format!("node {peer} did not answer with TLS ({error})");
+                Err(Refusal::Encryption { problem }.into())
+            }
         }
     }
 

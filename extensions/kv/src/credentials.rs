@@ -1,4 +1,5 @@
-//! [`Credentials`]: the optional shared secret and certificates with which members authenticate each other, and the certificate for clients.
+//! [`Credentials`]: the optional shared secret and certificates with which members authenticate
+//! each other, and the certificate for clients.
 
 use std::path::{Path, PathBuf};
 #[cfg(not(feature = "tls"))]
@@ -188,15 +189,16 @@ impl Credentials {
         let (Some(certificate), Some(key)) = (&self.client_tls_cert, &self.client_tls_key) else {
             return Ok(None);
         };
-        let members_authority = self
-            .tls_ca
-            .as_ref()
-            .filter(|_| self.tls_cert == self.client_tls_cert);
-        let issuer = self.client_tls_issuer.as_ref().or(members_authority);
-        let tls = issuer.into_iter().try_fold(
-            ListenerTls::from_files(certificate, key)?,
-            ListenerTls::issued_by,
-        )?;
+        // If clients see the members' certificate, the members' CA has issued it.
+        let members_authority = if self.tls_cert == self.client_tls_cert {
+            self.tls_ca.as_ref()
+        } else {
+            None
+        };
+        let mut tls = ListenerTls::from_files(certificate, key)?;
+        if let Some(issuer) = self.client_tls_issuer.as_ref().or(members_authority) {
+            tls = tls.issued_by(issuer)?;
+        }
         let shared = tls.clone();
         add_certificate(reloader, "clients", move || shared.reload());
         Ok(Some(tls))
@@ -255,7 +257,9 @@ impl LoadedCredentials {
         let client_tls = self.client_tls.clone();
         move |findings| {
             reloader.check_health(findings);
-            client_tls.iter().for_each(|tls| tls.check_health(findings));
+            if let Some(tls) = &client_tls {
+                tls.check_health(findings);
+            }
         }
     }
 }

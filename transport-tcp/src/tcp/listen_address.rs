@@ -28,15 +28,19 @@ pub(crate) fn advertised<'a>(
 ) -> Option<String> {
     let own_address = Address::to_dial(own_address).ok()?;
     let is_wildcard = own_address.ip().is_some_and(|ip| ip.is_unspecified());
-    let is_loopback = own_address
-        .ip()
-        .map_or_else(|| is_local(own_address.host()), |ip| ip.is_loopback());
-    let is_remote = |other: &str| {
+    let is_loopback = match own_address.ip() {
+        Some(ip) => ip.is_loopback(),
+        None => is_local(own_address.host()),
+    };
+    let is_remote_peer = |other: &str| {
         other
             .parse()
             .is_ok_and(|other| is_remote(&other, &own_address))
     };
-    (!(is_wildcard || is_loopback && others.any(is_remote))).then(|| own_address.to_string())
+    if is_wildcard || (is_loopback && others.any(is_remote_peer)) {
+        return None;
+    }
+    Some(own_address.to_string())
 }
 
 /// Returns `found`, or the wildcard address if the name `own_address` resolves only to loopback

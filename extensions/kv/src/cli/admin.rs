@@ -17,6 +17,14 @@ use crate::server::passwords;
 /// Maximum size of a reply, in bytes.
 const REPLY_BYTES_MAX: usize = 1 << 20;
 
+/// A member's reply to a command.
+enum MemberReply {
+    /// A simple string or a bulk string.
+    Text(String),
+    /// An error, which begins with a code such as `NOAUTH`.
+    Error(String),
+}
+
 /// Sends the request and prints the reply. An error states the cause and the remedy.
 pub(crate) async fn run(options: &AdminOptions) -> Result<(), String> {
     let password = match &options.password_file {
@@ -48,16 +56,17 @@ pub(crate) async fn run(options: &AdminOptions) -> Result<(), String> {
             send_request(stream, password, &words).await
         }
     };
-    let text = response.map_err(|error| no_response(&error))?.map_err(|refusal| {
-        match refusal.split(' ').next() {
-            Some("NOAUTH" | "NOPERM") => {
-                format!(
+    let text = match response.map_err(|error| no_response(&error))? {
+        MemberReply::Text(text) => text,
+        MemberReply::Error(refusal) => {
+            if matches!(refusal.split(' ').next(), Some("NOAUTH" | "NOPERM")) {
+                return Err(format!(
                     "{refusal} Give the password of the user admin with --password-file, or in REDISCLI_AUTH."
-                )
+                ));
             }
-            _ => refusal,
+            return Err(refusal);
         }
-    })?;
+    };
     let shown = writeln!(io::stdout(), "{}", text.strip_suffix('\n').unwrap_or(&text));
     shown.map_err(|error| format!("cannot print the reply: {error}"))
 }
@@ -83,13 +92,12 @@ fn words(request: &AdminRequest) -> Vec<String> {
         .collect()
 }
 
-/// Authenticates if there is a password, and sends the command `words`. The inner result is the
-/// reply or the error reply.
+/// Authenticates if there is a password, and sends the command `words`.
 async fn send_request(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     password: Option<String>,
     words: &[String],
-) -> io::Result<Result<String, String>> {
+) -> io::Result<MemberReply> {
     let mut member = BufReader::new(stream);
     if let Some(password) = password {
         // A rejected password is ignored. If the member requires a password, the request fails
@@ -103,11 +111,11 @@ async fn send_request(
     exchange(&mut member, words).await
 }
 
-/// Sends the command `words`. The inner result is the reply or the error reply.
+/// Sends the command `words`, and reads the reply.
 async fn exchange(
     member: &mut BufReader<impl AsyncRead + AsyncWrite + Unpin>,
     words: &[String],
-) -> io::Result<Result<String, String>> {
+) -> io::Result<MemberReply> {
     let mut request = format!("*{}\r\n", words.len());
     request.extend(
         words
@@ -123,8 +131,8 @@ async fn exchange(
         .await?;
     let rest = line.get(1..).unwrap_or_default().trim_end();
     match line.bytes().next() {
-        Some(b'+') => Ok(Ok(rest.to_owned())),
-        Some(b'-') => Ok(Err(rest.to_owned())),
+        Some(b'+') => Ok(MemberReply::Text(rest.to_owned())),
+        Some(b'-') => Ok(MemberReply::Error(rest.to_owned())),
         Some(b'$') => {
             let length = rest
                 .parse()
@@ -132,7 +140,9 @@ async fn exchange(
                 .filter(|length| *length <= REPLY_BYTES_MAX);
             let mut text = vec![0; length.ok_or(io::ErrorKind::InvalidData)?];
             member.read_exact(&mut text).await?;
-            Ok(Ok(String::from_utf8_lossy(&text).into_owned()))
+            Ok(MemberReply::Text(
+                String::from_utf8_lossy(&text).into_owned(),
+            ))
         }
         None => Err(io::ErrorKind::UnexpectedEof.into()),
         Some(_) => Err(io::ErrorKind::InvalidData.into()),

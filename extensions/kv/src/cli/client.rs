@@ -4,7 +4,6 @@
 //! number in that session. An error states whether the command may have been applied. Each run has
 //! a new session, so a command that is repeated in another run may be applied twice.
 
-use std::convert::identity;
 use std::io::{self, BufRead, Read, Write};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -122,18 +121,16 @@ impl CommandRunner {
                 .execute(&step.into())
                 .await
                 .unwrap_or_else(|reply| reply),
-            Request::Query(query, reply_format) => {
-                let response = self.query(query).await;
-                response.map_or_else(identity, |response| {
-                    reply_format.reply(response, wall_time())
-                })
-            }
+            Request::Query(query, reply_format) => match self.query(query).await {
+                Ok(response) => reply_format.reply(response, wall_time()),
+                Err(reply) => reply,
+            },
             Request::Composed(composed) => {
                 let reply_format = composed.reply_format;
-                let response = self.submit(&composed.into()).await;
-                response.map_or_else(identity, |response| {
-                    reply_format.reply(response, wall_time())
-                })
+                match self.submit(&composed.into()).await {
+                    Ok(response) => reply_format.reply(response, wall_time()),
+                    Err(reply) => reply,
+                }
             }
             Request::Execute(queue) => {
                 let command = Command::Transaction {
@@ -230,6 +227,7 @@ fn show(reply: &Reply) -> Result<(), String> {
     shown.map_err(|error| format!("cannot print the reply: {error}"))
 }
 
+/// Appends a line for `reply` to `text`, or for a collection the lines of its elements.
 fn append(reply: &Reply, text: &mut Vec<u8>) {
     match reply {
         Reply::Simple(word) => text.extend_from_slice(word.as_bytes()),

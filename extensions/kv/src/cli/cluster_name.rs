@@ -17,7 +17,7 @@ use crate::console;
 pub(crate) async fn resolve(options: &mut Options) {
     match &mut options.subcommand {
         None => {
-            resolve_in_directory(&mut options.common.cluster, &options.data.join("node-1")).await
+            resolve_in_directory(&mut options.common.cluster, &options.data.join("node-1")).await;
         }
         Some(Subcommand::Node(node) | Subcommand::Join(node)) => {
             resolve_in_directory(&mut node.common.cluster, &node.data).await;
@@ -41,7 +41,12 @@ pub(crate) async fn resolve(options: &mut Options) {
 
 /// Ignores errors, because the command reports them when it opens the log.
 async fn resolve_in_directory(text: &mut String, directory: &Path) {
-    let recorded = async { Some(log_owner(directory).ok()??.0) };
+    let recorded = async {
+        match log_owner(directory) {
+            Ok(Some((cluster, _))) => Some(cluster),
+            Ok(None) | Err(_) => None,
+        }
+    };
     resolve_text(text, recorded).await;
 }
 

@@ -218,9 +218,9 @@ impl NodeOptions {
     /// cluster. An error states the remedy.
     pub(crate) fn members(&self, joins: bool) -> Result<Peers, Explanation> {
         let members = unique_peers(&self.peers, "--peer")?;
-        if let Some(id) = self
-            .id
-            .filter(|id| !joins && members.address(*id).is_none())
+        if !joins
+            && let Some(id) = self.id
+            && members.address(id).is_none()
         {
             return Err(Explanation::new(format!("--peer does not name this member, {id}")).with_remedy(
                 "list an initial member in its own --peer, and a member that was added later starts with \
@@ -279,8 +279,11 @@ impl FromStr for Peer {
 
 fn deadline(text: &str) -> Result<Duration, String> {
     let range = Duration::from_millis(1)..=Duration::from_secs(86_400);
-    let deadline = Some(duration::seconds(text)?).filter(|deadline| range.contains(deadline));
-    deadline.ok_or_else(|| "write a time from 1ms to 1d".to_owned())
+    let deadline = duration::seconds(text)?;
+    if !range.contains(&deadline) {
+        return Err("write a time from 1ms to 1d".to_owned());
+    }
+    Ok(deadline)
 }
 
 #[cfg(test)]

@@ -33,7 +33,7 @@ use crate::server::serve;
 use crate::state::store::Store;
 use crate::units::is_loopback;
 
-/// The configuration of a member.
+/// Everything that a member needs to start: its identity, addresses, options and credentials.
 pub(crate) struct MemberConfig {
     pub id: NodeId,
     pub common: MemberOptions,
@@ -143,6 +143,8 @@ impl MemberConfig {
         }
     }
 
+    /// Starts the node and its listeners, sends the node to `serving`, and serves clients until
+    /// `stop` is set or the node stops.
     async fn run(
         mut self,
         serving: oneshot::Sender<Node<Store>>,
@@ -152,9 +154,9 @@ impl MemberConfig {
         self.credentials.reloader.set_node(self.id);
         let credentials_check = self.credentials.health_check();
         let (limits, warnings) = self.common.limits.effective();
-        warnings
-            .iter()
-            .for_each(|message| console::warn(format_args!("node {}: {message}", self.id)));
+        for message in &warnings {
+            console::warn(format_args!("node {}: {message}", self.id));
+        }
         let socket = reserve(&self.listen).await?;
         let encrypted = match self
             .tls_listen
@@ -208,7 +210,10 @@ impl MemberConfig {
         node.shutdown().await;
         sleep(DRAIN_TIME).await;
         drop((clients, client_listener));
-        cause.map_or(Ok(()), |cause| Err(cause.as_ref().into()))
+        match cause {
+            Some(cause) => Err(cause.as_ref().into()),
+            None => Ok(()),
+        }
     }
 
     /// Returns the start of the commands that the status page suggests. The reader of the page may
@@ -262,11 +267,11 @@ impl MemberConfig {
             "--secret-file",
         ));
         // The libraries log their own warnings about these ports.
-        let mut library_ports: Vec<_> = [self.http.address.as_ref(), self.http.https.as_ref()]
-            .into_iter()
-            .filter(|_| self.common.passwords.http_password_file.is_none())
-            .filter_map(open_password_port)
-            .collect();
+        let mut library_ports = Vec::new();
+        if self.common.passwords.http_password_file.is_none() {
+            library_ports.extend(open_password_port(self.http.address.as_ref()));
+            library_ports.extend(open_password_port(self.http.https.as_ref()));
+        }
         library_ports.extend(open_port(
             self.client_listen.as_ref(),
             requires_secret,
@@ -307,11 +312,12 @@ impl MemberConfig {
         let builder = if self.joins { builder.join() } else { builder };
         let lease_drift_ppm_max = self.common.lease_drift_ppm;
         let is_new = builder.engine_of_log()?.is_none();
-        match self
-            .common
-            .engine
-            .or(EngineChoice::default_of_features().filter(|_| is_new))
-        {
+        // Without a choice, an existing log keeps its engine.
+        let engine = match self.common.engine {
+            None if is_new => EngineChoice::default_of_features(),
+            chosen => chosen,
+        };
+        match engine {
             None => builder.start(),
             #[cfg(feature = "__raft")]
             Some(EngineChoice::Raft) => {

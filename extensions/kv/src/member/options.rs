@@ -108,11 +108,12 @@ impl MemberOptions {
     /// Returns the configuration of the node. The request deadline is longer than an election.
     pub(crate) fn node_config(&self) -> NodeConfig {
         let election_timeout_max = Duration::from_millis(self.election_timeout_ms);
-        let default = NodeConfig::default();
-        let request_deadline = default.request_deadline.max(election_timeout_max * 5 / 2);
-        self.zone
-            .iter()
-            .fold(default, NodeConfig::zone)
+        let mut config = NodeConfig::default();
+        let request_deadline = config.request_deadline.max(election_timeout_max * 5 / 2);
+        if let Some(zone) = &self.zone {
+            config = config.zone(zone);
+        }
+        config
             .preferred_zone(self.preferred_zone.clone())
             .leader_priority(self.leader_priority)
             .leader_placement(self.leader_placement)

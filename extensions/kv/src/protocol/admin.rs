@@ -28,11 +28,10 @@ pub(crate) fn parse(words: &Words<'_>) -> Parsed {
         .map(|word| truncated(word, 512))
         .collect();
     let texts: Vec<&str> = texts.iter().map(String::as_str).collect();
-    let (subcommand, arguments) = texts
-        .split_first()
-        .map_or((String::new(), &[][..]), |(first, rest)| {
-            (first.to_lowercase(), rest)
-        });
+    let (subcommand, arguments) = match texts.split_first() {
+        Some((first, rest)) => (first.to_lowercase(), rest),
+        None => (String::new(), &[][..]),
+    };
     let usage = || Reply::Error(USAGE.into());
     let id = |text: &str| text.parse().map_err(|_| usage());
     Ok(Request::Admin(match (subcommand.as_str(), arguments) {
@@ -114,7 +113,10 @@ pub(crate) async fn execute(node: Node<Store>, request: AdminRequest) -> Reply {
         }
         AdminRequest::Transfer { id } => node.transfer_leadership(id.map(NodeId)).await,
     };
-    done.map_or_else(|error| error_reply(&error, &node.status()), |()| Reply::OK)
+    match done {
+        Ok(()) => Reply::OK,
+        Err(error) => error_reply(&error, &node.status()),
+    }
 }
 
 /// Takes a snapshot that contains every write acknowledged before the call. Returns its last index.
@@ -139,7 +141,11 @@ fn error_reply(error: &Error, status: &Status) -> Reply {
 
 /// Returns the leader, or `None` for a leaderless engine, where each node proposes for itself.
 pub(crate) fn leader(status: &Status) -> Option<NodeId> {
-    status.leader.filter(|_| status.role != Role::Peer)
+    if status.role == Role::Peer {
+        None
+    } else {
+        status.leader
+    }
 }
 
 /// Formats the members, with a line for each member.
@@ -174,12 +180,11 @@ fn status(status: &Status, cluster_id: Option<ClusterId>) -> String {
     let mut text = format!("{status}\n");
     let reason = status.why_no_leader();
     if status.leader.is_none() || reason.is_some() {
-        let reason = reason.filter(|_| status.removed.is_none());
-        let _ = writeln!(
-            text,
-            "it knows no leader{}",
-            reason.map(|it| format!(": {it}")).unwrap_or_default()
-        );
+        let suffix = match reason {
+            Some(reason) if status.removed.is_none() => format!(": {reason}"),
+            _ => String::new(),
+        };
+        let _ = writeln!(text, "it knows no leader{suffix}");
     }
     text += &format_members(&status.membership, leader(status));
     // Writing to a `String` cannot fail.

@@ -36,7 +36,10 @@ impl Decimal {
                     .checked_sub(i32::try_from(position).ok()?)?
                     .saturating_sub(1),
             );
-            if let (Ok(power), true) = (power, digit > 0) {
+            // A negative power belongs to a digit after the last decimal place.
+            if digit > 0
+                && let Ok(power) = power
+            {
                 sum = sum.checked_add(10_i128.checked_pow(power)?.checked_mul(digit)?)?;
             }
         }

@@ -150,13 +150,12 @@ pub(crate) fn set(words: &Words<'_>) -> Parsed {
             b"get" => set.answer = SetAnswer::Previous,
             b"keepttl" if expiry.is_none() => set.lifetime = Lifetime::Kept,
             option => {
-                let form = Expiry::of_option(option)
-                    .filter(|_| !keeps_ttl)
-                    .ok_or(Reply::SYNTAX_ERROR)?;
-                if expiry.is_some_and(|(before, _)| before != form) {
+                let kind = Expiry::of_option(option).ok_or(Reply::SYNTAX_ERROR)?;
+                // An expiry option may be repeated, but not combined with another.
+                if keeps_ttl || expiry.is_some_and(|(earlier, _)| earlier != kind) {
                     return Err(Reply::SYNTAX_ERROR);
                 }
-                expiry = Some((form, options.next().ok_or(Reply::SYNTAX_ERROR)?));
+                expiry = Some((kind, options.next().ok_or(Reply::SYNTAX_ERROR)?));
             }
         }
     }

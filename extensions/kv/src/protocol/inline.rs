@@ -25,10 +25,10 @@ fn take_word<'a>(mut line: &'a [u8], word: &mut Vec<u8>) -> Option<&'a [u8]> {
             [blank, ..] if blank.is_ascii_whitespace() => return Some(line),
             [quote @ (b'"' | b'\''), rest @ ..] => {
                 let rest = take_quoted(rest, *quote, word)?;
-                return rest
-                    .first()
-                    .is_none_or(u8::is_ascii_whitespace)
-                    .then_some(rest);
+                return match rest {
+                    [next, ..] if !next.is_ascii_whitespace() => None,
+                    _ => Some(rest),
+                };
             }
             [byte, rest @ ..] => {
                 word.push(*byte);

@@ -1,4 +1,5 @@
-//! [`Limits`]: the limits that a server imposes on clients. A client that exceeds a limit gets an error, must wait or is disconnected.
+//! [`Limits`]: the limits that a server imposes on clients. A client that exceeds a limit gets an
+//! error, must wait or is disconnected.
 
 use clap::Args;
 

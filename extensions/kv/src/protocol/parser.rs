@@ -1,4 +1,5 @@
-//! [`Parser`]: splits a client's byte stream into commands, and each command into words (its name and arguments).
+//! [`Parser`]: splits a client's byte stream into commands, and each command into words (its name
+//! and arguments).
 //!
 //! A command is a RESP array of bulk strings. The crate `redis-protocol` decodes each string. This
 //! module decodes the array, for 3 reasons: parsing resumes where partial input ended, nested
@@ -48,7 +49,7 @@ pub(crate) struct Parser {
     is_oversized: bool,
     /// Whether the stricter limits for a client without a password apply.
     pub is_unauthenticated: bool,
-    /// The announced number of words of the current array. `None` between commands.
+    /// The number of words that the header of the current array states. `None` between commands.
     array_len: Option<usize>,
     /// The words parsed so far, as ranges of the input buffer.
     word_ranges: Vec<Range<usize>>,
@@ -163,7 +164,8 @@ impl Parser {
                 .map(|position| command.slice(position)),
         );
         self.word_ranges.shrink_to(WORDS_KEPT);
-        (self.array_len, self.position) = (None, 0);
+        self.array_len = None;
+        self.position = 0;
         Ok(true)
     }
 

@@ -1,4 +1,5 @@
-//! [`ReadModifyWrite`]: commands that depend on the current value in a way that no [`Step`] supports.
+//! [`ReadModifyWrite`]: commands that depend on the current value in a way that no [`Step`]
+//! supports.
 //!
 //! They use optimistic concurrency control: read the key, propose the write on condition that the
 //! version is unchanged, and retry on conflict.
@@ -56,6 +57,7 @@ pub(crate) enum ExpireIf {
 }
 
 impl ExpireIf {
+    /// Returns whether the condition permits changing the expiry time from `before` to `end`.
     fn holds(self, before: Option<LogTime>, end: LogTime) -> bool {
         match self {
             Self::NoTtl => before.is_none(),
@@ -143,6 +145,7 @@ impl ReadModifyWrite {
     }
 }
 
+/// Returns the value after SETRANGE has written `part` at `offset`.
 fn overwritten(
     current: Option<&Value>,
     offset: usize,
@@ -163,14 +166,13 @@ fn overwritten(
     Ok(value.into())
 }
 
+/// Returns the value after INCRBYFLOAT has added `delta`. A missing key counts as 0.
 fn added(current: Option<&Value>, delta: Decimal) -> Result<Decimal, Reply> {
-    let before = current.map_or(Some(Decimal::default()), |current| {
-        Decimal::parse(&current.bytes)
-    });
-    before
-        .ok_or(Reply::NOT_A_FLOAT)?
-        .plus(delta)
-        .ok_or(Reply::NOT_A_FLOAT)
+    let before = match current {
+        Some(current) => Decimal::parse(&current.bytes).ok_or(Reply::NOT_A_FLOAT)?,
+        None => Decimal::default(),
+    };
+    before.plus(delta).ok_or(Reply::NOT_A_FLOAT)
 }
 
 /// Reads `keys` linearizably. If a key has expired by the wall clock but not by log time, first

@@ -1,4 +1,5 @@
-//! [`ReplyFormat`]: derives the reply to a Redis command from the response to the store command that implements it.
+//! [`ReplyFormat`]: derives the reply to a Redis command from the response to the store command
+//! that implements it.
 
 use bytes::Bytes;
 use quorate::machine::LogTime;

@@ -258,12 +258,10 @@ fn unknown(name: &[u8], arguments: &[Bytes]) -> Reply {
     }
     let mut quoted = String::new();
     for argument in arguments {
-        let Some(remaining_bytes) = QUOTED_BYTES_MAX
-            .checked_sub(quoted.len())
-            .filter(|remaining_bytes| *remaining_bytes > 0)
-        else {
+        let remaining_bytes = QUOTED_BYTES_MAX.saturating_sub(quoted.len());
+        if remaining_bytes == 0 {
             break;
-        };
+        }
         quoted.extend(["'", &truncated(argument, remaining_bytes), "' "]);
     }
     let name = truncated(name, QUOTED_BYTES_MAX);

@@ -35,13 +35,16 @@ pub(crate) struct Queue {
     pub steps: Vec<Step>,
     /// The source of the reply to each queued command.
     pub queued_replies: Vec<QueuedReply>,
+    /// Total size of the commands since MULTI.
     bytes: usize,
+    /// Whether a command was rejected, so that EXEC aborts.
     failed: bool,
 }
 
 /// The source of the reply to a queued command.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum QueuedReply {
+    /// A reply that does not depend on the store.
     Known(Reply),
     /// The response to a single step.
     Step(ReplyFormat),

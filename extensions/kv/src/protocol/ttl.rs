@@ -137,7 +137,7 @@ fn conditions(words: &[Bytes]) -> Result<Vec<ExpireIf>, Reply> {
 pub(crate) fn get_and_expire(words: &Words<'_>) -> Parsed {
     let key = words.key(1)?;
     let mut expiry: Option<(Expiry, &Bytes)> = None;
-    let mut persists: _ = false;
+    let mut persists = false;
     let mut options = words.list[2..].iter();
     while let Some(option) = options.next() {
         let option = option.to_ascii_lowercase();
@@ -145,10 +145,12 @@ pub(crate) fn get_and_expire(words: &Words<'_>) -> Parsed {
             persists = true;
             continue;
         }
-        let form = Expiry::of_option(&option)
-            .filter(|form| expiry.is_none_or(|(before, _)| before == *form));
-        let form = form.filter(|_| !persists).ok_or(Reply::SYNTAX_ERROR)?;
-        expiry = Some((form, options.next().ok_or(Reply::SYNTAX_ERROR)?));
+        let kind = Expiry::of_option(&option).ok_or(Reply::SYNTAX_ERROR)?;
+        // An expiry option may be repeated, but not combined with another.
+        if persists || expiry.is_some_and(|(earlier, _)| earlier != kind) {
+            return Err(Reply::SYNTAX_ERROR);
+        }
+        expiry = Some((kind, options.next().ok_or(Reply::SYNTAX_ERROR)?));
     }
     let change = match expiry {
         None if !persists => return Ok(Request::Query(Query::Get(key), ReplyFormat::Plain)),

@@ -146,12 +146,12 @@ impl<'a, R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<'a, R, W> {
     /// in flight.
     fn has_capacity(&self) -> bool {
         let is_unauthenticated = self.session.permission.is_none();
-        self.pipeline.len()
-            < if is_unauthenticated {
-                1
-            } else {
-                self.server.limits.pipeline_depth_max
-            }
+        let depth_max = if is_unauthenticated {
+            1
+        } else {
+            self.server.limits.pipeline_depth_max
+        };
+        self.pipeline.len() < depth_max
     }
 
     /// Returns the size at which replies are written before more are collected. An unauthenticated
@@ -266,9 +266,11 @@ pub(crate) async fn close(
     to.shutdown().await?;
     let mut sink = tokio::io::sink();
     let drain = tokio::io::copy(&mut from, &mut sink);
-    timeout(LINGER, drain)
-        .await
-        .map_or(Ok(()), |copied| copied.map(drop))
+    match timeout(LINGER, drain).await {
+        Ok(Err(error)) => Err(error),
+        // A client that keeps its side open beyond the timeout is no error.
+        Ok(Ok(_)) | Err(_) => Ok(()),
+    }
 }
 
 #[cfg(test)]

@@ -65,8 +65,12 @@ pub(crate) struct Server {
     pub limits: Limits,
     pub passwords: Passwords,
     pub port: u16,
+    /// The time at which the server started.
     pub since: Instant,
+    /// The memory budget for the replies that clients have not read yet.
     pub backlog: Arc<Backlog>,
+    /// The lock that lets one TLS handshake at a time compute, so that the node's tasks run in
+    /// between.
     handshakes: sync::Mutex<()>,
     pub connections_received: AtomicU64,
     /// Number of commands received since the start.

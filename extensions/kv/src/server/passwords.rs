@@ -131,7 +131,11 @@ impl Passwords {
 
     /// Returns the permission of a client that has sent no password.
     pub(crate) fn anonymous_permission(&self) -> Option<Permission> {
-        (!self.are_required()).then_some(Permission::Administer)
+        if self.are_required() {
+            None
+        } else {
+            Some(Permission::Administer)
+        }
     }
 
     /// Returns whether `given` is a password of any user or of the status page.
@@ -152,11 +156,11 @@ impl Passwords {
             b"admin" => (&self.admin, &self.default, Permission::Administer),
             _ => return None,
         };
-        let password = user_password.as_ref().or(fallback.as_ref());
-        // As in Redis, a user without a password accepts any password.
-        password
-            .is_none_or(|password| password.matches(given))
-            .then_some(permission)
+        match user_password.as_ref().or(fallback.as_ref()) {
+            Some(password) if !password.matches(given) => None,
+            // As in Redis, a user without a password accepts any password.
+            _ => Some(permission),
+        }
     }
 }
 

@@ -82,19 +82,31 @@ enum ReadBatch {
     Collecting(Vec<BatchedQuery>),
     Reading {
         count: usize,
-        read: PendingResult<Outcome>,
+        read: PendingResult<BatchResult>,
     },
     /// A WATCH, a read-modify-write or a range query, which like a read holds back later commands.
-    /// Yields the log index of its write, its reply, and the keys to watch.
-    Exclusive(PendingResult<(Index, Reply, Vec<Watched>)>),
+    Exclusive(PendingResult<ExclusiveResult>),
 }
 
 type BatchedQuery = (Query, ReplyFormat);
 
-/// The replies to all queries of a batch. `Err` returns the queries, which must go through the log
-/// because the expiry of a key is undecided: the key has expired by the wall clock, but not yet by
-/// log time.
-type Outcome = Result<Vec<Reply>, Vec<BatchedQuery>>;
+/// The result of the read for a batch of queries.
+enum BatchResult {
+    /// The reply to each query.
+    Replies(Vec<Reply>),
+    /// All queries, which must go through the log because the expiry of a key is undecided: the key
+    /// has expired by the wall clock, but not yet by log time.
+    Undecided(Vec<BatchedQuery>),
+}
+
+/// The result of a command that runs exclusively.
+struct ExclusiveResult {
+    /// The log index of the command's write, or 0 if it wrote nothing.
+    written: Index,
+    reply: Reply,
+    /// The keys that a WATCH adds to the watched keys.
+    watched: Vec<Watched>,
+}
 
 type PendingResult<T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send>>;
 
@@ -143,7 +155,12 @@ impl Pipeline {
                 let level = self.level.of_node(self.written);
                 self.batch = ReadBatch::Exclusive(Box::pin(async move {
                     let response = read_range(&node, level, query).await?;
-                    Ok((Index::ZERO, range_reply(response).await, Vec::new()))
+                    let reply = range_reply(response).await;
+                    Ok(ExclusiveResult {
+                        written: Index::ZERO,
+                        reply,
+                        watched: Vec::new(),
+                    })
                 }));
             }
             Request::Query(query, reply_format) if self.proposals > 0 => {
@@ -164,9 +181,12 @@ impl Pipeline {
             Request::ReadModifyWrite(update) if batch.is_empty() && self.slots.is_empty() => {
                 let result = update.execute(self.node.clone());
                 self.batch = ReadBatch::Exclusive(Box::pin(async {
-                    result
-                        .await
-                        .map(|(index, reply)| (index, reply, Vec::new()))
+                    let (written, reply) = result.await?;
+                    Ok(ExclusiveResult {
+                        written,
+                        reply,
+                        watched: Vec::new(),
+                    })
                 }));
             }
             Request::Ready(reply) | Request::Rejected(reply) if batch.is_empty() => {
@@ -278,18 +298,18 @@ impl Pipeline {
             ReadBatch::Collecting(_) => return Poll::Pending,
             ReadBatch::Exclusive(future) => {
                 let reply = match ready!(future.as_mut().poll(cx)) {
-                    Ok((_, _, versions)) if self.watched.len() + versions.len() > WATCHED_MAX => {
+                    Ok(done) if self.watched.len() + done.watched.len() > WATCHED_MAX => {
                         Reply::error(format!("ERR at most {WATCHED_MAX} keys can be watched"))
                     }
-                    Ok((index, reply, versions)) => {
-                        self.written = index.max(self.written);
+                    Ok(done) => {
+                        self.written = done.written.max(self.written);
                         // A key that is watched already keeps its older version.
-                        for (key, version) in versions {
+                        for (key, version) in done.watched {
                             if self.watched.iter().all(|(watched, _)| *watched != key) {
                                 self.watched.push((key, version));
                             }
                         }
-                        reply
+                        done.reply
                     }
                     Err(error) => Reply::of_node(error, &self.node.status()),
                 };
@@ -303,8 +323,10 @@ impl Pipeline {
         let outcome = ready!(read.as_mut().poll(cx));
         self.batch = ReadBatch::Collecting(Vec::new());
         match outcome {
-            Ok(Ok(replies)) => self.slots.extend(replies.into_iter().map(Slot::Ready)),
-            Ok(Err(undecided)) => {
+            Ok(BatchResult::Replies(replies)) => {
+                self.slots.extend(replies.into_iter().map(Slot::Ready));
+            }
+            Ok(BatchResult::Undecided(undecided)) => {
                 for (query, reply_format) in undecided {
                     self.propose(
                         cx,
@@ -345,6 +367,7 @@ impl Default for Conversion {
     }
 }
 
+/// Converts the result of a proposal to a reply, and raises `written` to the proposal's log index.
 fn reply_to(
     result: Result<(Index, Response), Error>,
     conversion: Conversion,
@@ -366,19 +389,27 @@ fn reply_to(
     }
 }
 
-async fn watch(node: Node<Store>, keys: Vec<Bytes>) -> Result<(Index, Reply, Vec<Watched>), Error> {
+/// Executes WATCH: reads the current version of each key.
+async fn watch(node: Node<Store>, keys: Vec<Bytes>) -> Result<ExclusiveResult, Error> {
     let found = read_values(&node, keys).await?.into_iter();
     let versions = found.map(|(key, value)| (key, value.map(|value| value.version)));
-    Ok((Index::ZERO, Reply::OK, versions.collect()))
+    Ok(ExclusiveResult {
+        written: Index::ZERO,
+        reply: Reply::OK,
+        watched: versions.collect(),
+    })
 }
 
 /// Evaluates a batch on a single state. Returns all queries if any query is undecided.
-fn evaluate_batch(store: &Store, queries: Vec<BatchedQuery>) -> Outcome {
+fn evaluate_batch(store: &Store, queries: Vec<BatchedQuery>) -> BatchResult {
     let now = wall_time();
     let time = now.max(store.time);
     let reply = |(query, reply_format): &BatchedQuery| {
         Ok(reply_format.reply(store.evaluate(query, now)?, time))
     };
     let replies: Result<_, Undecided> = queries.iter().map(reply).collect();
-    replies.map_err(|Undecided| queries)
+    match replies {
+        Ok(replies) => BatchResult::Replies(replies),
+        Err(Undecided) => BatchResult::Undecided(queries),
+    }
 }

@@ -1,4 +1,5 @@
-//! [`TimedQuery`]: a query outside the log, for `kv client` and for the queries that [visit a range](Query::visits_range) of keys.
+//! [`TimedQuery`]: a query outside the log, for `kv client` and for the queries that [visit a
+//! range](Query::visits_range) of keys.
 //!
 //! A range query runs on a copy of the store, beside the writes. It stays out of the log even if an
 //! expiry is undecided, because every replica would evaluate it between 2 writes. Instead,

@@ -1,5 +1,5 @@
-//! [`Session`]: the settings and the permission of a connection, and the commands that do not use the log: AUTH, HELLO, CLIENT, CONFIG,
-//! COMMAND, INFO, READONLY, READWRITE and QUIT.
+//! [`Session`]: the settings and the permission of a connection, and the commands that do not use
+//! the log: AUTH, HELLO, CLIENT, CONFIG, COMMAND, INFO, READONLY, READWRITE and QUIT.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -77,10 +77,7 @@ impl Session {
 
     /// Executes a command that was parsed as [`Request::Session`].
     pub(crate) fn execute(&mut self, words: &[Bytes], server: &Arc<Server>) -> Reply {
-        let (name, arguments) = words
-            .split_first()
-            .map_or((&b""[..], words), |(name, rest)| (&name[..], rest));
-        let name = lower(name);
+        let (name, arguments) = first_lower(words);
         if let Some(page) = help::page(&name, arguments) {
             return page;
         }
@@ -131,21 +128,20 @@ impl Session {
 
     /// Executes `HELLO [2 | 3 [AUTH user password] [SETNAME name]]`.
     fn hello(&mut self, arguments: &[Bytes], server: &Server) -> Reply {
-        let (version, mut options) = match arguments.split_first() {
-            None => (None, arguments),
-            Some((version, options)) => (Some(integer::parse(version)), options),
-        };
-        let protocol = match version {
+        let protocol = match arguments.first() {
             None => self.protocol,
-            Some(Some(2)) => Protocol::Resp2,
-            Some(Some(3)) => Protocol::Resp3,
-            Some(Some(_)) => return Reply::Error("NOPROTO unsupported protocol version".into()),
-            Some(None) => {
-                return Reply::Error(
-                    "ERR Protocol version is not an integer or out of range".into(),
-                );
-            }
+            Some(version) => match integer::parse(version) {
+                Some(2) => Protocol::Resp2,
+                Some(3) => Protocol::Resp3,
+                Some(_) => return Reply::Error("NOPROTO unsupported protocol version".into()),
+                None => {
+                    return Reply::Error(
+                        "ERR Protocol version is not an integer or out of range".into(),
+                    );
+                }
+            },
         };
+        let mut options = arguments.get(1..).unwrap_or_default();
         while let Some((option, rest)) = options.split_first() {
             match rest {
                 [user, password, rest @ ..] if lower(option) == "auth" => {
@@ -318,10 +314,12 @@ fn unknown_subcommand(command: &str, subcommand: &[u8]) -> Reply {
     ))
 }
 
+/// Returns the first word in lowercase, or an empty string if there is none, and the other words.
 fn first_lower(words: &[Bytes]) -> (String, &[Bytes]) {
-    words
-        .split_first()
-        .map_or((String::new(), words), |(first, rest)| (lower(first), rest))
+    match words.split_first() {
+        Some((first, rest)) => (lower(first), rest),
+        None => (String::new(), words),
+    }
 }
 
 fn lower(word: &[u8]) -> String {

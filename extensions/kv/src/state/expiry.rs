@@ -25,7 +25,8 @@ impl Expiries {
             .filter(|(expires_at, _)| *expires_at <= now)?
             .clone();
         self.0.remove(&first);
-        Some(first.1)
+        let (_, key) = first;
+        Some(key)
     }
 
     /// Returns the earliest expiry time.

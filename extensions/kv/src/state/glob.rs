@@ -8,6 +8,7 @@
 pub(crate) fn matches(pattern: &[u8], text: &[u8]) -> bool {
     let mut rest = pattern;
     let mut from = 0;
+    // The pattern after the last `*`, and the position in `text` at which that `*` ends so far.
     let mut last_star: Option<(&[u8], usize)> = None;
     loop {
         if let [b'*', after @ ..] = rest {
@@ -20,10 +21,12 @@ pub(crate) fn matches(pattern: &[u8], text: &[u8]) -> bool {
             None => return false,
             Some(&byte) => {
                 if let Some(after) = match_one(rest, byte) {
-                    (rest, from) = (after, from + 1);
+                    rest = after;
+                    from += 1;
                 } else if let Some((after, taken)) = last_star {
                     last_star = Some((after, taken + 1));
-                    (rest, from) = (after, taken + 1);
+                    rest = after;
+                    from = taken + 1;
                 } else {
                     return false;
                 }

@@ -1,4 +1,5 @@
-//! [`Keyspace`]: the map of keys to values. Its order is the same on every replica, so a SCAN can continue on any member.
+//! [`Keyspace`]: the map of keys to values. Its order is the same on every replica, so a SCAN can
+//! continue on any member.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;

@@ -76,9 +76,9 @@ impl StoreSnapshot {
                     skipped.push((key, value));
                 }
             }
-            skipped
-                .drain(..)
-                .for_each(|(key, value)| store.insert(key, value));
+            for (key, value) in skipped.drain(..) {
+                store.insert(key, value);
+            }
         }
         store.changes = changes;
         if !from.fill_buf()?.is_empty() {
@@ -89,8 +89,10 @@ impl StoreSnapshot {
 }
 
 fn read_pair(from: &mut impl Read) -> io::Result<(Bytes, Value)> {
-    let expires_at =
-        Some(LogTime(read_u64(from)?)).filter(|expires_at| *expires_at != LogTime::ZERO);
+    let expires_at = match read_u64(from)? {
+        0 => None,
+        millis => Some(LogTime(millis)),
+    };
     let version = read_u64(from)?;
     let key_len = read_u32(from)?;
     let value_len = read_u32(from)?;

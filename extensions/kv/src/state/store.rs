@@ -303,7 +303,8 @@ impl Store {
             Step::Persist { key } => self.persist(key).into(),
             Step::CompareAndSet { key, old, new } => self.compare_and_set(&key, &old, new).into(),
             Step::Clear => {
-                (self.keys, self.expiries) = (Keyspace::default(), Expiries::default());
+                self.keys = Keyspace::default();
+                self.expiries = Expiries::default();
                 Response::Ok
             }
             Step::Query(query) => self
@@ -369,9 +370,10 @@ impl Store {
     }
 
     fn append(&mut self, key: Bytes, tail: &[u8], value_bytes_max: u64) -> Response {
-        let (head, expires_at) = self.live(&key).map_or((Bytes::new(), None), |value| {
-            (value.bytes.clone(), value.expires_at)
-        });
+        let (head, expires_at) = match self.live(&key) {
+            Some(value) => (value.bytes.clone(), value.expires_at),
+            None => (Bytes::new(), None),
+        };
         let length = head.len() + tail.len();
         if length as u64 > value_bytes_max {
             return Response::Refused(Refusal::TooLong);
@@ -407,17 +409,15 @@ impl Store {
     }
 
     fn compare_and_set(&mut self, key: &Bytes, old: &[u8], new: Bytes) -> bool {
-        let Some(expires_at) = self
-            .live(key)
-            .filter(|value| value.bytes == old)
-            .map(|value| value.expires_at)
-        else {
-            return false;
+        let expires_at = match self.live(key) {
+            Some(value) if value.bytes == old => value.expires_at,
+            _ => return false,
         };
         self.put(key.clone(), new, expires_at);
         true
     }
 
+    /// Writes a value with a new version.
     fn put(&mut self, key: Bytes, bytes: Bytes, expires_at: Option<LogTime>) {
         self.changes += 1;
         self.insert(
@@ -439,10 +439,8 @@ impl Store {
         let Some(before) = self.keys.insert(key, value) else {
             return;
         };
-        if let Some(previous_expiry) = before
-            .value
-            .expires_at
-            .filter(|before| Some(*before) != expires_at)
+        if let Some(previous_expiry) = before.value.expires_at
+            && expires_at != Some(previous_expiry)
         {
             self.expiries.remove(previous_expiry, &before.key);
         }
@@ -459,6 +457,7 @@ impl Store {
         !before.value.is_expired(self.time)
     }
 
+    /// Removes up to `keys_max` keys that have expired by log time.
     fn reclaim(&mut self, keys_max: usize) {
         for _ in 0..keys_max {
             let Some(key) = self.expiries.pop_expired(self.time) else {
