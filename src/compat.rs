@@ -43,10 +43,12 @@ macro_rules! released_root_paths {
         #[allow(deprecated)]
         pub use consensus_api::Protobuf;
         #[doc(hidden)]
+        pub use consensus_api::internal::{Amount, Reads, StateFormat, check_amount, mutation};
+        #[doc(hidden)]
         #[allow(deprecated)]
         pub use consensus_api::{
-            Address, AddressError, After, Amount, Applied, Arrival, Batch, Capabilities, CatchUp,
-            Clock, ClusterId, ClusterName, Commands, Delivery, Dice, DurableState, Effects,
+            Address, AddressError, After, Applied, Arrival, Batch, Capabilities, CatchUp, Clock,
+            ClusterId, ClusterName, Commands, Delivery, Dice, DurableState, Effects,
             ElectionTimers, Engine, EngineName, Entry, EntryKind, EntryRange, Event, Failure,
             FlowLimits, Form, Frame, Generation, GroupId, GroupStorage, HARD_STATE_BYTES_MAX,
             Handover, Identity, InFlight, Incarnation, Index, Lane, Laws, LogReader, LogRemoval,
@@ -54,14 +56,14 @@ macro_rules! released_root_paths {
             Message, MessageError, Moment, Newcomers, NoSnapshots, Op, OptionError, Outcome,
             Outgoing, Outline, PROTOCOL_VERSION, Payload, PayloadError, PeerConnection,
             PeerProgress, PeerRefusal, PeerRefusalKind, Prng, ProposalId, Raw, Reach, ReadId,
-            ReadQueue, ReadRound, Reads, RecordError, Recovered, RecoveredGroups, Refusal, Role,
-            Room, Run, SNAPSHOT_CHUNK_BYTES_MAX, SendError, Sent, SerdeForm, SerdeSnapshot,
-            SessionId, SessionOp, Setup, Simple, SimpleLog, SimpleReader, Snapshot, SnapshotMark,
-            SnapshotReader, SnapshotStorage, SnapshotWriter, Standing, StateFormat, StorageError,
-            StoreId, Succession, Time, Timer, Timing, TrackedLog, TransferRequest, Transport,
-            TransportError, UnhashedTime, WallInterval, Window, Wire, WriteSeq, check_amount,
-            mutation, option_amount, option_check, option_choose, option_default, option_range,
-            option_value, option_words, options, quorum, record, released_options, wire,
+            ReadQueue, ReadRound, RecordError, Recovered, RecoveredGroups, Refusal, Role, Room,
+            Run, SNAPSHOT_CHUNK_BYTES_MAX, SendError, Sent, SerdeForm, SerdeSnapshot, SessionId,
+            SessionOp, Setup, Simple, SimpleLog, SimpleReader, Snapshot, SnapshotMark,
+            SnapshotReader, SnapshotStorage, SnapshotWriter, Standing, StorageError, StoreId,
+            Succession, Time, Timer, Timing, TrackedLog, TransferRequest, Transport,
+            TransportError, UnhashedTime, WallInterval, Window, Wire, WriteSeq, option_amount,
+            option_check, option_choose, option_default, option_range, option_value, option_words,
+            options, quorum, record, released_options, wire,
         };
         #[doc(hidden)]
         #[allow(deprecated)]
@@ -111,6 +113,10 @@ macro_rules! released_root_paths {
     };
 }
 pub(crate) use released_root_paths;
+
+// Released in `health`. A re-export cannot be deprecated.
+#[doc(hidden)]
+pub use crate::internal::{approximate, byte_size};
 
 #[doc(hidden)]
 #[deprecated(note = "use `admin::AdminRequest`")]

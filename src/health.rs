@@ -9,5 +9,6 @@ pub use consensus_api::health::{
 pub use node::{
     Contact, Health, HealthCheckGuard, HealthGauge, Link, MemberHealth, MemberReport, Problem,
 };
+
 #[doc(hidden)]
-pub use node::{approximate, byte_size};
+pub use crate::compat::{approximate, byte_size};

@@ -1,8 +1,9 @@
-//! The items that only the crates of this project use. They may change in any release.
+//! Items that only quorate's own crates use. They may change in any release.
 
+pub use node::internal::{ForcibleRefusal, approximate, byte_size};
+
+pub use crate::compiled::COMPILED_ENGINES;
 #[cfg(all(feature = "__engine", feature = "file"))]
 pub use crate::offline::front_end::{
     NamedBackup, acceptance_flags, check_initial_member, check_survivor_cluster, nothing_done,
 };
-
-pub use node::internal::ForcibleRefusal;

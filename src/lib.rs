@@ -223,9 +223,6 @@ pub use storage_file::FileLog;
 #[doc(inline)]
 pub use transport_tcp::Tcp;
 
-#[doc(hidden)]
-pub use crate::compiled::COMPILED_ENGINES;
-
 compat::released_root_paths!();
 
 /// A handle of a running node. [`Node::builder`](runtime::Node::builder) creates a node, and

@@ -1,10 +1,14 @@
-//! The former names of renamed items, kept so that programs written against earlier releases still
-//! compile.
+//! The former names and paths of items, kept so that programs written against earlier releases
+//! still compile.
 
 use crate::{
     ApplyContext, CatchUp, Effects, ElectionTimers, Generation, Handover, Index, LogSummary,
     Membership, MembershipChange, MembershipError, NodeId, Refusal, Time, TransferRequest,
 };
+
+// Released paths of the items in `internal`. A re-export cannot be deprecated.
+#[doc(hidden)]
+pub use crate::internal::{Amount, PayloadSchema, Reads, StateFormat, check_amount, database};
 
 // A type alias would break `use Room::*` and `Laws(0)`, and a re-export cannot be deprecated.
 #[doc(hidden)]
@@ -164,4 +168,4 @@ impl ElectionTimers {
 
 #[doc(hidden)]
 #[deprecated(note = "use `PayloadSchema`")]
-pub type Form = crate::PayloadSchema;
+pub type Form = PayloadSchema;

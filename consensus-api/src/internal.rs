@@ -2,16 +2,21 @@
 
 pub use crate::dedup::recent_requests::{RecentRequests, RequestState};
 pub use crate::dedup::table::DedupTable;
+pub use crate::encoding::payload_schema::{PayloadSchema, Reads};
+pub use crate::encoding::serde_snapshot::StateFormat;
 pub use crate::engine::field_encoding::{
     Encoding, Flag, List, Map, Optional, Padded, Plain, Rest, Text, Unused, WithLength, ZeroIsNone,
     Zeros,
 };
 pub use crate::engine::wire::Variants;
+pub use crate::explanation::{Explain, Explanation};
+pub use crate::legacy::{Corruption, CorruptionRemedy, LostResponse};
+pub use crate::mutation;
+pub use crate::options::{Amount, check_amount};
 pub use crate::poison::{ignore_poison, lock};
+pub use crate::primitives::display::{are_node_ids_hexadecimal, show_node_ids_in_hexadecimal};
+pub use crate::primitives::identity::Lineage;
 pub use crate::retry::backoff::{Backoff, BackoffUnit};
 pub use crate::retry::failures::{FailureKind, Failures, RetryError, RetrySafety};
 pub use crate::retry::policy::Retry;
-
-pub use crate::explanation::{Explain, Explanation};
-pub use crate::legacy::{Corruption, CorruptionRemedy, LostResponse};
-pub use crate::primitives::display::{are_node_ids_hexadecimal, show_node_ids_in_hexadecimal};
+pub use crate::state_machine::database;

@@ -107,6 +107,7 @@ pub mod internal;
 mod legacy;
 mod log;
 mod membership;
+// Public only because its path is released. Import it from `internal`.
 #[doc(hidden)]
 pub mod mutation;
 mod options;
@@ -120,20 +121,16 @@ mod storage;
 mod transport;
 
 #[doc(hidden)]
-#[allow(deprecated, reason = "former names")]
+#[allow(deprecated, reason = "former names and paths")]
 pub use compat::{
-    Applied, Arrival, Delivery, Dice, Form, Laws, Moment, Newcomers, Outline, Reach, Room,
-    Standing, Succession,
+    Amount, Applied, Arrival, Delivery, Dice, Form, Laws, Moment, Newcomers, Outline,
+    PayloadSchema, Reach, Reads, Room, Standing, StateFormat, Succession, check_amount, database,
 };
 #[cfg(feature = "json")]
 pub use encoding::json::Json;
 pub use encoding::payload::{Payload, PayloadError, Raw};
-#[doc(hidden)]
-pub use encoding::payload_schema::{PayloadSchema, Reads};
 #[cfg(feature = "protobuf")]
 pub use encoding::protobuf::Protobuf;
-#[doc(hidden)]
-pub use encoding::serde_snapshot::StateFormat;
 pub use encoding::serde_snapshot::{SerdeForm, SerdeSnapshot};
 pub use engine::durable_state::DurableState;
 pub use engine::event::{After, Effects, EntryRange, Event, Outcome, Outgoing, ReadId, Sent};
@@ -160,18 +157,12 @@ pub use log::session::{SessionId, SessionOp};
 pub use log::summary::{LogSummary, Run};
 pub use membership::{Membership, MembershipError};
 pub use options::OptionError;
-#[doc(hidden)]
-pub use options::{Amount, check_amount};
-#[doc(hidden)]
-pub use primitives::identity::Lineage;
 pub use primitives::identity::{
     ClusterId, ClusterName, EngineName, GroupId, Identity, Incarnation, NodeId, StoreId,
 };
 pub use primitives::position::{ApplyContext, Generation, Index};
 pub use primitives::time::{Clock, LogTime, Time, Timer, UnhashedTime, WallInterval};
 pub use record::RecordError;
-#[doc(hidden)]
-pub use state_machine::database;
 pub use state_machine::member::Member;
 pub use state_machine::queryable::Queryable;
 pub use state_machine::{Failure, Snapshot, StateMachine};

@@ -311,7 +311,7 @@ macro_rules! option_default {
     ([false]) => { false };
     ([true]) => { true };
     ([$number:literal $($unit:ident)?]) => {
-        $crate::Amount::of($crate::option_amount!($number $($unit)?))
+        $crate::internal::Amount::of($crate::option_amount!($number $($unit)?))
     };
     ([$value:expr]) => { $value };
 }
@@ -321,7 +321,7 @@ macro_rules! option_default {
 macro_rules! option_check {
     ($self:ident $option:ident $default:tt [any]) => {};
     ($self:ident $option:ident $default:tt $range:tt) => {
-        $crate::check_amount(
+        $crate::internal::check_amount(
             stringify!($option),
             &$self.$option,
             &$crate::option_range!($range),
@@ -336,7 +336,7 @@ macro_rules! option_choose {
     ($self:ident $choose:ident $option:ident [any]) => {};
     ($self:ident $choose:ident $option:ident $range:tt) => {
         if let Some(amount) = $choose(stringify!($option), $crate::option_range!($range)) {
-            $self.$option = $crate::Amount::of(amount);
+            $self.$option = $crate::internal::Amount::of(amount);
         }
     };
 }

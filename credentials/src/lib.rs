@@ -68,8 +68,6 @@ pub use incoming::{Incoming, IncomingSender};
 pub use log_throttle::LogThrottle;
 pub use printable::printable;
 pub use refusal_log::RefusalLog;
-#[doc(hidden)]
-pub use reload_failures::ReloadFailures;
 pub use resolver::{Resolver, SystemResolver};
 pub use secret::{Key, PROOF_BYTES, Secret, Side};
 pub use socket::{Reader, Socket, Writer};

@@ -1,10 +1,25 @@
-//! Deprecated names of earlier releases.
+//! The names and paths of earlier releases.
 
 #![allow(deprecated, reason = "this module defines the deprecated items")]
 
 use consensus_api::{Engine, Error, LogStorage, NodeId, StartError, StateMachine, StoreId};
 
-use crate::{Builder, NewCluster, Node, Options, SharedMemoryLog, UnsafeRecovery};
+use crate::{Builder, NewCluster, Node, SharedMemoryLog, UnsafeRecovery};
+
+#[doc(hidden)]
+pub use replica::{CompactionPolicy, Options, Start};
+
+// Released paths of the items in `internal` and `low_level`. A re-export cannot be deprecated.
+#[doc(hidden)]
+pub use crate::internal::{
+    CheckedReader, LogPosition, MetricFamily, MetricSample, UNIQUE_SESSION, Utc, WritePipeline,
+    approximate, byte_size, caught, outline_of_engine, sentence,
+};
+#[doc(hidden)]
+pub use crate::low_level::{
+    Action, Applier, ApplyWork, Chunk, ChunkRead, ChunkWrite, Load, LoadPurpose, OutgoingFrame,
+    Outputs, PointInTime, Replica, ReplicaSetup, Reply, Tickets, describe,
+};
 
 #[doc(hidden)]
 #[deprecated(note = "use `SharedMemoryLog`")]

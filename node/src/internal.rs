@@ -1,8 +1,16 @@
-//! Items that only the crates of quorate use. They may change in any release.
+//! Items that only quorate's own crates use. They may change in any release.
 
+pub use replica::internal::{
+    CauseWithRemedy, ForcibleRefusal, Incompatibility, UNIQUE_SESSION, WritePipeline, approximate,
+    byte_size, caught, outline_of_engine, sentence,
+};
+
+pub use crate::backup::Utc;
+pub use crate::backup::format::CheckedReader;
+pub use crate::handle::erased::{AnyNode, Erased};
+pub use crate::handle::log_position::LogPosition;
+pub use crate::host::group_transport::RegistrationError;
 pub use crate::metrics::exposition::{Exposition, Family};
 pub use crate::metrics::histogram::{Buckets, Histogram};
-
-pub use replica::internal::{CauseWithRemedy, ForcibleRefusal, Incompatibility};
-
-pub use crate::host::group_transport::RegistrationError;
+pub use crate::metrics::{MetricFamily, MetricSample};
+pub use crate::start::launch::CompiledEngine;

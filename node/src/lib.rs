@@ -91,27 +91,25 @@ mod worker;
 
 pub use backup::{BackupError, BackupInfo};
 #[doc(hidden)]
-pub use backup::{Utc, format::CheckedReader};
-#[allow(deprecated, reason = "a released name")]
-pub use compat::MemoryLogs;
+#[allow(deprecated, reason = "released names and paths")]
+pub use compat::{
+    Action, Applier, ApplyWork, CheckedReader, Chunk, ChunkRead, ChunkWrite, CompactionPolicy,
+    Load, LoadPurpose, LogPosition, MemoryLogs, MetricFamily, MetricSample, Options, OutgoingFrame,
+    Outputs, PointInTime, Replica, ReplicaSetup, Reply, Start, Tickets, UNIQUE_SESSION, Utc,
+    WritePipeline, approximate, byte_size, caught, describe, outline_of_engine, sentence,
+};
 pub use disk::{
     ApplyBatch, DigestView, DiskError, DiskQueryable, DiskSnapshot, DiskStateMachine, Export,
     OnDisk, RowDigest,
 };
 pub use handle::Node;
 pub use handle::changes::{Change, ChangeError, Changes};
-#[doc(hidden)]
-pub use handle::erased::{AnyNode, Erased};
 pub use handle::health::HealthCheckGuard;
-#[doc(hidden)]
-pub use handle::log_position::LogPosition;
 pub use host::channel::HostChannel;
 pub use host::config::HostConfig;
 pub use host::{Host, HostStatus};
 pub use local_network::{LocalNetwork, LocalTransport};
 pub use memory_log::{MemoryLog, MemoryReader};
-#[doc(hidden)]
-pub use metrics::{MetricFamily, MetricSample};
 pub use outbox::{Delivery, Outbox, OutboxQueue};
 #[doc(inline)]
 pub use replica::{
@@ -120,19 +118,6 @@ pub use replica::{
     PlacementStatus, Problem, ReadLevel, Removal, SessionAnswer, SnapshotSource, Status,
     StoreRefusal, Upgrade,
 };
-// The released paths of the items in `low_level`.
-#[doc(hidden)]
-pub use replica::{
-    Action, Applier, ApplyWork, Chunk, ChunkRead, ChunkWrite, Load, LoadPurpose, OutgoingFrame,
-    Outputs, PointInTime, Replica, ReplicaSetup, Reply, Tickets, describe,
-};
-#[doc(hidden)]
-#[allow(deprecated, reason = "released names")]
-pub use replica::{CompactionPolicy, Options, Start};
-#[doc(hidden)]
-pub use replica::{
-    UNIQUE_SESSION, WritePipeline, approximate, byte_size, caught, outline_of_engine, sentence,
-};
 pub use shared_memory_log::SharedMemoryLog;
 pub use start::builder::{Builder, NoStorage, NoTransport};
 pub use start::change_engine::change_engine;
@@ -140,8 +125,6 @@ pub use start::choice::Choice;
 pub use start::engine_kind::EngineKind;
 pub use start::group_builder::GroupBuilder;
 pub use start::host_builder::HostBuilder;
-#[doc(hidden)]
-pub use start::launch::CompiledEngine;
 pub use start::restore_backup::{OpenBackup, restore_backup};
 pub use start::unsafe_recovery::{NewCluster, UnsafeRecovery};
 pub use start::write_backup::write_backup;

@@ -12,4 +12,4 @@ pub use replica::{
 
 // For the simulator of released versions of `quorate-testkit`.
 #[doc(hidden)]
-pub use replica::NEEDS_DISK_STATE;
+pub use replica::internal::NEEDS_DISK_STATE;

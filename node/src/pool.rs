@@ -6,7 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use consensus_api::internal::{ignore_poison, lock};
-use replica::caught;
+use replica::internal::caught;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tracing::Span;

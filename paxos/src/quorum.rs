@@ -4,7 +4,7 @@ use std::fmt;
 use std::num::NonZeroU16;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{Membership, MessageError, NodeId, OptionError, Wire, quorum};
 
 /// The quorum sizes of the two phases. `None` means a majority.

@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{Membership, NodeId, wire};
 
 use crate::quorum::Quorums;

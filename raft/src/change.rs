@@ -15,7 +15,7 @@
 //! shortcut of section 4.1 has a known pitfall (raft-dev, "bug in single-server membership
 //! changes", 2015).
 
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{
     Effects, Membership, MembershipChange, MembershipError, NodeId, ProposalId, Refusal, StoreId,
 };

@@ -1,7 +1,7 @@
 //! Leader election: timeouts, pre-vote, voting, and becoming leader (thesis, sections 3.4, 3.6.1,
 //! 4.2.3, 9.6).
 
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{
     After, Effects, Entry, Generation, Index, NodeId, ReadQueue, ReadRound, UnhashedTime, WriteSeq,
 };

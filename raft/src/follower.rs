@@ -1,7 +1,7 @@
 //! The follower's side of replication: the consistency check, conflicts, acknowledgements (thesis,
 //! section 3.5).
 
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{
     After, Effects, Entry, EntryKind, Generation, Index, Membership, NodeId, Op, ReadRound,
 };

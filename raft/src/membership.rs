@@ -1,6 +1,6 @@
 //! The active membership, and its consequences for campaigning and for the leader's peers.
 
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{
     Effects, Entry, EntryKind, Generation, Index, LogTime, Membership, NodeId, ProposalId,
     TrackedLog, UnhashedTime,

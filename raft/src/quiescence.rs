@@ -3,7 +3,7 @@
 //! A host heartbeat only renews contact, which delays elections and check-quorum. A lease still
 //! depends only on the responses to the group's own heartbeats.
 
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{NodeId, Time, UnhashedTime};
 
 use crate::Message;

@@ -2,7 +2,7 @@
 
 use std::hash::{Hash, Hasher};
 
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{
     Capabilities, DurableState, Effects, ElectionTimers, Engine, EngineName, EngineStatus, Entry,
     Event, FlowLimits, Generation, Handover, Index, LogSummary, Membership, MembershipChange,

@@ -1,6 +1,6 @@
 //! Linearizable reads without a log write: read index and leader lease (thesis, section 6.4).
 
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{Effects, Index, ReadId, ReadRound, Refusal};
 
 use crate::Message;

@@ -1,6 +1,6 @@
 //! Startup: validates the recovered log and creates the engine from it.
 
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{
     ElectionTimers, Handover, LogSummary, MembershipChange, NodeId, Setup, StartError, TrackedLog,
 };

@@ -1,7 +1,7 @@
 //! The leader's side of replication: proposals, appends, heartbeats, acknowledgements and the
 //! commit rule (thesis, sections 3.5, 3.6.2 and 10.2).
 
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{
     After, Effects, Entry, EntryKind, EntryRange, Generation, Index, NodeId, Outcome, ReadRound,
     Refusal, Sent, Time, TrackedLog, UnhashedTime,

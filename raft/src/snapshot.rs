@@ -1,7 +1,7 @@
 //! Installing a snapshot from the leader (thesis, chapter 5). The engine decides which member needs
 //! a snapshot, and the node transfers it.
 
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{After, Effects, Index, NodeId, Op, ReadRound, SnapshotMark};
 
 use crate::log::RaftLog as _;

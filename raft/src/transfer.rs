@@ -5,7 +5,7 @@
 //! having a live leader. If the target is not elected within the minimum election timeout, the
 //! leader resumes normal operation.
 
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{After, Effects, NodeId, ProposalId, Refusal, TransferRequest};
 
 use crate::election::Candidacy;

@@ -13,7 +13,7 @@ use consensus_api::{
     Outgoing, PeerConnection, SendError, StorageError, StoreId, Time, Timer, Transport,
     TransportEvent,
 };
-use node::{WritePipeline, caught};
+use node::internal::{WritePipeline, caught};
 use paxos::register::{
     Answer, Body, Change, ChangeId, Message, Registers, Request, RequestId, RequestOutcome,
 };

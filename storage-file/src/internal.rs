@@ -1,3 +1,5 @@
-//! Items for the other crates of quorate. They may change in any release.
+//! Items that only quorate's own crates use. They may change in any release.
 
 pub use crate::legacy::DirectoryOfHost;
+#[cfg(any(test, feature = "test-disks"))]
+pub use crate::{faulty, simulated};

@@ -140,6 +140,7 @@ mod config;
 mod damage;
 pub mod disk;
 mod error;
+// Public only because its path is released. Import it from `internal`.
 #[cfg(any(test, feature = "test-disks"))]
 #[doc(hidden)]
 pub mod faulty;
@@ -158,6 +159,7 @@ mod reader;
 mod recovery;
 mod scrub;
 mod shared;
+// Public only because its path is released. Import it from `internal`.
 #[cfg(any(test, feature = "test-disks"))]
 #[doc(hidden)]
 pub mod simulated;

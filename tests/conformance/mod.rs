@@ -12,7 +12,7 @@ use quorate::config::{FileLogConfig, TcpConfig};
 use quorate::local::{LocalNetwork, MemoryLog};
 use quorate::transport::{Incoming, Secret};
 use quorate::{FileLog, NodeId, Tcp};
-use storage_file::simulated::{Faults, SimulatedDisk};
+use storage_file::internal::simulated::{Faults, SimulatedDisk};
 use testkit::conformance;
 use tests::duplex_network::DuplexNetwork;
 

@@ -4,8 +4,8 @@
 use std::io::ErrorKind;
 
 use consensus_api::StorageError;
-use storage_file::faulty::{Failure, FaultPlan, Operation};
-use storage_file::simulated::{Faults, SimulatedDisk};
+use storage_file::internal::faulty::{Failure, FaultPlan, Operation};
+use storage_file::internal::simulated::{Faults, SimulatedDisk};
 use storage_file::{FileLogConfig, SharedFileLog};
 use testkit::Random;
 use testkit::hosts::{Disk, DiskFault};

@@ -9,7 +9,7 @@ use quorate::config::TcpConfig;
 use quorate::engine::Engine;
 use quorate::{FileLog, Node, NodeId};
 use storage_file::disk::RealFolder;
-use storage_file::faulty::{FaultPlan, Operation};
+use storage_file::internal::faulty::{FaultPlan, Operation};
 use tests::proxy::{Fault, Wire};
 use tests::wait::Wait;
 use tests::{ClusterSetup, TcpNetwork, TestCluster, short_segments};

@@ -1,6 +1,6 @@
 //! Tests of the model checker itself: it finds seeded bugs, by short runs.
 
-use consensus_api::mutation::mutate;
+use consensus_api::internal::mutation::mutate;
 use quorate::config::RaftConfig;
 use quorate::{NodeId, Raft};
 use testkit::workbench::{Search, Workbench, search};

@@ -1,7 +1,7 @@
 //! Tests that each checker of the single-cluster simulator detects a seeded bug while all other
 //! checkers are disabled.
 
-use consensus_api::mutation::mutate;
+use consensus_api::internal::mutation::mutate;
 use quorate::engine::Engine;
 use quorate::{MultiPaxos, Raft};
 use testkit::checkers::CHECKERS;

@@ -6,7 +6,7 @@ pub(crate) mod files;
 #[path = "../groups/options.rs"]
 mod options;
 
-use consensus_api::mutation::mutate;
+use consensus_api::internal::mutation::mutate;
 use quorate::Raft;
 use testkit::groups::{Failed, Plan, Property, run};
 

@@ -1,7 +1,7 @@
 //! Tests that each property of the simulation of incarnations detects a seeded bug while all other
 //! properties are disabled.
 
-use consensus_api::mutation::mutate;
+use consensus_api::internal::mutation::mutate;
 use quorate::Raft;
 use testkit::incarnations::{Failed, Plan, Property, run};
 

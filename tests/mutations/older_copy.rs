@@ -1,7 +1,7 @@
 //! Tests that the simulator, running on real files, detects a storage that accepts an older copy of
 //! its files.
 
-use consensus_api::mutation::mutate;
+use consensus_api::internal::mutation::mutate;
 use quorate::Raft;
 use testkit::simulator::{Faults, Plan, Run};
 

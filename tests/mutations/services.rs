@@ -1,7 +1,7 @@
 //! Tests that the simulation of a service detects the seeded bugs of states on disk, timers and
 //! change streams.
 
-use consensus_api::mutation::mutate;
+use consensus_api::internal::mutation::mutate;
 use quorate::Raft;
 
 use crate::catalogue::OF_SERVICES;

@@ -1,6 +1,6 @@
 //! Runs simulations with one seeded bug enabled.
 
-use consensus_api::mutation::mutate;
+use consensus_api::internal::mutation::mutate;
 use quorate::engine::Engine;
 use quorate::{MultiPaxos, Raft};
 use testkit::simulator::{Plan, Run};

@@ -365,7 +365,7 @@ async fn lines_from_other_threads_name_their_node() {
 async fn storage_warnings_name_their_node() {
     use quorate::FileLog;
     use quorate::config::FileLogConfig;
-    use storage_file::faulty::{Failure, FaultPlan, Operation};
+    use storage_file::internal::faulty::{Failure, FaultPlan, Operation};
 
     let capture = global_capture();
     // One of these operations removes the older snapshot.

@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use node::{Action, AdminRequest};
+use node::AdminRequest;
+use node::low_level::Action;
 use quorate::NodeId;
 use quorate::admin::Membership;
 use quorate::engine::{Engine, EntryKind, Time};

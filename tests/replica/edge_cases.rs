@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use node::ApplyWork;
+use node::low_level::ApplyWork;
 use quorate::engine::{Engine, Op, Time};
 use quorate::machine::{Index, LogTime};
 use quorate::runtime::Role;

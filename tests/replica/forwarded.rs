@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use node::{AdminRequest, Applier, Reply, SessionAnswer};
+use node::low_level::{Applier, Reply};
+use node::{AdminRequest, SessionAnswer};
 use quorate::admin::Membership;
 use quorate::engine::Engine;
 use quorate::machine::SessionId;

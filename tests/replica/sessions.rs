@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use node::{Applier, ApplyWork};
+use node::low_level::{Applier, ApplyWork};
 use quorate::engine::{Engine, Time};
 use quorate::machine::{Index, LogTime};
 use quorate::storage::SessionOp;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use node::{Action, ApplyWork};
+use node::low_level::{Action, ApplyWork};
 use quorate::Error;
 use quorate::engine::{Engine, Time};
 use quorate::machine::Index;

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
 
 use bytes::Bytes;
-use node::{ApplyWork, Chunk, ChunkRead, ChunkWrite, Load, Outputs, Replica, ReplicaSetup};
+use node::low_level::{
+    ApplyWork, Chunk, ChunkRead, ChunkWrite, Load, Outputs, Replica, ReplicaSetup,
+};
 use quorate::admin::Membership;
 use quorate::engine::{Engine, Entry, Generation, SnapshotMark, Time};
 use quorate::machine::{Index, LogTime};

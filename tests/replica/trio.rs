@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use node::{Action, AdminRequest, ApplyWork, OutgoingFrame};
+use node::AdminRequest;
+use node::low_level::{Action, ApplyWork, OutgoingFrame};
 use quorate::admin::Membership;
 use quorate::engine::{Engine, Time};
 use quorate::machine::{Index, LogTime};

@@ -5,8 +5,8 @@ use std::fmt;
 use std::io::ErrorKind;
 
 use consensus_api::StorageError;
-use storage_file::faulty::{Failure, FaultPlan, Operation};
-use storage_file::simulated::{Faults, SimulatedDisk};
+use storage_file::internal::faulty::{Failure, FaultPlan, Operation};
+use storage_file::internal::simulated::{Faults, SimulatedDisk};
 use storage_file::{FileLog, FileLogConfig};
 use testkit::Random;
 use testkit::simulator::{DiskFault, Medium};

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use consensus_api::{Error, GroupId, Membership};
-use node::{AnyNode, Status};
+use node::Status;
+use node::internal::AnyNode;
 
 use crate::protocol::admin_call::AdminCall;
 use crate::protocol::message::Reply;

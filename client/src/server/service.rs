@@ -6,7 +6,8 @@ use bytes::Bytes;
 use consensus_api::health::Findings;
 use consensus_api::{Error, Membership, Queryable, SessionOp};
 use futures::future::BoxFuture;
-use node::{AnyNode, HealthCheckGuard, Node, ReadLevel, SessionAnswer, Status};
+use node::internal::AnyNode;
+use node::{HealthCheckGuard, Node, ReadLevel, SessionAnswer, Status};
 use tokio::sync::watch;
 
 use crate::protocol::admin_call::AdminCall;

@@ -12,9 +12,9 @@ use crate::encoding::round_trip::Format;
 use crate::encoding::round_trip::fingerprint::fingerprint;
 use crate::encoding::round_trip::mismatch::{Mismatch, Stop, refusal};
 use crate::encoding::round_trip::schema::Schema;
-use crate::encoding::serde_snapshot::write_checked;
+use crate::encoding::serde_snapshot::{StateFormat, write_checked};
 use crate::record::BODY_BYTES_MAX;
-use crate::{Failure, Payload, PayloadError, SerdeForm, StateFormat};
+use crate::{Failure, Payload, PayloadError, SerdeForm};
 
 /// A wrapper that encodes a command, response or query as JSON: `type Command = Json<Command>`. For
 /// a state, use `snapshot_with_serde!(json)`.

@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
-use crate::PayloadSchema;
+use crate::encoding::payload_schema::PayloadSchema;
 use crate::encoding::round_trip::fingerprint::fingerprint;
 use crate::encoding::round_trip::mismatch::{Cause, Mismatch, Reason, Stop, refusal};
 use crate::encoding::round_trip::schema::Schema;

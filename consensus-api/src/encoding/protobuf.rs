@@ -8,8 +8,9 @@ use prost::{DecodeError, Message};
 
 use crate::encoding::payload::too_large;
 use crate::encoding::round_trip::mismatch::refusal;
+use crate::encoding::serde_snapshot::StateFormat;
 use crate::record::BODY_BYTES_MAX;
-use crate::{Failure, Payload, PayloadError, SerdeForm, StateFormat};
+use crate::{Failure, Payload, PayloadError, SerdeForm};
 
 /// A wrapper that encodes a `prost` message as a command, response or query:
 /// `type Command = Protobuf<Command>`. For a state, use `snapshot_with_serde!(protobuf)`.

@@ -11,7 +11,8 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::{Membership, MessageError, PayloadSchema, Wire};
+use crate::encoding::payload_schema::PayloadSchema;
+use crate::{Membership, MessageError, Wire};
 
 /// A way to encode values of the type `T`. The implementing type only names the encoding.
 pub trait Encoding<T> {

@@ -4,9 +4,10 @@
 use std::fmt::{Debug, Display, Formatter, Result};
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use crate::primitives::identity::Lineage;
 use crate::{
-    ClusterId, ClusterName, EngineName, Generation, GroupId, Incarnation, Index, Lineage, LogTime,
-    NodeId, StoreId, Time,
+    ClusterId, ClusterName, EngineName, Generation, GroupId, Incarnation, Index, LogTime, NodeId,
+    StoreId, Time,
 };
 
 /// Whether this process shows node IDs in hexadecimal.

@@ -7,7 +7,7 @@ use quorate::admin::AdminClient;
 use quorate::client::ClientCredentials;
 use quorate::host::GroupId;
 use quorate::{Index, NodeId};
-use quorate_partitions::is_log_of_recovered_map;
+use quorate_partitions::internal::is_log_of_recovered_map;
 use serde_json::{Value, json};
 
 use crate::console::print;

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use quorate::Status;
 use quorate::admin::Membership;
-use quorate::health::{Contact, Health, MemberHealth, ProblemKind, approximate, byte_size};
+use quorate::health::{Contact, Health, MemberHealth, ProblemKind};
+use quorate::internal::{approximate, byte_size};
 use quorate::machine::LogTime;
 use quorate::runtime::Role;
 use status_page::{Member, Problem, Remedy, Report, StatusPageConfig};

@@ -1,3 +1,3 @@
-//! The items that only the crates of this project use. They may change in any release.
+//! Items that only quorate's own crates use. They may change in any release.
 
 pub use crate::queue::{Joined, KeyFormat, LocalState, Queue, QueueKey, QueueReader, WaitOutcome};

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use consensus_api::health::{Condition, ProblemKind};
-use node::approximate;
+use node::internal::approximate;
 
 use crate::agent::Agent;
 use crate::machine::Machine;

@@ -64,11 +64,14 @@ mod cli;
 mod clock;
 mod console;
 mod credentials;
+#[doc(hidden)]
+pub mod internal;
 mod member;
 mod protocol;
 mod reload;
 mod server;
-#[doc(hidden)] // public only for `tests/memory.rs`, which needs its own allocator
+// Public only because its path is released. Import its items from `internal`.
+#[doc(hidden)]
 pub mod state;
 mod units;
 

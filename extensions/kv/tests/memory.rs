@@ -8,8 +8,7 @@ use bytes::Bytes;
 use consensus_api::internal::lock;
 use quorate::machine::{Index, LogTime, Snapshot};
 use quorate::{ApplyContext, StateMachine};
-use quorate_kv::state::command::Step;
-use quorate_kv::state::store::Store;
+use quorate_kv::internal::{Step, Store};
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
 
 #[global_allocator]

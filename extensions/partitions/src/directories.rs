@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::{io, iter};
 
-use consensus_api::database::{ExportFn, Records};
+use consensus_api::internal::database::{ExportFn, Records};
 use consensus_api::internal::lock;
 use consensus_api::{Failure, GroupId};
 use durable::Access;

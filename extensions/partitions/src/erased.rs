@@ -11,7 +11,8 @@ use bytes::Bytes;
 use consensus_api::{GroupId, Index, Payload, PayloadError, Raw, Time};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use node::{AnyNode, Erased, Node, ReadLevel};
+use node::internal::{AnyNode, Erased};
+use node::{Node, ReadLevel};
 
 use crate::context::HostContext;
 use crate::error::Error;

@@ -38,6 +38,7 @@ mod any_replica;
 pub mod backup;
 mod builder;
 mod chunks;
+mod compat;
 mod config;
 mod context;
 mod directories;
@@ -50,6 +51,8 @@ mod handle;
 mod image;
 mod impediment;
 mod import;
+#[doc(hidden)]
+pub mod internal;
 mod key;
 mod launch;
 mod map;
@@ -79,6 +82,8 @@ consensus_api::mutation_module!();
 
 pub use admin::PartitionsAdmin;
 pub use builder::PartitionsBuilder;
+#[doc(hidden)]
+pub use compat::HostChannel;
 pub use config::{PartitionsConfig, PlannerConfig};
 pub use disk_partition::{DiskPartition, Page};
 pub use error::Error;
@@ -88,16 +93,12 @@ pub use key::{Key, KeyRange};
 pub use map::placement::Placement;
 pub use map::plan::Move;
 pub use map::{Map, MapEntry, Split};
-#[doc(hidden)]
-pub use map_manager::is_log_of_recovered_map;
 pub use partition::Partition;
 pub use planner::plan::Plan;
 pub use recovery::plan::{MapRecovery, PartitionRecovery, RecoveryPlan, Survivor};
 pub use remote::builder::RemoteBuilder;
 pub use remote::client::RemotePartitions;
 pub use remote::config::RemoteConfig;
-#[doc(hidden)]
-pub use remote::host_channel::HostChannel;
 pub use remote::policy::ClientPolicy;
 pub use report::{
     GroupHealth, GroupReport, HostReport, HostState, PartitionReport, ReplicaReport, ReplicaRole,

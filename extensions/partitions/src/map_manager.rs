@@ -8,7 +8,8 @@ use std::future::pending;
 use std::pin::pin;
 use std::sync::Arc;
 
-use consensus_api::{ClusterId, GroupId, Index, Lineage, NodeId, StartError, Time};
+use consensus_api::internal::Lineage;
+use consensus_api::{ClusterId, GroupId, Index, NodeId, StartError, Time};
 use futures::future::{select, try_join3};
 use node::{Host, Node, ReadLevel};
 

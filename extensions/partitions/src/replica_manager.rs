@@ -14,7 +14,8 @@ use std::sync::atomic::Ordering;
 
 use consensus_api::{Failure, GroupId, NodeId, Time};
 use futures::future::{BoxFuture, OptionFuture};
-use node::{AnyNode, Choice, GroupBuilder, Host};
+use node::internal::AnyNode;
+use node::{Choice, GroupBuilder, Host};
 
 use crate::context::HostContext;
 use crate::erased::ShardHandle;

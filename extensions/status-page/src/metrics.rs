@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use consensus_api::{ConnectionState, NodeId, Role};
-use node::internal::{Exposition, Family};
-use node::{Health, MetricFamily, Status};
+use node::internal::{Exposition, Family, MetricFamily};
+use node::{Health, Status};
 
 use crate::config::{MetricsText, StatusPageConfig};
 use crate::source::Gauge;

@@ -4,8 +4,8 @@
 
 use consensus_api::NodeId;
 use consensus_api::health::ProblemKind;
-use node::internal::CauseWithRemedy;
-use node::{Health, sentence};
+use node::Health;
+use node::internal::{CauseWithRemedy, sentence};
 
 /// The beginning of every command.
 const PROGRAM: &str = "quorate partitions";

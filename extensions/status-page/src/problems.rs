@@ -5,7 +5,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use consensus_api::health::ProblemKind;
 pub use consensus_api::health::Severity;
 use consensus_api::{Index, LogTime, NodeId, Role};
-use node::{Health, MemberHealth, Status, sentence};
+use node::internal::sentence;
+use node::{Health, MemberHealth, Status};
 use serde::Serialize;
 
 use crate::partition_remedies::{self, Advice};

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consensus_api::StateMachine;
 use consensus_api::health::ProblemKind;
-use node::{Health, MetricFamily, Node, PlacementStatus, Status};
+use node::internal::MetricFamily;
+use node::{Health, Node, PlacementStatus, Status};
 
 pub(crate) type ReadFuture<'a> = Pin<Box<dyn Future<Output = Result<(), String>> + Send + 'a>>;
 

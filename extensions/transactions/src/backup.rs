@@ -2,9 +2,8 @@
 //! no history, locks or outcomes.
 
 use bytes::Bytes;
-use quorate_partitions::backup::{
-    Error, Header, Record, Records, RestoreTarget, Restored, Summary, Writer,
-};
+use quorate_partitions::backup::{Error, Restored, Summary};
+use quorate_partitions::internal::{Header, Record, Records, RestoreTarget, Writer};
 use quorate_partitions::{Key, KeyRange, Map, PartitionsAdmin, Span};
 use tokio::io::{AsyncRead, AsyncSeek, AsyncWrite};
 

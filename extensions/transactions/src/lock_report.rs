@@ -4,7 +4,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use quorate_partitions::backup::Utc;
+use quorate_partitions::internal::Utc;
 use quorate_partitions::{Key, Span};
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! Deprecated names of earlier releases. [`Options`] is converted to a [`NodeConfig`] before the
+//! The names and paths of earlier releases. [`Options`] is converted to a [`NodeConfig`] before the
 //! runtime reads it.
 
 #![allow(deprecated, reason = "this module defines the deprecated items")]
@@ -13,6 +13,16 @@ use consensus_api::{
 
 use crate::config::{ApplyOn, NodeConfig, SnapshotSource};
 use crate::replica::{Replica, ReplicaSetup};
+
+// Released paths of the items in `internal`. A re-export cannot be deprecated.
+#[doc(hidden)]
+pub use crate::internal::{
+    APPLY_BEHIND, Activity, Announcement, AppliedEntries, Digesting, FRAME_OVERHEAD_BYTES,
+    NEEDS_DISK_STATE, NODE_STOPPED, NOOP_SESSION, PendingTimer, REPLACE_NODE, RUNTIME_GONE,
+    SHUT_DOWN, SharedOrigin, Skipped, SnapshotHeader, StoredOrigin, TIMER_SESSION, UNIQUE_SESSION,
+    Warnings, WritePipeline, approximate, byte_size, catch_panic, caught, initial_version,
+    outline_of_engine, panic_message, sentence, without_stores, write_initial_snapshot,
+};
 
 /// The options for snapshots and log compaction in release 0.1.0. Each field is the option of the
 /// same name in [`NodeConfig`].

@@ -21,8 +21,8 @@
 //!
 //! # Stability
 //!
-//! The documented items are stable. Hidden items that are not deprecated serve `quorate-node`, and
-//! may change in any release.
+//! The documented items are stable. The module `internal` and the hidden methods serve
+//! `quorate-node`, and may change in any release.
 
 mod applier;
 mod cluster_version;
@@ -66,39 +66,12 @@ pub use status::{Removal, Status, StoreRefusal};
 #[allow(deprecated, reason = "released names")]
 pub use compat::{CompactionPolicy, Options, Start};
 
-// Internals for `quorate-node`.
+// Released paths of the items in `internal`.
 #[doc(hidden)]
-pub use {
-    applier::AnyApplier,
-    applier::catch_panic,
-    applier::comparison::{Marker, OnView},
-    applier::disk::REPLACE_NODE,
-    applier::initial_snapshot::{initial_version, write_initial_snapshot},
-    applier::skipped::Skipped,
-    config::FRAME_OVERHEAD_BYTES,
-    control_entry::{Announcement, PendingTimer},
-    health::text::{approximate, byte_size, sentence},
-    legacy::reserved_sessions::{NOOP_SESSION, TIMER_SESSION},
-    legacy::texts::{NEEDS_DISK_STATE, RUNTIME_GONE, SHUT_DOWN},
-    legacy::unique_session::UNIQUE_SESSION,
-    message::admin_request::without_stores,
-    origin::SharedOrigin,
-    origin::initial_state::Digesting,
-    panics::{caught, message as panic_message},
-    replica::NODE_STOPPED,
-    replica::apply::committed_entries::AppliedEntries,
-    replica::log::write_pipeline::WritePipeline,
-    replica::quiescence::Activity,
-    replica::requests::proposals::APPLY_BEHIND,
-    replica::stored_origin::{StoredOrigin, outline_of_engine},
-    replica::warnings::Warnings,
-    reply::{AnyReply, AnyResponse, ReplySink},
-    snapshot_header::SnapshotHeader,
+pub use compat::{
+    APPLY_BEHIND, Activity, Announcement, AppliedEntries, Digesting, FRAME_OVERHEAD_BYTES,
+    NEEDS_DISK_STATE, NODE_STOPPED, NOOP_SESSION, PendingTimer, REPLACE_NODE, RUNTIME_GONE,
+    SHUT_DOWN, SharedOrigin, Skipped, SnapshotHeader, StoredOrigin, TIMER_SESSION, UNIQUE_SESSION,
+    Warnings, WritePipeline, approximate, byte_size, catch_panic, caught, initial_version,
+    outline_of_engine, panic_message, sentence, without_stores, write_initial_snapshot,
 };
-
-// These traits repeat method names of `StateMachine` and `Database`, so a glob import of the root
-// must not bring them into scope.
-#[doc(hidden)]
-pub mod erased {
-    pub use crate::applier::machine::{AnyDatabase, AnyMachine};
-}

@@ -7,8 +7,8 @@ pub(crate) mod initial_state;
 
 use std::sync::{Arc, OnceLock};
 
-use consensus_api::internal::Optional;
-use consensus_api::{ClusterId, Identity, Index, Lineage, Membership, wire};
+use consensus_api::internal::{Lineage, Optional};
+use consensus_api::{ClusterId, Identity, Index, Membership, wire};
 use sha2::{Digest, Sha256};
 
 use crate::origin::initial_state::InitialState;

@@ -14,7 +14,8 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use consensus_api::{ClusterName, Index, LogTime, Membership, PayloadSchema};
+use consensus_api::internal::PayloadSchema;
+use consensus_api::{ClusterName, Index, LogTime, Membership};
 use replica::ClusterVersion;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 

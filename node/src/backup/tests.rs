@@ -1,6 +1,7 @@
 //! Tests of the backup encoding. Every corruption must be detected and located.
 
-use consensus_api::{NodeId, PayloadSchema, Prng};
+use consensus_api::internal::PayloadSchema;
+use consensus_api::{NodeId, Prng};
 use futures::FutureExt;
 
 use super::format::{BackupWriter, CHUNK_BYTES};

@@ -20,7 +20,7 @@ use std::path::{Component, Path, PathBuf};
 use std::thread::{self, JoinHandle};
 
 use bytes::{Buf, BufMut, Bytes};
-pub(super) use consensus_api::database::CHECKPOINT_MAGIC;
+pub(super) use consensus_api::internal::database::CHECKPOINT_MAGIC;
 use consensus_api::{SNAPSHOT_CHUNK_BYTES_MAX, Snapshot};
 
 use crate::disk::directory::{OwnedDirectory, io_error, names_in};

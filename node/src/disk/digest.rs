@@ -3,7 +3,7 @@
 use std::fmt;
 use std::io::Write;
 
-use replica::Digesting;
+use replica::internal::Digesting;
 
 use crate::disk::DiskError;
 

@@ -19,7 +19,7 @@ use std::fmt;
 use std::io::Read;
 use std::path::Path;
 
-use consensus_api::database::Transaction;
+use consensus_api::internal::database::Transaction;
 use consensus_api::{ApplyContext, Failure, LogTime, Member, Payload};
 
 pub use self::digest::{DigestView, RowDigest};

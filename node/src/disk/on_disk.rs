@@ -6,7 +6,9 @@ use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use consensus_api::database::{Database, DigestFn, ExportFn, LastError, Records, Transaction};
+use consensus_api::internal::database::{
+    Database, DigestFn, ExportFn, LastError, Records, Transaction,
+};
 use consensus_api::internal::lock;
 use consensus_api::{
     ApplyContext, Failure, Index, LogTime, Member, Queryable, Snapshot, StateMachine,

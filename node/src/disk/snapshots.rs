@@ -11,13 +11,13 @@ use std::sync::{Arc, Weak};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use consensus_api::database::ExportFn;
+use consensus_api::internal::database::ExportFn;
 use consensus_api::{
     SNAPSHOT_CHUNK_BYTES_MAX, SnapshotMark, SnapshotReader, SnapshotStorage, SnapshotWriter,
     StorageError,
 };
 use futures::future::BoxFuture;
-use replica::SnapshotHeader;
+use replica::internal::SnapshotHeader;
 
 use crate::disk::archive::{ARCHIVE_MAGIC, Archive, CHECKPOINT_MAGIC, MAGIC_BYTES, Unpacker};
 use crate::disk::directory::{self, OwnedDirectory};

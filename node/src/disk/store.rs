@@ -6,10 +6,10 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use consensus_api::database::{FIRST_RECORD_KEY, Records, Transaction};
+use consensus_api::internal::database::{FIRST_RECORD_KEY, Records, Transaction};
 use consensus_api::internal::lock;
 use consensus_api::{Failure, Index};
-use replica::{Digesting, REPLACE_NODE};
+use replica::internal::{Digesting, REPLACE_NODE};
 
 use crate::disk::archive::{ARCHIVE_MAGIC, Archive, CHECKPOINT_MAGIC, MAGIC_BYTES, Unpacker};
 use crate::disk::directory::{self, OwnedDirectory};

@@ -1,7 +1,8 @@
 //! Executes the replica's outputs: log writes, frames, state machine work and responses to clients.
 
 use consensus_api::{Engine, LogReader, LogStorage, SendError, Time};
-use replica::{Action, FRAME_OVERHEAD_BYTES};
+use replica::Action;
+use replica::internal::FRAME_OVERHEAD_BYTES;
 
 use crate::driver::Driver;
 use crate::driver::snapshot_io::{ChunkRequest, SnapshotIo};

@@ -9,7 +9,8 @@ use futures::channel::mpsc::UnboundedReceiver;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{Stream, StreamExt};
-use replica::{Load, RUNTIME_GONE};
+use replica::Load;
+use replica::internal::RUNTIME_GONE;
 use tokio::sync::mpsc;
 
 use crate::any_log::AnyLog;

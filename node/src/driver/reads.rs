@@ -5,8 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use consensus_api::{Engine, Failure, SnapshotStorage, Time};
-use replica::erased::AnyDatabase;
-use replica::{AnyApplier, catch_panic};
+use replica::internal::{AnyApplier, AnyDatabase, catch_panic};
 use tokio::sync::mpsc;
 
 use crate::disk::snapshots::{CopyPools, DiskSnapshots, TakeView, View};

@@ -6,7 +6,7 @@ use std::task::Context;
 use consensus_api::{Engine, Index, LogReader, LogStorage, StorageError, Time};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use replica::{AppliedEntries, SHUT_DOWN};
+use replica::internal::{AppliedEntries, SHUT_DOWN};
 use tokio::task::yield_now;
 
 use crate::driver::{Driver, Stopping};

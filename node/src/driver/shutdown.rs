@@ -6,7 +6,7 @@ use std::panic::AssertUnwindSafe;
 
 use consensus_api::{Engine, Error, Time};
 use futures::FutureExt;
-use replica::{SHUT_DOWN, caught, panic_message};
+use replica::internal::{SHUT_DOWN, caught, panic_message};
 use tokio::sync::oneshot;
 
 use crate::driver::{Driver, Exit};

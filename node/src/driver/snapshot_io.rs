@@ -16,7 +16,8 @@ use futures::channel::mpsc::{self, UnboundedReceiver};
 use futures::future::{BoxFuture, Either};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use replica::{Chunk, ChunkRead, ChunkWrite, panic_message};
+use replica::internal::panic_message;
+use replica::{Chunk, ChunkRead, ChunkWrite};
 use tracing::Instrument;
 
 pub(crate) use crate::driver::snapshot_io::handle::SnapshotIoHandle;

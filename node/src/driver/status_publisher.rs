@@ -5,8 +5,8 @@ use std::time::Duration;
 use consensus_api::{
     Engine, EngineStatus, Generation, Index, NodeId, PeerConnection, Role, Time, Transport,
 };
-use replica::internal::{StopCause, log_field};
-use replica::{RUNTIME_GONE, Replica, Status, Upgrade};
+use replica::internal::{RUNTIME_GONE, StopCause, log_field};
+use replica::{Replica, Status, Upgrade};
 use tokio::sync::watch;
 
 use crate::handle::shared_status::{SharedStatus, StatusDetails};

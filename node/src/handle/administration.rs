@@ -6,7 +6,8 @@
 //! retried until its deadline. No other request is retried.
 
 use consensus_api::{Error, GroupId, Index, Membership, MembershipError, NodeId, StateMachine};
-use replica::{AdminRequest, NODE_STOPPED, ReadLevel};
+use replica::internal::NODE_STOPPED;
+use replica::{AdminRequest, ReadLevel};
 use tokio::sync::oneshot;
 
 use crate::handle::Node;

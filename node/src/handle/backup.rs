@@ -8,7 +8,8 @@ use consensus_api::{
     Clock, Error, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotReader, StateMachine, StorageError,
 };
 use futures::FutureExt;
-use replica::{ReadLevel, SnapshotHeader, panic_message};
+use replica::ReadLevel;
+use replica::internal::{SnapshotHeader, panic_message};
 use tokio::io::AsyncWrite;
 
 use crate::backup::BackupInfo;

@@ -7,13 +7,14 @@ use std::collections::VecDeque;
 use std::fmt;
 
 use bytes::Bytes;
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{
     ChangeCursor, ChangePosition, ClusterId, Entry, EntryKind, Error, Index, Payload, SessionOp,
     StateMachine,
 };
 use futures::Stream;
-use replica::{Skipped, Status};
+use replica::Status;
+use replica::internal::Skipped;
 use tokio::sync::oneshot;
 
 use crate::handle::Node;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use consensus_api::{Error, Failure, Index, StateMachine};
 use futures::future::{Either, select};
-use replica::{Marker, OnView};
+use replica::internal::{Marker, OnView};
 use tokio::sync::mpsc;
 
 use crate::handle::Node;

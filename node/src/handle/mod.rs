@@ -32,8 +32,8 @@ use bytes::Bytes;
 use consensus_api::{ClusterName, Error, Index, NodeId, Payload, SessionOp, StateMachine};
 use futures::FutureExt;
 use futures::future::{Either, ready, select};
-use replica::internal::{InternalRequest, SessionIdKind};
-use replica::{NODE_STOPPED, ReadLevel, SessionAnswer};
+use replica::internal::{InternalRequest, NODE_STOPPED, SessionIdKind};
+use replica::{ReadLevel, SessionAnswer};
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::RecvError;
 

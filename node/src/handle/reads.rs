@@ -9,7 +9,8 @@ use std::sync::{Arc, Mutex};
 use consensus_api::internal::lock;
 use consensus_api::{Error, Index, Member, Queryable, StateMachine, Time};
 use futures::future::{Either, select};
-use replica::{AnyApplier, ReadLevel};
+use replica::ReadLevel;
+use replica::internal::AnyApplier;
 use tokio::sync::oneshot;
 
 use crate::handle::Node;

@@ -1,7 +1,8 @@
 //! [`Responder`]: delivers the responses of an entry to the clients that wait for them.
 
 use consensus_api::{Error, Index, Time};
-use replica::{APPLY_BEHIND, AnyReply, Tickets};
+use replica::Tickets;
+use replica::internal::{APPLY_BEHIND, AnyReply};
 
 use crate::handle::ticket::ProposalTicket;
 

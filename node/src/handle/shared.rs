@@ -6,12 +6,14 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::database::LastError;
+use consensus_api::internal::PayloadSchema;
+use consensus_api::internal::database::LastError;
 use consensus_api::{
     Clock, ClusterName, EngineName, Error, GroupId, Identity, LogTime, NodeId, Payload,
-    PayloadError, PayloadSchema, SnapshotStorage, StateMachine, Time, Timing,
+    PayloadError, SnapshotStorage, StateMachine, Time, Timing,
 };
-use replica::{NodeConfig, RUNTIME_GONE, SharedOrigin, Status};
+use replica::internal::{RUNTIME_GONE, SharedOrigin};
+use replica::{NodeConfig, Status};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
 

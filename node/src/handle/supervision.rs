@@ -6,7 +6,7 @@ use std::panic::AssertUnwindSafe;
 
 use consensus_api::StateMachine;
 use futures::FutureExt;
-use replica::panic_message;
+use replica::internal::panic_message;
 
 use crate::handle::Node;
 use crate::handle::request::Request;

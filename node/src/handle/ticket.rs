@@ -8,7 +8,8 @@ use std::sync::{Arc, Mutex};
 
 use consensus_api::internal::lock;
 use consensus_api::{Error, Index, Time};
-use replica::{AnyApplier, AnyReply, AnyResponse, Reply, SessionAnswer, caught};
+use replica::internal::{AnyApplier, AnyReply, AnyResponse, caught};
+use replica::{Reply, SessionAnswer};
 use tokio::sync::oneshot;
 
 use crate::handle::permit::Permit;

@@ -3,8 +3,8 @@
 use std::any::TypeId;
 use std::sync::{Arc, Mutex};
 
-use consensus_api::internal::lock;
-use consensus_api::{ClusterName, Lineage, Membership, PayloadSchema};
+use consensus_api::internal::{Lineage, PayloadSchema, lock};
+use consensus_api::{ClusterName, Membership};
 use replica::NodeConfig;
 
 use crate::host::group_transport::GroupRegistration;

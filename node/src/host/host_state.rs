@@ -7,8 +7,7 @@ use std::task::{Context, Poll};
 use crate::host::shared::HostShared;
 use crate::host::storage::AnyStorage;
 use consensus_api::internal::lock;
-use replica::Warnings;
-use replica::internal::StopCause;
+use replica::internal::{StopCause, Warnings};
 
 /// The storage, the warnings and the shutdown state of a host.
 pub(crate) struct HostState {

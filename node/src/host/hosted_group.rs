@@ -15,10 +15,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use consensus_api::internal::lock;
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{Engine, Generation, GroupId, Membership, PeerConnection, Role, Time};
-use replica::internal::StopCause;
-use replica::{Activity, Replica};
+use replica::Replica;
+use replica::internal::{Activity, StopCause};
 
 use crate::host::group_transport::GroupRegistration;
 use crate::host::hosted_group::records::LeaderPosition;

@@ -28,7 +28,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use consensus_api::GroupId;
 use consensus_api::internal::lock;
 use futures::future::BoxFuture;
-use replica::caught;
+use replica::internal::caught;
 use tokio::task::{unconstrained, yield_now};
 
 use crate::prefetch::Region;

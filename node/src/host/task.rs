@@ -8,11 +8,10 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use consensus_api::internal::lock;
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{Frame, GroupId, NodeId, Time, TransportEvent};
 use futures::FutureExt;
-use replica::internal::StopCause;
-use replica::panic_message;
+use replica::internal::{StopCause, panic_message};
 use tokio::sync::{oneshot, watch};
 
 use crate::host::bundle::{self, Item, Items};

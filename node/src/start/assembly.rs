@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use consensus_api::{Clock, Engine, GroupId, SnapshotStorage, StartError, Transport};
-use replica::{AnyApplier, NodeConfig, Replica};
+use replica::internal::AnyApplier;
+use replica::{NodeConfig, Replica};
 use tokio::runtime::Handle;
 use tracing::Instrument;
 

@@ -9,7 +9,8 @@ use consensus_api::{
     Engine, Failure, Index, LogStorage, Membership, NodeId, Recovered, SNAPSHOT_CHUNK_BYTES_MAX,
     SnapshotMark, SnapshotStorage, StartError, StorageError,
 };
-use replica::{AnyApplier, Replica};
+use replica::Replica;
+use replica::internal::AnyApplier;
 
 use crate::start::machine::StartingMachine;
 use crate::worker::fallback_runtime::FallbackRuntime;

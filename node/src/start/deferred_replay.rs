@@ -15,7 +15,7 @@ use consensus_api::{
     Entry, Failure, Generation, Index, LogSummary, Membership, NodeId, SnapshotMark,
     SnapshotReader, SnapshotStorage, StartError, record,
 };
-use replica::StoredOrigin;
+use replica::internal::StoredOrigin;
 use tokio::runtime::Handle;
 
 use crate::start::change_engine::refuse;

@@ -4,8 +4,8 @@ use std::any::Any;
 use std::fmt;
 use std::sync::atomic::Ordering::Relaxed;
 
-use consensus_api::internal::lock;
-use consensus_api::{Engine, GroupId, Lineage, NodeId, StartError, StateMachine, StorageError};
+use consensus_api::internal::{Lineage, lock};
+use consensus_api::{Engine, GroupId, NodeId, StartError, StateMachine, StorageError};
 use replica::NodeConfig;
 
 use crate::handle::Node;

@@ -4,7 +4,8 @@
 use consensus_api::{
     Engine, Failure, Index, Membership, NodeId, SnapshotMark, SnapshotStorage, StartError,
 };
-use replica::{AnyApplier, ApplyWork, Replica};
+use replica::internal::AnyApplier;
+use replica::{ApplyWork, Replica};
 use tokio::sync::watch;
 
 use crate::disk::archive::Checkpoint;

@@ -1,8 +1,8 @@
 //! [`StartingMachine`]: the state machine of a starting node, without its type.
 
 use consensus_api::{Failure, Membership, StateMachine};
-use replica::erased::AnyMachine;
-use replica::{AnyApplier, Applier};
+use replica::Applier;
+use replica::internal::{AnyApplier, AnyMachine};
 
 /// A state machine of any type that has no applier yet.
 pub(super) trait StartingMachine: AnyMachine {

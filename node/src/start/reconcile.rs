@@ -17,7 +17,8 @@ use consensus_api::{
     Engine, Failure, Generation, Index, NodeId, Recovered, SNAPSHOT_CHUNK_BYTES_MAX, Snapshot,
     SnapshotMark, SnapshotReader, StartError,
 };
-use replica::{AnyApplier, Replica, SnapshotHeader};
+use replica::Replica;
+use replica::internal::{AnyApplier, SnapshotHeader};
 
 use crate::disk::archive::Checkpoint;
 use crate::disk::directory;

@@ -1,7 +1,7 @@
 //! [`Replay`]: turns the snapshot and the entries of a survivor into the first snapshot of a new cluster.
 
 use consensus_api::{Entry, Failure, Index, NodeId, SnapshotMark, SnapshotStorage, StartError};
-use replica::{AnyApplier, SharedOrigin};
+use replica::internal::{AnyApplier, SharedOrigin};
 use tokio::sync::watch;
 
 use crate::start::change_engine::refuse;

@@ -8,9 +8,10 @@ use std::io::{self, Read};
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
+use consensus_api::internal::Reads;
 use consensus_api::{
     ClusterName, Engine, Failure, Generation, Index, LogStorage, Membership, NodeId, Payload,
-    Reads, SnapshotMark, SnapshotWriter, StateMachine,
+    SnapshotMark, SnapshotWriter, StateMachine,
 };
 use replica::{Applier, ClusterVersion};
 use tokio::io::AsyncRead;

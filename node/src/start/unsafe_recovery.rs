@@ -19,7 +19,8 @@ use consensus_api::{
     ClusterName, Engine, Entry, Generation, Index, LogReader, LogStorage, LogSummary, Membership,
     NodeId, SnapshotMark, SnapshotReader, SnapshotStorage, StartError, StateMachine, StoreId,
 };
-use replica::{Applier, SharedOrigin, StoredOrigin, without_stores};
+use replica::Applier;
+use replica::internal::{SharedOrigin, StoredOrigin, without_stores};
 use tokio::sync::watch;
 
 use crate::start::builder::check_members;

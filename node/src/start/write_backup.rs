@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 
 use consensus_api::{ClusterName, Index, LogTime, Membership, NodeId, Payload, StateMachine};
 use futures::FutureExt;
-use replica::{initial_version, write_initial_snapshot};
+use replica::internal::{initial_version, write_initial_snapshot};
 use tokio::io::AsyncWrite;
 
 use crate::backup::BackupInfo;

@@ -13,7 +13,7 @@ use consensus_api::{
     Failure, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotReader, SnapshotWriter, StorageError,
 };
 use futures::future::{Either, select};
-use replica::caught;
+use replica::internal::caught;
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 

@@ -14,10 +14,8 @@ use consensus_api::{
     Entry, Failure, Index, LogTime, NodeId, Snapshot, SnapshotMark, SnapshotStorage, StorageError,
 };
 use futures::channel::mpsc::UnboundedSender;
-use replica::{
-    Announcement, AnyApplier, ApplyWork, ClusterVersion, PendingTimer, PointInTime, ReplySink,
-    Tickets, catch_panic, caught,
-};
+use replica::internal::{Announcement, AnyApplier, PendingTimer, ReplySink, catch_panic, caught};
+use replica::{ApplyWork, ClusterVersion, PointInTime, Tickets};
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 use tracing::Span;

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use replica::ApplyOn;
-use replica::erased::AnyMachine;
+use replica::internal::AnyMachine;
 
 /// The place where a state machine runs.
 ///

@@ -5,7 +5,8 @@ use std::{io, mem, thread};
 
 use consensus_api::{Failure, NodeId};
 use futures::channel::mpsc::{UnboundedReceiver, unbounded};
-use replica::{ApplyOn, ApplyWork, caught};
+use replica::internal::caught;
+use replica::{ApplyOn, ApplyWork};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::sync::watch;
 use tracing::Span;

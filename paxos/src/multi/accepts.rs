@@ -1,7 +1,7 @@
 //! Replication of a leader's proposals: as log entries, or as first and last slot for a long range
 //! of no-ops.
 
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::record::HEADER_BYTES;
 use consensus_api::{After, Effects, EntryRange, FlowLimits};
 

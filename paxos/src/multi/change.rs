@@ -21,7 +21,7 @@
 //! memory. An operator may shut the old voters down as soon as the change is complete, and a power
 //! failure may follow.
 
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{
     Effects, Entry, EntryKind, Index, LogTime, Membership, MembershipChange, NodeId, ProposalId,
     Refusal, StoreId, UnhashedTime,

@@ -7,7 +7,7 @@
 //! therefore the membership that governs the proposal's slot. By induction over slots, all
 //! proposers of a slot count quorums of the same voters, and each slot is ordinary Paxos.
 
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{Index, Membership, MembershipError, NodeId};
 
 /// The newest chosen membership and, while it still governs open slots, the previous membership.

@@ -3,7 +3,7 @@
 //! A *report* lists the values that an acceptor has accepted. The *barrier* is the no-op after
 //! which a leader's own proposals start.
 
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{After, Effects, Entry, Generation, Index, NodeId, ReadRound};
 
 use super::messages::NOOPS_MAX;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{
     FlowLimits, Generation, Index, NodeId, PeerProgress, ReadRound, StoreId, Time, TrackedLog,
     UnhashedTime, Window,

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{After, Effects, Entry, Generation, Index, NodeId};
 
 use super::proposer::Leadership;

@@ -1,6 +1,6 @@
 //! Client proposals, which get their slots in arrival order as far as the window allows.
 
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{Effects, Entry, EntryKind, Index, Outcome, Refusal};
 
 use super::proposer::Leadership;

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{
     After, Effects, Entry, EntryKind, Generation, Index, Membership, NodeId, ProposalId, ReadQueue,
     ReadRound, Time, UnhashedTime, WriteSeq,

@@ -12,7 +12,7 @@
 //! the member promises nothing to other proposers. No phase 1 quorum can promise a higher ballot
 //! until the grants of a phase 2 quorum have expired.
 
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{Effects, Generation, Index, NodeId, ReadId, ReadRound, Refusal};
 
 use super::{Message, MultiPaxos, State};

@@ -1,6 +1,6 @@
 //! Installation of a snapshot from another member. The node does the transfer.
 
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{Effects, SnapshotMark};
 
 use super::{Message, MultiPaxos};

@@ -1,6 +1,6 @@
 //! Recovery of the engine from storage, and reloading of the membership from the log.
 
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{
     Effects, ElectionTimers, Generation, Handover, Index, LogSummary, Membership, MembershipChange,
     NodeId, Setup, StartError, TrackedLog,

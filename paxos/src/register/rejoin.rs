@@ -25,7 +25,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{After, Effects, Generation, NodeId, StoreId};
 
 use super::acceptor::Cell;

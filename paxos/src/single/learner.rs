@@ -1,7 +1,7 @@
 //! The learner: finds out which slots are chosen, from the proposer or from any other member, and
 //! requests missing entries.
 
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{After, Effects, Entry, Generation, Index, NodeId};
 
 use super::acceptor::is_valid_proposal;

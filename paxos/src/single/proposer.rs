@@ -5,7 +5,7 @@
 //! accepted above an open slot, each member has at most one attempt in progress, and a member's
 //! values are chosen in the order in which the member received them.
 
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{
     After, Effects, Engine, Entry, EntryKind, Generation, Index, NodeId, Outcome, ProposalId,
     Refusal, Time, WriteSeq,

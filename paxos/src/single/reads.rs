@@ -11,7 +11,7 @@
 use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
 
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{After, Effects, Index, NodeId, ReadId, Refusal, Time, UnhashedTime};
 
 use super::{Body, Message, Paxos, PollRound};

@@ -10,8 +10,8 @@ use consensus_api::{
     ProposalId, WriteSeq,
 };
 use quorate_storage_file::disk::RealFolder;
-use quorate_storage_file::faulty::{FaultPlan, Operation};
-use quorate_storage_file::simulated::SimulatedDisk;
+use quorate_storage_file::internal::faulty::{FaultPlan, Operation};
+use quorate_storage_file::internal::simulated::SimulatedDisk;
 use quorate_storage_file::{FileLog, FileLogConfig};
 
 use crate::clock::Clock;

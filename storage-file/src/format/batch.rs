@@ -6,7 +6,7 @@
 //! each contains its predecessor's checksum, so a missing batch is always detected.
 
 use bytes::{Buf, BufMut};
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{Index, Op};
 
 use crate::format::decode_error::DecodeError;

@@ -14,7 +14,7 @@
 use std::io;
 
 use bytes::{Buf, BufMut};
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{StorageError, StoreId};
 
 use crate::disk::Folder;

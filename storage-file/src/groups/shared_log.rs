@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::task::Waker;
 
 use consensus_api::internal::lock;
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{Batch, DiskSpace, StorageError, StoreId, WriteSeq};
 use futures::channel::oneshot;
 use futures::task::AtomicWaker;

@@ -8,8 +8,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
+use consensus_api::internal::mutation::mutated;
 use consensus_api::internal::{Corruption, CorruptionRemedy};
-use consensus_api::mutation::mutated;
 use consensus_api::{Generation, Index, Membership, SnapshotMark, StorageError};
 
 use crate::disk::{File, Folder, is_full};

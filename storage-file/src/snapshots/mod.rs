@@ -28,7 +28,7 @@ use std::sync::{Arc, Mutex};
 use async_trait::async_trait;
 use bytes::Bytes;
 use consensus_api::internal::lock;
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{
     Identity, IncomingSnapshot, Index, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotMark, SnapshotReader,
     SnapshotStorage, SnapshotWriter, StorageError, StoreId,

@@ -7,8 +7,8 @@ use std::time::Duration;
 use consensus_api::{Index, LogReader, LogStorage, Op, WriteSeq};
 use quorate_storage_file::FileLog;
 use quorate_storage_file::disk::Folder;
-use quorate_storage_file::faulty::Operation;
-use quorate_storage_file::simulated::SimulatedDisk;
+use quorate_storage_file::internal::faulty::Operation;
+use quorate_storage_file::internal::simulated::SimulatedDisk;
 
 use crate::harness::*;
 use crate::wait::eventually_blocking;

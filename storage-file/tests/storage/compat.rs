@@ -3,7 +3,7 @@
 #![allow(deprecated, reason = "these tests cover the deprecated items")]
 
 use consensus_api::LogStorage;
-use quorate_storage_file::simulated::SimulatedDisk;
+use quorate_storage_file::internal::simulated::SimulatedDisk;
 use quorate_storage_file::{FileLog, FileLogConfig, FileLogOptions};
 
 use crate::harness::{DIRECTORY, identity};

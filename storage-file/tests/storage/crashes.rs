@@ -5,7 +5,7 @@ use std::task::Poll;
 
 use consensus_api::{Batch, LogStorage, StorageError, WriteSeq};
 use quorate_storage_file::FileLogConfig;
-use quorate_storage_file::simulated::SimulatedDisk;
+use quorate_storage_file::internal::simulated::SimulatedDisk;
 
 use crate::harness::*;
 

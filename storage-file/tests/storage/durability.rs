@@ -2,7 +2,7 @@
 
 use crate::harness::*;
 use consensus_api::{Batch, LogStorage, StorageError, WriteSeq};
-use quorate_storage_file::simulated::{Faults, SimulatedDisk};
+use quorate_storage_file::internal::simulated::{Faults, SimulatedDisk};
 use std::io::ErrorKind;
 use std::task::Poll;
 

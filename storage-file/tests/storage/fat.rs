@@ -4,7 +4,7 @@
 use consensus_api::{Batch, StorageError};
 use quorate_storage_file::FileLogConfig;
 use quorate_storage_file::disk::Volume;
-use quorate_storage_file::simulated::SimulatedDisk;
+use quorate_storage_file::internal::simulated::SimulatedDisk;
 
 use crate::crashes::{Observed, run_incarnation_with};
 use crate::fuzz::fix_checksums;

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use consensus_api::{LogStorage, StorageError, WriteSeq};
 use crc32c::crc32c;
 use quorate_storage_file::disk::Folder;
-use quorate_storage_file::simulated::SimulatedDisk;
+use quorate_storage_file::internal::simulated::SimulatedDisk;
 
 use crate::groups::host::{Host, small_config, snapshot_directories, write_groups};
 use crate::harness::*;

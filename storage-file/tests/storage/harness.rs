@@ -16,8 +16,8 @@ use consensus_api::{
 };
 pub(crate) use futures::executor::block_on;
 use quorate_storage_file::disk::Folder;
-use quorate_storage_file::faulty::{FaultPlan, Operation};
-use quorate_storage_file::simulated::{Faults, SimulatedDisk};
+use quorate_storage_file::internal::faulty::{FaultPlan, Operation};
+use quorate_storage_file::internal::simulated::{Faults, SimulatedDisk};
 use quorate_storage_file::{FileLog, FileLogConfig};
 use testkit::conformance::Model;
 

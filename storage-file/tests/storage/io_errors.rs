@@ -5,8 +5,8 @@ use std::io::ErrorKind;
 use std::task::Poll;
 
 use consensus_api::{Index, LogStorage, StorageError, WriteSeq};
-use quorate_storage_file::faulty::{Failure, FaultPlan, Operation};
-use quorate_storage_file::simulated::SimulatedDisk;
+use quorate_storage_file::internal::faulty::{Failure, FaultPlan, Operation};
+use quorate_storage_file::internal::simulated::SimulatedDisk;
 
 use crate::harness::*;
 

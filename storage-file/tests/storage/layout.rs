@@ -6,7 +6,7 @@ use consensus_api::{Entry, Generation, Index, Membership, NodeId, SnapshotMark, 
 use crc32c::crc32c;
 use quorate_storage_file::RecoveryMode;
 use quorate_storage_file::disk::Folder;
-use quorate_storage_file::simulated::SimulatedDisk;
+use quorate_storage_file::internal::simulated::SimulatedDisk;
 
 use crate::fuzz::put_crc;
 use crate::groups::host::{Host, small_config};

@@ -10,7 +10,7 @@ use std::path::Path;
 
 use consensus_api::{Batch, Op, StorageError};
 use quorate_storage_file::FileLog;
-use quorate_storage_file::simulated::SimulatedDisk;
+use quorate_storage_file::internal::simulated::SimulatedDisk;
 
 use crate::harness::*;
 

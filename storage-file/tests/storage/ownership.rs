@@ -4,7 +4,7 @@ use consensus_api::{
     Batch, ClusterName, EngineName, Identity, LogStorage, NodeId, StorageError, WriteSeq,
 };
 use quorate_storage_file::FileLog;
-use quorate_storage_file::simulated::SimulatedDisk;
+use quorate_storage_file::internal::simulated::SimulatedDisk;
 
 use crate::fuzz::put_crc;
 use crate::harness::*;

@@ -7,8 +7,8 @@ use std::thread::{self, ThreadId};
 
 use bytes::Bytes;
 use consensus_api::{Index, LogStorage, StorageError, WriteSeq};
-use quorate_storage_file::faulty::Operation;
-use quorate_storage_file::simulated::SimulatedDisk;
+use quorate_storage_file::internal::faulty::Operation;
+use quorate_storage_file::internal::simulated::SimulatedDisk;
 use quorate_storage_file::{FileLog, FileLogConfig};
 
 use crate::harness::*;

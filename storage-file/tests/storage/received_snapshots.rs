@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use consensus_api::{IncomingSnapshot, LogStorage, SnapshotWriter, StorageError, StoreId};
 use quorate_storage_file::FileLog;
-use quorate_storage_file::simulated::{Faults, SimulatedDisk};
+use quorate_storage_file::internal::simulated::{Faults, SimulatedDisk};
 
 use crate::harness::*;
 use crate::snapshots::{content, latest, mark, read, snapshot_files};

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use consensus_api::{Batch, DiskSpace, LogStorage, StorageError, WriteSeq};
 use quorate_storage_file::FileLog;
-use quorate_storage_file::faulty::{Failure, FaultPlan, Operation};
-use quorate_storage_file::simulated::SimulatedDisk;
+use quorate_storage_file::internal::faulty::{Failure, FaultPlan, Operation};
+use quorate_storage_file::internal::simulated::SimulatedDisk;
 
 use crate::harness::*;
 use crate::snapshots;

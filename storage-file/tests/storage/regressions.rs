@@ -7,7 +7,7 @@ use consensus_api::{
     Entry, EntryKind, Index, LogStorage, LogTime, Op, ProposalId, StorageError, StoreId, WriteSeq,
 };
 use quorate_storage_file::RecoveryMode;
-use quorate_storage_file::simulated::SimulatedDisk;
+use quorate_storage_file::internal::simulated::SimulatedDisk;
 
 use crate::fuzz::{fix_checksums, number};
 use crate::harness::*;

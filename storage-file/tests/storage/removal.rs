@@ -2,7 +2,7 @@
 
 use consensus_api::{Batch, Entry, Generation, Index, LogReader, LogStorage, NodeId, Op, WriteSeq};
 use quorate_storage_file::FileLogConfig;
-use quorate_storage_file::simulated::Faults;
+use quorate_storage_file::internal::simulated::Faults;
 
 use crate::harness::*;
 

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use consensus_api::internal::lock;
 use consensus_api::{Batch, Index, LogStorage};
-use quorate_storage_file::faulty::{FaultPlan, Operation};
-use quorate_storage_file::simulated::SimulatedDisk;
+use quorate_storage_file::internal::faulty::{FaultPlan, Operation};
+use quorate_storage_file::internal::simulated::SimulatedDisk;
 
 use crate::harness::*;
 use crate::wait::eventually_blocking;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use consensus_api::{Batch, Entry, Index, LogReader, LogStorage, Op, StorageError};
-use quorate_storage_file::simulated::{Faults, SimulatedDisk};
+use quorate_storage_file::internal::simulated::{Faults, SimulatedDisk};
 
 use crate::crashes::{Observed, run_incarnation};
 use crate::harness::*;

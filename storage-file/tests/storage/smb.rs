@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, Weak};
 
 use quorate_storage_file::FileLogConfig;
 use quorate_storage_file::disk::{File, Folder, Lock, Volume};
-use quorate_storage_file::simulated::SimulatedDisk;
+use quorate_storage_file::internal::simulated::SimulatedDisk;
 
 use crate::harness::{DIRECTORY, entry, inline_config, open_in, put, read_all, write};
 

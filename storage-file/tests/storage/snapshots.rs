@@ -6,7 +6,7 @@ use consensus_api::{
     StorageError,
 };
 use quorate_storage_file::FileLog;
-use quorate_storage_file::simulated::{Faults, SimulatedDisk};
+use quorate_storage_file::internal::simulated::{Faults, SimulatedDisk};
 
 use crate::harness::*;
 

@@ -5,8 +5,8 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use consensus_api::{Index, LogStorage, Op, StorageError, WriteSeq};
-use quorate_storage_file::faulty::{Failure, Operation};
-use quorate_storage_file::simulated::SimulatedDisk;
+use quorate_storage_file::internal::faulty::{Failure, Operation};
+use quorate_storage_file::internal::simulated::SimulatedDisk;
 
 use crate::harness::*;
 

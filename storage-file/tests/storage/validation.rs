@@ -4,8 +4,8 @@ use std::path::Path;
 
 use consensus_api::{Identity, LogStorage, Recovered, StorageError, StoreId};
 use quorate_storage_file::disk::Volume;
-use quorate_storage_file::faulty::FaultPlan;
-use quorate_storage_file::simulated::SimulatedDisk;
+use quorate_storage_file::internal::faulty::FaultPlan;
+use quorate_storage_file::internal::simulated::SimulatedDisk;
 use quorate_storage_file::{FileLog, FileLogConfig, RecoveryMode};
 
 use crate::files::copy_directory;

@@ -7,7 +7,8 @@ use consensus_api::{
     ClusterName, Engine, EngineStatus, Identity, Incarnation, Index, LogSummary, LogTime,
     Membership, NodeId, SnapshotMark, StateMachine, StoreId, Time,
 };
-use node::{Applier, ApplyWork, NodeConfig, Replica, ReplicaSetup};
+use node::NodeConfig;
+use node::low_level::{Applier, ApplyWork, Replica, ReplicaSetup};
 
 use super::disk::{Disk, StartFailure};
 use super::machine::Ledger;

@@ -10,7 +10,7 @@ use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use consensus_api::database::Records;
+use consensus_api::internal::database::Records;
 use consensus_api::{Entry, EntryKind, Failure, Index};
 use node::low_level::Applier;
 use node::{DiskError, DiskStateMachine, OnDisk};

@@ -10,7 +10,7 @@ use consensus_api::{
     Membership, NodeId, Op, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotMark, StorageError, StoreId,
     WriteSeq,
 };
-use node::Applier;
+use node::low_level::Applier;
 
 use super::machine::Values;
 use super::world::{Backup, CLUSTER, GROUP};

@@ -7,10 +7,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use consensus_api::database::{Database, DigestFn, ExportFn, LastError, Records, Transaction};
+use consensus_api::internal::PayloadSchema;
+use consensus_api::internal::database::{
+    Database, DigestFn, ExportFn, LastError, Records, Transaction,
+};
 use consensus_api::{
-    ApplyContext, ClusterId, Failure, Index, LogTime, Member, Payload, PayloadError, PayloadSchema,
-    StateMachine,
+    ApplyContext, ClusterId, Failure, Index, LogTime, Member, Payload, PayloadError, StateMachine,
 };
 
 use super::Program;

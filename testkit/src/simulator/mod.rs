@@ -33,7 +33,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::{Engine, Generation, Index, Membership, NodeId, SnapshotMark, Time};
-use node::{ChunkRead, ChunkWrite, Load, NodeConfig, SnapshotSource};
+use node::low_level::{ChunkRead, ChunkWrite, Load};
+use node::{NodeConfig, SnapshotSource};
 
 pub use crate::cluster::{
     AdminRequestRecord, AdminRequests, Disk, DiskFault, History, Image, KEYS, Ledger, Medium,

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use consensus_api::{Engine, EngineStatus, Failure, Index, NodeId, Op, Role, StorageError, Time};
 use node::internal::Incompatibility;
-use node::{Action, ApplyWork, Chunk, ChunkRead, ChunkWrite, LoadPurpose, Outputs, Reply};
+use node::low_level::{
+    Action, ApplyWork, Chunk, ChunkRead, ChunkWrite, LoadPurpose, Outputs, Reply,
+};
 
 use super::run::Checked;
 use super::{NodeEvent, SimEvent, Simulation, Violation, placement, position};

@@ -9,7 +9,7 @@ use quorate::config::FileLogConfig;
 use quorate::engine::Engine;
 use quorate::{Error, FileLog, Node, NodeConfig, NodeId, Status};
 use storage_file::disk::RealFolder;
-use storage_file::faulty::FaultPlan;
+use storage_file::internal::faulty::FaultPlan;
 use tests::TestCluster;
 use tests::wait::eventually;
 use tokio::time::timeout;

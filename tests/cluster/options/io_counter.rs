@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use quorate::transport::Transport;
 use storage_file::disk::Folder;
-use storage_file::simulated::SimulatedDisk;
+use storage_file::internal::simulated::SimulatedDisk;
 use tests::proxy::Wire;
 use tests::watched::Watched;
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use quorate::config::{ApplyOn, FileLogConfig};
 use quorate::engine::Engine;
 use quorate::{FileLog, NodeConfig};
-use storage_file::simulated::SimulatedDisk;
+use storage_file::internal::simulated::SimulatedDisk;
 use testkit::Random;
 use tests::virtual_clock::{NEVER, VirtualClock};
 use tests::watched::Watched;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::time::{Duration, SystemTime};
 
-use consensus_api::PayloadSchema;
+use consensus_api::internal::PayloadSchema;
 use quorate::engine::Engine;
 use quorate::{Error, Node, StateMachine};
 use tests::nodes::wait_until_stopped;

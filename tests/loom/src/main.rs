@@ -91,7 +91,7 @@ mod etcd {
     pub(crate) mod watch_scheduler;
 }
 
-use consensus_api::mutation;
+use consensus_api::internal::mutation;
 use coordination::{
     command, condition, contents, event, history, key_range, key_value, lease_id, range_query,
     refusal, revision, transaction, watch,

@@ -3,8 +3,8 @@
 
 use program::Explanation;
 use quorate::NodeId;
-use quorate::health::approximate;
 use quorate::host::GroupId;
+use quorate::internal::approximate;
 use quorate_partitions::{PartitionRecovery, RecoveryPlan, Span};
 use quorate_transactions::{LockInfo, LockPlan, Table};
 use serde_json::{Value, json};

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::process::ExitCode;
 
 use program::Explanation;
-use quorate::health::byte_size;
+use quorate::internal::byte_size;
 use quorate_partitions::{PartitionReport, Report};
 use status_page::{GroupRow, HostRow, PartitionRow, PartitionTable, ReplicaRow};
 

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use program::resources::memory_limit_bytes;
 use quorate::ReadLevel;
-use quorate::health::{Condition, ProblemKind, byte_size};
+use quorate::health::{Condition, ProblemKind};
+use quorate::internal::byte_size;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 use tonic::Status;

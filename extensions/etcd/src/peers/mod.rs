@@ -6,7 +6,7 @@ mod dialer;
 use std::sync::Arc;
 use std::time::Duration;
 
-use credentials::ReloadFailures;
+use credentials::internal::ReloadFailures;
 use futures::StreamExt;
 use futures::stream::{select_all, unfold};
 use quorate::config::TcpConfig;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use program::resources::memory_limit_bytes;
-use quorate::health::byte_size;
+use quorate::internal::byte_size;
 use tokio::time::sleep;
 
 use crate::member::Member;

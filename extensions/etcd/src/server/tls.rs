@@ -9,10 +9,11 @@ use std::sync::{Arc, Mutex};
 
 use consensus_api::health::Findings;
 use consensus_api::internal::lock;
+use credentials::internal::ReloadFailures;
 use credentials::tls::{
     Certificate, CertificateAudit, CertificateUsage, Source, common_name, read,
 };
-use credentials::{ByteStream, RefusalLog, ReloadFailures};
+use credentials::{ByteStream, RefusalLog};
 use quorate::transport::TransportError;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;

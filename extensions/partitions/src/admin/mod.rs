@@ -11,7 +11,8 @@ use bytes::Bytes;
 use client::ClientCredentials;
 use consensus_api::{GroupId, NodeId, Payload, StateMachine};
 use futures::future::BoxFuture;
-use node::{Erased, Node};
+use node::Node;
+use node::internal::Erased;
 
 use self::protocol::{AdminRequest, Description};
 use self::remote::RemoteHosts;

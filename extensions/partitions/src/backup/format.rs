@@ -14,7 +14,8 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use consensus_api::LogTime;
-use node::{BackupError, CheckedReader};
+use node::BackupError;
+use node::internal::CheckedReader;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};

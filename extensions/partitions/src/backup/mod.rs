@@ -6,10 +6,10 @@
 //! [`PartitionsAdmin`](crate::PartitionsAdmin) does the same from another process. A table of
 //! `quorate-transactions` has its own methods, and uses the same format.
 
-mod format;
+pub(crate) mod format;
 mod image_restore;
 mod images;
-mod restore;
+pub(crate) mod restore;
 #[cfg(test)]
 mod tests;
 
@@ -19,18 +19,19 @@ use std::{fmt, io};
 
 use consensus_api::LogTime;
 use consensus_api::internal::{Explain, Explanation};
-#[doc(hidden)]
-pub use node::Utc;
-use node::{BackupError, byte_size};
+use node::BackupError;
+use node::internal::{Utc, byte_size};
 use thiserror::Error;
 use tokio::io::AsyncRead;
 
+pub use self::restore::Restored;
+use crate::span::Span;
+
+// Released paths of the items in `internal`.
 #[doc(hidden)]
 pub use self::format::{Header, Reader, Record, Writer};
-pub use self::restore::Restored;
 #[doc(hidden)]
-pub use self::restore::{Records, RestoreTarget};
-use crate::span::Span;
+pub use self::restore::Records;
 
 /// The description of a complete backup. Its `Display` output is meant for operators.
 #[derive(Clone, PartialEq, Eq, Debug)]

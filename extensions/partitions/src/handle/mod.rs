@@ -13,7 +13,8 @@ use client::{ClientAccess, ClientListener, ClientListenerConfig, Incoming};
 use consensus_api::internal::lock;
 use consensus_api::{Clock, NodeId};
 use futures::future::join_all;
-use node::{Erased, Host};
+use node::Host;
+use node::internal::Erased;
 use tokio::task::JoinHandle;
 
 use crate::context::HostContext;

@@ -2,7 +2,8 @@
 //! become voters before old replicas are removed.
 
 use consensus_api::{GroupId, Membership, NodeId};
-use node::{AnyNode, StoreRefusal};
+use node::StoreRefusal;
+use node::internal::AnyNode;
 
 use crate::context::HostContext;
 use crate::error::Error;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use client::{ClientAccess, ClientListener, ClientListenerConfig};
 use consensus_api::GroupId;
-use node::Erased;
+use node::internal::Erased;
 use tokio::net::{TcpListener, ToSocketAddrs};
 
 use crate::admin::service::AdminService;

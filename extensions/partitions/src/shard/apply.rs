@@ -1,7 +1,7 @@
 //! [`Applying`]: applies a command to a shard. The rules are the same in memory and on disk; only [`UserState`] differs.
 
 use bytes::Bytes;
-use consensus_api::database::Execute;
+use consensus_api::internal::database::Execute;
 use consensus_api::{ApplyContext, Failure, Payload};
 
 use crate::chunks::ChunkReader;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus_api::database::{ExportFn, Records};
+use consensus_api::internal::database::{ExportFn, Records};
 use consensus_api::{Failure, GroupId, StateMachine};
 
 use crate::image::Spool;

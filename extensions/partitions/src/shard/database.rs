@@ -14,7 +14,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use consensus_api::database::{
+use consensus_api::internal::database::{
     Database, DigestFn, ExportFn, FIRST_RECORD_KEY, LastError, Records, Transaction,
 };
 use consensus_api::internal::lock;

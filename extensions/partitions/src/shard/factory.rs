@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use consensus_api::{Failure, GroupId, OptionError, StateMachine};
-use node::AnyNode;
+use node::internal::AnyNode;
 
 use crate::partition::Partition;
 use crate::shard::backend::{Disk, Empty};

@@ -34,7 +34,7 @@ mod usage;
 use std::io::Read;
 use std::sync::Arc;
 
-use consensus_api::database::Database;
+use consensus_api::internal::database::Database;
 use consensus_api::{ApplyContext, Failure, LogTime, StateMachine};
 
 use crate::mutation::mutated;

@@ -2,7 +2,8 @@
 //! short header.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use consensus_api::{Payload, PayloadError, PayloadSchema};
+use consensus_api::internal::PayloadSchema;
+use consensus_api::{Payload, PayloadError};
 
 use crate::error::Error;
 use crate::partition::Partition;

@@ -7,7 +7,8 @@ use client::Permission;
 use consensus_api::{GroupId, Time};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use quorate_partitions::{Error, HostChannel, PartitionsAdmin, RemotePartitions, Span};
+use quorate_partitions::internal::HostChannel;
+use quorate_partitions::{Error, PartitionsAdmin, RemotePartitions, Span};
 
 use crate::protocol::{Answer, Command, Query, Reply, Step};
 use crate::route::{Freshness, Route, TurnHost, span_in};

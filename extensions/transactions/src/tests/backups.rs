@@ -7,7 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::executor::block_on;
 use futures::future::join;
-use quorate_partitions::backup::{Error, Reader, Record, Restored, Summary};
+use quorate_partitions::backup::{Error, Restored, Summary};
+use quorate_partitions::internal::{Reader, Record};
 use testkit::hosts::Process;
 use tokio::io::{AsyncReadExt, duplex};
 

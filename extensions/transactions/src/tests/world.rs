@@ -9,8 +9,8 @@ use node::{Host, NodeConfig};
 use quorate::{MultiPaxos, Raft};
 use quorate_partitions::Partitions;
 use storage_file::SharedFileLog;
-use storage_file::faulty::FaultPlan;
-use storage_file::simulated::SimulatedDisk;
+use storage_file::internal::faulty::FaultPlan;
+use storage_file::internal::simulated::SimulatedDisk;
 use testkit::Random;
 use testkit::hosts::{Boot, BootError, Fault, Process, Scenario as _, Setup, Simulation};
 

@@ -7,7 +7,7 @@
 
 use std::sync::Weak;
 
-use consensus_api::database::DigestFn;
+use consensus_api::internal::database::DigestFn;
 use consensus_api::{Entry, Failure, Index, Snapshot};
 
 use crate::applier::{AnyApplier, catch_panic};

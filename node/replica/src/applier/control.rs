@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::internal::{Map, Plain};
-use consensus_api::mutation::mutated;
 use consensus_api::{ApplyContext, Failure, Index, LogTime, Member, NodeId, wire};
 
 use crate::applier::{AnyApplier, OpenTransaction, catch_panic};

@@ -7,7 +7,7 @@
 use std::cell::Cell;
 
 use bytes::Bytes;
-use consensus_api::database::Execute;
+use consensus_api::internal::database::Execute;
 use consensus_api::{ApplyContext, Entry, Failure, Member, Payload, StateMachine};
 
 use crate::applier::{catch_panic, responses};

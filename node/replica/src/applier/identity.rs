@@ -4,7 +4,7 @@
 use std::io;
 
 use bytes::BytesMut;
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{
     ApplyContext, ClusterId, Entry, Failure, Generation, Index, LogTime, Membership, SessionId,
     Snapshot, Wire,

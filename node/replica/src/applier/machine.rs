@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus_api::database::{Database, DigestFn, ExportFn, LastError, Records};
+use consensus_api::internal::database::{Database, DigestFn, ExportFn, LastError, Records};
 use consensus_api::{ClusterId, Failure, Index, LogTime, Member, Payload, Snapshot, StateMachine};
 
 use crate::applier::executor::{Executor, InTransaction};

@@ -22,7 +22,7 @@ use std::cell::Cell;
 use std::io::{self, Read};
 
 use bytes::Bytes;
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{
     ApplyContext, ChangePosition, ClusterId, Entry, EntryKind, Error, Failure, Generation, Index,
     LogTime, Membership, SessionOp, SnapshotMark, StateMachine, Wire,

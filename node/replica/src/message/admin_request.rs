@@ -1,8 +1,8 @@
 //! [`AdminRequest`]: an operator's request to change a cluster, and its encoding between nodes.
 
 use bytes::{Bytes, BytesMut};
+use consensus_api::internal::mutation::mutated;
 use consensus_api::internal::{Encoding, Rest, Unused};
-use consensus_api::mutation::mutated;
 use consensus_api::{Membership, MembershipError, MessageError, NodeId, StoreId, Wire, wire};
 
 use crate::legacy::forced_membership::RequestedMembership;

@@ -5,9 +5,10 @@ mod encoding;
 mod verdict;
 
 use bytes::{Bytes, BytesMut};
+use consensus_api::internal::PayloadSchema;
 use consensus_api::{
-    Generation, Incarnation, Index, Lane, Membership, Message, MessageError, NodeId, PayloadSchema,
-    ReadId, SnapshotMark, StoreId,
+    Generation, Incarnation, Index, Lane, Membership, Message, MessageError, NodeId, ReadId,
+    SnapshotMark, StoreId,
 };
 
 use crate::cluster_version::ClusterVersion;

@@ -1,6 +1,6 @@
 //! Passes events to the engine, and executes the engine's effects.
 
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{
     After, Effects, Engine, Event, Index, NodeId, Outcome, Outgoing, ProposalId, Sent, SnapshotMark,
 };

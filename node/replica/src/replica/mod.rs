@@ -29,7 +29,7 @@ mod transport_events;
 pub(crate) mod warnings;
 
 use bytes::Bytes;
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{
     DiskSpace, Effects, Engine, Entry, Error, Event, Index, LogTime, Sent, SessionOp, Time,
     WriteSeq,

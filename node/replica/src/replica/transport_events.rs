@@ -1,6 +1,6 @@
 //! Dispatches transport events and peer messages to the parts of a [`Replica`].
 
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{
     Engine, Entry, Event, Frame, Generation, LogTime, NodeId, ProposalId, StoreId, Time,
     TransportEvent,

@@ -3,9 +3,10 @@
 
 use bytes::Bytes;
 use consensus_api::internal::lock;
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{Engine, EngineStatus, Generation, GroupId, Index, NodeId, Time};
-use replica::{Activity, Replica};
+use replica::Replica;
+use replica::internal::Activity;
 
 use crate::host::bundle::HEARTBEAT_BYTES_MAX;
 use crate::host::hosted_group::HostedGroup;

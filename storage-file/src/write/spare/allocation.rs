@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use consensus_api::StorageError;
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 
 use crate::disk::{File, Folder};
 use crate::format::segment::{self, UNFINISHED};

@@ -5,7 +5,7 @@
 //! same indices. There is no second log whose order relative to the first could be lost in a crash.
 //! A group with more entries is asked to take a snapshot.
 
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{Batch, Index, Op, StorageError};
 
 use super::Writer;

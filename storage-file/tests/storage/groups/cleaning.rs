@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use consensus_api::{DiskSpace, GroupId, LogStorage};
-use quorate_storage_file::faulty::{Failure, FaultPlan, Operation};
-use quorate_storage_file::simulated::SimulatedDisk;
+use quorate_storage_file::internal::faulty::{Failure, FaultPlan, Operation};
+use quorate_storage_file::internal::simulated::SimulatedDisk;
 
 use super::host::*;
 use crate::harness::*;

@@ -9,7 +9,7 @@ use consensus_api::{
     WriteSeq,
 };
 use quorate_storage_file::disk::Folder;
-use quorate_storage_file::simulated::SimulatedDisk;
+use quorate_storage_file::internal::simulated::SimulatedDisk;
 use quorate_storage_file::{FileLogConfig, FileReader, GroupLog, SharedFileLog};
 use testkit::conformance;
 

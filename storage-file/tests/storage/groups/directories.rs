@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use consensus_api::{LogSummary, StorageError};
 use quorate_storage_file::RecoveryMode;
-use quorate_storage_file::simulated::SimulatedDisk;
+use quorate_storage_file::internal::simulated::SimulatedDisk;
 
 use super::host::*;
 use crate::harness::*;

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use consensus_api::{Batch, GroupId, GroupStorage, LogRemoval, StorageError, StoreId};
 use futures::FutureExt;
 use quorate_storage_file::disk::{Folder, Volume};
-use quorate_storage_file::faulty::{Failure, FaultPlan, Operation};
-use quorate_storage_file::simulated::SimulatedDisk;
+use quorate_storage_file::internal::faulty::{Failure, FaultPlan, Operation};
+use quorate_storage_file::internal::simulated::SimulatedDisk;
 use testkit::conformance::Model;
 
 use super::host::{Host, small_config, snapshot_directories};

@@ -12,7 +12,7 @@ use consensus_api::{
 };
 use futures::FutureExt;
 use quorate_storage_file::disk::{Folder, RealFolder};
-use quorate_storage_file::simulated::SimulatedDisk;
+use quorate_storage_file::internal::simulated::SimulatedDisk;
 use quorate_storage_file::{FileLogConfig, GroupLog, SharedFileLog};
 
 use crate::harness::*;

@@ -3,7 +3,7 @@
 use consensus_api::{GroupId, GroupStorage, LogStorage, LogSummary, StorageError};
 use futures::FutureExt;
 use quorate_storage_file::SharedFileLog;
-use quorate_storage_file::simulated::SimulatedDisk;
+use quorate_storage_file::internal::simulated::SimulatedDisk;
 
 use super::host::*;
 use crate::harness::*;

@@ -7,8 +7,8 @@ use std::task::Poll;
 use consensus_api::{Batch, DiskSpace, GroupStorage, LogStorage, StorageError, WriteSeq};
 use futures::FutureExt;
 use quorate_storage_file::FileLogConfig;
-use quorate_storage_file::faulty::{Failure, FaultPlan, Operation};
-use quorate_storage_file::simulated::SimulatedDisk;
+use quorate_storage_file::internal::faulty::{Failure, FaultPlan, Operation};
+use quorate_storage_file::internal::simulated::SimulatedDisk;
 
 use super::host::*;
 use crate::harness::*;

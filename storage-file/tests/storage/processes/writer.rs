@@ -10,7 +10,7 @@ use std::task::Poll;
 use consensus_api::{Entry, Index, LogStorage, WriteSeq};
 use quorate_storage_file::FileLogConfig;
 use quorate_storage_file::disk::RealFolder;
-use quorate_storage_file::faulty::{Failure, FaultPlan, Operation};
+use quorate_storage_file::internal::faulty::{Failure, FaultPlan, Operation};
 
 use crate::harness::{
     self, durable, hard_state, open_at, open_in, poll, put, read, threaded_config,

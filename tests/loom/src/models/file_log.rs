@@ -16,7 +16,7 @@ use consensus_api::{
 };
 use futures::channel::oneshot;
 use futures::future::FutureExt;
-use storage_file::simulated::{Faults, SimulatedDisk};
+use storage_file::internal::simulated::{Faults, SimulatedDisk};
 use storage_file::{FileLog, FileLogConfig, GroupLog, SharedFileLog};
 
 use super::wait_until_idle;

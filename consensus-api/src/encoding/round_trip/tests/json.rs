@@ -4,7 +4,8 @@
 use serde_json::json;
 
 use super::*;
-use crate::{ApplyContext, Json, StateFormat, StateMachine};
+use crate::encoding::serde_snapshot::StateFormat;
+use crate::{ApplyContext, Json, StateMachine};
 
 /// Asserts that `value` is accepted exactly if it round-trips in plain `serde_json`. Returns the
 /// error, if any.

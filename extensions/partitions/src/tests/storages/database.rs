@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus_api::database::Database;
+use consensus_api::internal::database::Database;
 use consensus_api::{ApplyContext, Index, LogTime, Payload, StateMachine};
 
 use super::disk_table::{DiskCommand, DiskTable};

@@ -1,8 +1,8 @@
 //! [`StoreVerdict`]: a node's response to a store that sends as a member. A *store* is a node's disk, identified by a random ID.
 
 use bytes::{Bytes, BytesMut};
+use consensus_api::internal::mutation::mutated;
 use consensus_api::internal::{Encoding, Zeros};
-use consensus_api::mutation::mutated;
 use consensus_api::{Index, MessageError, StoreId, Wire, wire};
 
 /// The sender's record of the receiver's store.

@@ -5,7 +5,7 @@
 //! with commands. The log is written in order, so a command that does not fit would block votes,
 //! and the compactions that free space.
 
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{DiskSpace, Entry, EntryKind, Time};
 
 use crate::replica::context::Context;

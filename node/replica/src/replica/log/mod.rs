@@ -5,7 +5,7 @@ pub(crate) mod disk_space;
 pub(crate) mod entry_blocks;
 pub(crate) mod write_pipeline;
 
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{Effects, Index, Op, Time};
 
 use self::cache::Cache;

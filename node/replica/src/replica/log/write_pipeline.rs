@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{Batch, Index, Outgoing, WriteSeq};
 
 /// Maximum number of writes in flight.

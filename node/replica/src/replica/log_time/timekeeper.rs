@@ -17,7 +17,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{LogTime, Membership, NodeId, Time};
 
 use crate::message::peer_message::ClockReading;

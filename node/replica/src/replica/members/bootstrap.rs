@@ -21,10 +21,11 @@ pub(crate) mod decision;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use consensus_api::mutation::mutated;
+use consensus_api::internal::Lineage;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{
-    Generation, Identity, Index, Lineage, LogSummary, Membership, NodeId, Op, Setup, SnapshotMark,
-    StoreId, Time,
+    Generation, Identity, Index, LogSummary, Membership, NodeId, Op, Setup, SnapshotMark, StoreId,
+    Time,
 };
 
 use self::decision::BootstrapDecision;

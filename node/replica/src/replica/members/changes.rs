@@ -4,10 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_api::mutation::mutated;
+use consensus_api::internal::PayloadSchema;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{
-    Engine, Error, Event, Generation, Index, Membership, NodeId, PayloadSchema, PeerConnection,
-    ProposalId, Time,
+    Engine, Error, Event, Generation, Index, Membership, NodeId, PeerConnection, ProposalId, Time,
 };
 
 use crate::cluster_version::ClusterVersion;

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{ClusterId, Index, Membership, NodeId, StoreId, Time};
 
 use crate::message::hello::Hello;

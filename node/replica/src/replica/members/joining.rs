@@ -1,7 +1,8 @@
 //! The methods of [`Replica`] that bootstrap or join a cluster, and establish its initial state and
 //! its ID.
 
-use consensus_api::{ClusterId, Engine, Event, Index, Lineage, Membership, NodeId, StoreId};
+use consensus_api::internal::Lineage;
+use consensus_api::{ClusterId, Engine, Event, Index, Membership, NodeId, StoreId};
 
 use crate::cluster_version::ClusterVersion;
 use crate::log_field::log_field;

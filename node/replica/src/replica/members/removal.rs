@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{Index, LogSummary, Membership, NodeId, SnapshotMark, Time};
 
 use crate::message::peer_message::PeerMessage;

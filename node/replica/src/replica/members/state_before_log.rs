@@ -9,7 +9,7 @@
 //!   state. A member sends entry 1 only to initial members. When another member needs that entry,
 //!   the sender takes a snapshot and compacts the entry away.
 
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{Index, LogSummary, Membership, NodeId, SnapshotMark};
 
 use crate::legacy::texts::Incompatibility;

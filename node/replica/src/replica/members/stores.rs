@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{Index, Membership, NodeId, StoreId};
 
 use crate::message::peer_message::{PeerMessage, StoreVerdict};

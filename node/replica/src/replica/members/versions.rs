@@ -10,7 +10,8 @@ mod command_schemas;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use consensus_api::{Membership, NodeId, PayloadSchema, Role, Time};
+use consensus_api::internal::PayloadSchema;
+use consensus_api::{Membership, NodeId, Role, Time};
 
 use crate::cluster_version::{ClusterVersion, Upgrade};
 use crate::message::peer_message::PeerMessage;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use consensus_api::internal::DedupTable;
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{
     Entry, EntryKind, Generation, LogTime, Membership, NodeId, ProposalId, SessionOp,
 };

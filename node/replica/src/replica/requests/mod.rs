@@ -7,7 +7,7 @@ pub(crate) mod queue;
 pub(crate) mod reads;
 pub(crate) mod waiting_list;
 
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{Effects, Error, Generation, Identity, Index, Outcome, ReadId, Refusal};
 
 use self::forwarding::Forwarding;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{Entry, EntryKind, Error, Generation, Identity, LogTime, ProposalId, Time};
 
 use crate::replica::outputs::Tickets;

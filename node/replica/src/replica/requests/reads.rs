@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{Error, Generation, Incarnation, Index, NodeId, ReadId, Time};
 
 use crate::read_level::ReadLevel;

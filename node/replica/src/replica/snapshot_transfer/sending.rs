@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use consensus_api::internal::Backoff;
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{Index, NodeId, Time};
 
 use crate::replica::apply::retention::NO_INDEX;

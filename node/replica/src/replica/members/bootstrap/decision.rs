@@ -5,7 +5,7 @@
 //! Without that second round, a member could start without an ID because of a stale response from a
 //! peer that has since been upgraded, while a third member starts with an ID.
 
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{Identity, Membership, NodeId};
 
 use crate::message::hello::Hello;

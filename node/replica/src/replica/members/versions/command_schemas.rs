@@ -20,7 +20,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use consensus_api::{Entry, Error, Membership, NodeId, PayloadSchema, Reads, Time};
+use consensus_api::internal::{PayloadSchema, Reads};
+use consensus_api::{Entry, Error, Membership, NodeId, Time};
 
 use crate::replica::context::Context;
 use crate::replica::requests::proposals::Proposals;
