@@ -17,9 +17,51 @@ use crate::{ApplyContext, ClusterId, Index, LogTime, Member, Payload};
 /// The replicated service: a deterministic state machine that applies the commands of the log.
 ///
 /// The same commands in the same order must give the same state and the same responses, on every
-/// node and in every replay of the log. Most implementations need only `Command`, `Response`,
-/// [`apply`](Self::apply) and [`snapshot_with_serde!`](crate::snapshot_with_serde). A service that
-/// keeps its state in a database implements `quorate::disk::DiskStateMachine` instead.
+/// node and in every replay of the log.
+///
+/// # The three required methods
+///
+/// | method | purpose |
+/// |---|---|
+/// | [`apply`](Self::apply) | applies a command, and returns its response |
+/// | [`snapshot`](Self::snapshot) | copies the state, so that the node can compact its log |
+/// | [`restore`](Self::restore) | replaces the state with such a copy |
+///
+/// [`snapshot_with_serde!`](crate::snapshot_with_serde) implements `snapshot` and `restore`, so
+/// most services write only `apply`. A service that keeps its state in a database implements
+/// `quorate::disk::DiskStateMachine` instead of this trait.
+///
+/// ```
+/// use quorate_consensus_api::{ApplyContext, StateMachine, snapshot_with_serde};
+/// use serde::{Deserialize, Serialize};
+///
+/// #[derive(Clone, Default, Serialize, Deserialize)]
+/// struct Counter(u64);
+///
+/// impl StateMachine for Counter {
+///     type Command = u64;
+///     type Response = u64;
+///
+///     fn apply(&mut self, _at: ApplyContext, add: u64) -> u64 {
+///         self.0 = self.0.saturating_add(add);
+///         self.0
+///     }
+///
+///     snapshot_with_serde!();
+/// }
+/// ```
+///
+/// # Optional methods
+///
+/// All other methods have defaults. Override them only for these purposes:
+///
+/// | purpose | methods |
+/// |---|---|
+/// | apply commands without a thread, with failures, or in batches | [`may_block`](Self::may_block), [`try_apply`](Self::try_apply), [`apply_batch`](Self::apply_batch) |
+/// | get a command when a timer fires or the members change | [`next_timer`](Self::next_timer), [`members_changed`](Self::members_changed) |
+/// | change commands or the state in a [rolling upgrade](#upgrades) | [`machine_version`](Self::machine_version), [`version_needed`](Self::version_needed), [`version_agreed`](Self::version_agreed), [`snapshot_at`](Self::snapshot_at), [`restore_at`](Self::restore_at) |
+/// | detect unreadable snapshots and diverged replicas | [`proofread`](Self::proofread), [`digest`](Self::digest) |
+/// | persist the state without `DiskStateMachine` | [`applied`](Self::applied), [`cluster_id`](Self::cluster_id), [`set_cluster_id`](Self::set_cluster_id) |
 ///
 /// # Contract
 ///
@@ -53,28 +95,6 @@ use crate::{ApplyContext, ClusterId, Index, LogTime, Member, Payload};
 ///   which marks a common log position.
 ///
 /// `docs/upgrading.md` has the details, including rollbacks.
-///
-/// # Examples
-///
-/// ```
-/// use quorate_consensus_api::{ApplyContext, StateMachine, snapshot_with_serde};
-/// use serde::{Deserialize, Serialize};
-///
-/// #[derive(Clone, Default, Serialize, Deserialize)]
-/// struct Counter(u64);
-///
-/// impl StateMachine for Counter {
-///     type Command = u64;
-///     type Response = u64;
-///
-///     fn apply(&mut self, _at: ApplyContext, add: u64) -> u64 {
-///         self.0 = self.0.saturating_add(add);
-///         self.0
-///     }
-///
-///     snapshot_with_serde!();
-/// }
-/// ```
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a state machine",
     note = "implement `StateMachine` for it: a command, a response, `apply`, and `snapshot_with_serde!()`"
@@ -86,6 +106,8 @@ pub trait StateMachine: Send + 'static {
     type Response: Payload;
     /// A point-in-time copy of the whole state.
     type Snapshot: Snapshot;
+
+    // The required methods.
 
     /// Applies a committed command, and returns the response for the client.
     fn apply(&mut self, at: ApplyContext, command: Self::Command) -> Self::Response;
@@ -100,6 +122,24 @@ pub trait StateMachine: Send + 'static {
     /// # Errors
     /// Returns a [`Failure`] if the bytes are not a valid snapshot. The node then stops.
     fn restore(&mut self, from: &mut dyn Read) -> Result<(), Failure>;
+
+    // Applying commands.
+
+    /// Returns whether [`apply`](Self::apply) or a read closure may block on a lock, a channel, a
+    /// disk or a future.
+    ///
+    /// With the default, `true`, the state machine runs on a dedicated thread. Return `false` if it
+    /// only computes, as `snapshot_with_serde!(nonblocking)` does. The node then applies commands
+    /// inline on its own task for as long as applying is fast, which serves a small number of
+    /// clients several times as fast.
+    ///
+    /// On the node's task, code that blocks on tokio panics or hangs, and a command that outlasts
+    /// the election timeout causes an election. Return `true` if even a rare command can take that
+    /// long. If the first result is `false`, the node calls this method again after each batch of
+    /// commands or reads, so the result may depend on the size of the state.
+    fn may_block(&self) -> bool {
+        true
+    }
 
     /// Applies a command in a state machine that can fail, for example because it writes to disk.
     /// If you override this method, the node never calls [`apply`](Self::apply). A failure stops
@@ -133,61 +173,37 @@ pub trait StateMachine: Send + 'static {
         Ok(())
     }
 
-    /// Returns the last index whose effect is durable, for a state machine that persists its own
-    /// state; initially [`Index::ZERO`]. The default, `None`, means that the state is in memory.
+    // Commands that the cluster creates.
+
+    /// Returns the earliest timer of the state: a log time, and the command to apply at that time.
+    /// The default has no timer.
     ///
-    /// Prefer `quorate::disk::DiskStateMachine`, which needs neither a sync for each entry nor
-    /// periodic copies, and supports sessions.
+    /// The node calls this method after each batch of entries, so it should be cheap. Once log time
+    /// reaches the timer, the cluster applies the command once, even if the leader changes or the
+    /// cluster is idle. [`ApplyContext::time`] is then at least the timer's time.
     ///
-    /// The node calls this method once, at startup. The node neither reapplies the entries up to
-    /// the index nor restores a snapshot of them.
-    ///
-    /// A persistent state machine must make each entry durable atomically, together with its index;
-    /// [`apply_batch`](Self::apply_batch) gets the commands of exactly 1 entry. Snapshots must
-    /// include the index too. The node rejects client sessions, because their responses could not
-    /// be persisted with the state.
-    #[doc(alias = "last_durable_index")]
-    fn applied(&self) -> Option<Index> {
+    /// The command must remove or postpone the timer, or the timer fires again. Another command may
+    /// cancel the timer just before its command is applied, so let the command check what is due.
+    fn next_timer(&self) -> Option<(LogTime, Self::Command)> {
         None
     }
 
-    /// Returns the ID that [`set_cluster_id`](Self::set_cluster_id) stored last, for a state
-    /// machine that persists its own state.
+    /// Returns the command that passes the cluster's members to the state machine. The default
+    /// returns `None`, and ignores the members.
     ///
-    /// The node fails to start if the ID differs from the ID in its log. With the default, `None`,
-    /// the node cannot detect the data of another cluster.
-    fn cluster_id(&self) -> Option<ClusterId> {
+    /// Every replica applies the command at the same log positions: soon after the bootstrap, and
+    /// at each entry that changes the members, their addresses or their labels. So the command is
+    /// atomic with the change. Consecutive commands may list equal members. `members` is sorted by
+    /// ID.
+    ///
+    /// The command is skipped until the members have agreed on its [version](Self::version_needed).
+    /// Give it a new version if you add it to a running service.
+    fn members_changed(members: &[Member]) -> Option<Self::Command> {
+        let _ = members;
         None
     }
 
-    /// Stores the cluster ID with the state, for a state machine that persists its own state.
-    ///
-    /// The node calls this method before it applies the cluster's first entry, and after a restore.
-    /// `None` removes the ID, because the state is about to become the initial state of a new
-    /// cluster.
-    ///
-    /// # Errors
-    /// Returns [`Failure`] if the ID cannot be stored; the node then stops.
-    fn set_cluster_id(&mut self, id: Option<ClusterId>) -> Result<(), Failure> {
-        let _ = id;
-        Ok(())
-    }
-
-    /// Returns whether [`apply`](Self::apply) or a read closure may block on a lock, a channel, a
-    /// disk or a future.
-    ///
-    /// With the default, `true`, the state machine runs on a dedicated thread. Return `false` if it
-    /// only computes, as `snapshot_with_serde!(nonblocking)` does. The node then applies commands
-    /// inline on its own task for as long as applying is fast, which serves a small number of
-    /// clients several times as fast.
-    ///
-    /// On the node's task, code that blocks on tokio panics or hangs, and a command that outlasts
-    /// the election timeout causes an election. Return `true` if even a rare command can take that
-    /// long. If the first result is `false`, the node calls this method again after each batch of
-    /// commands or reads, so the result may depend on the size of the state.
-    fn may_block(&self) -> bool {
-        true
-    }
+    // Rolling upgrades.
 
     /// Returns the newest version of commands and state that this program supports; 0 by default.
     /// The program must also support all earlier versions. The node calls this method once, at
@@ -236,6 +252,8 @@ pub trait StateMachine: Send + 'static {
         self.restore(from)
     }
 
+    // Detecting faults of the state machine.
+
     /// Verifies a snapshot by restoring it into an empty state machine. The default verifies
     /// nothing.
     ///
@@ -264,32 +282,46 @@ pub trait StateMachine: Send + 'static {
         None
     }
 
-    /// Returns the earliest timer of the state: a log time, and the command to apply at that time.
-    /// The default has no timer.
+    // A state that persists itself.
+
+    /// Returns the last index whose effect is durable, for a state machine that persists its own
+    /// state; initially [`Index::ZERO`]. The default, `None`, means that the state is in memory.
     ///
-    /// The node calls this method after each batch of entries, so it should be cheap. Once log time
-    /// reaches the timer, the cluster applies the command once, even if the leader changes or the
-    /// cluster is idle. [`ApplyContext::time`] is then at least the timer's time.
+    /// Prefer `quorate::disk::DiskStateMachine`, which needs neither a sync for each entry nor
+    /// periodic copies, and supports sessions.
     ///
-    /// The command must remove or postpone the timer, or the timer fires again. Another command may
-    /// cancel the timer just before its command is applied, so let the command check what is due.
-    fn next_timer(&self) -> Option<(LogTime, Self::Command)> {
+    /// The node calls this method once, at startup. The node neither reapplies the entries up to
+    /// the index nor restores a snapshot of them.
+    ///
+    /// A persistent state machine must make each entry durable atomically, together with its index;
+    /// [`apply_batch`](Self::apply_batch) gets the commands of exactly 1 entry. Snapshots must
+    /// include the index too. The node rejects client sessions, because their responses could not
+    /// be persisted with the state.
+    #[doc(alias = "last_durable_index")]
+    fn applied(&self) -> Option<Index> {
         None
     }
 
-    /// Returns the command that passes the cluster's members to the state machine. The default
-    /// returns `None`, and ignores the members.
+    /// Returns the ID that [`set_cluster_id`](Self::set_cluster_id) stored last, for a state
+    /// machine that persists its own state.
     ///
-    /// Every replica applies the command at the same log positions: soon after the bootstrap, and
-    /// at each entry that changes the members, their addresses or their labels. So the command is
-    /// atomic with the change. Consecutive commands may list equal members. `members` is sorted by
-    /// ID.
-    ///
-    /// The command is skipped until the members have agreed on its [version](Self::version_needed).
-    /// Give it a new version if you add it to a running service.
-    fn members_changed(members: &[Member]) -> Option<Self::Command> {
-        let _ = members;
+    /// The node fails to start if the ID differs from the ID in its log. With the default, `None`,
+    /// the node cannot detect the data of another cluster.
+    fn cluster_id(&self) -> Option<ClusterId> {
         None
+    }
+
+    /// Stores the cluster ID with the state, for a state machine that persists its own state.
+    ///
+    /// The node calls this method before it applies the cluster's first entry, and after a restore.
+    /// `None` removes the ID, because the state is about to become the initial state of a new
+    /// cluster.
+    ///
+    /// # Errors
+    /// Returns [`Failure`] if the ID cannot be stored; the node then stops.
+    fn set_cluster_id(&mut self, id: Option<ClusterId>) -> Result<(), Failure> {
+        let _ = id;
+        Ok(())
     }
 
     /// Returns the database of a state on disk. Only `OnDisk` implements this method.
