@@ -11,6 +11,7 @@ use quorate::host::{GroupId, SharedFileLog};
 use quorate::{ApplyContext, Client, ClientListener};
 use quorate::{Host, Queryable, StateMachine, Tcp, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
+use tokio::net::TcpListener;
 
 type Fallible<T> = Result<T, Box<dyn Error>>;
 
@@ -63,9 +64,9 @@ async fn start(directory: &Path) -> Fallible<Vec<(Host, ClientListener)>> {
             .storage(logs)
             .transport(socket.with_peers(id, &peers))
             .start()?;
-        let listener = ClientListenerConfig::default()
-            .open_on_host(any_port, &host, ClientAccess::default())
-            .await?;
+        let clients = TcpListener::bind(any_port).await?;
+        let access = ClientAccess::default();
+        let listener = ClientListenerConfig::default().serve_host(clients, &host, access)?;
         host.groups()
             .into_iter()
             .try_for_each(|tenant| serve(&host, &listener, tenant))?;

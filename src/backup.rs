@@ -1,5 +1,6 @@
 //! Backups: their description, and how a new cluster is bootstrapped from a backup.
-//! [`Node::backup`](crate::runtime::Node::backup) takes a backup.
+//! [`Node::backup`](crate::runtime::Node::backup) takes a backup. The module `offline` has a table
+//! of the ways to restore a backup.
 
 #[cfg(feature = "client")]
 #[doc(inline)]

@@ -1,4 +1,9 @@
 //! A cluster in one process, with logs and a network in memory: for examples and tests.
+//!
+//! | need | function |
+//! |---|---|
+//! | start a cluster with the defaults | [`cluster`] |
+//! | choose the engine or the options | [`cluster_with_config`] |
 
 use node::NodeConfig;
 #[doc(inline)]
@@ -9,8 +14,8 @@ pub use crate::compat::cluster_with;
 use crate::engine::{DefaultEngine, Engine};
 use crate::{Node, StartError, StateMachine};
 
-/// Starts `N` nodes on the default engine. `new` returns the state machine of each node; all must
-/// begin in the same state.
+/// Starts `N` nodes with the default engine and options, for an example or a test. `new` returns
+/// the state machine of each node; all must begin in the same state.
 ///
 /// Call this function within a tokio runtime. The nodes stop when their handles are dropped.
 ///
@@ -29,7 +34,8 @@ where
     cluster_with_config::<DefaultEngine, S, N>(new, &NodeConfig::default())
 }
 
-/// Starts `N` nodes like [`cluster`], on the engine `E` and with `config`.
+/// Starts `N` nodes for a test that chooses the engine `E` or the options. Otherwise this function
+/// behaves like [`cluster`].
 ///
 /// # Errors
 /// [`StartError::NoRuntime`] outside of a runtime, and [`StartError::Options`] if `config` is

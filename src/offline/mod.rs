@@ -6,6 +6,23 @@
 //! machine. The engine is selected at run time. The functions block the thread for file operations,
 //! so they are meant for a command-line program, and not for the runtime of a node.
 //!
+//! # Preparing the first log of a cluster
+//!
+//! Each function creates the log of an initial member from old data. Start the node afterwards.
+//!
+//! | need | function |
+//! |---|---|
+//! | restore a backup into a directory | [`restore`] |
+//! | restore it without the state machine | [`restore_unchecked`] |
+//! | restore it into your own storage | [`restore_backup`](crate::backup::restore_backup) |
+//! | restore it from an operator's upload | `backup::RestoreListener` |
+//! | recover from a survivor's directory | [`Survivor::unsafe_bootstrap`] |
+//! | recover from it without the state machine | [`Survivor::unsafe_bootstrap_deferred`] |
+//! | recover from a survivor in your own storage | [`UnsafeRecovery`](crate::admin::UnsafeRecovery) |
+//! | move a stopped cluster to another engine | [`change_engine`](crate::admin::change_engine) |
+//!
+//! # Examples
+//!
 //! ```no_run
 //! use quorate::offline::{NewMember, OfflineError, Survivor};
 //!
@@ -53,6 +70,8 @@ pub fn engine_named(name: &str) -> Option<EngineKind> {
         .find(|engine| engine.name.0.eq_ignore_ascii_case(name))
 }
 
+/// Restores a backup into a data directory, for a program that has the state machine.
+///
 /// Creates the log of `member` from a backup, which `machine` must be able to restore. Returns
 /// `machine` with the state of the backup.
 ///
@@ -73,8 +92,11 @@ pub async fn restore<S: StateMachine>(
     Ok(machine)
 }
 
-/// Creates the log of `member` from a backup, without the state machine. See
-/// [`OpenBackup::restore_unchecked`].
+/// Restores a backup into a data directory, for a tool that lacks the state machine.
+///
+/// All checksums are verified. If the service cannot read the state, the node refuses to start.
+/// Nothing checks that the service has the same commands. Returns the description of the backup,
+/// with its checksum.
 ///
 /// # Errors
 /// As for [`restore`].

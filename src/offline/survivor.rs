@@ -92,6 +92,8 @@ impl Survivor {
         self.is_copy
     }
 
+    /// Recovers from a lost quorum, for a program that has the state machine.
+    ///
     /// Creates the log of `member` with [`UnsafeRecovery::unsafe_bootstrap`]. **This can lose
     /// data.** `loss_accepted_of` is the operator's confirmation: the survivor's store ID, as the
     /// `Display` output shows it.
@@ -115,9 +117,10 @@ impl Survivor {
         Ok(machine)
     }
 
-    /// Creates the log of `member` like [`unsafe_bootstrap`](Self::unsafe_bootstrap), but without
-    /// the state machine: the member applies the survivor's entries at its first start. A state on
-    /// disk needs `database`.
+    /// Recovers from a lost quorum, for a tool that lacks the state machine.
+    ///
+    /// Creates the log of `member` like [`unsafe_bootstrap`](Self::unsafe_bootstrap), but the
+    /// member applies the survivor's entries at its first start. A state on disk needs `database`.
     ///
     /// # Errors
     /// [`OfflineError`] with the cause. The files that were created are removed again.

@@ -268,8 +268,9 @@ impl AdminClient {
             .map_err(|error| invalid(error.into()))
     }
 
-    /// Sends a write that changes nothing, to measure or to probe the cluster. See
-    /// [`Node::propose_noop`](node::Node::propose_noop).
+    /// Sends a write that changes nothing, to measure or to probe the cluster. The write is
+    /// batched, replicated and synced like a command, with `padding` in place of the command.
+    /// Neither the state machine nor a change stream sees it.
     ///
     /// # Errors
     /// The errors of [`Node::propose`](node::Node::propose); [`Error::Refused`] if this client may

@@ -23,12 +23,14 @@ use crate::server::tls::ListenerTls;
 /// ```no_run
 /// # use consensus_api::Queryable;
 /// use quorate_client::{ClientAccess, ClientListenerConfig, Permission, Secret};
+/// use tokio::net::TcpListener;
 ///
 /// # async fn open<S: Queryable>(node: node::Node<S, ()>) -> Result<(), Box<dyn std::error::Error>> {
 /// let access = ClientAccess::default()
 ///     .secret(Permission::Write, Secret::from_file("/etc/orders/service.secret")?)
 ///     .secret(Permission::Administer, Secret::from_file("/etc/orders/operator.secret")?);
-/// let listener = ClientListenerConfig::default().open_with_access("0.0.0.0:6400", node, access).await?;
+/// let socket = TcpListener::bind("0.0.0.0:6400").await?;
+/// let listener = ClientListenerConfig::default().serve(socket, node, access)?;
 /// # Ok(()) }
 /// ```
 ///

@@ -39,10 +39,14 @@ use crate::server::service::{GroupService, QueryFn, query_fn};
 /// The server for the clients of a node, or of all groups of a host. Serves requests until it is
 /// dropped.
 ///
-/// Open a listener with [`ClientListenerConfig::open`] on a TCP port, or with
-/// [`ClientListenerConfig::serve`] on other connections. [`ClientAccess`] sets authentication and
-/// encryption. The access policy and the limits apply to all groups together. Invalid input closes
-/// the connection.
+/// | need | function |
+/// |---|---|
+/// | serve a node on a trusted network | [`ClientListenerConfig::open`] |
+/// | serve a node with an access policy, or on other connections than TCP | [`ClientListenerConfig::serve`] |
+/// | serve the groups of a host | [`ClientListenerConfig::serve_host`] |
+///
+/// [`ClientAccess`] sets authentication and encryption. The access policy and the limits apply to
+/// all groups together. Invalid input closes the connection.
 pub struct ClientListener {
     address: SocketAddr,
     shared: Arc<Shared>,
@@ -66,7 +70,8 @@ struct Shared {
 }
 
 impl ClientListenerConfig {
-    /// Opens a client listener on a node. With port 0 the OS chooses a port.
+    /// Opens a client listener on a TCP port, for a node on a trusted network. Every client may
+    /// read and write. With port 0 the OS chooses a port.
     ///
     /// # Errors
     /// The OS error, such as an address in use; or [`InvalidInput`](io::ErrorKind::InvalidInput) if
@@ -80,10 +85,11 @@ impl ClientListenerConfig {
             .await
     }
 
-    /// Opens a client listener like [`open`](Self::open), with an access policy.
+    /// Use [`serve`](Self::serve) with a bound `TcpListener`, as this method does.
     ///
     /// # Errors
     /// The errors of [`open`](Self::open).
+    #[doc(hidden)]
     pub async fn open_with_access<S: Queryable, D: 'static>(
         self,
         address: impl ToSocketAddrs,
@@ -93,11 +99,11 @@ impl ClientListenerConfig {
         self.serve(TcpListener::bind(address).await?, node, access)
     }
 
-    /// Opens a client listener for a host. The listener serves the groups that are
-    /// [added](ClientListener::add_group) to it.
+    /// Use [`serve_host`](Self::serve_host) with a bound `TcpListener`, as this method does.
     ///
     /// # Errors
     /// The errors of [`open`](Self::open).
+    #[doc(hidden)]
     pub async fn open_on_host<D: 'static, E: 'static>(
         self,
         address: impl ToSocketAddrs,
@@ -107,8 +113,9 @@ impl ClientListenerConfig {
         self.serve_host(TcpListener::bind(address).await?, host, access)
     }
 
-    /// Opens a client listener on a node, for connections that the service supplies: a bound
-    /// `TcpListener` or `UnixListener` of tokio, or any other [`Incoming`].
+    /// Opens a client listener for a node that needs an access policy, or other connections than
+    /// TCP. `incoming` is a bound `TcpListener` or `UnixListener` of tokio, or any other
+    /// [`Incoming`].
     ///
     /// # Errors
     /// [`InvalidInput`](io::ErrorKind::InvalidInput) if an option is out of range; another error
@@ -152,8 +159,9 @@ impl ClientListenerConfig {
         })
     }
 
-    /// Opens a client listener like [`open_on_host`](Self::open_on_host), for connections that the
-    /// service supplies.
+    /// Opens a client listener for a host with many groups. The listener serves the groups that are
+    /// [added](ClientListener::add_group) to it. `incoming` and `access` are as for
+    /// [`serve`](Self::serve).
     ///
     /// # Errors
     /// The errors of [`serve`](Self::serve).

@@ -185,6 +185,8 @@ impl RestoreListener {
         self.address
     }
 
+    /// Restores the backup that an operator uploads, for a service with a fixed engine.
+    ///
     /// Waits for a backup of the cluster `old`, and initializes the log of `node` from it. `node`
     /// is among the new cluster's initial `members`. Returns the state machine with which to start
     /// the node.
@@ -211,6 +213,9 @@ impl RestoreListener {
         self.restore(restore).await
     }
 
+    /// Restores an upload with your own steps, for a service that [`begin`](Self::begin) does not
+    /// fit.
+    ///
     /// Passes each uploaded backup to `restore`, which calls [`restore_backup`], until a restore
     /// succeeds. The operator receives the outcome, and may retry after a refusal.
     pub async fn restore<T>(

@@ -13,6 +13,7 @@ use quorate::{Host, MultiPaxos, Raft, Tcp};
 use quorate_partitions::{Partitions, PartitionsConfig, PlannerConfig};
 use quorate_transactions::{Table, Tablet};
 use status_page::StatusPageConfig;
+use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::{CLUSTER, Failure};
@@ -186,10 +187,10 @@ async fn run_on<E: Engine>(options: Options) -> Result<(), Failure> {
     };
     let table = Table::new(partitions.clone())?;
 
-    let listener = ClientListenerConfig::default().advertised_address(options.advertise);
-    let listener = listener
-        .open_on_host(options.client_listen, &host, access)
-        .await?;
+    let socket = TcpListener::bind(options.client_listen).await?;
+    let listener = ClientListenerConfig::default()
+        .advertised_address(options.advertise)
+        .serve_host(socket, &host, access)?;
     table.serve(&listener)?;
     let _page = match options.http {
         Some(address) => Some(

@@ -37,6 +37,7 @@ use quorate::{Client, ClientListener, FileLog, Node, NodeConfig, Raft, Tcp};
 use redb::{Database, Durability, ReadableDatabase, ReadableTable, TableDefinition};
 use serde::Deserialize;
 use tokio::io::AsyncBufReadExt;
+use tokio::net::TcpListener;
 use tokio::time::timeout;
 
 const TEXTS: TableDefinition<&str, &str> = TableDefinition::new("texts");
@@ -183,9 +184,8 @@ async fn listen_for_operators(
     let path =
         std::env::var_os("QUORATE_SECRET_FILE").ok_or("ADMIN also needs QUORATE_SECRET_FILE")?;
     let access = ClientAccess::default().secret(Permission::Administer, Secret::from_file(path)?);
-    let listener = ClientListenerConfig::default()
-        .open_with_access(address, node.clone(), access)
-        .await?;
+    let socket = TcpListener::bind(address).await?;
+    let listener = ClientListenerConfig::default().serve(socket, node.clone(), access)?;
     Ok(Some(listener))
 }
 

@@ -168,9 +168,8 @@ async fn start(
 async fn serve(cluster: &str, member: Member, secret: Secret) -> Result<(), DiskError> {
     let node = start(cluster, &member, secret.clone()).await?;
     let access = ClientAccess::default().secret(Permission::Administer, secret);
-    let _clients = ClientListenerConfig::default()
-        .open_with_access(&*member.listen, node.clone(), access)
-        .await?;
+    let clients = TcpListener::bind(&*member.listen).await?;
+    let _clients = ClientListenerConfig::default().serve(clients, node.clone(), access)?;
     if let Some(url) = member.webhook {
         let node = node.clone();
         tokio::spawn(async move {

@@ -17,6 +17,7 @@ use quorate::{
 };
 use serde::{Deserialize, Serialize};
 use status_page::{PagePassword, StatusPageConfig};
+use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -83,9 +84,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     } else {
         builder.start()?
     };
-    let _listener = ClientListenerConfig::default()
-        .open_with_access(clients(id), node.clone(), access)
-        .await?;
+    let socket = TcpListener::bind(clients(id)).await?;
+    let _listener = ClientListenerConfig::default().serve(socket, node.clone(), access)?;
     let page = StatusPageConfig::default().admin_command(Some("quorate".to_owned()));
     let _page = page
         .password(Some(password))

@@ -9,9 +9,9 @@ use crate::handle::request::Request;
 use crate::handle::{Encoded, Node};
 
 impl<S: StateMachine, D> Node<S, D> {
-    /// Proposes several commands atomically. They share an entry, so every node applies all of them
-    /// in order with no other command between them, or none of them. The responses have the same
-    /// order. A follower forwards the batch to the leader.
+    /// Proposes several commands that must be applied atomically. They share an entry, so every
+    /// node applies all of them in order with no other command between them, or none of them. The
+    /// responses have the same order. A follower forwards the batch to the leader.
     ///
     /// A batch is also cheaper than separate calls of [`propose`](Self::propose), because it is a
     /// single request. Its size limit is the larger of

@@ -46,6 +46,16 @@ use crate::handle::ticket::{ReadFn, WriteResult};
 ///
 /// `S` is the state machine. `D` is the default engine of [`builder`](Self::builder). The node
 /// itself may run another engine.
+///
+/// # Writing
+///
+/// | need | function |
+/// |---|---|
+/// | apply a command | [`propose`](Self::propose) |
+/// | apply several commands atomically | [`propose_batch`](Self::propose_batch) |
+/// | read the write later on another node | [`propose_indexed`](Self::propose_indexed) |
+/// | shed load instead of waiting | [`try_propose`](Self::try_propose) |
+/// | build your own exactly-once client or server | [`propose_in_session`](Self::propose_in_session) |
 pub struct Node<S: StateMachine, D = ()> {
     shared: Arc<NodeShared>,
     types: PhantomData<fn() -> (S, D)>,
@@ -91,8 +101,8 @@ impl<S: StateMachine, D> Node<S, D> {
         self.shared.command_bytes_max
     }
 
-    /// Proposes a command, and returns the response of this node's state machine once the command
-    /// is committed and applied. A follower forwards the command to the leader.
+    /// Proposes a command, for an ordinary write. Returns the response of this node's state machine
+    /// once the command is committed and applied. A follower forwards the command to the leader.
     ///
     /// This call queues the command, so commands are proposed in call order. If the node's request
     /// budget is exhausted, the command waits for capacity, and dropping the future cancels it.
@@ -111,8 +121,9 @@ impl<S: StateMachine, D> Node<S, D> {
         )
     }
 
-    /// Proposes a command like [`propose`](Self::propose), and also returns its log index. A read
-    /// at [`ReadLevel::AtLeast`] with that index sees the write on any node.
+    /// Proposes a command, for a caller that also needs its log index. A read at
+    /// [`ReadLevel::AtLeast`] with that index sees the write on any node. Otherwise this method
+    /// behaves like [`propose`](Self::propose).
     ///
     /// # Errors
     /// As [`propose`](Self::propose).
@@ -127,12 +138,13 @@ impl<S: StateMachine, D> Node<S, D> {
         )
     }
 
-    /// Proposes a request of a client session. The encoded `command` is applied exactly once,
-    /// however often and on whichever nodes it is proposed. Every retry gets the same response.
-    /// `command` is empty when a session is opened or closed.
+    /// Proposes a request of a session, for authors of an exactly-once client or server. The
+    /// encoded `command` is applied exactly once, however often and on whichever nodes it is
+    /// proposed. Every retry gets the same response. `command` is empty when a session is opened or
+    /// closed.
     ///
-    /// Exactly-once clients are built on this method; see [`SessionOp`]. Two attempts of the same
-    /// command may be in flight at once.
+    /// A service uses `quorate::Client`, which is built on this method; see [`SessionOp`]. Two
+    /// attempts of the same command may be in flight at once.
     ///
     /// Open sessions with [`open_session`](Self::open_session). The ID that [`SessionOp::Open`]
     /// gets here is its log position, which a restored or rebuilt cluster may give to another
@@ -172,13 +184,16 @@ impl<S: StateMachine, D> Node<S, D> {
         )
     }
 
-    /// Proposes a session request like [`propose_in_session`](Self::propose_in_session), and passes
-    /// the response to `keep` before the next command is applied. A server uses `keep` to count the
-    /// response against a budget, or to drop it. `keep` should be fast. If it panics, the outcome
-    /// is unknown.
+    /// Use [`propose_in_session`](Self::propose_in_session). This variant serves the client
+    /// listener.
+    ///
+    /// It passes the response to `keep` before the next command is applied. A server uses `keep` to
+    /// count the response against a budget, or to drop it. `keep` should be fast. If it panics, the
+    /// outcome is unknown.
     ///
     /// # Errors
     /// As [`propose_in_session`](Self::propose_in_session).
+    #[doc(hidden)]
     pub fn propose_in_session_with<T, K>(
         &self,
         op: SessionOp,
@@ -201,6 +216,8 @@ impl<S: StateMachine, D> Node<S, D> {
         self.submit(checked, request, identity)
     }
 
+    /// Use `AdminClient::noop_write`, which this method serves.
+    ///
     /// Proposes a write that changes nothing, to measure or to probe the cluster. The write is
     /// batched, replicated and synced like a command of a client session, with `padding` in place
     /// of the command. Neither the state machine nor a [change stream](Self::changes) sees it.
@@ -208,6 +225,7 @@ impl<S: StateMachine, D> Node<S, D> {
     ///
     /// # Errors
     /// As [`propose`](Self::propose).
+    #[doc(hidden)]
     pub fn propose_noop(
         &self,
         padding: Bytes,
@@ -281,8 +299,8 @@ impl<S: StateMachine, D> Node<S, D> {
         slow_path.right_future()
     }
 
-    /// Proposes a command like [`propose`](Self::propose), but fails with [`Error::Busy`] instead
-    /// of waiting for the request budget.
+    /// Proposes a command, for a caller that sheds load. Fails with [`Error::Busy`] where
+    /// [`propose`](Self::propose) would wait for the request budget.
     ///
     /// # Errors
     /// As [`propose`](Self::propose), and [`Error::Busy`].

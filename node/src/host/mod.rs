@@ -47,6 +47,12 @@ use crate::host::shared::HostShared;
 ///
 /// A clone is another handle to the same host. The host ends at [`shutdown`](Self::shutdown), or
 /// once all its handles are dropped and all its groups have stopped.
+///
+/// | need | function |
+/// |---|---|
+/// | start the host | [`HostBuilder::start`](crate::HostBuilder::start) |
+/// | start the replica of a group | [`GroupBuilder::start`](crate::GroupBuilder::start) |
+/// | start a replica while the runtime has other work | [`GroupBuilder::start_async`](crate::GroupBuilder::start_async) |
 pub struct Host<D = (), E = D> {
     pub(crate) inner: Arc<HostInner>,
     pub(crate) engines: PhantomData<fn() -> (D, E)>,

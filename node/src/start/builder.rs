@@ -47,6 +47,13 @@ pub struct NoStorage;
 pub struct NoTransport;
 
 /// Configures and starts a node. See [`Node::builder`].
+///
+/// | need | function |
+/// |---|---|
+/// | start a node at the start of the process | [`start`](Self::start) |
+/// | start a node while the runtime has other work | [`start_async`](Self::start_async) |
+/// | run many groups in one process | [`Host`](crate::Host) |
+/// | start a whole cluster in memory, for a test | `quorate::local::cluster` |
 pub struct Builder<S, D, E, L, T> {
     machine: S,
     storage: L,
@@ -92,8 +99,11 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         builder
     }
 
+    /// Use [`engine`](Self::engine). This variant serves `quorate::engine::AutoEngine`.
+    ///
     /// Selects the engine on behalf of a program that named none. When the node starts with a new
     /// log, it logs this choice, because the log then belongs to that engine.
+    #[doc(hidden)]
     #[must_use]
     pub fn engine_by_default<E2>(self) -> Builder<S, D, E2, L, T> {
         let mut builder = self.engine();
@@ -187,12 +197,12 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         self
     }
 
-    /// Starts the node as a task on the current tokio runtime. Any runtime works; a single-threaded
-    /// runtime is fastest on small machines. Returns once the log is recovered and the state
-    /// machine is restored. A leader may not be elected yet.
+    /// Starts the node, for a caller that may block, such as `main`. Returns once the log is
+    /// recovered and the state machine is restored. A leader may not be elected yet.
     ///
-    /// This call blocks the thread meanwhile. Use [`start_async`](Self::start_async) if the runtime
-    /// has other work.
+    /// The node is a task on the current tokio runtime. Any runtime works; a single-threaded
+    /// runtime is fastest on small machines. Use [`start_async`](Self::start_async) if the runtime
+    /// has other work, because this call blocks the thread.
     ///
     /// # Errors
     /// [`StartError`] with the problem and the remedy.
@@ -206,9 +216,9 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         E::start(self)
     }
 
-    /// Starts the node like [`start`](Self::start), but recovers the log and the state on another
-    /// thread, so that the runtime keeps running. If the future is dropped, the node stops as soon
-    /// as it has started.
+    /// Starts the node while the runtime has other work. Unlike [`start`](Self::start), it recovers
+    /// the log and the state on another thread. If the future is dropped, the node stops as soon as
+    /// it has started.
     ///
     /// # Errors
     /// As for [`start`](Self::start).

@@ -12,6 +12,8 @@ use crate::start::reconcile::is_checkpoint;
 use crate::worker::block_on::{block_on, run_on_thread};
 use crate::worker::fallback_runtime::FallbackRuntime;
 
+/// Moves a stopped cluster to another engine, and keeps its name and its members.
+///
 /// Initializes the log `new` for the engine `New`, from the newest snapshot in the log `old` of the
 /// engine `Old`. Each log is paired with the ID of its node. The old log is only read. Returns the
 /// snapshot's last index.

@@ -132,9 +132,9 @@ impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
         self
     }
 
-    /// Starts the replica on the host's runtime. Returns once its state machine is restored. A
-    /// leader may not be elected yet. The replica stops like any node: at [`Node::shutdown`], or
-    /// when its last handle is dropped.
+    /// Starts the replica, for a caller that may block. The replica runs on the host's runtime.
+    /// Returns once its state machine is restored. A leader may not be elected yet. The replica
+    /// stops like any node: at [`Node::shutdown`], or when its last handle is dropped.
     ///
     /// # Errors
     /// [`StartError`] with the problem and the remedy.
@@ -208,8 +208,8 @@ impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
             .map_err(|error| error.in_group(group))
     }
 
-    /// Starts the replica like [`start`](Self::start), but restores its state on another thread, so
-    /// that the runtime keeps running.
+    /// Starts the replica while the runtime has other work. Unlike [`start`](Self::start), it
+    /// restores the state on another thread.
     ///
     /// # Errors
     /// As for [`start`](Self::start).

@@ -147,8 +147,8 @@ impl<D, E, G, T> HostBuilder<D, E, G, T> {
         self
     }
 
-    /// Starts the host as a task on the current tokio runtime. Returns once the storage is
-    /// recovered. No group runs yet.
+    /// Starts the host, once for all groups of the process. The host is a task on the current tokio
+    /// runtime. Returns once the storage is recovered. No group runs yet.
     ///
     /// # Errors
     /// [`StartError`] with the problem and the remedy.

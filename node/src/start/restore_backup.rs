@@ -25,6 +25,8 @@ use crate::start::engine_kind::EngineKind;
 use crate::start::unsafe_recovery::{NewCluster, cluster_name};
 use crate::worker::block_on::{Owner, block_on, block_on_owned, run_on_thread};
 
+/// Restores a backup into any log storage. For a data directory, use `quorate::offline::restore`.
+///
 /// Initializes the log of `node`, an initial member of a new cluster, from a backup of `cluster`.
 /// Call it once for each initial member, with the same backup. Usually there is 1 initial member,
 /// and the others are added later. `machine` must be in its initial state, and is returned with the
@@ -69,7 +71,8 @@ pub async fn restore_backup<E: Engine, S: StateMachine>(
 }
 
 /// A backup whose description has been read, and whose state has not. A program can select the
-/// engine from the description, even if the backup is a stream.
+/// engine from the description, even if the backup is a stream. Pass the backup to
+/// `quorate::offline::restore`.
 pub struct OpenBackup(Source);
 
 impl OpenBackup {
@@ -107,10 +110,13 @@ impl OpenBackup {
         })
     }
 
+    /// Use [`restore_backup`], or `quorate::offline::restore`, which this method serves.
+    ///
     /// Initializes the log of `node` like [`restore_backup`], for `engine`.
     ///
     /// # Errors
     /// As for [`restore_backup`].
+    #[doc(hidden)]
     pub async fn restore<S: StateMachine>(
         self,
         engine: EngineKind,
@@ -127,6 +133,8 @@ impl OpenBackup {
             .await
     }
 
+    /// Use `quorate::offline::restore_unchecked`, which this method serves.
+    ///
     /// Initializes the log of `node` like [`restore`](Self::restore), but without the state
     /// machine. All checksums are verified. If the service cannot read the state, the node refuses
     /// to start. Nothing checks that the service has the same commands. Returns the description,
@@ -134,6 +142,7 @@ impl OpenBackup {
     ///
     /// # Errors
     /// As for [`restore_backup`].
+    #[doc(hidden)]
     pub async fn restore_unchecked(
         self,
         engine: EngineKind,

@@ -36,6 +36,8 @@ use crate::worker::restore;
 /// The log of a stopped member (the *survivor*), opened for inspection and for comparison with
 /// other survivors. Its `Display` output describes the log, and what may be lost if a cluster is
 /// bootstrapped from this log alone.
+///
+/// This type works with any log storage. For a data directory, use `quorate::offline::Survivor`.
 #[derive(Debug)]
 pub struct UnsafeRecovery<E, L> {
     log: L,
@@ -82,11 +84,12 @@ impl<E: Engine, L: LogStorage> UnsafeRecovery<E, L> {
 }
 
 impl<L: LogStorage> UnsafeRecovery<EngineKind, L> {
-    /// Opens the log like [`open`](UnsafeRecovery::open), for an engine that is selected at run
-    /// time.
+    /// Use [`open`](UnsafeRecovery::open), or `quorate::offline::Survivor::open`, which this method
+    /// serves. It takes an engine that is selected at run time.
     ///
     /// # Errors
     /// As for [`open`](UnsafeRecovery::open).
+    #[doc(hidden)]
     pub async fn open_with_engine(
         engine: EngineKind,
         cluster: &str,
@@ -227,6 +230,8 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
         rank(self).cmp(&rank(other))
     }
 
+    /// Recovers from a lost quorum into any log storage.
+    ///
     /// Initializes the log of `node`, an initial member of a new cluster, with all entries of this
     /// survivor. **This can lose data**: the survivor's `Display` output says what may be lost.
     /// Call it once for each initial member, with the same survivor. `machine` must be in its
@@ -262,6 +267,8 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
             .map_err(|failure| refuse(node, failure.0))?
     }
 
+    /// Use `quorate::offline::Survivor::unsafe_bootstrap_deferred`, which this method serves.
+    ///
     /// Initializes the log of `node` like [`unsafe_bootstrap`](Self::unsafe_bootstrap), but without
     /// the state machine. The new log holds the survivor's snapshot and entries, and the node
     /// applies them at its first start. Start a state on disk with a **copy** of the survivor's
@@ -272,6 +279,7 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
     ///
     /// # Errors
     /// As for [`unsafe_bootstrap`](Self::unsafe_bootstrap).
+    #[doc(hidden)]
     pub async fn unsafe_bootstrap_deferred(
         &self,
         new_cluster: &NewCluster,

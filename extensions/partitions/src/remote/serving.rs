@@ -48,8 +48,8 @@ impl<S: Partition> Partitions<S> {
     }
 
     /// Serves [remote clients](crate::RemotePartitions) and the program `quorate` on a listener
-    /// from [`open_on_host`](ClientListenerConfig::open_on_host). The listener keeps a clone of
-    /// these partitions.
+    /// from [`serve_host`](ClientListenerConfig::serve_host). The listener keeps a clone of these
+    /// partitions.
     ///
     /// Operators can inspect the groups of the map and the partitions, but the groups refuse direct
     /// commands and membership changes.
