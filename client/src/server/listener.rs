@@ -13,7 +13,8 @@ use consensus_api::internal::lock;
 use consensus_api::{ClusterName, Error, GroupId, NodeId, Queryable, StateMachine};
 use credentials::internal::Admission;
 use credentials::{ByteStream, Incoming, Socket};
-use node::{AnyNode, Host, Node};
+use node::internal::AnyNode;
+use node::{Host, Node};
 use tokio::net::{TcpListener, ToSocketAddrs};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -39,10 +40,14 @@ use crate::server::service::{GroupService, QueryFn, query_fn};
 /// The server for the clients of a node, or of all groups of a host. Serves requests until it is
 /// dropped.
 ///
-/// Open a listener with [`ClientListenerConfig::open`] on a TCP port, or with
-/// [`ClientListenerConfig::serve`] on other connections. [`ClientAccess`] sets authentication and
-/// encryption. The access policy and the limits apply to all groups together. Invalid input closes
-/// the connection.
+/// | need | function |
+/// |---|---|
+/// | serve a node on a trusted network | [`ClientListenerConfig::open`] |
+/// | serve a node with an access policy, or on other connections than TCP | [`ClientListenerConfig::serve`] |
+/// | serve the groups of a host | [`ClientListenerConfig::serve_host`] |
+///
+/// [`ClientAccess`] sets authentication and encryption. The access policy and the limits apply to
+/// all groups together. Invalid input closes the connection.
 pub struct ClientListener {
     address: SocketAddr,
     shared: Arc<Shared>,
@@ -68,7 +73,8 @@ struct Shared {
 }
 
 impl ClientListenerConfig {
-    /// Opens a client listener on a node. With port 0 the OS chooses a port.
+    /// Opens a client listener on a TCP port, for a node on a trusted network. Every client may
+    /// read and write. With port 0 the OS chooses a port.
     ///
     /// # Errors
     /// The OS error, such as an address in use; or [`InvalidInput`](io::ErrorKind::InvalidInput) if
@@ -82,10 +88,11 @@ impl ClientListenerConfig {
             .await
     }
 
-    /// Opens a client listener like [`open`](Self::open), with an access policy.
+    /// Use [`serve`](Self::serve) with a bound `TcpListener`, as this method does.
     ///
     /// # Errors
     /// The errors of [`open`](Self::open).
+    #[doc(hidden)]
     pub async fn open_with_access<S: Queryable, D: 'static>(
         self,
         address: impl ToSocketAddrs,
@@ -95,11 +102,11 @@ impl ClientListenerConfig {
         self.serve(TcpListener::bind(address).await?, node, access)
     }
 
-    /// Opens a client listener for a host. The listener serves the groups that are
-    /// [added](ClientListener::add_group) to it.
+    /// Use [`serve_host`](Self::serve_host) with a bound `TcpListener`, as this method does.
     ///
     /// # Errors
     /// The errors of [`open`](Self::open).
+    #[doc(hidden)]
     pub async fn open_on_host<D: 'static, E: 'static>(
         self,
         address: impl ToSocketAddrs,
@@ -109,8 +116,9 @@ impl ClientListenerConfig {
         self.serve_host(TcpListener::bind(address).await?, host, access)
     }
 
-    /// Opens a client listener on a node, for connections that the service supplies: a bound
-    /// `TcpListener` or `UnixListener` of tokio, or any other [`Incoming`].
+    /// Opens a client listener for a node that needs an access policy, or other connections than
+    /// TCP. `incoming` is a bound `TcpListener` or `UnixListener` of tokio, or any other
+    /// [`Incoming`].
     ///
     /// # Errors
     /// [`InvalidInput`](io::ErrorKind::InvalidInput) if an option is out of range; another error
@@ -154,8 +162,9 @@ impl ClientListenerConfig {
         })
     }
 
-    /// Opens a client listener like [`open_on_host`](Self::open_on_host), for connections that the
-    /// service supplies.
+    /// Opens a client listener for a host with many groups. The listener serves the groups that are
+    /// [added](ClientListener::add_group) to it. `incoming` and `access` are as for
+    /// [`serve`](Self::serve).
     ///
     /// # Errors
     /// The errors of [`serve`](Self::serve).

@@ -2,7 +2,7 @@
 //! cluster.
 
 use consensus_api::{Entry, Failure, Index, NodeId, SnapshotMark, SnapshotStorage, StartError};
-use replica::{AnyApplier, SharedOrigin};
+use replica::internal::{AnyApplier, SharedOrigin};
 use tokio::sync::watch;
 
 use crate::start::change_engine::refuse;

@@ -20,7 +20,8 @@ use consensus_api::{
     ClusterName, Engine, Entry, Generation, Index, LogReader, LogStorage, LogSummary, Membership,
     NodeId, SnapshotMark, SnapshotReader, SnapshotStorage, StartError, StateMachine, StoreId,
 };
-use replica::{Applier, SharedOrigin, StoredOrigin, without_stores};
+use replica::Applier;
+use replica::internal::{SharedOrigin, StoredOrigin, without_stores};
 use tokio::sync::watch;
 
 use crate::start::builder::check_members;
@@ -36,6 +37,8 @@ use crate::worker::restore;
 /// The log of a stopped member (the *survivor*), opened for inspection and for comparison with
 /// other survivors. Its `Display` output describes the log, and what may be lost if a cluster is
 /// bootstrapped from this log alone.
+///
+/// This type works with any log storage. For a data directory, use `quorate::offline::Survivor`.
 #[derive(Debug)]
 pub struct UnsafeRecovery<E, L> {
     log: L,
@@ -84,11 +87,12 @@ impl<E: Engine, L: LogStorage> UnsafeRecovery<E, L> {
 }
 
 impl<L: LogStorage> UnsafeRecovery<EngineKind, L> {
-    /// Opens the log like [`open`](UnsafeRecovery::open), for an engine that is selected at run
-    /// time.
+    /// Use [`open`](UnsafeRecovery::open), or `quorate::offline::Survivor::open`, which this method
+    /// serves. It takes an engine that is selected at run time.
     ///
     /// # Errors
     /// As for [`open`](UnsafeRecovery::open).
+    #[doc(hidden)]
     pub async fn open_with_engine(
         engine: EngineKind,
         cluster: &str,
@@ -229,6 +233,8 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
         rank(self).cmp(&rank(other))
     }
 
+    /// Recovers from a lost quorum into any log storage.
+    ///
     /// Initializes the log of `node`, an initial member of a new cluster, with all entries of this
     /// survivor. **This can lose data**: the survivor's `Display` output says what may be lost.
     /// Call it once for each initial member, with the same survivor. `machine` must be in its
@@ -264,6 +270,8 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
             .map_err(|failure| refuse(node, failure.0))?
     }
 
+    /// Use `quorate::offline::Survivor::unsafe_bootstrap_deferred`, which this method serves.
+    ///
     /// Initializes the log of `node` like [`unsafe_bootstrap`](Self::unsafe_bootstrap), but without
     /// the state machine. The new log holds the survivor's snapshot and entries, and the node
     /// applies them at its first start. Start a state on disk with a **copy** of the survivor's
@@ -274,6 +282,7 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
     ///
     /// # Errors
     /// As for [`unsafe_bootstrap`](Self::unsafe_bootstrap).
+    #[doc(hidden)]
     pub async fn unsafe_bootstrap_deferred(
         &self,
         new_cluster: &NewCluster,

@@ -8,7 +8,7 @@
 use std::ops::Range;
 
 use bytes::{Buf, BufMut};
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{Index, Op};
 
 use crate::format::decode_error::DecodeError;

@@ -2,7 +2,7 @@
 //! [`UserState`] differs.
 
 use bytes::Bytes;
-use consensus_api::database::Execute;
+use consensus_api::internal::database::Execute;
 use consensus_api::{ApplyContext, Failure, Payload};
 
 use crate::chunks::ChunkReader;

@@ -7,7 +7,8 @@
 //! decodes it as a [`ShardCommand`], and responds with a [`Reply`].
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use consensus_api::{Payload, PayloadError, PayloadSchema};
+use consensus_api::internal::PayloadSchema;
+use consensus_api::{Payload, PayloadError};
 
 use crate::error::Error;
 use crate::partition::Partition;

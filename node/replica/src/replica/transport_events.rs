@@ -5,7 +5,7 @@
 //! sender. In the handshake, a *hello* identifies the sender's cluster, and a *verdict* says which
 //! store the sender has recorded for the receiver.
 
-use consensus_api::mutation::mutated;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{
     Engine, Entry, Event, Frame, Generation, LogTime, NodeId, ProposalId, StoreId, Time,
     TransportEvent,

@@ -3,8 +3,8 @@
 //! for that member.
 
 use bytes::{Bytes, BytesMut};
+use consensus_api::internal::mutation::mutated;
 use consensus_api::internal::{Encoding, Zeros};
-use consensus_api::mutation::mutated;
 use consensus_api::{Index, MessageError, StoreId, Wire, wire};
 
 /// The sender's record of the receiver's store.
