@@ -1,4 +1,5 @@
-//! [`FileTransfer`]: the baseline for a snapshot transfer, which does the same disk and network I/O without quorate.
+//! [`FileTransfer`]: the baseline for a snapshot transfer, which does the same disk and network I/O
+//! without quorate.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};

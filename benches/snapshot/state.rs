@@ -1,4 +1,5 @@
-//! [`State`]: the size of the key-value state that all members hold, and the commands that build it.
+//! [`State`]: the size of the key-value state that all members hold, and the commands that build
+//! it.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,4 +1,5 @@
-//! [`Destination`]: the directory that a restore or a recovery fills, and cleans up after a failure.
+//! [`Destination`]: the directory that a restore or a recovery fills, and cleans up after a
+//! failure.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! [`Survivor`]: the data directory of a stopped member, from which a new cluster is bootstrapped after the loss of a majority.
+//! [`Survivor`]: the data directory of a stopped member, from which a new cluster is bootstrapped
+//! after the loss of a majority.
 
 use std::fmt;
 use std::path::{Path, PathBuf};

@@ -24,10 +24,10 @@
 //!
 //! # Scope of the simulations
 //!
-//! [`simulator`] drives `node::Replica` and `node::Applier`, which make all decisions. It does not
-//! run the driver or the sockets, which have their own tests. A disk is either a model that loses
-//! only unacknowledged writes, or a [`Medium`](simulator::Medium) with a real log on it. The
-//! network never corrupts a frame.
+//! [`simulator`] drives `node::low_level::Replica` and `node::low_level::Applier`, which make all
+//! decisions. It does not run the driver or the sockets, which have their own tests. A disk is
+//! either a model that loses only unacknowledged writes, or a [`Medium`](simulator::Medium) with a
+//! real log on it. The network never corrupts a frame.
 //!
 //! [`hosts`] also runs the drivers. It runs no threads, and computation takes no simulated time.
 //!

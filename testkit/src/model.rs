@@ -1,4 +1,5 @@
-//! [`Model`]: a reference model of a log. It shares no code with the storages or with [`LogSummary`], which are compared with it.
+//! [`Model`]: a reference model of a log. It shares no code with the storages or with
+//! [`LogSummary`], which are compared with it.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;

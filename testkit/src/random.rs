@@ -1,4 +1,5 @@
-//! [`Random`]: the only source of randomness. A seed gives a tree of independent streams, so an extra draw in one stream affects no other stream.
+//! [`Random`]: the only source of randomness. A seed gives a tree of independent streams, so an
+//! extra draw in one stream affects no other stream.
 
 use consensus_api::Prng;
 

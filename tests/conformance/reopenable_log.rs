@@ -1,4 +1,5 @@
-//! [`ReopenableLog`]: an in-memory log that a test can reopen, and that is correct unless it has a [`Flaw`].
+//! [`ReopenableLog`]: an in-memory log that a test can reopen, and that is correct unless it has a
+//! [`Flaw`].
 
 use std::ops::Range;
 use std::sync::{Arc, Mutex};

@@ -1,5 +1,5 @@
-//! [`Files`]: the real shared log of a host, on a simulated disk that loses unsynced data, tears writes, fails and fills up. Every simulation
-//! of hosts includes this file.
+//! [`Files`]: the real shared log of a host, on a simulated disk that loses unsynced data, tears
+//! writes, fails and fills up. Every simulation of hosts includes this file.
 
 use std::io::ErrorKind;
 

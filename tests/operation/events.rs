@@ -371,7 +371,8 @@ async fn storage_warnings_name_their_node() {
     // One of these operations removes the older snapshot.
     for nth in 1..8 {
         let plan = FaultPlan::default();
-        let directory = plan.over(storage_file::simulated::SimulatedDisk::new(nth).folder("/log"));
+        let directory =
+            plan.over(storage_file::internal::simulated::SimulatedDisk::new(nth).folder("/log"));
         let config = FileLogConfig::default().segment_bytes(1 << 20);
         let node = lone_node("files", Sum(0))
             .storage(FileLog::open_in_with_config(directory, config).unwrap())

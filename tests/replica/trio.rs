@@ -1,4 +1,5 @@
-//! [`Trio`]: the 3 initial members of a cluster on any engine, with a network that can be partitioned and disks that can be lost.
+//! [`Trio`]: the 3 initial members of a cluster on any engine, with a network that can be
+//! partitioned and disks that can be lost.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

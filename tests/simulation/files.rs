@@ -1,5 +1,5 @@
-//! [`Files`]: the real file log, on a simulated disk that loses unsynced data, tears writes, fails, fills up and corrupts data.
-//! The simulation tests and the example `simulate` include this file.
+//! [`Files`]: the real file log, on a simulated disk that loses unsynced data, tears writes, fails,
+//! fills up and corrupts data. The simulation tests and the example `simulate` include this file.
 
 use std::fmt;
 use std::io::ErrorKind;

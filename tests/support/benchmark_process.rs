@@ -1,5 +1,6 @@
-//! [`Process`]: a child process that runs the benchmark's own executable. The child reads one request per line from its standard input, and
-//! writes one response line for each. Benchmarks include this file by `#[path]`.
+//! [`Process`]: a child process that runs the benchmark's own executable. The child reads one
+//! request per line from its standard input, and writes one response line for each. Benchmarks
+//! include this file by `#[path]`.
 
 use std::env;
 use std::fmt::Display;

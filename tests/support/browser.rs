@@ -1,4 +1,5 @@
-//! [`Browser`]: headless Chromium for tests of web pages, driven by the DevTools protocol over 2 pipes.
+//! [`Browser`]: headless Chromium for tests of web pages, driven by the DevTools protocol over 2
+//! pipes.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 

@@ -1,4 +1,5 @@
-//! [`Links`]: a network in one process whose links have a delay and can be cut in each direction, and whose transports report their connections.
+//! [`Links`]: a network in one process whose links have a delay and can be cut in each direction,
+//! and whose transports report their connections.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::pin::Pin;

@@ -21,8 +21,8 @@ impl IdleTimer {
         self.is_active.store(true, Ordering::Relaxed);
     }
 
-    /// Returns once there was no activity for 1 to 1.25 times `idle_timeout`. Calls `on_check` every
-    /// quarter of `idle_timeout`.
+    /// Returns once there was no activity for 1 to 1.25 times `idle_timeout`. Calls `on_check`
+    /// every quarter of `idle_timeout`.
     pub(crate) async fn wait_for_timeout(
         &self,
         idle_timeout: Duration,

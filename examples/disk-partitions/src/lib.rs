@@ -1,4 +1,5 @@
-//! [`Texts`]: a partition that keeps a text for each key in redb. `main.rs` has the host and the client.
+//! [`Texts`]: a partition that keeps a text for each key in redb. `main.rs` has the host and the
+//! client.
 //!
 //! A host passes [`Texts::open`] to `Partitions::open_on_disk`, which opens a database for each
 //! replica. A client is a `RemotePartitions<OnDisk<Texts>>`. It proposes a

@@ -1,5 +1,6 @@
-//! [`Guarded`]: a connection that runs clients' SQL. It refuses SQL whose result could differ between replicas, enforces the limits, and
-//! tells the errors that every replica gets from the errors of this machine.
+//! [`Guarded`]: a connection that runs clients' SQL. It refuses SQL whose result could differ
+//! between replicas, enforces the limits, and tells the errors that every replica gets from the
+//! errors of this machine.
 
 use std::fmt;
 use std::ops::Deref;

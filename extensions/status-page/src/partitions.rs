@@ -141,8 +141,8 @@ impl PartitionTable {
         let sentences = |it: consensus_api::health::Condition| {
             format!(
                 "{} {}",
-                node::sentence(&it.cause),
-                node::sentence(&it.remedy)
+                node::internal::sentence(&it.cause),
+                node::internal::sentence(&it.remedy)
             )
         };
         Self {

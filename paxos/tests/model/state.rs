@@ -1,5 +1,5 @@
-//! [`ModelState`]: a state of the search. It consists of the members of one register, every packet ever sent, and the history that the
-//! safety check needs.
+//! [`ModelState`]: a state of the search. It consists of the members of one register, every packet
+//! ever sent, and the history that the safety check needs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};

@@ -1,4 +1,5 @@
-//! [`Member`]: a simulated register node. The model checker (`tests/model`) and the scenario tests (`tests/registers`) share it.
+//! [`Member`]: a simulated register node. The model checker (`tests/model`) and the scenario tests
+//! (`tests/registers`) share it.
 
 use std::collections::BTreeMap;
 

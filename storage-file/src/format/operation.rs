@@ -305,8 +305,8 @@ impl Header {
         self.bytes[Self::COMBINED_CHECKSUM_AT..].copy_from_slice(&combined.to_le_bytes());
     }
 
-    /// Computes the combined checksum of the entries in `payload`. The error names the first damaged
-    /// entry.
+    /// Computes the combined checksum of the entries in `payload`. The error names the first
+    /// damaged entry.
     fn combined_checksum(&self, payload: &[u8]) -> Result<u32, RecordError> {
         let has_own_checksums = self.bytes[Self::HAS_OWN_CHECKSUMS_AT] != 0;
         if has_own_checksums {

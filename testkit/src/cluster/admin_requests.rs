@@ -1,4 +1,5 @@
-//! [`AdminRequests`]: the membership changes and leadership transfers that operators have requested, and their outcomes.
+//! [`AdminRequests`]: the membership changes and leadership transfers that operators have
+//! requested, and their outcomes.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! [`Disk`]: the log and the snapshot of a simulated node, and the pending writes that a crash may lose.
+//! [`Disk`]: the log and the snapshot of a simulated node, and the pending writes that a crash may
+//! lose.
 //!
 //! By default a disk is a model that loses only unacknowledged writes. With a [`Medium`], the
 //! writes also go to a real log storage, which is compared with the model at every start. The log

@@ -1,4 +1,5 @@
-//! [`Ledger`]: the state machine of the simulations. It records every applied command, so that a lost or duplicated command is detected.
+//! [`Ledger`]: the state machine of the simulations. It records every applied command, so that a
+//! lost or duplicated command is detected.
 
 use std::collections::BTreeMap;
 

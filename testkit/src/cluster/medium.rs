@@ -1,4 +1,5 @@
-//! [`Medium`]: runs your own log storage in the simulator, on your own simulated disk that can lose unsynced data.
+//! [`Medium`]: runs your own log storage in the simulator, on your own simulated disk that can lose
+//! unsynced data.
 
 use std::fmt;
 use std::ops::Range;

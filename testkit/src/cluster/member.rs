@@ -1,4 +1,5 @@
-//! [`Member`]: one simulated node, with a real replica and a real applier on a simulated disk and clock.
+//! [`Member`]: one simulated node, with a real replica and a real applier on a simulated disk and
+//! clock.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -251,7 +252,7 @@ impl<E: Engine> Member<E> {
             flow: self.config.flow(),
             options: self.engine.clone(),
         };
-        E::recover(setup, &node::outline_of_engine(summary)?).ok()
+        E::recover(setup, &node::internal::outline_of_engine(summary)?).ok()
     }
 
     /// Returns the id of the node's disk, while the node is running.

@@ -1,4 +1,5 @@
-//! [`crashing_log_storage`]: cuts the power at every single disk operation. For storages that can run on a simulated disk.
+//! [`crashing_log_storage`]: cuts the power at every single disk operation. For storages that can
+//! run on a simulated disk.
 
 use std::task::{Context, Poll, Waker};
 

@@ -1,4 +1,5 @@
-//! [`DrivenLog`]: drives a log under test as a node would. [`LogLocation`] opens and reopens that log.
+//! [`DrivenLog`]: drives a log under test as a node would. [`LogLocation`] opens and reopens that
+//! log.
 
 use std::future::poll_fn;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! [`Script`]: a log with the user's commands, which the suites of state machines apply through the node's [`Applier`].
+//! [`Script`]: a log with the user's commands, which the suites of state machines apply through the
+//! node's [`Applier`].
 
 use std::fmt::Display;
 use std::ops::Range;
@@ -38,7 +39,7 @@ pub(super) fn attempt<T>(
     what: impl Display,
     work: impl FnOnce() -> Result<T, Failure>,
 ) -> Result<T, Broken> {
-    let result = node::caught(work)
+    let result = node::internal::caught(work)
         .unwrap_or_else(|panic| Err(Failure(format!("the state machine panicked: {panic}"))));
     result.map_err(|failure| Broken::new(promise, format!("{what}: {failure}")))
 }

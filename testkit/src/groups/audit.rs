@@ -1,4 +1,5 @@
-//! [`Audited`]: a group storage with a model of each of its logs. A log is compared with its model whenever it is opened.
+//! [`Audited`]: a group storage with a model of each of its logs. A log is compared with its model
+//! whenever it is opened.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Arguments;

@@ -1,4 +1,5 @@
-//! [`Machine`]: the state machine of every group. It wraps a [`Ledger`], and reports each apply and restore to the checkers.
+//! [`Machine`]: the state machine of every group. It wraps a [`Ledger`], and reports each apply and
+//! restore to the checkers.
 
 use std::io::Read;
 

@@ -1,5 +1,5 @@
-//! [`Replacement`]: an operator removes a replica with its log, and adds a new replica. Any step may fail or have an unknown outcome, so each
-//! attempt first reads the membership.
+//! [`Replacement`]: an operator removes a replica with its log, and adds a new replica. Any step
+//! may fail or have an unknown outcome, so each attempt first reads the membership.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! [`Service`]: the program of every process. It runs a host, and the replicas that the operator has placed on that host.
+//! [`Service`]: the program of every process. It runs a host, and the replicas that the operator
+//! has placed on that host.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,5 @@
-//! [`ClusterState`]: the operator's decisions and the checkers' observations. It survives every crash.
+//! [`ClusterState`]: the operator's decisions and the checkers' observations. It survives every
+//! crash.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -22,7 +22,7 @@ pub(super) fn groups(frame: &Frame) -> Vec<GroupId> {
 /// Describes a frame of a host for a recording: the groups of a bundle, or the message of group 0.
 pub(crate) fn describe<M: Message>(frame: Frame) -> (String, Option<RangeInclusive<Index>>) {
     let Some(addresses) = addresses(&frame) else {
-        return node::describe::<M>(frame);
+        return node::low_level::describe::<M>(frame);
     };
     let groups: BTreeSet<u32> = addresses.iter().map(|(group, _)| group.0).collect();
     (

@@ -1,4 +1,5 @@
-//! [`Disk`]: the disk of a simulated machine. [`SlowStorage`] adds latency to the storage on that disk.
+//! [`Disk`]: the disk of a simulated machine. [`SlowStorage`] adds latency to the storage on that
+//! disk.
 
 use std::fmt;
 use std::sync::Arc;

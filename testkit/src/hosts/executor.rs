@@ -1,4 +1,5 @@
-//! [`Executor`]: the tokio runtime of one process. It runs only when the simulation polls it, and then until all tasks are pending.
+//! [`Executor`]: the tokio runtime of one process. It runs only when the simulation polls it, and
+//! then until all tasks are pending.
 
 use std::cell::RefCell;
 use std::future::poll_fn;

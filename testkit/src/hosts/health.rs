@@ -1,4 +1,5 @@
-//! [`Health`]: queries for the active faults. A liveness checker may expect progress only where no fault is active.
+//! [`Health`]: queries for the active faults. A liveness checker may expect progress only where no
+//! fault is active.
 
 use consensus_api::NodeId;
 

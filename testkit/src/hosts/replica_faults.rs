@@ -1,4 +1,5 @@
-//! [`ReplicaFaults`]: faults of single replicas, for programs that start and remove their groups themselves.
+//! [`ReplicaFaults`]: faults of single replicas, for programs that start and remove their groups
+//! themselves.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;

@@ -76,7 +76,7 @@ pub trait Scenario: Sized {
     /// # Errors
     /// The message of a failed check or of another panic.
     fn run(&mut self, script: impl FnOnce(&mut Self)) -> Result<u64, String> {
-        node::caught(|| script(self))?;
+        node::internal::caught(|| script(self))?;
         Ok(self.simulation().digest())
     }
 }

@@ -1,4 +1,5 @@
-//! [`Incarnations`]: advances time with clients and random faults, and checks the properties meanwhile.
+//! [`Incarnations`]: advances time with clients and random faults, and checks the properties
+//! meanwhile.
 
 use std::time::Duration;
 

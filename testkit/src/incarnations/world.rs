@@ -1,4 +1,5 @@
-//! [`World`]: the state that outlives the processes: the operator's jobs, the backups, the clients, and the checkers' records.
+//! [`World`]: the state that outlives the processes: the operator's jobs, the backups, the clients,
+//! and the checkers' records.
 
 use std::collections::BTreeMap;
 

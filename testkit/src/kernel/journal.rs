@@ -1,4 +1,5 @@
-//! [`Journal`]: the log of a run, as lines of text and as a [`Recording`]. Writing to the journal never changes the run.
+//! [`Journal`]: the log of a run, as lines of text and as a [`Recording`]. Writing to the journal
+//! never changes the run.
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;

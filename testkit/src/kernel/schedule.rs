@@ -1,4 +1,5 @@
-//! [`FaultSchedule`]: numbers the random faults of a run, so that the shrinker can skip single faults.
+//! [`FaultSchedule`]: numbers the random faults of a run, so that the shrinker can skip single
+//! faults.
 
 use std::time::Duration;
 

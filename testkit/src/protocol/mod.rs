@@ -1,6 +1,7 @@
-//! [`Cluster`]: bare engines for scripted protocol tests. Nothing happens by itself: the test delivers, drops, duplicates or reorders every
-//! packet, completes every write, and advances every clock. After every step, all invariants of the
-//! engine are checked, and the committed entries of all members are compared.
+//! [`Cluster`]: bare engines for scripted protocol tests. Nothing happens by itself: the test
+//! delivers, drops, duplicates or reorders every packet, completes every write, and advances every
+//! clock. After every step, all invariants of the engine are checked, and the committed entries of
+//! all members are compared.
 //!
 //! Use this module to script a single scenario: members have plain numbers, and all state is
 //! accessible. Use the [`workbench`](crate::workbench) for thousands of generated choices.

@@ -1,4 +1,5 @@
-//! [`Drive`]: the disk of a simulated member. It holds the log in memory, and the database in a temporary directory.
+//! [`Drive`]: the disk of a simulated member. It holds the log in memory, and the database in a
+//! temporary directory.
 //!
 //! A crash loses a random suffix of the log's queued batches. It also replaces the database's files
 //! with an image, so that the destructor of the database has no effect. A killed process leaves the

@@ -1,4 +1,5 @@
-//! [`History`]: the commands, responses and states of all replicas. Each record is compared with the earlier records of its log position.
+//! [`History`]: the commands, responses and states of all replicas. Each record is compared with
+//! the earlier records of its log position.
 
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};

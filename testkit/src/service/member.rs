@@ -1,4 +1,5 @@
-//! [`Member`]: the task that runs beside each node. It has the clients, the operator and the consumers of the node.
+//! [`Member`]: the task that runs beside each node. It has the clients, the operator and the
+//! consumers of the node.
 
 use std::collections::BTreeMap;
 use std::future::pending;

@@ -1,4 +1,5 @@
-//! [`Receiver`]: the system that a service delivers its outbox to. It checks the order of the events and the fencing tokens.
+//! [`Receiver`]: the system that a service delivers its outbox to. It checks the order of the
+//! events and the fencing tokens.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

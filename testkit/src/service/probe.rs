@@ -1,4 +1,5 @@
-//! [`Probe`]: wraps the user's state machine, and reports its commands, responses and states to the [`History`].
+//! [`Probe`]: wraps the user's state machine, and reports its commands, responses and states to the
+//! [`History`].
 
 use std::cell::RefCell;
 use std::collections::VecDeque;

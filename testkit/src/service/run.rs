@@ -112,7 +112,7 @@ fn run_erased(service: ErasedService<'_>, seed: u64) -> Result<Report, Failed> {
             node: Some(node),
             runs_earlier_program: earlier.is_some(),
         };
-        let started = node::caught(|| earlier.unwrap_or(&start)(&shared, boot, replica));
+        let started = node::internal::caught(|| earlier.unwrap_or(&start)(&shared, boot, replica));
         let started = started.unwrap_or_else(|panic| Err(panic.into()));
         ready(started.inspect_err(|error| {
             shared

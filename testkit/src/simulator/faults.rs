@@ -1,4 +1,5 @@
-//! [`Faults`]: the fault rates of one run. They are drawn from the seed, so some runs have few faults and others have many.
+//! [`Faults`]: the fault rates of one run. They are drawn from the seed, so some runs have few
+//! faults and others have many.
 
 use std::time::Duration;
 

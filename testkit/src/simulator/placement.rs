@@ -1,4 +1,5 @@
-//! [`Placement`]: the options of leader placement in a run, and the distances that give it a reason to move the leader.
+//! [`Placement`]: the options of leader placement in a run, and the distances that give it a reason
+//! to move the leader.
 
 use std::time::Duration;
 

@@ -129,7 +129,7 @@ impl Run {
         if let Some(recording) = self.recorded.take() {
             simulation
                 .journal
-                .start_recording(recording, node::describe::<E::Message>);
+                .start_recording(recording, node::low_level::describe::<E::Message>);
         }
         match self.workload.take() {
             Some(workload) => simulation.serve(workload),

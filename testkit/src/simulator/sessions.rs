@@ -44,7 +44,7 @@ impl<E: Engine> Simulation<E> {
         let mut command = BytesMut::new();
         let op = match request.session {
             None => {
-                command.extend_from_slice(node::UNIQUE_SESSION);
+                command.extend_from_slice(node::internal::UNIQUE_SESSION);
                 SessionOp::Open { idle_max_ms }
             }
             Some(session) => {

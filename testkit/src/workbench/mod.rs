@@ -1,4 +1,5 @@
-//! [`Workbench`]: the bare engines of [`protocol`](crate::protocol), driven by one [`Choice`] at a time.
+//! [`Workbench`]: the bare engines of [`protocol`](crate::protocol), driven by one [`Choice`] at a
+//! time.
 //!
 //! The choices can be [random](Workbench::chance), exhaustive ([`search`]), or scripted
 //! ([`transcript`](crate::transcript)). A list of choices determines a run, and replays it.

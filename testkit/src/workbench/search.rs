@@ -1,4 +1,5 @@
-//! [`search`]: a bounded breadth-first model checker. It finds a shortest run that violates an invariant.
+//! [`search`]: a bounded breadth-first model checker. It finds a shortest run that violates an
+//! invariant.
 
 use std::collections::HashMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -1,4 +1,5 @@
-//! [`Counters`]: a state machine with a defect that the simulator or a conformance suite must report.
+//! [`Counters`]: a state machine with a defect that the simulator or a conformance suite must
+//! report.
 
 #![allow(dead_code, reason = "each suite uses some of the defects")]
 

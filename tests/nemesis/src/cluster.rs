@@ -1,4 +1,5 @@
-//! [`Cluster`]: the members as processes, each with its own network address, data directory, wall clock and log file.
+//! [`Cluster`]: the members as processes, each with its own network address, data directory, wall
+//! clock and log file.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;

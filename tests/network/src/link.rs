@@ -1,4 +1,5 @@
-//! [`Link`]: the properties of one direction between 2 hosts, and the queue of its packets in flight.
+//! [`Link`]: the properties of one direction between 2 hosts, and the queue of its packets in
+//! flight.
 
 use std::collections::VecDeque;
 use std::num::NonZeroU32;

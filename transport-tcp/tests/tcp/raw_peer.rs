@@ -1,5 +1,6 @@
-//! [`RawPeer`]: a peer that a test drives frame by frame, with valid or invalid bytes. Implemented from `docs/wire-format.md` without the
-//! crate's code, so that the specification and the crate check each other.
+//! [`RawPeer`]: a peer that a test drives frame by frame, with valid or invalid bytes. Implemented
+//! from `docs/wire-format.md` without the crate's code, so that the specification and the crate
+//! check each other.
 
 use std::net::SocketAddr;
 use std::time::Duration;

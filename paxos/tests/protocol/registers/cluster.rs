@@ -1,5 +1,6 @@
-//! [`Cluster`]: register members on a simulated network, with a history of requests for the linearizability check. Parameters of type
-//! `usize` index the members from 0, and parameters of type `u64` are node ids, which count from 1.
+//! [`Cluster`]: register members on a simulated network, with a history of requests for the
+//! linearizability check. Parameters of type `usize` index the members from 0, and parameters of
+//! type `u64` are node ids, which count from 1.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

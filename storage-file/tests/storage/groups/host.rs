@@ -1,4 +1,5 @@
-//! [`Host`]: a test driver that uses [`SharedFileLog`] as a real host does, without an async runtime.
+//! [`Host`]: a test driver that uses [`SharedFileLog`] as a real host does, without an async
+//! runtime.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! [`Group`]: operates a single consensus group with the program `quorate`, as the manual describes it.
+//! [`Group`]: operates a single consensus group with the program `quorate`, as the manual describes
+//! it.
 
 use anyhow::{Result, bail, ensure};
 use testkit::Random;

@@ -1,4 +1,5 @@
-//! [`Hosts`]: operates a cluster with partitions through `quorate partitions`, as the manual describes it.
+//! [`Hosts`]: operates a cluster with partitions through `quorate partitions`, as the manual
+//! describes it.
 
 use std::marker::PhantomData;
 use std::ops::Range;

@@ -1,4 +1,5 @@
-//! [`Counters`]: each process of `quorate-kv client` increments its own counter, and each increment must take effect exactly once.
+//! [`Counters`]: each process of `quorate-kv client` increments its own counter, and each increment
+//! must take effect exactly once.
 
 use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

@@ -1,4 +1,5 @@
-//! [`Registers`]: reads and writes of single keys, which must be linearizable. The testkit and `porcupine-rs` both check the history.
+//! [`Registers`]: reads and writes of single keys, which must be linearizable. The testkit and
+//! `porcupine-rs` both check the history.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,4 +1,5 @@
-//! [`Machine`]: openraft's state machine. Like quorate, it clones the state for a snapshot, and encodes and syncs the clone on another thread.
+//! [`Machine`]: openraft's state machine. Like quorate, it clones the state for a snapshot, and
+//! encodes and syncs the clone on another thread.
 
 use std::fs::{self, File};
 use std::io::{self, Write};

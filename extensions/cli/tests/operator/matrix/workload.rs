@@ -1,4 +1,5 @@
-//! [`Workload`]: uses a session, a timer, the outbox, the members and a version before a procedure, and checks them afterwards.
+//! [`Workload`]: uses a session, a timer, the outbox, the members and a version before a procedure,
+//! and checks them afterwards.
 
 use consensus_api::SessionOp;
 use quorate::ReadLevel;

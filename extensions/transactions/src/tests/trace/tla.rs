@@ -237,7 +237,8 @@ impl Printer {
         )
     }
 
-    /// Returns the fields of an event that raises the floor, and removes the decisions about `names`.
+    /// Returns the fields of an event that raises the floor, and removes the decisions about
+    /// `names`.
     fn expiry<'a>(
         &mut self,
         floor: HybridTime,

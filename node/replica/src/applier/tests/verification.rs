@@ -48,7 +48,9 @@ fn snapshot_by_default_is_verified_up_to_size_limit() {
 
 #[test]
 fn initial_snapshot_unreadable_fails() {
-    let refused = crate::write_initial_snapshot(&Unreadable(5), &mut Vec::new()).unwrap_err();
+    let refused =
+        crate::applier::initial_snapshot::write_initial_snapshot(&Unreadable(5), &mut Vec::new())
+            .unwrap_err();
     assert!(
         refused.to_string().contains("a field is missing"),
         "{refused}"

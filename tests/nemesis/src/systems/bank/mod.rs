@@ -1,4 +1,5 @@
-//! [`Bank`]: `examples/bank`, a table in range partitions. Its clients are remote tables, and `quorate partitions` operates it.
+//! [`Bank`]: `examples/bank`, a table in range partitions. Its clients are remote tables, and
+//! `quorate partitions` operates it.
 
 mod ledger;
 mod transfers;

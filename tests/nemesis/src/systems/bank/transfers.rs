@@ -1,4 +1,5 @@
-//! [`Transfers`]: tellers that repeat named transfers until they have a result, and an auditor. Each client keeps its table for the whole run.
+//! [`Transfers`]: tellers that repeat named transfers until they have a result, and an auditor.
+//! Each client keeps its table for the whole run.
 
 use std::fs;
 use std::ops::Range;

@@ -1,4 +1,5 @@
-//! [`Leases`]: clients that attach a key to a lease, renew the lease a few times, and observe when the key is deleted.
+//! [`Leases`]: clients that attach a key to a lease, renew the lease a few times, and observe when
+//! the key is deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

@@ -1,4 +1,5 @@
-//! [`Watches`]: watchers of all keys, which resume at another member after an error, and a writer that records its revisions.
+//! [`Watches`]: watchers of all keys, which resume at another member after an error, and a writer
+//! that records its revisions.
 
 use std::collections::BTreeMap;
 use std::io::BufRead;

@@ -1,4 +1,5 @@
-//! [`Sqlite`]: `examples/sqlite`, whose state is on disk, through the exactly-once client of the library.
+//! [`Sqlite`]: `examples/sqlite`, whose state is on disk, through the exactly-once client of the
+//! library.
 
 mod files;
 mod orders;

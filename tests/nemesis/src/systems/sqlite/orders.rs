@@ -1,4 +1,5 @@
-//! [`Orders`]: transactions with side effects. Each order must fire its timer once, reach the webhook, and appear in the change feed.
+//! [`Orders`]: transactions with side effects. Each order must fire its timer once, reach the
+//! webhook, and appear in the change feed.
 
 use std::io::Read;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};

@@ -1,4 +1,5 @@
-//! [`Lists`]: transactions that read lists and append to lists, which is the list-append workload of Elle (Kingsbury and Alvaro 2020).
+//! [`Lists`]: transactions that read lists and append to lists, which is the list-append workload
+//! of Elle (Kingsbury and Alvaro 2020).
 
 mod checker;
 #[cfg(test)]
