@@ -63,7 +63,7 @@ impl Contents {
             }
             Op::TruncateFrom(from) => drop(self.entries.split_off(&from)),
             Op::Compact { .. } => {
-                self.entries = self.entries.split_off(&self.summary.compacted.next())
+                self.entries = self.entries.split_off(&self.summary.compacted.next());
             }
             _ => {}
         }

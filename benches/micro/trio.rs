@@ -286,9 +286,9 @@ impl<E: Engine> Member<E> {
             Op::Put(entry) => {
                 let position = self.position(entry.index);
                 if position == self.log.len() {
-                    self.log.push(entry)
+                    self.log.push(entry);
                 } else {
-                    self.log[position] = entry
+                    self.log[position] = entry;
                 }
             }
             Op::TruncateFrom(from) => self.log.truncate(self.position(from)),

@@ -60,7 +60,7 @@ pub(crate) async fn run(arguments: &[String]) -> Result<(), Failure> {
         return Err("too few arguments".into());
     };
     let id: u64 = id.parse()?;
-    let peers: _ = process::peers(peers)?;
+    let peers = process::peers(peers)?;
     let members: Vec<NodeId> = peers.iter().map(|(peer, _)| NodeId(*peer)).collect();
     let node: Node<Sink> = Node::builder("troubled", id, members, Sink::default())
         .storage(FileLog::open(directory)?)

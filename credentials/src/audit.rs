@@ -265,7 +265,7 @@ mod tests {
         );
         assert!(fault(&foreign, |_| ()).starts_with("no authority in a.pem has signed"));
         let server_only = fault(&ours, |it| {
-            it.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth]
+            it.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         });
         assert!(
             server_only.contains("do not accept the certificate"),

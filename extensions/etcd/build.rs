@@ -38,13 +38,13 @@ fn main() -> Result<(), Box<dyn Error>> {
         file.message_type.iter_mut().for_each(|message| {
             message
                 .field
-                .retain(|field| field.name() != "hashed_password")
+                .retain(|field| field.name() != "hashed_password");
         });
         file.service.retain(|service| service.name() != "Watch");
         file.service.iter_mut().for_each(|service| {
             service
                 .method
-                .retain(|method| !["Range", "Put"].contains(&method.name()))
+                .retain(|method| !["Range", "Put"].contains(&method.name()));
         });
     }
     let secret = SECRET.map(|message| format!(".etcdserverpb.{message}"));

@@ -211,11 +211,11 @@ impl<E: Engine> Player<E> {
             ["read", node] => self.choose(Choice::Read(self.node(node)?))?,
             ["deliver"] => self.move_packets(None, true),
             ["deliver", from, to] => {
-                self.move_packets(Some((self.node(from)?, self.node(to)?)), true)
+                self.move_packets(Some((self.node(from)?, self.node(to)?)), true);
             }
             ["lose"] => self.move_packets(None, false),
             ["lose", from, to] => {
-                self.move_packets(Some((self.node(from)?, self.node(to)?)), false)
+                self.move_packets(Some((self.node(from)?, self.node(to)?)), false);
             }
             ["unreachable", node, peer] => {
                 let node = self.node(node)?;

@@ -201,7 +201,7 @@ fn clocks_drift_within_their_bounds() {
     for node in sim.nodes() {
         let began = sim.now();
         sim.call(node, |_, process| async move {
-            process.sleep(100 * SECOND).await
+            process.sleep(100 * SECOND).await;
         })
         .unwrap();
         slept.push(sim.now().saturating_sub(began).as_millis());
@@ -251,7 +251,7 @@ fn crash_loses_pending_write_and_keeps_durable_write() {
 #[should_panic(expected = "seed 6 at 1.")]
 fn panicking_task_fails_the_run() {
     probes(Setup::new(6, 1)).call(1, |_, _| async {
-        drop(tokio::spawn(async { panic!("unheard") }))
+        drop(tokio::spawn(async { panic!("unheard") }));
     });
 }
 

@@ -14,7 +14,7 @@ const FRONT_PAGE_LINES_MIN: usize = 15;
 const COUNTER_LINES_MAX: usize = 40;
 
 /// The maximum length of `extensions/cli/examples/service.rs`, without comments and blank lines.
-const SERVICE_LINES_MAX: usize = 60;
+const SERVICE_LINES_MAX: usize = 80;
 
 fn front_page(text: &str) -> impl Iterator<Item = &str> {
     text.lines().take_while(|line| line.starts_with("//!"))

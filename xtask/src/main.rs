@@ -63,7 +63,7 @@ impl Selection {
         let steps = steps::select(tier, &self.steps)?;
         if self.list {
             steps.iter().for_each(|step| {
-                println!("{:<24}{:<6}{}", step.name, step.tier.name(), step.about)
+                println!("{:<24}{:<6}{}", step.name, step.tier.name(), step.about);
             });
             return Ok(ExitCode::SUCCESS);
         }

@@ -156,7 +156,7 @@ fn validate(tlc: &Tlc, specification: &Utf8Path, recordings: &Utf8Path) -> Resul
             (None, _) => failures.push(format!("{name} has an error; see {directory}/output.txt")),
             (Some(None), false) => missed.retain(|predicate| !output.has_reached(predicate)),
             (Some(None), true) => {
-                failures.push(format!("{path} has a seeded bug, and was accepted"))
+                failures.push(format!("{path} has a seeded bug, and was accepted"));
             }
             (Some(Some((line, event))), false) => {
                 failures.push(format!(

@@ -53,7 +53,7 @@ impl Configuration {
                 ["INVARIANT" | "PROPERTY", name] => properties.push(name.to_owned()),
                 ["\\*", "bounds", "large"] => bounds = Bounds::Large,
                 ["\\*", "bug", bug, "violates", property] => {
-                    bugs.push((bug.to_owned(), property.to_owned()))
+                    bugs.push((bug.to_owned(), property.to_owned()));
                 }
                 ["\\*", "reaches", predicate] => reaches.push(predicate.to_owned()),
                 ["\\*", "bounds" | "bug" | "reaches", ..]

@@ -19,7 +19,7 @@ fn runs_of(log: &Model) -> Vec<Run> {
     for (&index, entry) in &log.entries {
         match runs.last_mut() {
             Some(run) if run.last.next() == index && run.generation == entry.generation => {
-                run.last = index
+                run.last = index;
             }
             _ => runs.push(Run {
                 first: index,

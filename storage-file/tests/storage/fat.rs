@@ -69,9 +69,9 @@ fn power_loss_on_fat_keeps_acknowledged_batches() {
                 run_incarnation_with(log_config(), &disk, &batches, &mut observed, &mut prng);
                 resumed += u32::from(before.len() > 2 && segments(&disk) == before);
                 if prng.below(3) == 0 {
-                    disk.kill()
+                    disk.kill();
                 } else {
-                    disk.crash()
+                    disk.crash();
                 }
             }
             let (log, recovered) = open(&disk, log_config()).unwrap();
@@ -118,7 +118,7 @@ fn resumed_segment_damaged_is_rejected_or_reported() {
         copy.damage(segment(2), |bytes| {
             bytes[at..at + len]
                 .iter_mut()
-                .for_each(|byte| *byte = !*byte)
+                .for_each(|byte| *byte = !*byte);
         });
         match open(&copy, log_config()) {
             Ok((log, recovered)) => {

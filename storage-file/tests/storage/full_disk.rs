@@ -245,7 +245,7 @@ fn any_write_without_space_is_retried() {
                 Operation::Write,
                 nth,
                 Failure::ShortWrite(ErrorKind::StorageFull),
-            )
+            );
         });
         let mut acked = WriteSeq(0);
         for (seq, batch) in (1..).zip(&batches) {

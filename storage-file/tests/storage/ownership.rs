@@ -25,14 +25,14 @@ fn log_of_other_cluster_node_or_engine_is_rejected_with_remedy() {
         (
             "cluster",
             refusal(&disk, |identity| {
-                identity.cluster = ClusterName::new("other").unwrap()
+                identity.cluster = ClusterName::new("other").unwrap();
             }),
         ),
         ("node", refusal(&disk, |identity| identity.node = NodeId(2))),
         (
             "engine",
             refusal(&disk, |identity| {
-                identity.engine = EngineName("multi-paxos")
+                identity.engine = EngineName("multi-paxos");
             }),
         ),
     ];
@@ -68,7 +68,7 @@ fn segment_of_other_store_is_rejected() {
     drop(open(&disk, inline_config()).unwrap());
     drop(open(&other_disk, inline_config()).unwrap());
     disk.damage(segment(2), |bytes| {
-        *bytes = other_disk.bytes(segment(2)).unwrap()
+        *bytes = other_disk.bytes(segment(2)).unwrap();
     });
     let error = open(&disk, inline_config()).unwrap_err();
     assert!(

@@ -280,7 +280,7 @@ fn lost_write_over_stale_data_is_detected() {
             for at in (0..len).step_by(step) {
                 let copy = subject.disk.fork(at as u64);
                 copy.damage(&path, |bytes| {
-                    bytes[at..at + step].copy_from_slice(&before[at..at + step])
+                    bytes[at..at + step].copy_from_slice(&before[at..at + step]);
                 });
                 match open(&copy, inline_config()) {
                     Ok((log, recovered)) => {

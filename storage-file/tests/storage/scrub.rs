@@ -161,7 +161,7 @@ fn damaged_snapshot_is_reported_until_newer_snapshot() {
             .open(file)
             .unwrap()
             .set_len(1000)
-            .unwrap()
+            .unwrap();
     };
     let damages: [(fn(&Path), _); 4] = [
         (

@@ -105,7 +105,7 @@ fn quarantine_interrupted_by_power_loss_keeps_all_segments() {
 fn repeated_quarantine_does_not_overwrite_aside_files() {
     for power_off_at in 1..60 {
         let (disk, store) = damaged_after(power_off_at, |log| {
-            snapshots::write(log, 1, b"state").unwrap()
+            snapshots::write(log, 1, b"state").unwrap();
         });
         let directory = disk.folder(DIRECTORY);
         let first = directory.create("0000000000000001.wal").unwrap();

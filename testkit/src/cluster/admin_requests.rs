@@ -72,7 +72,7 @@ impl AdminRequests {
         lost.for_each(|record| {
             record.end = Some(Err(Error::OutcomeUnknown {
                 reason: "its node is gone",
-            }))
+            }));
         });
     }
 }

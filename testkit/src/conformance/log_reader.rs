@@ -3,6 +3,7 @@
 //! Each function takes `fresh`, which creates a new, empty location and returns a function that
 //! opens the log there.
 
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
@@ -120,7 +121,7 @@ pub fn whole_batches<O: FnMut() -> S, S: LogStorage>(
             }
             Ok(())
         });
-        let mut write = || {
+        let write = || {
             let mut seqs = Vec::new();
             for round in 1..=ROUNDS {
                 let batch: Batch = puts(1, 4, round).collect();
@@ -140,8 +141,10 @@ pub fn whole_batches<O: FnMut() -> S, S: LogStorage>(
             seen.map(drop)
                 .map_err(|what| Broken::new(WHOLE_BATCHES, what))
         };
-        let written = write();
+        // The scope waits for the reader, so a panic of the storage must end the reader too.
+        let written = catch_unwind(AssertUnwindSafe(write));
         ended.store(true, Ordering::Release);
+        let written = written.unwrap_or_else(|panic| resume_unwind(panic));
         let read: Result<(), String> = reading
             .join()
             .unwrap_or_else(|_| Err("a reader panicked".to_owned()));

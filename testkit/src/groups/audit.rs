@@ -218,7 +218,7 @@ impl<S: GroupStorage> GroupStorage for Audited<S> {
         let result = self.storage.poll_work(cx, overdue);
         result.inspect_err(|error| {
             self.auditor
-                .report_failure(format_args!("cannot write: {error}"))
+                .report_failure(format_args!("cannot write: {error}"));
         })?;
         if overdue.len() > before {
             self.auditor

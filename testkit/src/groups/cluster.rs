@@ -59,7 +59,7 @@ impl<E: Engine> Cluster<E> {
             async move {
                 let booted = Service::boot(boot, auditor.clone(), host_config, config, options);
                 Ok(booted.inspect_err(|error| {
-                    auditor.report_failure(format_args!("cannot start: {error}"))
+                    auditor.report_failure(format_args!("cannot start: {error}"));
                 })?)
             }
         };

@@ -154,7 +154,7 @@ fn draw_group_count(rng: &mut Random) -> u32 {
 /// Draws the members of a group, usually 3.
 pub(super) fn draw_members(rng: &mut Random, nodes: u64) -> Vec<NodeId> {
     let mut members: Vec<_> = (1..=nodes).map(NodeId).collect();
-    let size: _ = rng.choose([1, 2, 3, 3, 3, 3, 3, 4, 5]);
+    let size = rng.choose([1, 2, 3, 3, 3, 3, 3, 4, 5]);
     while members.len() > size {
         members.remove(rng.below(members.len() as u64) as usize);
     }

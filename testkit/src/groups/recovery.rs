@@ -22,7 +22,7 @@ impl<E: Engine> Cluster<E> {
         let now = self.simulation.now();
         for group in self.state.lock().groups.values_mut() {
             group.placements.values_mut().for_each(|placement| {
-                placement.start_not_before = placement.start_not_before.min(now)
+                placement.start_not_before = placement.start_not_before.min(now);
             });
         }
         self.check_histories();

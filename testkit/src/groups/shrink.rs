@@ -48,12 +48,12 @@ pub fn shrink(
     );
     for kind in shrinker.plan.faults.clone() {
         shrinker.attempt(changed(&shrinker.plan, |plan| {
-            plan.faults.retain(|other| *other != kind)
+            plan.faults.retain(|other| *other != kind);
         }));
     }
     for kind in shrinker.plan.group_faults.clone() {
         shrinker.attempt(changed(&shrinker.plan, |plan| {
-            plan.group_faults.retain(|other| *other != kind)
+            plan.group_faults.retain(|other| *other != kind);
         }));
     }
     shrinker.minimize(millis, with_millis);

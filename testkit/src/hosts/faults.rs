@@ -387,7 +387,7 @@ impl<A: Clone + Send + 'static> Simulation<A> {
                 self.inject_disk_fault_until(node, error, until);
             }
             Fault::DiskFull => {
-                drop(self.inject_disk_fault_until(node, DiskFault::StaysFull, until))
+                self.inject_disk_fault_until(node, DiskFault::StaysFull, until);
             }
             Fault::DiskStall => self.stall_disk(node, duration),
             Fault::WallJump => {

@@ -168,7 +168,7 @@ impl<L: LogStorage> LogStorage for FaultyLog<L> {
             .is_some()
         {
             replica_faults.with_work(process.id(), |work| {
-                work.writing.retain(|other| *other != self.group)
+                work.writing.retain(|other| *other != self.group);
             });
         }
         Poll::Ready(Ok(durable))

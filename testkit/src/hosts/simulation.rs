@@ -373,7 +373,7 @@ impl<A: Clone + Send + 'static> Simulation<A> {
             match async { starting?.await }.await {
                 Ok(app) => *started.lock() = Some(app),
                 Err(error) => {
-                    exiting_process.exit(format_args!("the program cannot start: {error}"))
+                    exiting_process.exit(format_args!("the program cannot start: {error}"));
                 }
             }
         }));

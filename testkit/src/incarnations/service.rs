@@ -91,12 +91,12 @@ impl<E: Engine> Service<E> {
                             world.jobs.remove(&id);
                         }
                         Err(error) => {
-                            self.exit_on_failure(&format!("cannot remove its log: {error}"))
+                            self.exit_on_failure(&format!("cannot remove its log: {error}"));
                         }
                     }
                 }
                 Some(Job::Backup | Job::Restore(..)) => {
-                    self.process.exit("a tool needs its storage")
+                    self.process.exit("a tool needs its storage");
                 }
                 None => self.supervise(),
             }

@@ -75,7 +75,7 @@ impl<S: StateMachine> Member<S> {
         let command = command
             .inspect_err(|error| {
                 self.history()
-                    .violate(format_args!("a command is refused: {error}"))
+                    .violate(format_args!("a command is refused: {error}"));
             })
             .ok()?;
         let clients = &mut self.world.lock().clients;

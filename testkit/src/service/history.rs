@@ -208,7 +208,7 @@ impl History {
             .and_then(|position| self.commands.get_key_value(position))
         {
             None => {
-                self.violate("a client gets a response to a request that no replica has applied")
+                self.violate("a client gets a response to a request that no replica has applied");
             }
             Some((position, applied))
                 if response

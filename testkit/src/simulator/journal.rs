@@ -95,10 +95,10 @@ impl Journal {
                     }
                     Op::HardState(_) => parts.push("votes and promises".to_owned()),
                     Op::TruncateFrom(from) => {
-                        parts.push(format!("removes all from entry {from} on"))
+                        parts.push(format!("removes all from entry {from} on"));
                     }
                     Op::Compact { upto, .. } => {
-                        parts.push(format!("compacts the log up to entry {upto}"))
+                        parts.push(format!("compacts the log up to entry {upto}"));
                     }
                     Op::SnapshotMark(mark) => {
                         parts.push(format!("a snapshot covers all up to entry {}", mark.index));

@@ -452,10 +452,10 @@ impl<E: Engine> Simulation<E> {
                     self.schedule_for_node(at, wait, NodeEvent::Load(load));
                 }
                 Action::ReadChunk(read) => {
-                    self.schedule_for_node(at, soon, NodeEvent::ReadChunk(read))
+                    self.schedule_for_node(at, soon, NodeEvent::ReadChunk(read));
                 }
                 Action::WriteChunk(write) => {
-                    self.schedule_for_node(at, soon, NodeEvent::WriteChunk(write))
+                    self.schedule_for_node(at, soon, NodeEvent::WriteChunk(write));
                 }
                 Action::AnswerSnapshot(..) | Action::SetAddress(..) | Action::SetStore(..) => {}
             }

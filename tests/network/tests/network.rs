@@ -50,7 +50,7 @@ fn count_delivered(network: &Network, from: usize, to: usize, count: u64) -> usi
                 .send_to(&[byte], receiver.local_addr().unwrap())
                 .unwrap(),
             1
-        )
+        );
     };
     (0..count).for_each(|_| send(0));
     while network.sent_bytes(from, to) != expected_bytes {

@@ -25,7 +25,7 @@ pub(crate) fn start() {
         tracing_subscriber::fmt()
             .with_ansi(false)
             .with_writer(|| LogWriter)
-            .init()
+            .init();
     });
 }
 

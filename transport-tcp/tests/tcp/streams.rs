@@ -217,7 +217,7 @@ async fn errors_and_end_of_incoming_close_no_connection() {
     (0..3).for_each(|_| {
         sender
             .send(Err(io::Error::other("out of descriptors")))
-            .unwrap()
+            .unwrap();
     });
     network.listen(URLS[0].1, move |stream| {
         sender

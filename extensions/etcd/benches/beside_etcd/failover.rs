@@ -79,7 +79,7 @@ async fn write_through(
             writes.push(Write {
                 sent: Instant::now(),
                 succeeded: None,
-            })
+            });
         });
         let response = Request::Write(VALUE).send(clients[index % clients.len()].clone(), index);
         async move {

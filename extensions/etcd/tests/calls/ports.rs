@@ -138,7 +138,7 @@ async fn metrics_port_rejects_grpc() {
 /// Returns a certificate for `localhost` with the common name `name`, and its key.
 fn signed(authority: &Authority, name: &str) -> [Vec<u8>; 2] {
     authority.issue_with(&["localhost"], |params| {
-        params.distinguished_name.push(DnType::CommonName, name)
+        params.distinguished_name.push(DnType::CommonName, name);
     })
 }
 
@@ -272,7 +272,7 @@ async fn unusable_certificate_does_not_replace_certificate_in_use() {
     let (node, address) = serve(PortServices::Everything, Some(tls)).await;
     let until = |year| {
         authority.issue_with(&["localhost"], |params| {
-            params.not_after = rcgen::date_time_ymd(year, 1, 1)
+            params.not_after = rcgen::date_time_ymd(year, 1, 1);
         })
     };
     let foreign = signed(&Authority::default(), "member");
@@ -399,7 +399,7 @@ async fn self_signed_authority_is_admitted_while_trusted_and_valid() {
     let unknown = self_signed(3000);
     let trusted = [&*valid[0], &expired[0]].concat();
     let trust = |config: &mut TlsConfig| {
-        std::fs::write(config.authority.as_ref().unwrap(), &trusted).unwrap()
+        std::fs::write(config.authority.as_ref().unwrap(), &trusted).unwrap();
     };
     for (identity, expected) in [(&valid, true), (&expired, false), (&unknown, false)] {
         assert_eq!(

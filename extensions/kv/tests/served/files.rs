@@ -31,7 +31,7 @@ impl Files {
         let members = (1..=3).map(|id| (format!("node-{id}"), format!("node-{id}.kv.quorate")));
         for (file, name) in members.chain([("host".to_owned(), "127.0.0.1".to_owned())]) {
             let expired = authority.issue_with(&[&name], |it| {
-                it.not_after = rcgen::date_time_ymd(2020, 1, 1)
+                it.not_after = rcgen::date_time_ymd(2020, 1, 1);
             });
             for (age, [certificate, key]) in
                 [("", authority.issue(&[&name])), ("-of-2019", expired)]

@@ -72,7 +72,7 @@ impl Layout {
             {
                 reject(
                     "by_range",
-                    format!("must name keys of at most {} bytes", Map::CUT_BYTES_MAX),
+                    format!("must name keys of 1 to {} bytes", Map::CUT_BYTES_MAX),
                 )
             }
             _ => Ok(()),

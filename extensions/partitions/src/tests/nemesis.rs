@@ -314,10 +314,10 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
         let duration = SECOND / 2 + self.random_duration(LONG);
         match kind {
             FaultKind::NoFrames => {
-                self.set_replica_fault(host, group, ReplicaFault::Deaf, duration)
+                self.set_replica_fault(host, group, ReplicaFault::Deaf, duration);
             }
             FaultKind::Stall => {
-                self.set_replica_fault(host, group, ReplicaFault::Stalled, duration)
+                self.set_replica_fault(host, group, ReplicaFault::Stalled, duration);
             }
             FaultKind::LateStart => {
                 for other in newest_map(self.sim)

@@ -22,7 +22,7 @@ use tokio::time::{sleep, timeout};
 
 use super::actors::all_keys;
 use super::table::{Append, Lookup, Table};
-use crate::admin::protocol::{AdminRequest, ImportStep};
+use crate::admin::protocol::{AdminRequest, RestoreStep};
 use crate::remote::protocol::{Operation, Request, Response};
 use crate::shard::once::RequestId;
 use crate::{
@@ -488,7 +488,7 @@ async fn admin_import_without_response_has_unknown_outcome() {
     cluster.members[&1].listener.add_extension(GarbledService);
     let admin =
         PartitionsAdmin::remote("table", [cluster.address(1)], ClientCredentials::default());
-    let step = ImportStep::Begin(Span::Range(KeyRange::all()));
+    let step = RestoreStep::Begin(Span::Range(KeyRange::all()));
     let error = admin
         .call::<bool>(AdminRequest::Import { id: 1, step })
         .await

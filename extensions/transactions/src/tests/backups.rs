@@ -156,7 +156,7 @@ fn restore_interrupted_serves_nothing_and_keeps_data_when_repeated() {
     let mut source = World::new(Scenario::new(Backend::Raft, 1));
     append_to_all(&mut source, 1);
     source.on(1, async |app| {
-        app.partitions.unwrap().split("c").await.unwrap()
+        app.partitions.unwrap().split("c").await.unwrap();
     });
     let backup = source.sim.call(1, async |app, process| {
         take(&app, &process, Duration::ZERO).await

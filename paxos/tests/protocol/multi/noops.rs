@@ -169,7 +169,7 @@ fn values_between_holes_are_kept() {
             assert_eq!(
                 cluster.held(id, entry.index.0).map(value),
                 Some(value(entry))
-            )
+            );
         });
     }
 }

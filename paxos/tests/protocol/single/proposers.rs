@@ -217,7 +217,7 @@ fn duplicate_responses_do_not_form_quorum() {
         (0..4).for_each(|_| {
             responses
                 .iter()
-                .for_each(|response| cluster.deliver(response))
+                .for_each(|response| cluster.deliver(response));
         });
     };
     cluster.turn_where(|packet| packet.to == 2);

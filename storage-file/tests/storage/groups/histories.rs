@@ -409,7 +409,7 @@ fn power_loss_at_sampled_operations_keeps_all_groups() {
 fn power_loss_at_any_operation_keeps_all_groups() {
     (0..6).for_each(|seed| interrupt_everywhere(seed, 1, Volume::default(), SimulatedDisk::crash));
     (6..8).for_each(|seed| {
-        interrupt_everywhere(seed, 1, Volume::renumbering(), SimulatedDisk::crash)
+        interrupt_everywhere(seed, 1, Volume::renumbering(), SimulatedDisk::crash);
     });
 }
 

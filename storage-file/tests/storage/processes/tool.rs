@@ -307,7 +307,7 @@ fn verify_unsupported_version_names_the_version() {
     let (directory, _) = written_log();
     let segment = directory.path().join("0000000000000002.wal");
     change_version(&segment, &[0, 2048], 88, |versions| {
-        versions.copy_from_slice(&[1, 0, 1, 0])
+        versions.copy_from_slice(&[1, 0, 1, 0]);
     });
     assert_rejected_like_start(
         directory.path(),

@@ -231,7 +231,7 @@ impl<'a> History<'a> {
         match &outcome {
             Ok(_) => self.successes.count(!is_read_only(&steps)),
             Err(failure) if failure.may_have_happened => {
-                *process = self.processes.fetch_add(1, Relaxed)
+                *process = self.processes.fetch_add(1, Relaxed);
             }
             Err(_) => {}
         }

@@ -105,10 +105,10 @@ impl Procedure {
                 add(cluster, 4).await;
             }
             Self::BackupAndRestore => {
-                restore(cluster, &back_up(cluster).await, cluster.engine).await
+                restore(cluster, &back_up(cluster).await, cluster.engine).await;
             }
             Self::Recovery if cluster.place == Place::Partition => {
-                recover_partitions(cluster).await
+                recover_partitions(cluster).await;
             }
             Self::Recovery => {
                 cluster.stop(IDS).await;

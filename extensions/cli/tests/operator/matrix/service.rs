@@ -83,7 +83,7 @@ impl StateMachine for Memory {
             Operation::Job(command) => return self.jobs.apply(at, command),
             Operation::Insert(jobs) => self.jobs = *jobs,
             Operation::Delete(range) if range.contains(KEY.as_bytes()) => {
-                self.jobs = Jobs::default()
+                self.jobs = Jobs::default();
             }
             Operation::Delete(_) | Operation::Mark(_) => {}
         }

@@ -124,7 +124,7 @@ fn read_flipped_bytes_yields_at_most_file_size() {
         file[at] ^= flipped;
         match read(&file) {
             Ok(found) => {
-                assert!(found.iter().map(|(_, value)| value.len()).sum::<usize>() < file.len())
+                assert!(found.iter().map(|(_, value)| value.len()).sum::<usize>() < file.len());
             }
             Err(error) => {
                 assert_eq!(

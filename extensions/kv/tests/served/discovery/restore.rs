@@ -151,7 +151,7 @@ fn cluster_with_member_list_moves_to_seeds_and_keeps_data() {
         .map(|at| format!("{}={}", at + 1, machines.address(at, "peer")))
         .join(",");
     (0..3).for_each(|at| {
-        machines.start_plain(at, &["--id", &(at + 1).to_string(), "--peer", &peers])
+        machines.start_plain(at, &["--id", &(at + 1).to_string(), "--peer", &peers]);
     });
     (0..3).for_each(|at| machines.wait_until_ready(at));
     for at in 0..3 {

@@ -343,7 +343,7 @@ impl Model {
             }
         };
         let replicas: Vec<_> = placement.replicas().map(replica).collect();
-        let copies: _ = placement.hosts().len();
+        let copies = placement.hosts().len();
         let health = match replicas
             .iter()
             .filter(|replica| replica.is_working_voter())

@@ -286,7 +286,7 @@ impl Operator for Etcd<'_> {
         let cluster = self.cluster;
         match change {
             Change::TransferLeadership => {
-                cluster.retry("a transfer", || self.transfer_leadership())?
+                cluster.retry("a transfer", || self.transfer_leadership())?;
             }
             Change::ReplaceMember => {
                 let (oldest, successor) = oldest_and_successor(cluster)?;
