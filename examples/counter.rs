@@ -1,4 +1,4 @@
-//! A counter on 3 nodes in one process. Any node accepts writes and linearizable reads.
+//! A counter on three nodes in one process. Any node accepts writes and linearizable reads.
 
 use std::error::Error;
 

@@ -1,8 +1,8 @@
 //! A replicated counter with TCP and a log in files, which takes 2 more calls on the builder. The
 //! count survives a restart of all nodes.
 //!
-//! Here the 3 nodes share a process, and the system chooses their ports. A service runs a node on
-//! each machine, with `Tcp::bind(me, &peers)` and the same list of addresses everywhere.
+//! Here the three nodes share a process, and the system chooses their ports. A service runs a node
+//! on each machine, with `Tcp::bind(me, &peers)` and the same list of addresses everywhere.
 //! `key_value.rs` does that.
 
 use std::collections::BTreeMap;

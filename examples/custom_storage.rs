@@ -1,5 +1,5 @@
-//! A custom durable log, and 3 nodes that use it. The test at the end runs the conformance suite on
-//! the log.
+//! A custom durable log, and three nodes that use it. The test at the end runs the conformance
+//! suite on the log.
 //!
 //! The log is a file with a line of JSON for each batch. A write appends and syncs a line, and a
 //! start replays all lines. A last line that a crash has torn is invalid JSON, and is truncated.

@@ -1,4 +1,4 @@
-//! A custom transport over Unix sockets, and 3 nodes that use it. Each node listens on a socket
+//! A custom transport over Unix sockets, and three nodes that use it. Each node listens on a socket
 //! that is named after its ID, in a shared directory. A test at the end runs the conformance suite
 //! on the transport.
 

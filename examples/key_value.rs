@@ -1,7 +1,7 @@
 //! A replicated key-value service: a state machine, a durable log, TCP between the members, and an
 //! exactly-once client.
 //!
-//! Start 3 members, each in its own terminal:
+//! Start three members, each in its own terminal:
 //!
 //! ```text
 //! cargo run --example key_value -- member 1 --data /tmp/key-value-1

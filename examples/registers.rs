@@ -1,5 +1,5 @@
-//! Leaderless registers in 3 processes, with files and TCP. The processes agree once on an owner,
-//! and increment a counter with compare-and-set, also after a process is killed.
+//! Leaderless registers in three processes, with files and TCP. The processes agree once on an
+//! owner, and increment a counter with compare-and-set, also after a process is killed.
 //!
 //! Without arguments, the program starts 3 child processes of itself and sends them each other's
 //! addresses. A child reads commands from standard input, and prints a line for each command.
@@ -158,7 +158,7 @@ async fn main() -> Outcome<()> {
         .iter_mut()
         .try_for_each(|child| child.send(&addresses.join(" ")))?;
 
-    // All 3 processes propose themselves as the owner. All get the same result.
+    // All three processes propose themselves as the owner. All get the same result.
     let owners = request_all(&mut children, "take charge")?;
     assert!(owners.iter().all(|owner| *owner == owners[0]));
     println!(
@@ -173,7 +173,7 @@ async fn main() -> Outcome<()> {
         request_all(&mut children[..1], "read")?[0]
     );
 
-    // Registers have no leader, so the other 2 processes continue without an election.
+    // Registers have no leader, so the other two processes continue without an election.
     children.pop();
     println!("and then {}", request_all(&mut children[..1], "count")?[0]);
     Ok(())

@@ -1,6 +1,6 @@
 //! A service with a consensus group for each tenant. All groups of a machine share a directory, a
-//! port for peers and a port for clients. Here 3 machines share a process. `quorate groups` lists
-//! the tenants, and `quorate --group 7 status` shows tenant 7.
+//! port for peers and a port for clients. Here three machines share a process. `quorate groups`
+//! lists the tenants, and `quorate --group 7 status` shows tenant 7.
 
 use std::error::Error;
 use std::path::Path;
@@ -39,13 +39,13 @@ impl Queryable for Usage {
     }
 }
 
-/// Starts or restarts a tenant's replica on a machine. A new group bootstraps once all 3 machines
-/// have started their replicas.
+/// Starts or restarts a tenant's replica on a machine. A new group bootstraps once all three
+/// machines have started their replicas.
 fn serve(host: &Host, listener: &ClientListener, tenant: GroupId) -> Fallible<()> {
     Ok(listener.add_group(host.group(tenant, 1..=3, Usage::default()).start()?)?)
 }
 
-/// Starts 3 machines, each with the tenants in its directory.
+/// Starts three machines, each with the tenants in its directory.
 async fn start(directory: &Path) -> Fallible<Vec<(Host, ClientListener)>> {
     let any_port = "127.0.0.1:0";
     let sockets = [

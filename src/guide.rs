@@ -34,7 +34,7 @@ pages! {
     getting_started "getting-started",
     operating "operating",
     concepts "concepts",
-    // The examples of these 3 pages need a feature that is not a default.
+    // The examples of these three pages need a feature that is not a default.
     #[cfg(any(not(doctest), feature = "json"))] state_machine "state-machine",
     #[cfg(any(not(doctest), feature = "tls"))] clients "clients",
     #[cfg(any(not(doctest), feature = "paxos"))] engines "engines",
@@ -44,8 +44,8 @@ pages! {
     testing_a_service "testing-a-service",
     own_port "own-port",
     groups "groups",
-    // The extension crates test the examples of these 3 pages, so that this crate's doctests need
-    // not build those crates.
+    // The extension crates test the examples of these three pages, so that this crate's doctests
+    // need not build those crates.
     #[cfg(not(doctest))] partitions "partitions",
     #[cfg(not(doctest))] transactions "transactions",
     #[cfg(not(doctest))] coordination "coordination",

@@ -21,7 +21,7 @@ const CLIENTS: usize = 64;
 /// apply before its own disk has synced them.
 const APPLY_AHEAD: [(&str, usize); 2] = [("applied once durable", 0), ("applied ahead", 16 << 20)];
 
-/// Starts a durable cluster of 3 nodes with `apply_ahead_bytes_max`.
+/// Starts a durable cluster of three nodes with `apply_ahead_bytes_max`.
 async fn start_cluster(apply_ahead_bytes_max: usize) -> Result<Cluster, Failure> {
     Cluster::durable_with::<MeasuredEngine>(
         3,

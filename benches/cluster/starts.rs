@@ -58,7 +58,7 @@ async fn start_all(
     Ok((started.into_iter().map(|(node, _)| node).collect(), last))
 }
 
-/// Prints the startup times of a single-node cluster, of a single follower, and of all 3 nodes,
+/// Prints the startup times of a single-node cluster, of a single follower, and of all three nodes,
 /// over TCP with a small file log.
 pub(crate) async fn starts(rounds: usize) -> Result<(), Failure> {
     let mut times: [Vec<f64>; 5] = Default::default();

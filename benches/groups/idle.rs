@@ -100,7 +100,7 @@ struct MemoryUse {
     resident_bytes: u64,
 }
 
-/// The 3 host processes, and the number of groups that they have started.
+/// The three host processes, and the number of groups that they have started.
 struct Hosts {
     processes: Vec<Process>,
     addresses: Vec<String>,

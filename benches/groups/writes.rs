@@ -48,7 +48,7 @@ const QUIESCE_WAIT_MAX: Duration = Duration::from_secs(3);
 /// The result of one period of load.
 struct Measured {
     outcome: Outcome,
-    /// CPU time of the process for each write, in microseconds. It covers all 3 members and the
+    /// CPU time of the process for each write, in microseconds. It covers all three members and the
     /// client.
     cpu_micros: f64,
     /// Number of writes that failed. The rate does not include them.
@@ -65,7 +65,7 @@ struct Cluster {
     _directory: TempDir,
 }
 
-/// Returns the connected TCP transports of 3 members.
+/// Returns the connected TCP transports of three members.
 async fn transports() -> Result<Vec<Tcp>, Failure> {
     let listeners = try_join_all(IDS.map(|_| Tcp::listen("127.0.0.1:0"))).await?;
     let peers: Vec<_> = IDS

@@ -1,5 +1,5 @@
-//! Measures the commit throughput of 3 engines in one thread with in-memory logs, by the number of
-//! commands in flight.
+//! Measures the commit throughput of three engines in one thread with in-memory logs, by the number
+//! of commands in flight.
 
 use bytes::Bytes;
 use divan::Bencher;

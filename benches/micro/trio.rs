@@ -1,4 +1,4 @@
-//! [`Trio`]: 3 engines in one thread, driven as `node` drives them.
+//! [`Trio`]: three engines in one thread, driven as `node` drives them.
 //!
 //! Every write is durable at once, and the messages that wait for it are then sent. The commit
 //! index is piggybacked on the next entries.
@@ -46,7 +46,7 @@ struct Network<M> {
 /// The entries of one message. Each receiver gets its own copy, as it would from the network.
 type Block = Vec<Entry>;
 
-/// A cluster of 3 engines without a runtime. The commands of a round share one entry.
+/// A cluster of three engines without a runtime. The commands of a round share one entry.
 pub(crate) struct Trio<E: Engine> {
     members: Vec<Member<E>>,
     network: Network<E::Message>,
@@ -60,7 +60,7 @@ pub(crate) struct Trio<E: Engine> {
 }
 
 impl<E: Engine> Trio<E> {
-    /// Starts 3 engines, and runs them until a leader is elected. Each round will propose
+    /// Starts three engines, and runs them until a leader is elected. Each round will propose
     /// `command`.
     pub(crate) fn start(command: &Bytes) -> Result<Self, Failure> {
         let now = Time(1_000_000_000);

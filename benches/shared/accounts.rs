@@ -3,7 +3,7 @@
 
 use std::hash::{BuildHasher, RandomState};
 
-/// The number of clients. Each client has its own connection, and 1 transaction in flight.
+/// The number of clients. Each client has its own connection, and one transaction in flight.
 pub(crate) const CLIENTS: usize = 64;
 /// The first statement. Its parameter is the account.
 pub(crate) const UPDATE: &str = "UPDATE accounts SET balance = balance + 1 WHERE id = ?";

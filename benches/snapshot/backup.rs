@@ -58,7 +58,7 @@ pub(crate) fn measure(plan: &Plan) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Starts 3 members and fills the state. The first member is the leader, and has a snapshot.
+/// Starts three members and fills the state. The first member is the leader, and has a snapshot.
 fn start(plan: &Plan, directory: &Path) -> Result<Vec<Process>, Failure> {
     let peers = (1..)
         .zip(free_ports::<3>())

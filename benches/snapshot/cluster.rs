@@ -1,4 +1,4 @@
-//! [`Cluster`]: the member processes, and the 3 measurements of a round.
+//! [`Cluster`]: the member processes, and the three measurements of a round.
 
 use std::fmt;
 use std::fs;
@@ -24,7 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(300);
 /// entries before them.
 const TRIGGER_ENTRIES: u64 = 500;
 
-/// A cluster of 3 member processes that hold the state.
+/// A cluster of three member processes that hold the state.
 pub(crate) struct Cluster {
     plan: Plan,
     directory: PathBuf,
@@ -82,7 +82,7 @@ impl Cluster {
             state_bytes,
         };
         // No snapshot may be triggered during the 2 baseline measurements and the idle measurement
-        // that can lie between 2 snapshots.
+        // that can lie between two snapshots.
         cluster.entries = 2 * TRIGGER_ENTRIES + 3 * cluster.seconds() * ENTRIES_PER_SECOND_MAX;
         for id in 1..=MEMBERS as u64 {
             let member = cluster.member(id, "bootstrap", &cluster.peers)?;

@@ -41,7 +41,7 @@ struct Latency {
     whole: Histogram<u64>,
     /// Latencies since the last call of [`Load::lap`], in microseconds.
     lap: Histogram<u64>,
-    /// The longest time between 2 ticks. The writer shares the runtime's only thread with the
+    /// The longest time between two ticks. The writer shares the runtime's only thread with the
     /// node's task, so a stall of the node delays a tick.
     longest_stall: Duration,
 }

@@ -1,6 +1,6 @@
 //! Measures how 3 faulty members of 7 affect the write throughput of the 4 healthy members.
 //!
-//! `cargo bench --bench faulty` runs 2 clusters of processes, and loads them alternately. In the
+//! `cargo bench --bench faulty` runs two clusters of processes, and loads them alternately. In the
 //! baseline cluster, the 3 other members are down: nothing listens at their addresses. In the
 //! faulty cluster, one member is paused by SIGSTOP, one member's connections are reset repeatedly,
 //! and one member's address discards all data. `-- --rounds 3 --seconds 1` shortens the run.
@@ -91,8 +91,8 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Starts 7 members. Then injects the faults if `is_faulty` is true, and otherwise kills the
-    /// last 3 members.
+    /// Starts seven members. Then injects the faults if `is_faulty` is true, and otherwise kills
+    /// the last three members.
     fn start(directory: &Path, is_faulty: bool) -> Result<Self, Failure> {
         let addresses = free_ports::<{ UNREACHABLE as usize }>()
             .map(|port| SocketAddr::from(([127, 0, 0, 1], port)));

@@ -56,7 +56,7 @@ impl From<ClientOptions> for ClientConfig {
             pause,
             session_idle_max,
         } = options;
-        // Released programs may set these 2 options to zero.
+        // Released programs may set these two options to zero.
         let pause = pause.max(SHORTEST);
         let session_idle_max = session_idle_max.max(SHORTEST);
         Self {

@@ -11,8 +11,8 @@
 //! through the same states. An entry is *committed* once a quorum of nodes has stored it durably. A
 //! committed entry is never lost and never changes.
 //!
-//! A node is assembled from 5 traits. Each trait documents its contract as numbered promises, which
-//! the conformance tests cite.
+//! A node is assembled from five traits. Each trait documents its contract as numbered promises,
+//! which the conformance tests cite.
 //!
 //! | trait | responsibility | implement it for |
 //! |---|---|---|

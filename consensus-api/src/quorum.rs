@@ -1,6 +1,6 @@
 //! Quorum arithmetic, as pure functions over small sets of nodes.
 //!
-//! Any 2 quorums of a configuration intersect. Every guarantee of this library depends on that
+//! Any two quorums of a configuration intersect. Every guarantee of this library depends on that
 //! property.
 
 use crate::NodeId;
@@ -28,7 +28,7 @@ pub fn majority_holds(members: &[NodeId], mut holds: impl FnMut(NodeId) -> bool)
 /// Returns the largest value that a majority of `members` has reached, or `None` for an empty set.
 /// `reached` returns each member's value. `scratch` is a reusable buffer.
 ///
-/// The result is at position `majority - 1` in descending order. For 4 members that is the third
+/// The result is at position `majority - 1` in descending order. For four members that is the third
 /// largest value, not the second largest.
 pub fn majority_reached<V: Ord + Copy>(
     members: &[NodeId],

@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 /// on `host:port`. A custom resolver may query a service registry instead (`Tcp::with_resolver`).
 ///
 /// A system lookup may take 30 s if no name server responds. The default therefore runs each lookup
-/// on its own thread, with at most 1 lookup per name, so that a lookup delays neither other names
+/// on its own thread, with at most one lookup per name, so that a lookup delays neither other names
 /// nor process exit. A custom resolver should also avoid
 /// [`spawn_blocking`](tokio::task::spawn_blocking), because runtime shutdown waits for such tasks.
 #[async_trait]

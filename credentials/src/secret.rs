@@ -135,7 +135,7 @@ impl Secret {
     /// [`reload`](Self::reload).
     ///
     /// # Errors
-    /// If a secret is too short or too long, or there are more than 7 further secrets; nothing
+    /// If a secret is too short or too long, or there are more than seven further secrets; nothing
     /// changes then.
     pub fn replace(&self, current: &[u8], further: &[&[u8]]) -> Result<(), TransportError> {
         *self.keys() = Keys::new(current, further)?;

@@ -23,7 +23,7 @@ const ROLES: [&str; 5] = ["leader", "follower", "candidate", "learner", "peer"];
 ///
 /// Each log must be in the format of `--log-format json`, which is that of
 /// `tracing_subscriber::fmt().json()`. Other lines are skipped. The clocks of machines differ, so
-/// nearly simultaneous events of 2 nodes may be in the wrong order.
+/// nearly simultaneous events of two nodes may be in the wrong order.
 pub(crate) fn recording_of<R: BufRead>(
     logs: impl IntoIterator<Item = R>,
 ) -> io::Result<(Recording, u64)> {

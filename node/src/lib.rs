@@ -28,7 +28,7 @@
 //!   runs on a thread, so that it delays no heartbeat. A nonblocking state machine runs on the
 //!   driver's task from its first command. See [`NodeConfig::apply_on`].
 //! * [`OnDisk`] is the state machine of a service that keeps its state in an embedded database.
-//! * The driver is 1 task per node. It collects events, advances the replica, and executes the
+//! * The driver is one task per node. It collects events, advances the replica, and executes the
 //!   replica's outputs.
 //! * [`MemoryLog`], [`SharedMemoryLog`], [`LocalNetwork`] and [`SystemClock`] are the parts for a
 //!   cluster inside one process.

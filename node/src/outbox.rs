@@ -1,4 +1,4 @@
-//! [`Outbox`]: events in the replicated state, which 1 member delivers to another system.
+//! [`Outbox`]: events in the replicated state, which one member delivers to another system.
 //!
 //! The deliverer first commits an acknowledgement, and uses its index as the fencing token. A later
 //! deliverer therefore has a higher token, on every engine. The library keeps no replicated state
@@ -136,7 +136,7 @@ impl<S: StateMachine + Outbox<S::Command>, D> Node<S, D> {
     ///
     /// Run this on every member. Only the leader delivers. With a leaderless engine, the first
     /// connected voter delivers, and the next voter takes over if the outbox makes no progress.
-    /// Around a failover, 2 members may deliver the same events, with different [fencing
+    /// Around a failover, two members may deliver the same events, with different [fencing
     /// tokens](Delivery::fencing_token).
     ///
     /// If `deliver` fails, the same event is retried with a backoff of up to 10 s, and later events

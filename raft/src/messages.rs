@@ -9,7 +9,7 @@ use consensus_api::{
 
 use crate::election::Candidacy;
 
-/// A Raft term: the election counter. Each term has at most 1 leader.
+/// A Raft term: the election counter. Each term has at most one leader.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Term(pub u64);
 

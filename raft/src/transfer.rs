@@ -4,6 +4,9 @@
 //! `TimeoutNow`. The target marks its vote requests as a transfer, so voters consider them despite
 //! having a live leader. If the target is not elected within the minimum election timeout, the
 //! leader resumes normal operation.
+//!
+//! `Raft::handover` holds the state of the transfer. Each call of `mutated` guards a deliberate bug
+//! that only mutation tests enable.
 
 use consensus_api::internal::mutation::mutated;
 use consensus_api::{After, Effects, NodeId, ProposalId, Refusal, TransferRequest};
@@ -36,9 +39,10 @@ impl Raft {
         if !matches!(self.state, State::Leader(_)) {
             return Err(Refusal::NotLeader);
         }
-        let is_open = self.change.is_in_progress() || self.is_membership_uncommitted();
+        let is_membership_pending =
+            self.change.is_in_progress() || self.is_membership_uncommitted();
         self.handover
-            .check_idle(self.are_voters_changing(), is_open)?;
+            .check_idle(self.are_voters_changing(), is_membership_pending)?;
         request.transfer_target(
             |node| self.membership.voters().contains(&node),
             || self.transfer_target(),
@@ -63,19 +67,20 @@ impl Raft {
             |target| membership.voters().contains(&target),
             effects,
         ) {
+            // A leader that is no longer a voter must not resume normal operation.
             if !membership.is_voter(self.node) {
                 self.step_down(effects);
             }
             return;
         }
-        let is_complete = |target| {
+        let is_caught_up = |target| {
             let mut has_all = leading
                 .peer(target)
                 .is_some_and(|peer| peer.matched == log.last());
             has_all |= mutated("raft/transfer-to-an-incomplete-log");
             has_all
         };
-        if let Some(target) = handover.ask(is_complete) {
+        if let Some(target) = handover.ask(is_caught_up) {
             effects.send(
                 target,
                 After::Now,
@@ -109,6 +114,7 @@ impl Raft {
             .handover
             .began()
             .is_some_and(|began| now.since(began) < retry_after);
+        // `leading.start` is the first entry of this term, which must be committed first.
         if is_backing_off
             || self.change.is_in_progress()
             || self.membership.is_joint()

@@ -98,7 +98,7 @@ fn index_of_10_million_small_entries_fits_32_mib() {
         retained.push(retained_heap_bytes(directory.path()));
     }
     println!("{retained:?} bytes for 1, 2 and 3 times {ENTRIES} entries");
-    // Fixed costs such as buffers are in all 3 measurements, so extrapolate from the growth.
+    // Fixed costs such as buffers are in all three measurements, so extrapolate from the growth.
     let per_part = (retained[2] - retained[0]) / 2;
     assert!(
         per_part > 0,

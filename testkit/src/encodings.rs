@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use consensus_api::{Payload, PayloadError};
 
-/// Number of times that a value is encoded again to detect hash order. A map with 2 keys escapes
+/// Number of times that a value is encoded again to detect hash order. A map with two keys escapes
 /// with a probability of 2⁻³².
 const ATTEMPTS: usize = 32;
 
@@ -20,8 +20,8 @@ pub(crate) fn is_same_payload<T: Payload>(one: &Bytes, other: &Bytes) -> bool {
     })
 }
 
-/// Returns whether 2 encodings are equal, or differ only in hash order. `encode_again` decodes and
-/// encodes the value of `one`.
+/// Returns whether two encodings are equal, or differ only in hash order. `encode_again` decodes
+/// and encodes the value of `one`.
 ///
 /// The order of the bytes is ignored only if the same value gets different encodings.
 pub(crate) fn is_same(

@@ -27,6 +27,7 @@ pub struct Call {
     action: Action,
 }
 
+/// What a call did to the register, with the value that it wrote or read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Action {
     Write(u64),
@@ -84,12 +85,12 @@ pub enum NotLinearizable {
         /// The value of both writes.
         value: u64,
     },
-    /// Each of 2 values must precede the other: a call with each value completed before a call with
-    /// the other value began.
+    /// Each of two values must precede the other: a call with each value completed before a call
+    /// with the other value began.
     BothFirst {
-        /// The first of the 2 values.
+        /// The first of the two values.
         one: Option<u64>,
-        /// The second of the 2 values.
+        /// The second of the two values.
         other: Option<u64>,
     },
 }

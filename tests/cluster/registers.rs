@@ -249,7 +249,7 @@ async fn full_disk_and_panic_are_reported() {
     assert_eq!(&*cause, "a part of it panicked: the disk has failed");
 }
 
-/// Nodes of 2 different clusters have each other's addresses. Neither finds a majority, and both
+/// Nodes of two different clusters have each other's addresses. Neither finds a majority, and both
 /// report the reason.
 #[tokio::test]
 async fn peer_of_other_cluster_is_refused_with_reason() {

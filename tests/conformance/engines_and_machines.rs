@@ -86,7 +86,7 @@ fn flawed_state_machines_are_rejected_with_promise() {
     }
 }
 
-/// A command whose 2 fields are swapped by an encoding round trip. The fields have the same type,
+/// A command whose two fields are swapped by an encoding round trip. The fields have the same type,
 /// so only a comparison detects the swap.
 #[derive(Serialize, Deserialize)]
 struct Swapped(

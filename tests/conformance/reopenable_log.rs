@@ -23,7 +23,7 @@ pub(crate) enum Flaw {
     AcceptsAnyOwner,
     /// Each attach returns a new store ID.
     ChangesStoreId,
-    /// Swaps 2 batches in flight.
+    /// Swaps two batches in flight.
     SwapsBatches,
     /// Reports a write as durable that was never submitted.
     ReportsTooMuch,

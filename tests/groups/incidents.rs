@@ -40,7 +40,7 @@ pub(crate) fn start_with_large_segments<E: Engine>(plan: Plan) -> Cluster<E> {
     Cluster::start(plan, large_segments, options)
 }
 
-/// Returns 3 hosts whose groups are all quiescent.
+/// Returns three hosts whose groups are all quiescent.
 fn quiescent_cluster<E: Engine>(seed: u64, groups: u32) -> Cluster<E> {
     let mut cluster = start(Plan::quiet(seed, 3, groups));
     await_quiescence(&mut cluster, 3 * groups as usize);
@@ -362,7 +362,7 @@ fn heartbeat_bytes<E: Engine>() -> usize {
 }
 
 /// Restarts `hosts`, and checks the cost. Only the groups that these hosts lead may wake, with
-/// about 1 election each. Their traffic must stay below that of their heartbeats in 2 election
+/// about one election each. Their traffic must stay below that of their heartbeats in two election
 /// timeouts. Each other group may cost one record in the full resync.
 fn restart<E: Engine>(cluster: &mut Cluster<E>, hosts: &[u64], heartbeat_bytes: usize) {
     let before = generations(cluster);

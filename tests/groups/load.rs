@@ -51,8 +51,8 @@ fn all() -> Vec<u32> {
     (1..=GROUPS).collect()
 }
 
-/// Writes to `groups` for 2 heartbeat intervals, and returns the followers that were ever more than
-/// 12 commands behind.
+/// Writes to `groups` for two heartbeat intervals, and returns the followers that were ever more
+/// than 12 commands behind.
 fn laggards<E: Engine>(cluster: &mut Cluster<E>, groups: &[u32]) -> Vec<(u32, NodeId)> {
     let mut found = Vec::new();
     let mut writes = Vec::new();

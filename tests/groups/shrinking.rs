@@ -49,7 +49,8 @@ fn buggy_disk(seed: u64) -> WipedOnKill {
     WipedOnKill(Files::new(seed))
 }
 
-/// Returns a plan with 4 groups and several kinds of faults. Only `Fault::Kill` triggers the bug of
+/// Returns a plan with four groups and several kinds of faults. Only `Fault::Kill` triggers the bug
+/// of
 /// [`WipedOnKill`].
 fn plan_with_kills() -> Plan {
     let mut plan = Plan::quiet(1, 3, 4);

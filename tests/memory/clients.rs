@@ -30,7 +30,7 @@ use crate::{
 
 const KIB: usize = 1 << 10;
 const CLIENTS: usize = 16;
-/// The size of each of the listener's 2 budgets, for requests and for responses.
+/// The size of each of the listener's two budgets, for requests and for responses.
 const LISTENER_BUDGET_BYTES: usize = 4 * MIB;
 const REQUEST_BYTES: usize = 256 * KIB;
 const RESPONSE_BYTES: usize = MIB;
@@ -73,7 +73,7 @@ impl StateMachine for Verbose {
         self.query(command)
     }
 
-    // On the node's task, no other task runs between 2 commands.
+    // On the node's task, no other task runs between two commands.
     snapshot_with_serde!(nonblocking);
 }
 

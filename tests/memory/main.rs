@@ -31,7 +31,7 @@ static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 const MIB: usize = 1 << 20;
 /// The sum of a node's budgets: the entry cache, the apply queue, requests, and entries in flight
-/// to each of 2 peers.
+/// to each of two peers.
 const BUDGETS_BYTES: usize = (1 + 1 + 2 + 2) * MIB;
 /// A node's allowance outside its budgets: socket and file buffers, received frames that are not
 /// processed yet, and tasks.

@@ -81,7 +81,7 @@ fn check_leases<E: Engine>(cluster: &Cluster<E>, moves: &[Move]) -> usize {
 }
 
 /// Explores all sequences of up to `left` further actions. Returns the numbers of all states, of
-/// states with a lease, and of states with 2 leaders.
+/// states with a lease, and of states with two leaders.
 fn visit<E: Engine>(
     cluster: &Cluster<E>,
     heartbeat: &Packet<E::Message>,

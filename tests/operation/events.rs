@@ -403,7 +403,7 @@ async fn storage_warnings_name_their_node() {
     }
 }
 
-/// A node of another cluster and 2 members dial each other repeatedly.
+/// A node of another cluster and two members dial each other repeatedly.
 #[cfg(feature = "tcp")]
 #[tokio::test]
 async fn transport_names_its_node_and_logs_refusal_once() {

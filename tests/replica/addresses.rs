@@ -100,8 +100,8 @@ pub(crate) fn new_node_requests_addresses_after_version_exchange<E: Engine>() {
 
 type Addresses = [&'static str; 3];
 
-/// Reports to all 3 nodes that they were started with the addresses `addresses`, and are connected
-/// to each other there.
+/// Reports to all three nodes that they were started with the addresses `addresses`, and are
+/// connected to each other there.
 fn connect_at<E: Engine>(trio: &mut Trio<E>, addresses: Addresses) {
     for id in 1..=3 {
         let others = (1..=3)
@@ -251,8 +251,8 @@ pub(crate) fn addresses_are_not_logged_while_a_version_is_unknown<E: Engine>() {
     );
 }
 
-/// A proxy or NAT shows 2 members under the same address. Connections to one of these members would
-/// reach the other.
+/// A proxy or NAT shows two members under the same address. Connections to one of these members
+/// would reach the other.
 pub(crate) fn shared_address_is_logged_for_one_member_only<E: Engine>() {
     let mut trio = Trio::<E>::new(2400);
     connect_at(&mut trio, ["one:7000", "one:7000", "three:7000"]);

@@ -11,8 +11,8 @@ use crate::replica::trio::{FOLLOWER, LEADER, STEP, Trio};
 // Frame kinds; see `docs/wire-format.md`.
 const ADMIN_REQUEST: u8 = 8;
 const ADMIN_RESPONSE: u8 = 9;
-/// The time for a retry: 1 election timeout to detect the lost frame, plus a margin to complete the
-/// request.
+/// The time for a retry: one election timeout to detect the lost frame, plus a margin to complete
+/// the request.
 const RETRY_TIME: Duration = Duration::from_secs(3);
 
 fn add(node: u64) -> AdminRequest {
@@ -110,8 +110,8 @@ pub(crate) fn admin_request_on_partitioned_member_times_out_early<E: Engine>() {
     );
 }
 
-/// One of 3 members is down, and the operator removes another by mistake. The removal would leave
-/// the cluster without a quorum.
+/// One of three members is down, and the operator removes another by mistake. The removal would
+/// leave the cluster without a quorum.
 pub(crate) fn removal_of_voter_needed_for_quorum_is_refused<E: Engine>() {
     for is_leader_gone in [false, true] {
         let mut trio = Trio::<E>::new(1000);

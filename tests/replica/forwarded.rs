@@ -97,7 +97,7 @@ pub(crate) fn duplicated_forward_is_applied_once<E: Engine>() {
 }
 
 /// Asserts that command 7 ended with an unknown outcome, and that retries with the same sequence
-/// number on 2 nodes apply it once.
+/// number on two nodes apply it once.
 fn assert_retry_applies_once<E: Engine>(
     mut trio: Trio<E>,
     follower: u64,

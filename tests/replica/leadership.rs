@@ -49,8 +49,8 @@ pub(crate) fn leadership_transfer_delays_writes_by_few_round_trips<E: Engine>() 
     }
 }
 
-/// Applies `inject_fault` to the leader of 3 nodes, waits until the leader steps down, and returns
-/// the cause that it reports.
+/// Applies `inject_fault` to the leader of three nodes, waits until the leader steps down, and
+/// returns the cause that it reports.
 fn step_down_cause<E: Engine>(inject_fault: impl FnOnce(&mut Trio<E>, u64)) -> &'static str {
     let (mut trio, leader) = Trio::<E>::with_leader();
     let generation = trio.replica(leader).standing().generation;
@@ -61,7 +61,7 @@ fn step_down_cause<E: Engine>(inject_fault: impl FnOnce(&mut Trio<E>, u64)) -> &
 }
 
 pub(crate) fn leader_stepping_down_reports_disk_or_quorum<E: Engine>() {
-    // Only the 2 followers stay connected.
+    // Only the two followers stay connected.
     let isolate =
         |trio: &mut Trio<E>, leader: u64| trio.connect(&[leader % 3 + 1, (leader + 1) % 3 + 1]);
     assert_eq!(step_down_cause(isolate), "it lost contact with a quorum");

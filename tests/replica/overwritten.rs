@@ -7,7 +7,7 @@ use quorate::runtime::Role;
 
 use crate::replica::trio::Trio;
 
-/// Starts a cluster, and also returns the IDs of the leader and the 2 followers.
+/// Starts a cluster, and also returns the IDs of the leader and the two followers.
 fn with_leader() -> (Trio<Raft>, u64, [u64; 2]) {
     let (trio, leader) = Trio::with_leader();
     (trio, leader, [leader % 3 + 1, (leader + 1) % 3 + 1])

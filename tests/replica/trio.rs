@@ -1,4 +1,4 @@
-//! [`Trio`]: the 3 initial members of a cluster on any engine, with a network that can be
+//! [`Trio`]: the three initial members of a cluster on any engine, with a network that can be
 //! partitioned and disks that can be lost.
 
 use std::collections::BTreeSet;
@@ -22,7 +22,7 @@ use crate::replica::stepped::{SteppedReplica, Store, kind, member};
 pub(crate) const LEADER: usize = 0;
 pub(crate) const FOLLOWER: usize = 1;
 
-/// A cluster of 3 replicas in virtual time, which a test steps by hand.
+/// A cluster of three replicas in virtual time, which a test steps by hand.
 pub(crate) struct Trio<E: Engine> {
     /// The nodes, in the order of their IDs.
     pub(crate) members: Vec<SteppedReplica<E>>,
@@ -413,7 +413,7 @@ impl<E: Engine> Trio<E> {
             .map(|(_, error)| error)
     }
 
-    /// Advances time by `time`, and runs 6 rounds per [`STEP`].
+    /// Advances time by `time`, and runs six rounds per [`STEP`].
     pub(crate) fn advance(&mut self, time: Duration) {
         let end = self.now + time;
         while self.now < end {

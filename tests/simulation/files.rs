@@ -13,7 +13,7 @@ use testkit::simulator::{DiskFault, Medium};
 
 const DIRECTORY: &str = "/log";
 const SECTOR_BYTES: usize = 512;
-/// Upper bound on the free space of a disk that stays full: 2 segments.
+/// Upper bound on the free space of a disk that stays full: two segments.
 const FREE_BYTES_MAX: u64 = 32 << 10;
 /// Maximum number of writes that fail on a disk that stays full. The writes are some time apart.
 const REFUSALS_MAX: u64 = 40;

@@ -27,8 +27,8 @@
 //! byte stream, such as a Unix socket or an upgraded connection of the service's HTTP server.
 //!
 //! **Connections.** Each node dials every other node and sends on the connection that it dialled.
-//! Only the handshake response and pongs come back on that connection. So there is 1 connection per
-//! direction for the control and data lanes, with priority for control. A second connection,
+//! Only the handshake response and pongs come back on that connection. So there is one connection
+//! per direction for the control and data lanes, with priority for control. A second connection,
 //! dialled on demand, carries the bulk lane, so that snapshots do not delay the other lanes.
 //!
 //! ```text

@@ -32,7 +32,7 @@ const REPORTS_OF_OTHERS_MAX: usize = 256;
 /// Timeout of the liveness probe of a peer's old process. A member that has moved from a dead
 /// machine is delayed by this duration.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Minimum interval between 2 events about unknown peers. It applies to all peers together.
+/// Minimum interval between two events about unknown peers. It applies to all peers together.
 const UNKNOWN_PEER_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The node's identity, configuration and knowledge of its peers, shared by all tasks of a

@@ -55,7 +55,7 @@ pub(crate) fn readme_programs(project: &Project) -> Result<()> {
     Ok(())
 }
 
-/// Runs the manual's 2 tutorials with quorate from a git URL.
+/// Runs the manual's two tutorials with quorate from a git URL.
 pub(crate) fn from_git(project: &Project) -> Result<()> {
     let TestBuild { programs, .. } = TestBuild::new(project)?;
     let sh = project.shell()?;
@@ -140,7 +140,8 @@ fn code_blocks<'a>(page: &'a str, language: &'a str) -> impl Iterator<Item = &'a
     blocks.filter_map(move |block| Some(block.strip_prefix(language)?.split_once('\n')?.1))
 }
 
-/// Builds the program of `docs/getting-started.md`, and counts on 3 nodes while a node is killed.
+/// Builds the program of `docs/getting-started.md`, and counts on three nodes while a node is
+/// killed.
 fn run_counter(project: &Project, directory: &Path, dependency: &str, patches: &str) -> Result<()> {
     let sh = project.shell()?;
     let page = sh.read_file("docs/getting-started.md")?;

@@ -20,7 +20,7 @@ const QUICK_BUILD: [(&str, &str); 5] = [
     // A panic names its line without debug information.
     ("CARGO_PROFILE_DEV_DEBUG", "0"),
     ("CARGO_PROFILE_PROOF_DEBUG", "0"),
-    // jemalloc is fully optimised in every profile, which takes 3 times as long.
+    // jemalloc is fully optimised in every profile, which takes three times as long.
     ("EXTRA_CFLAGS", "-Og"),
     // Huge pages for the compiler's allocator save 5 % of its time.
     ("MALLOC_CONF", "thp:always,metadata_thp:always"),

@@ -20,19 +20,27 @@ use crate::protocol::wire::{
 };
 use crate::server::access::ClientAccess;
 
+/// The refusal when the listener has no connection permit left.
 pub(crate) const FULL: &str =
     "the member has reached its limit of clients; try another member, or try later";
+/// The refusal of a client without a credential, over plain TCP. "It" is the member.
 const ASKS_FOR_SECRET: &str = "it asks for a secret; give the client a secret that it accepts";
+/// The refusal of a client without a credential, over TLS. "It" is the member.
 #[cfg(feature = "tls")]
 const ASKS_FOR_PROOF: &str =
     "it asks for a secret or a certificate; give the client a credential that it accepts";
+/// The refusal of a proof that matches no secret. The member also logs it.
 const WRONG_SECRET: &str =
     "this member does not accept the client's secret; give both the same secret";
+/// Logged for a client that begins a TLS handshake. "It" is the client.
 const UNEXPECTED_TLS: &str =
     "it uses TLS, and this port has no certificate; use TLS on both sides or on neither";
+/// Logged for a client without a credential. "It" is the client.
 const NO_CREDENTIAL: &str =
     "it has no credential; give it a secret or certificate that this member accepts";
+/// The remedy for a client that names another cluster.
 const CORRECT_CLUSTER: &str = "correct the name or the address";
+/// Logged for a client that sends an unknown magic. "It" is the client.
 const OTHER_PROTOCOL: &str =
     "it does not use the protocol of clients; give it the address of another port";
 /// The first byte of a TLS connection.
@@ -51,12 +59,14 @@ pub(crate) async fn server_handshake<P>(
 ) -> io::Result<Option<(Permission, P)>> {
     let from = stream.get_ref().remote_addr();
     let log = |cause, reason: &str| access.log_refusal(from, cause, reason);
+    // The first message begins with a magic, which selects the kind of handshake, and the length of
+    // the cluster's name.
     let mut hello = vec![0; MAGIC.len() + 1];
     stream.read_exact(&mut hello).await?;
-    let proves = [PROVING_MAGIC, GROUP_MAGIC, EXTENSION_MAGIC]
+    let expects_challenge = [PROVING_MAGIC, GROUP_MAGIC, EXTENSION_MAGIC]
         .iter()
         .any(|magic| hello.starts_with(*magic));
-    if !proves && !hello.starts_with(MAGIC) {
+    if !expects_challenge && !hello.starts_with(MAGIC) {
         let reason = if hello[0] == TLS_HANDSHAKE {
             UNEXPECTED_TLS
         } else {
@@ -68,7 +78,13 @@ pub(crate) async fn server_handshake<P>(
     let name_bytes = usize::from(hello[MAGIC.len()]);
     let requested = read_more(stream, &mut hello, name_bytes).await?.to_vec();
     let destination = read_destination(stream, &mut hello).await?;
-    read_more(stream, &mut hello, if proves { NONCE_BYTES } else { 0 }).await?;
+    read_more(
+        stream,
+        &mut hello,
+        if expects_challenge { NONCE_BYTES } else { 0 },
+    )
+    .await?;
+    // The permission that anonymous access or the client's certificate grants.
     let without_secret = match access.without_secret(stream) {
         Ok(without_secret) => without_secret,
         Err(reason) => {
@@ -76,14 +92,14 @@ pub(crate) async fn server_handshake<P>(
             return refuse(stream, reason).await;
         }
     };
-    let response = if proves {
+    let response = if expects_challenge {
         challenge(stream, &hello, access).await?
     } else {
         ChallengeResponse::NoSecret
     };
     let (permission, proof) = match (response, without_secret) {
-        (ChallengeResponse::Proven { permission, proof }, Some(other)) => {
-            (permission.max(other), Some(proof))
+        (ChallengeResponse::Proven { permission, proof }, Some(baseline)) => {
+            (permission.max(baseline), Some(proof))
         }
         (ChallengeResponse::Proven { permission, proof }, None) => (permission, Some(proof)),
         (ChallengeResponse::NoSecret, Some(permission)) => (permission, None),
@@ -103,7 +119,7 @@ pub(crate) async fn server_handshake<P>(
         }
     };
     // An admin client may omit the name.
-    if requested != cluster.as_bytes() && !(proves && requested.is_empty()) {
+    if requested != cluster.as_bytes() && !(expects_challenge && requested.is_empty()) {
         let requested = String::from_utf8_lossy(&requested);
         log(
             "cluster",
@@ -123,7 +139,8 @@ pub(crate) async fn server_handshake<P>(
     }
     write_flushed(stream, &welcome).await?;
     if permission == Permission::Administer {
-        // An administrator may download a backup.
+        // An administrator may download a backup to a slow disk, and stop reading meanwhile. The OS
+        // must not treat that as a dead connection.
         disable_user_timeout(stream.get_ref());
     }
     Ok(Some((permission, permit)))
@@ -151,6 +168,7 @@ async fn read_destination(
         let number = read_more(stream, hello, size_of::<GroupId>())
             .await?
             .get_u32_le();
+        // One reserved group number stands for the listener itself.
         Ok(no_group::decode(number).map_or(Destination::Listener, Destination::Group))
     } else if hello.starts_with(EXTENSION_MAGIC) {
         let len = read_more(stream, hello, 1).await?.get_u8();

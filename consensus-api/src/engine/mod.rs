@@ -91,7 +91,7 @@ pub trait Engine: Clone + Hash + Debug + Send + 'static {
     /// Returns whether the engine can accept another proposal now. While this method returns
     /// `false`, the node batches commands.
     ///
-    /// A leaderless engine allows 1 entry in flight per member, because a later entry could
+    /// A leaderless engine allows one entry in flight per member, because a later entry could
     /// otherwise be chosen before an earlier entry. The default returns `true`.
     fn takes_proposals(&self) -> bool {
         true

@@ -13,7 +13,7 @@ mod encoding;
 /// [`EntryKind::Membership`](crate::EntryKind::Membership) entries and in snapshots.
 ///
 /// During a change, [`outgoing`](Self::outgoing) holds the old voters. An engine uses the old
-/// voters in either of 2 ways:
+/// voters in either of two ways:
 /// * Joint consensus: a quorum needs a majority of both the old and the new voters (Ongaro's
 ///   thesis, section 4.3).
 /// * Activation at an index: the old voters decide the entries before
@@ -32,7 +32,7 @@ pub struct Membership {
     effective_from: Option<Index>,
 }
 
-/// The member sets and details. A cluster of 3 voters needs a single allocation.
+/// The member sets and details. A cluster of three voters needs a single allocation.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 struct Members {
     voters: SmallVec<[NodeId; 3]>,

@@ -42,8 +42,8 @@ impl Index {
 
 /// A Raft term together with its leader, or a Paxos ballot.
 ///
-/// Generations only increase. They are ordered by round and then by node, so 2 nodes never own the
-/// same generation. See *Patterns of Distributed Systems*, "Generation Clock".
+/// Generations only increase. They are ordered by round and then by node, so two nodes never own
+/// the same generation. See *Patterns of Distributed Systems*, "Generation Clock".
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 #[doc(alias("term", "ballot", "epoch"))]
 pub struct Generation {

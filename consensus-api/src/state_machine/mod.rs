@@ -294,7 +294,7 @@ pub trait StateMachine: Send + 'static {
     /// the index nor restores a snapshot of them.
     ///
     /// A persistent state machine must make each entry durable atomically, together with its index;
-    /// [`apply_batch`](Self::apply_batch) gets the commands of exactly 1 entry. Snapshots must
+    /// [`apply_batch`](Self::apply_batch) gets the commands of exactly one entry. Snapshots must
     /// include the index too. The node rejects client sessions, because their responses could not
     /// be persisted with the state.
     #[doc(alias = "last_durable_index")]

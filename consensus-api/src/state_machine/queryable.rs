@@ -22,7 +22,7 @@ pub trait Queryable: StateMachine {
 
     /// Returns a copy of the state on which a slow `query` runs, on another thread, while the node
     /// continues to apply commands. The copy must be cheap, such as a clone of persistent
-    /// collections. With the default, `None`, the query runs between 2 commands.
+    /// collections. With the default, `None`, the query runs between two commands.
     fn view_for(&self, query: &Self::Query) -> Option<Self>
     where
         Self: Sized,

@@ -175,7 +175,7 @@ pub trait LogStorage: Send + 'static {
 #[async_trait]
 pub trait LogReader: Clone + Send + Sync + 'static {
     /// Reads the entries in `range`, in ascending order. Stops once their encoded size reaches
-    /// `bytes_max`, but returns at least 1 entry if the range has any.
+    /// `bytes_max`, but returns at least one entry if the range has any.
     ///
     /// # Errors
     /// Returns [`StorageError`] if the disk fails or its data is corrupt.

@@ -60,7 +60,7 @@ pub trait SnapshotStorage: Send + Sync + 'static {
     /// Returns a [`StorageError`] if the snapshot cannot be created.
     async fn begin(&self, mark: &SnapshotMark) -> Result<Box<dyn SnapshotWriter>, StorageError>;
 
-    /// Starts writing a snapshot that another node sends. At most 1 snapshot per sending store is
+    /// Starts writing a snapshot that another node sends. At most one snapshot per sending store is
     /// received at a time.
     ///
     /// If an earlier writer for an equal [`IncomingSnapshot`] was dropped or its process ended, the

@@ -31,9 +31,9 @@ pub enum Lane {
     Bulk,
 }
 
-/// A message between 2 nodes, opaque to the transport.
+/// A message between two nodes, opaque to the transport.
 ///
-/// A frame has 2 parts, so that the part that is equal for all peers can be encoded once and
+/// A frame has two parts, so that the part that is equal for all peers can be encoded once and
 /// shared. The receiver gets both parts unchanged.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Frame {
@@ -159,7 +159,7 @@ impl fmt::Display for ConnectionState {
     }
 }
 
-/// The reason why 2 nodes are not connected, as a kind for programs and a message for operators.
+/// The reason why two nodes are not connected, as a kind for programs and a message for operators.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PeerRefusal {
     /// The category of the problem.

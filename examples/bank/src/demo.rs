@@ -22,6 +22,7 @@ const ACCOUNTS: u32 = 64;
 const OPENING_BALANCE: u64 = 100;
 const TOTAL: u128 = ACCOUNTS as u128 * OPENING_BALANCE as u128;
 
+/// What a worker has completed: a transfer, or an audit with the sum of all balances.
 enum Report {
     Transfer,
     Sum(u128),

@@ -48,7 +48,7 @@ pub enum Operation {
 /// A change of the database. Clients can send only transactions.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Command {
-    /// Executes operations on keys of 1 partition atomically. The response has the text that each
+    /// Executes operations on keys of one partition atomically. The response has the text that each
     /// operation has found.
     Transaction(Vec<(Key, Operation)>),
     /// Inserts a page of a split or of a backup.
@@ -220,7 +220,7 @@ impl DiskStateMachine for Texts {
 }
 
 impl DiskQueryable for Texts {
-    /// Keys of 1 partition.
+    /// Keys of one partition.
     type Query = Vec<Key>;
     /// The text of each key, or the error of the database.
     type Answer = Result<Vec<String>, String>;

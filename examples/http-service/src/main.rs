@@ -1,4 +1,5 @@
-//! An HTTP service on 3 processes. Every process accepts every request, and 1 process may fail.
+//! An HTTP service on three processes. Every process accepts every request, and one process may
+//! fail.
 //!
 //! ```text
 //! cargo run -p http-service -- 1 --http 127.0.0.1:8001 --data /tmp/settings-1

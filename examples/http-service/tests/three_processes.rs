@@ -1,4 +1,5 @@
-//! Sends HTTP requests to 3 member processes, while a member is killed and then all are restarted.
+//! Sends HTTP requests to three member processes, while a member is killed and then all are
+//! restarted.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 

@@ -1,5 +1,5 @@
-//! A counter on 3 processes with 1 port each. The service's routes, consensus and exactly-once
-//! clients share that port.
+//! A counter on three processes with one port each. The service's routes, consensus and
+//! exactly-once clients share that port.
 //!
 //! ```text
 //! openssl rand -hex 32 > /tmp/counter.secret

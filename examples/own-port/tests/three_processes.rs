@@ -1,5 +1,5 @@
-//! Runs 3 member processes with 1 port each and a client process, and kills the leader while the
-//! client adds.
+//! Runs three member processes with one port each and a client process, and kills the leader while
+//! the client adds.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 

@@ -1,4 +1,4 @@
-//! [`Batch`]: many clients' transactions in 1 transaction of SQLite, each of them in a savepoint.
+//! [`Batch`]: many clients' transactions in one transaction of SQLite, each of them in a savepoint.
 //!
 //! Some errors make SQLite roll back the outer transaction: `ON CONFLICT ROLLBACK`,
 //! `RAISE(ROLLBACK)`, and a write that exceeds its steps. The batch then runs its earlier changes

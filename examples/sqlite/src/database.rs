@@ -1,4 +1,4 @@
-//! [`Sqlite`]: the database file, with 1 connection that writes and a pool of connections that
+//! [`Sqlite`]: the database file, with one connection that writes and a pool of connections that
 //! read.
 //!
 //! Only SQLite opens the file. If other code in this process closed a descriptor of the file, the

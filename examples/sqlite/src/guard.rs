@@ -210,7 +210,7 @@ impl Guarded {
         Ok(results)
     }
 
-    /// Runs 1 statement, and adds the size of its result to `bytes`.
+    /// Runs one statement, and adds the size of its result to `bytes`.
     fn run_statement(
         &self,
         statement: &Statement,

@@ -12,7 +12,7 @@ pub type Outcome = Result<Vec<Rows>, SqlError>;
 /// An SQL statement with its parameters.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Statement {
-    /// The text of 1 statement.
+    /// The text of one statement.
     pub sql: String,
     /// The value of each parameter, by position.
     pub parameters: Vec<Value>,

@@ -9,8 +9,8 @@ use crate::revision::Revision;
 
 /// The events of consecutive revisions. Cloning is cheap.
 ///
-/// Every revision has events, so a vector can be indexed by revision. A map would take 3 times the
-/// memory.
+/// Every revision has events, so a vector can be indexed by revision. A map would take three times
+/// the memory.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct History {
     /// The revision of `changes[0]`.

@@ -136,7 +136,7 @@ impl RangeQuery {
             && within(self.create_revisions, pair.create_revision)
     }
 
-    /// Compares 2 keys in the requested sort order.
+    /// Compares two keys in the requested sort order.
     pub(crate) fn compare(&self, one: &KeyValue, other: &KeyValue) -> Ordering {
         let Some((by, direction)) = self.order else {
             return one.key.cmp(&other.key);

@@ -1,7 +1,7 @@
 //! Background tasks that run alongside a node: [`keep_time`] advances the lease clock, and
 //! [`compact_periodically`] compacts the history.
 //!
-//! The lease clock cannot use the node's timers, for 3 reasons:
+//! The lease clock cannot use the node's timers, for three reasons:
 //!
 //! * A timer is due in log time, which may jump when wall clocks differ. A lease would then end
 //!   early.
@@ -26,8 +26,8 @@ pub(crate) const HISTORY_RETENTION: Duration = Duration::from_secs(5 * 60);
 const LOCAL_READ: ReadLevel = ReadLevel::AtLeast(Index::ZERO);
 
 /// Advances the lease clock until the node stops. [`Coordination`](crate::Coordination) runs this
-/// task for its node. Without `Coordination`, **at least 1 node must run it**, and preferably every
-/// node. Otherwise leases do not expire on time.
+/// task for its node. Without `Coordination`, **at least one node must run it**, and preferably
+/// every node. Otherwise leases do not expire on time.
 ///
 /// ```no_run
 /// # use quorate_coordination::{Store, keep_time};
@@ -80,7 +80,7 @@ impl ProposedTick {
     /// Returns the part of the command's latency that counts towards the next wait.
     ///
     /// A lease that was renewed while the command was in flight loses both the command's advance
-    /// and this time. Its margin is 1 step, so the sum must not exceed 1 step.
+    /// and this time. Its margin is one step, so the sum must not exceed one step.
     fn counted_latency(self, clock: LeaseClock, now: Duration) -> Duration {
         let advance_ms = clock.now_ms.saturating_sub(self.since_ms);
         if advance_ms == 0 || advance_ms > self.waited_ms {

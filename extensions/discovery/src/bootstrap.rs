@@ -3,7 +3,7 @@
 //!
 //! Gossip supplies the acceptors, and the machine with the longest uptime proposes. Safety rests
 //! only on the votes, which each machine saves before sending. A quorum is any `expected` machines
-//! that include the machines at a majority of the seeds. Any 2 quorums therefore intersect,
+//! that include the machines at a majority of the seeds. Any two quorums therefore intersect,
 //! regardless of how many machines are started.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -68,7 +68,7 @@ impl DiscoveryConfig {
     /// Starts discovery.
     ///
     /// * `seeds` are the addresses of some machines of the cluster, and must be the same list on
-    ///   each machine. 3 seeds are recommended, because bootstrapping requires machines at a
+    ///   each machine. Three seeds are recommended, because bootstrapping requires machines at a
     ///   majority of the seeds.
     /// * `listen` is the UDP address of this machine. The node must listen for TCP connections on
     ///   the same address and port.

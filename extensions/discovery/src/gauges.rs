@@ -47,7 +47,7 @@ fn gauges(machines: &[Machine]) -> [Gauge; 2] {
             name: "quorate_discovery_suspected_seconds",
             help: "How long the machine of this node has been silent, if it is suspected; else 0.",
             label: "peer",
-            // Deduplicate, because 2 machines may have had the same node ID, and a series must be
+            // Deduplicate, because two machines may have had the same node ID, and a series must be
             // unique.
             samples: Vec::from_iter(
                 machines

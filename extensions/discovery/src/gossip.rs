@@ -2,7 +2,7 @@
 //! Distributed Systems*, "Gossip Dissemination".
 //!
 //! Failure detection uses SWIM, from the crate `foca`: each machine probes the other machines
-//! round-robin, and falls back to indirect probes. Records spread by anti-entropy: 2 machines
+//! round-robin, and falls back to indirect probes. Records spread by anti-entropy: two machines
 //! compare digests of their [`VersionVector`]s, then the vectors, and then send the missing
 //! records. While nothing changes, the traffic per machine is independent of the number of
 //! machines.
@@ -72,8 +72,8 @@ const TOMBSTONE_RETENTION: Duration = Duration::from_secs(30);
 /// Duration of silence after which a machine's record is dropped.
 pub(crate) const FORGET_AFTER: Duration = Duration::from_secs(3600);
 
-/// Minimum interval at which 2 processes with the same data that both reach a quorum supersede each
-/// other.
+/// Minimum interval at which two processes with the same data that both reach a quorum supersede
+/// each other.
 const SUPERSEDE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The failure detector and record store of a single machine. Does no I/O.

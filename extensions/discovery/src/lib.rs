@@ -42,7 +42,7 @@
 //!   decides the membership. However, a member that is followed to an older image of its disk can
 //!   lose acknowledged writes: see [`DiscoveryConfig::follow_moves`].
 //!
-//! `docs/discovery.md` has the procedures, and examples for 3 machines and for Kubernetes.
+//! `docs/discovery.md` has the procedures, and examples for three machines and for Kubernetes.
 
 mod addresses;
 mod agent;

@@ -20,7 +20,7 @@ use tokio::time::{sleep, timeout};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 
-/// The data directories, ports and configuration of a test's machines. The 3 ports from
+/// The data directories, ports and configuration of a test's machines. The three ports from
 /// `first_seed` on are the seeds.
 struct Fixture {
     directory: TempDir,

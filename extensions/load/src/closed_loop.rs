@@ -27,8 +27,8 @@ const FINISHED: u8 = 2;
 /// Runs `clients` closed-loop clients for `time`, after a warm-up of a fifth of `time`. Fails if
 /// any request fails.
 ///
-/// Each client times 1 request in `timed`, because reading the clock costs a tenth of an in-memory
-/// write. `request` gets the number of the client.
+/// Each client times one request in `timed`, because reading the clock costs a tenth of an
+/// in-memory write. `request` gets the number of the client.
 pub async fn closed_loop<F, R, E>(
     clients: usize,
     time: Duration,

@@ -16,7 +16,7 @@ use crate::{Latency, milliseconds, task_output};
 
 /// The share of the offered rate that a step must achieve.
 const ACHIEVED_SHARE_MIN: f64 = 0.95;
-/// The shortest time between 2 ticks of the [`Ticker`]. More ticks would take processor time from
+/// The shortest time between two ticks of the [`Ticker`]. More ticks would take processor time from
 /// the requests.
 const TICK_MIN: Duration = Duration::from_micros(100);
 /// The maximum number of overdue requests that the generator starts before it lets them run.

@@ -9,7 +9,7 @@ use bytes::{Buf, Bytes};
 use consensus_api::Snapshot;
 
 /// Writes `snapshot` into chunks of `chunk_bytes` bytes. Only the last chunk may be shorter. There
-/// is at least 1 chunk.
+/// is at least one chunk.
 pub(crate) fn chunks_of(snapshot: impl Snapshot, chunk_bytes: usize) -> io::Result<Vec<Bytes>> {
     let mut writer = ChunkWriter {
         chunk_bytes: chunk_bytes.max(1),

@@ -35,8 +35,8 @@ pub trait DiskPartition: DiskQueryable {
     fn query_keys(query: &Self::Query) -> impl IntoIterator<Item = impl AsRef<[u8]>>;
 
     /// Returns the page with the lowest keys of `range`, or `None` if the database has no key in
-    /// `range`. A page has at least 1 key, and no further key once it has about `bytes_max` bytes.
-    /// Runs beside [`apply`](node::DiskStateMachine::apply), like a query.
+    /// `range`. A page has at least one key, and no further key once it has about `bytes_max`
+    /// bytes. Runs beside [`apply`](node::DiskStateMachine::apply), like a query.
     ///
     /// # Errors
     /// An error of the database. A split tries again, and a backup fails.
@@ -56,7 +56,7 @@ pub trait DiskPartition: DiskQueryable {
         None
     }
 
-    /// Returns a key that divides the data into 2 parts of about equal size. With the default,
+    /// Returns a key that divides the data into two parts of about equal size. With the default,
     /// `None`, the host reads pages to find it.
     fn split_key(&self) -> Option<Key> {
         None

@@ -2,7 +2,7 @@
 //! of the map.
 //!
 //! Each recovery begins a new *generation* of the map: a new cluster in group 0, with a new log on
-//! every host. The replicas of 2 generations refuse each other by their cluster IDs. The IDs have
+//! every host. The replicas of two generations refuse each other by their cluster IDs. The IDs have
 //! the same [`Lineage`], by which the hosts recognize each other.
 
 use std::future::pending;

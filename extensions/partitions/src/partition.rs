@@ -76,8 +76,8 @@ pub trait Partition: Queryable + Sized {
         None
     }
 
-    /// Returns a key that divides the state into 2 parts of about equal size. The method is called
-    /// once for each automatic split. The result need not be equal on all replicas.
+    /// Returns a key that divides the state into two parts of about equal size. The method is
+    /// called once for each automatic split. The result need not be equal on all replicas.
     ///
     /// With the default, `None`, a range in memory splits only at the keys that you pass to
     /// [`split`](crate::Partitions::split).

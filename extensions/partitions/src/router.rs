@@ -28,7 +28,7 @@ use crate::shard::request::{Reply, once_bytes, step_bytes};
 use crate::shard::transfer::{Progress, ShardStep};
 use crate::timer::{sleep, unless};
 
-/// The first backoff between 2 attempts. It doubles, up to a quarter of `probe_timeout`.
+/// The first backoff between two attempts. It doubles, up to a quarter of `probe_timeout`.
 const BACKOFF_MIN: Duration = Duration::from_millis(2);
 
 /// The result of sending a request to a group once.
@@ -341,7 +341,7 @@ impl Router {
 }
 
 /// Groups items by the partitions of their keys, in the order of each group's first item. The
-/// halves of a split count as 2 partitions.
+/// halves of a split count as two partitions.
 pub(crate) fn group_by_partition<T>(
     map: &Map,
     items: impl IntoIterator<Item = T>,

@@ -60,7 +60,7 @@ pub(crate) struct Requests {
     pub(crate) reads: u64,
 }
 
-/// The request counts of 2 consecutive windows.
+/// The request counts of two consecutive windows.
 #[derive(Default)]
 struct Load {
     current_since: Time,

@@ -34,7 +34,7 @@ const NO_PASSWORD: &str =
 pub(crate) const NOT_FOUND: &str = "Not found. There are / /health /ready /metrics /status.json\n";
 
 /// Time for which a readiness result and a health check are cached, so that many clients cause no
-/// more work than 1 client.
+/// more work than one client.
 const CACHE_TTL: Duration = Duration::from_millis(250);
 
 /// The latency of a linearizable read, or the reason why the node cannot serve the read.

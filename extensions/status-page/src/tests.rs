@@ -105,7 +105,7 @@ fn progress(peer: u64, matched: u64) -> PeerProgress {
     }
 }
 
-/// Returns the status of the leader of 3 members, with both followers up to date.
+/// Returns the status of the leader of three members, with both followers up to date.
 fn leader() -> Status {
     Status {
         node: NodeId(1),

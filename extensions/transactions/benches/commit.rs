@@ -1,4 +1,4 @@
-//! Benchmark of a transaction against a plain write: 3 hosts in this process, each with
+//! Benchmark of a transaction against a plain write: three hosts in this process, each with
 //! `SharedFileLog` and TCP.
 //!
 //! The plain write puts the same key and value into a partitioned map without transactions, on 3
@@ -276,7 +276,7 @@ async fn collecting(tablets: &Partitions<Tablet>, keys: &[String], is_short: boo
     Ok(work)
 }
 
-/// Compares [`CONTENDERS`] clients that increment a hot key with 1 client on each of the same
+/// Compares [`CONTENDERS`] clients that increment a hot key with one client on each of the same
 /// tables in turn.
 async fn hot_key(tables: &[Table], hot: &str, rounds: usize, slice_ms: u64) -> Result<()> {
     let access = ClientAccess::default().anonymous(Permission::Write);

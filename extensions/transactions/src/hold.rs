@@ -18,7 +18,7 @@ use crate::time::HybridTime;
 ///
 /// The partitions keep only the versions that are visible at that timestamp, so a hold costs at
 /// most 1 more version of each key in its range. A background task renews the lease, and releases
-/// it when the hold is dropped. If the process dies, the lease expires after 6 times
+/// it when the hold is dropped. If the process dies, the lease expires after six times
 /// [`request_deadline`](crate::TableConfig::request_deadline). A hold also ends if its versions
 /// would make a host exceed [`host_data_bytes_max`](crate::TableConfig::host_data_bytes_max). A
 /// scan that has lost its hold fails with [`Error::Collected`].

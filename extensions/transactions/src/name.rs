@@ -105,7 +105,7 @@ impl fmt::Debug for TransactionName {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Attempt {
     pub(crate) name: TransactionName,
-    /// Random, because 2 hosts may run the same name concurrently.
+    /// Random, because two hosts may run the same name concurrently.
     pub(crate) number: u64,
 }
 

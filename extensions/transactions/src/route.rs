@@ -26,8 +26,8 @@ pub(crate) enum Freshness {
 /// The operations on partitions that a coordinator needs.
 pub(crate) trait Route: Send + Sync + 'static {
     /// Returns the group of `key` by a map that may be stale, or `None` before the first map. The
-    /// halves of a split count as 2 groups from its start, so 2 commands of one attempt may reach
-    /// the same tablet.
+    /// halves of a split count as two groups from its start, so two commands of one attempt may
+    /// reach the same tablet.
     fn group_of(&self, key: &[u8]) -> Option<GroupId>;
 
     /// Returns the keys of the group that [`group_of`](Self::group_of) returns.
@@ -75,8 +75,8 @@ pub(crate) trait TurnHost: Send + Sync {
     ) -> BoxFuture<'_, Result<TurnResponse, Error>>;
 }
 
-/// Returns the keys of the partition of `key`. The halves of a split count as 2 partitions from its
-/// start.
+/// Returns the keys of the partition of `key`. The halves of a split count as two partitions from
+/// its start.
 pub(crate) fn span_in(map: &Map, key: &[u8]) -> Option<Span> {
     let partition = map.partition_of(key)?;
     let (Some(split), Span::Range(KeyRange { start, end })) =

@@ -13,7 +13,7 @@ use consensus_api::Index;
 #[non_exhaustive]
 pub enum ReadLevel {
     /// The read sees every write that completed, on any node, before the read began. Each batch of
-    /// reads costs 1 round trip to a quorum (read index). This is the default.
+    /// reads costs one round trip to a quorum (read index). This is the default.
     #[default]
     Linearizable,
     /// A linearizable read that the leader may serve from its lease, without a round trip. It is

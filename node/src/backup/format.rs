@@ -28,7 +28,7 @@ const PREAMBLE_BYTES: usize = 16;
 /// Upper limit of the description in bytes. The largest part is a membership of 1024 members with
 /// addresses.
 const DESCRIPTION_BYTES_MAX: usize = 1 << 20;
-/// Bytes of the state between 2 checksums.
+/// Bytes of the state between two checksums.
 pub(crate) const CHUNK_BYTES: usize = 1 << 20;
 const CRC_BYTES: usize = 4;
 /// Maximum characters of the state machine's type name that are stored. The compiler's type names

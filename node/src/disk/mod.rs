@@ -1,7 +1,7 @@
 //! A state on disk: [`DiskStateMachine`] connects an embedded database, and [`OnDisk`] makes it a
 //! state machine.
 //!
-//! The log provides durability, so the database commits many entries in 1 transaction, without a
+//! The log provides durability, so the database commits many entries in one transaction, without a
 //! sync. The node's own records, such as the applied index and the client sessions, are part of
 //! that transaction. Before the node compacts its log, it flushes the database and writes a small
 //! *checkpoint* in place of a snapshot. The database is copied only for a new or lagging member,
@@ -35,7 +35,7 @@ pub type DiskError = Box<dyn Error + Send + Sync>;
 /// [`OnDisk`].
 ///
 /// All methods take `&self`, because reads run on other threads beside [`apply`](Self::apply). The
-/// node calls the methods of this trait from 1 thread at a time.
+/// node calls the methods of this trait from one thread at a time.
 ///
 /// # Contract
 ///
@@ -58,7 +58,7 @@ pub trait DiskStateMachine: Send + Sync + Sized + 'static {
     /// The type of the response to a command.
     type Response: Payload;
 
-    /// Commits a batch in 1 transaction: begin the transaction, call [`ApplyBatch::apply`], store
+    /// Commits a batch in one transaction: begin the transaction, call [`ApplyBatch::apply`], store
     /// the records that it returns, and commit. The commit needs no sync.
     ///
     /// # Errors

@@ -3,6 +3,10 @@
 //! The log's own snapshot storage holds only a checkpoint. A snapshot for a peer or a backup is
 //! exported from the database on demand, and is deleted after its last reader. The files of a
 //! received snapshot are written next to the database, and a checkpoint then refers to them.
+//!
+//! A *state on disk* is a state machine that keeps its state in a database. A *checkpoint* is a
+//! snapshot that refers to that database, and holds no copy of it. A snapshot's *mark* names the
+//! last entry that it covers, and the membership as of that entry.
 
 use std::io::{self, Write};
 use std::ops::Deref;
@@ -29,7 +33,9 @@ const PREFIX_BYTES_MAX: usize = 256 << 20;
 /// A consistent view of the database, with the mark, the header and the sessions of its snapshot.
 pub(crate) struct View {
     pub(crate) mark: SnapshotMark,
+    /// The encoded header and sessions, which precede the files.
     pub(crate) prefix: Vec<u8>,
+    /// Writes the files of this view into a directory.
     pub(crate) export: ExportFn,
 }
 
@@ -39,7 +45,9 @@ pub(crate) type TakeView = Box<dyn Fn() -> BoxFuture<'static, Result<View, Strin
 /// The threads that copy a state on disk. An export may take minutes, so a host runs exports and
 /// chunks on different pools.
 pub(crate) struct CopyPools {
+    /// Copies whole databases.
     pub(crate) exports: Arc<Pool>,
+    /// Reads and writes the chunks of transfers, and deletes copies.
     pub(crate) chunks: Arc<Pool>,
 }
 
@@ -57,6 +65,7 @@ pub(crate) struct DiskSnapshots {
 struct Context {
     /// The log's own snapshot storage.
     checkpoints: Arc<dyn SnapshotStorage>,
+    /// The directory in which exported and received copies are created.
     root: Arc<Path>,
     pool: Arc<Pool>,
 }
@@ -164,10 +173,12 @@ impl SnapshotStorage for DiskSnapshots {
 /// A copy of the database in a temporary directory.
 struct Exported {
     mark: SnapshotMark,
+    /// The prefix and the files in `directory`, as one sequence of bytes.
     archive: Archive,
     directory: OwnedDirectory,
 }
 
+/// Reads an export, and keeps its files until it is dropped.
 struct ExportReader(Arc<OnPool<Exported>>);
 
 #[async_trait]
@@ -193,6 +204,7 @@ impl SnapshotReader for ExportReader {
 struct Receiver {
     context: Context,
     mark: SnapshotMark,
+    /// Number of bytes received so far.
     len: u64,
     /// The header and the sessions. Until `body` is set, all bytes so far.
     prefix: Vec<u8>,
@@ -201,6 +213,7 @@ struct Receiver {
 
 /// The destination of a snapshot's data.
 enum Body {
+    /// The files of another member's database, which are unpacked into a directory.
     Files(OnPool<Unpacker>),
     /// The snapshot of a member that still runs the service's earlier `StateMachine`. It is stored
     /// as it is, and imported.
@@ -208,7 +221,8 @@ enum Body {
 }
 
 impl Receiver {
-    /// Chooses the destination, once the magic has arrived.
+    /// Chooses the destination by the magic that follows the sessions, which identifies the format.
+    /// Returns `None` while more bytes are needed.
     async fn begin_body(&mut self) -> Result<Option<Body>, StorageError> {
         let len = SnapshotHeader::len_with_sessions(&self.prefix)
             .and_then(|len| usize::try_from(len).ok());
@@ -226,6 +240,7 @@ impl Receiver {
         }
     }
 
+    /// Writes `chunk` to the received files, on the pool.
     async fn unpack(
         &mut self,
         mut unpacker: OnPool<Unpacker>,

@@ -74,7 +74,7 @@ impl DiskReads {
 
 const STOPPED: &str = "the node has stopped";
 
-/// Takes a view of the database between 2 transactions. Its export holds `running`.
+/// Takes a view of the database between two transactions. Its export holds `running`.
 fn take_view(applier: &AnyApplier, running: mpsc::WeakSender<()>) -> Result<View, Failure> {
     let database = applier
         .database()

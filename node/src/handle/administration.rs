@@ -140,7 +140,7 @@ impl<S: StateMachine, D> Node<S, D> {
     }
 
     /// Transfers leadership to `to`, or to a member that the leader chooses. Writes wait meanwhile,
-    /// for at most 1 election timeout.
+    /// for at most one election timeout.
     ///
     /// A completed transfer suspends [leader placement](Self::leader_placement) for 300 times
     /// `election_timeout_min`, or until the leader changes again. It does not suspend Raft's own

@@ -33,7 +33,7 @@ pub(crate) struct QuiescenceRecord {
     pub(crate) heartbeat: Bytes,
 }
 
-/// The periodic message between 2 hosts that replaces the heartbeats of their quiescent groups.
+/// The periodic message between two hosts that replaces the heartbeats of their quiescent groups.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct HostHeartbeat {
     /// The sequence number. It starts at a random value, so that an echo for an earlier incarnation
@@ -91,7 +91,7 @@ pub(crate) enum LinkState {
     Confirmed,
 }
 
-/// One end of the link between 2 hosts.
+/// One end of the link between two hosts.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub(crate) struct Link {
     /// The records of the quiescent groups that this host leads, and of which the peer is a member.
@@ -180,7 +180,7 @@ impl Link {
         }
     }
 
-    /// Returns whether no group is quiescent between the 2 hosts.
+    /// Returns whether no group is quiescent between the two hosts.
     pub(crate) fn is_empty(&self) -> bool {
         self.led.groups.is_empty() && self.followed.groups.is_empty()
     }

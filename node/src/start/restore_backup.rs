@@ -28,7 +28,7 @@ use crate::worker::block_on::{Owner, block_on, block_on_owned, run_on_thread};
 /// Restores a backup into any log storage. For a data directory, use `quorate::offline::restore`.
 ///
 /// Initializes the log of `node`, an initial member of a new cluster, from a backup of `cluster`.
-/// Call it once for each initial member, with the same backup. Usually there is 1 initial member,
+/// Call it once for each initial member, with the same backup. Usually there is one initial member,
 /// and the others are added later. `machine` must be in its initial state, and is returned with the
 /// state of the backup.
 ///

@@ -213,7 +213,7 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
         self.needs_database
     }
 
-    /// Compares 2 survivors. Returns `Greater` if this survivor is more up to date, and so is the
+    /// Compares two survivors. Returns `Greater` if this survivor is more up to date, and so is the
     /// better choice.
     ///
     /// With a single leader, the log whose last entry has the higher generation (term) wins, and

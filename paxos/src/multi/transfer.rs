@@ -38,8 +38,9 @@ impl MultiPaxos {
         let newest = self.configurations.newest();
         let are_voters_changing =
             self.change.changes_voters(newest) || self.configurations.takes_effect_at().is_some();
-        let is_open = self.change.is_in_progress() || self.is_change_open();
-        self.transfer.check_idle(are_voters_changing, is_open)?;
+        let is_membership_pending = self.change.is_in_progress() || self.is_change_open();
+        self.transfer
+            .check_idle(are_voters_changing, is_membership_pending)?;
         request.transfer_target(|node| newest.is_voter(node), || self.transfer_target())
     }
 

@@ -1,6 +1,6 @@
 //! Tests of partial connectivity (Ng, Haridi, Carbone 2023, "Omni-Paxos", section 2) with 3 and 5
 //! members. This file has the constrained election, which Raft's election restriction can block.
-//! The other 2 scenarios are among the tests for all leader-based engines.
+//! The other two scenarios are among the tests for all leader-based engines.
 
 use consensus_api::{Engine, Membership, NodeId};
 use testkit::protocol::{Links, one_timeout, timing};
@@ -27,7 +27,7 @@ fn constrained_election_never_elects_stale_hub() {
             );
             let holds_the_newest = leader == 3 || (count, leader) == (5, 4);
             assert!(holds_the_newest, "the leader lacks entries: {leader}");
-            // With 5 members, the election timeout elapsed before the link was restored.
+            // With five members, the election timeout elapsed before the link was restored.
             let waited = count == 5 || took >= *one_timeout().start();
             assert!(waited && took <= *one_timeout().end(), "{took:?}");
             cluster.assert_stays(&star, leader);

@@ -163,7 +163,7 @@ fn uncached_entries_are_sent_once_loaded() {
 }
 
 /// Thesis, end of section 3.5: each conflicting term costs 1 rejection. yugabyte#32876: that also
-/// holds with 1 entry per message.
+/// holds with one entry per message.
 #[test]
 fn conflicting_suffix_costs_1_rejection_per_term() {
     let mut cluster = Cluster::new(3);

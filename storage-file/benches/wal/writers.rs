@@ -94,7 +94,7 @@ pub(crate) struct BatchSource {
     compacted: u64,
 }
 
-/// Number of entries that compaction retains: about 3 segments.
+/// Number of entries that compaction retains: about three segments.
 const RETAINED_ENTRIES: u64 = 500_000;
 /// Number of entries per compaction: about half a segment.
 const COMPACTION_STEP: u64 = 90_000;

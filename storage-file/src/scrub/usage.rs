@@ -31,7 +31,7 @@ pub(super) fn data_bytes(directory: &Path) -> u64 {
     };
     let entries =
         entries(directory).filter(|entry| entry.file_name().to_str().is_some_and(is_part_of_log));
-    // The snapshots of a group are 2 levels down.
+    // The snapshots of a group are two levels down.
     entries.map(|entry| bytes_of(&entry.path(), 2)).sum()
 }
 

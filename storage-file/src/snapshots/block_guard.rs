@@ -11,7 +11,7 @@ use std::path::Path;
 
 use crate::disk::freeing_stalls_syncs;
 
-/// Number of bytes freed between 2 syncs.
+/// Number of bytes freed between two syncs.
 const STEP_BYTES: u64 = 16 << 20;
 
 /// A shared lock on a snapshot file. Dropping the last guard truncates the file in steps, if the

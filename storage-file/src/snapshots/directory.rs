@@ -23,7 +23,7 @@ pub(crate) struct SnapshotDirectory {
     pub(crate) root: Arc<dyn Folder>,
     /// Name of the group's subdirectory, or `None` for group 0.
     group_name: Option<String>,
-    /// The subdirectory, cached once its name is durable. Opening it takes 2 syncs, as many as
+    /// The subdirectory, cached once its name is durable. Opening it takes two syncs, as many as
     /// writing a small snapshot.
     opened: Arc<OnceLock<Arc<dyn Folder>>>,
 }

@@ -344,7 +344,7 @@ impl UnfinishedSnapshot {
         let name = file_name(self.mark.index.0);
         let finish = || {
             file.finish()?;
-            // Keep an existing snapshot with the same mark. The 2 snapshots may differ in their
+            // Keep an existing snapshot with the same mark. The two snapshots may differ in their
             // bytes, and a peer that is receiving the existing snapshot must not get bytes of the
             // new snapshot.
             if !FinishedFile::open(&*self.directory, &name)

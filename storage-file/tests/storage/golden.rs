@@ -84,7 +84,7 @@ fn describe_groups(path: &Path) -> String {
     text
 }
 
-/// Writes a log in 2 incarnations that use all features of the format.
+/// Writes a log in two incarnations that use all features of the format.
 fn write(path: &Path) {
     let mut batches = batches(77, 44);
     batches[30].push(hard_state(1234));

@@ -50,7 +50,7 @@ fn operation(kind: u8, payload: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Encodes 2 consecutive entries as one operation. Large entries are covered by their own
+/// Encodes two consecutive entries as one operation. Large entries are covered by their own
 /// checksums.
 fn two_entries(first: &Entry, second: &Entry) -> Vec<u8> {
     let mut payload = Vec::new();

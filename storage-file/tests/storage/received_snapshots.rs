@@ -224,7 +224,7 @@ fn different_snapshot_replaces_partial_file() {
         );
         assert_eq!(snapshot_files(&disk), 1);
     }
-    // Transfers from 2 senders use separate files, because their bytes may differ.
+    // Transfers from two senders use separate files, because their bytes may differ.
     let (disk, log) = new_log(5, inline_config());
     append(&mut *receive(&log, &incoming(9, 7, LEN)), &bytes, BLOCK).unwrap();
     let mut second = receive(&log, &incoming(9, 8, LEN));

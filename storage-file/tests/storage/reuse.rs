@@ -52,8 +52,8 @@ fn compacting_batches(seed: u64, count: usize) -> Vec<Batch> {
     (0..count).map(&mut batch_of).collect()
 }
 
-/// Runs 4 incarnations, each ended by a power failure or a kill. The first incarnation ends at the
-/// operation `first_ends_at`.
+/// Runs four incarnations, each ended by a power failure or a kill. The first incarnation ends at
+/// the operation `first_ends_at`.
 fn run_incarnations(
     seed: u64,
     batches: &[Batch],

@@ -62,8 +62,8 @@ fn votes_are_durable<E: Engine>(
     };
     let nodes_with_round: Vec<_> = members
         .iter()
-        .filter(|it| has_round(it))
-        .map(|it| it.id)
+        .filter(|member| has_round(member))
+        .map(|member| member.id)
         .collect();
     let is_on_quorum =
         |index| memberships.quorum_holds(members, index, |node| nodes_with_round.contains(&node));

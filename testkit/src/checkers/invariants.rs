@@ -37,7 +37,7 @@ impl<E: Engine> EngineChecker<E> {
         }
         let running: Vec<&E> = members
             .iter()
-            .filter(|it| counts(it))
+            .filter(|member| counts(member))
             .filter_map(Member::engine)
             .collect();
         checks += E::check_cluster(&running);

@@ -14,6 +14,7 @@ const CORRECT_SKEW_MS_MAX: u64 = 5_000;
 /// clocks drift.
 const EXTRA_ERROR_MS_MAX: u64 = 5_000;
 
+/// The checker that compares log time with true time.
 #[derive(Debug, Default)]
 pub(crate) struct LogTimes {
     /// Whether the correct clocks were ever fewer than a majority. From then on, log time may have
@@ -22,7 +23,7 @@ pub(crate) struct LogTimes {
     has_begun: bool,
     /// Whether log time may lag. That is the case once no running member knew the log time, either
     /// after it had been known, or while the running members with correct clocks were no majority.
-    /// Log time may then restart from the earlier of 2 clocks, even a wrong clock.
+    /// Log time may then restart from the earlier of two clocks, even a wrong clock.
     may_be_late: bool,
 }
 
@@ -42,19 +43,19 @@ impl LogTimes {
         let has_correct_clock = |node| {
             members
                 .iter()
-                .any(|it| it.id == node && skew_ms(it.wall(now)) <= CORRECT_SKEW_MS_MAX)
+                .any(|member| member.id == node && skew_ms(member.wall(now)) <= CORRECT_SKEW_MS_MAX)
         };
         self.lost_correct_majority |= !engine.membership().quorum_holds(has_correct_clock);
         let Some(time) = member.log_time(now) else {
             let is_running = |node| {
                 members
                     .iter()
-                    .any(|it| it.id == node && it.engine().is_some())
+                    .any(|member| member.id == node && member.engine().is_some())
             };
             let can_be_known = engine
                 .membership()
                 .quorum_holds(|node| is_running(node) && has_correct_clock(node));
-            let is_known = members.iter().any(|it| it.log_time(now).is_some());
+            let is_known = members.iter().any(|member| member.log_time(now).is_some());
             self.may_be_late |= !is_known && (self.has_begun || !can_be_known);
             return Ok(0);
         };

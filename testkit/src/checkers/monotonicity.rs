@@ -8,11 +8,13 @@ use crate::cluster::Member;
 
 pub(super) const NAME: &str = "monotony";
 
+/// The checker that compares each node's progress with its earlier progress.
 #[derive(Debug)]
 pub(super) struct Monotonicity {
     seen: Vec<Seen>,
 }
 
+/// The values that were last observed on one node.
 #[derive(Clone, Copy, Debug, Default)]
 struct Seen {
     durable_snapshot: Index,

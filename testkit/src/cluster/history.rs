@@ -111,7 +111,7 @@ impl History {
         if let Some(operation) = self
             .operations
             .get_mut(&op)
-            .filter(|it| it.result == Result::Open)
+            .filter(|operation| operation.result == Result::Open)
         {
             if let Result::Wrote(answer) = result {
                 let newer = |known: &Answer| (known.0, known.1) < (answer.0, answer.1);
@@ -139,7 +139,7 @@ impl History {
         let asked = self
             .operations
             .get(&op)
-            .map(|it| (it.kind, it.invoked == now && !is_sole_quorum));
+            .map(|operation| (operation.kind, operation.invoked == now && !is_sole_quorum));
         self.end(op, now, Result::Read { seen, value });
         match asked {
             Some((
@@ -192,7 +192,7 @@ impl History {
 
     /// Returns the node that received the operation.
     pub(crate) fn receiver_of(&self, op: OpId) -> Option<NodeId> {
-        self.operations.get(&op).map(|it| it.asked.0)
+        self.operations.get(&op).map(|operation| operation.asked.0)
     }
 
     /// Ends the open operations of a crashed incarnation with an unknown outcome.
@@ -215,7 +215,7 @@ impl History {
     pub fn is_open(&self, op: u64) -> bool {
         self.operations
             .get(&op)
-            .is_some_and(|it| it.result == Result::Open)
+            .is_some_and(|operation| operation.result == Result::Open)
     }
 
     /// Returns the number of operations without a response.

@@ -13,11 +13,13 @@ use super::driven_log::{DrivenLog, read};
 use super::workload::{entry, puts};
 use crate::model::Model;
 
+/// The name under which `whole_batches` reports a violation.
 const WHOLE_BATCHES: &str = "LogReader promise 1 (whole batches)";
+/// The name under which `bytes_max` reports a violation.
 const BYTES_MAX: &str = "LogReader::read (bytes_max)";
 
-/// Checks that a read stops once its records reach the limit, returns at least 1 entry if there is
-/// any, and skips holes.
+/// Checks that a read stops once its records reach the limit, returns at least one entry if there
+/// is any, and skips holes.
 ///
 /// # Errors
 /// A description of the violation.
@@ -70,6 +72,7 @@ pub fn bytes_max<O: FnMut() -> S, S: LogStorage>(
     Ok(())
 }
 
+/// Checks that `found` is a prefix of `expected` whose length suits the byte limit.
 fn check_read(found: &[Entry], expected: &[&Entry], limit: usize) -> Result<(), String> {
     let is_prefix = found.len() <= expected.len()
         && found
@@ -106,6 +109,8 @@ fn check_read(found: &[Entry], expected: &[&Entry], limit: usize) -> Result<(), 
 pub fn whole_batches<O: FnMut() -> S, S: LogStorage>(
     fresh: &mut impl FnMut() -> O,
 ) -> Result<(), Broken> {
+    // Each batch overwrites entries 1 to 4 in a new round (Raft: term), so a read that mixes rounds
+    // has seen part of a batch.
     const ROUNDS: u64 = 60;
     let mut open = fresh();
     let mut log = DrivenLog::attach(open(), WHOLE_BATCHES)?;
@@ -149,7 +154,7 @@ pub fn whole_batches<O: FnMut() -> S, S: LogStorage>(
     })
 }
 
-/// Checks that all 4 entries are from one round, which is at least `known`. Returns that round.
+/// Checks that all four entries are from one round, which is at least `known`. Returns that round.
 fn round_of(entries: &[Entry], known: u64) -> Result<u64, String> {
     let rounds: Vec<u64> = entries.iter().map(|entry| entry.generation.round).collect();
     let round = rounds.first().copied().unwrap_or(0);

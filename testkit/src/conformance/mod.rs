@@ -180,7 +180,7 @@ pub async fn transport<T: Transport>(make: impl AsyncFnMut() -> [T; 3]) {
     panic_on_violation(transport::all(make).await);
 }
 
-/// Checks all guarantees of an engine with these options, on a cluster of 3 members.
+/// Checks all guarantees of an engine with these options, on a cluster of three members.
 ///
 /// # Panics
 /// If a guarantee is violated.

@@ -26,7 +26,7 @@ pub(super) struct Subject<'a, S> {
     /// The guarantee that a failure violates.
     pub(super) promise: &'static str,
     pub(super) make: &'a dyn Fn() -> Result<S, Failure>,
-    /// Returns whether 2 replicas have the same state.
+    /// Returns whether two replicas have the same state.
     pub(super) is_same: &'a IsSameFn<'a, S>,
 }
 
@@ -90,8 +90,8 @@ impl<S: StateMachine> Subject<'_, S> {
         })
     }
 
-    /// Fails unless 2 replicas have the same state, digest and earliest timer. `what` describes the
-    /// violation.
+    /// Fails unless two replicas have the same state, digest and earliest timer. `what` describes
+    /// the violation.
     pub(super) fn require_same(
         &self,
         one: &Applier<S>,

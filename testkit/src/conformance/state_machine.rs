@@ -51,8 +51,8 @@ fn with_script<S: StateMachine>(
     check(&subject, &Script::record(&subject, commands)?)
 }
 
-/// Compares the canonical encodings of 2 replicas. A snapshot without a canonical encoding may have
-/// hash order.
+/// Compares the canonical encodings of two replicas. A snapshot without a canonical encoding may
+/// have hash order.
 fn has_same_state<S: StateMachine>(
     make: &impl Fn() -> S,
     one: &Applier<S>,

@@ -316,7 +316,7 @@ pub async fn refusals_are_reported<T: Transport>(
     })
 }
 
-/// Returns 3 identities, each pair of which differs in cluster or engine.
+/// Returns three identities, each pair of which differs in cluster or engine.
 fn foreign_identities() -> [Identity; 3] {
     let [one, two, three] = cluster();
     let other = ClusterName::new("another").expect("a name of 7 bytes");

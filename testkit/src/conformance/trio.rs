@@ -1,4 +1,4 @@
-//! [`Trio`]: 3 transports under test, with a record of all frames sent and received.
+//! [`Trio`]: three transports under test, with a record of all frames sent and received.
 
 use std::future::poll_fn;
 use std::task::Poll;

@@ -15,6 +15,7 @@ pub const TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval at which a [`Ticker`] wakes its task.
 const TICK: Duration = Duration::from_millis(10);
 
+/// A waker that unparks the waiting thread.
 struct Unpark(Thread);
 
 impl Wake for Unpark {

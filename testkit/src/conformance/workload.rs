@@ -91,6 +91,7 @@ pub(crate) fn batches(seed: u64, count: usize) -> Vec<Batch> {
     batches
 }
 
+/// Generates random batches of log operations.
 struct Generator {
     random: Random,
     /// The log as of the last batch. An operation is generated without regard to earlier operations

@@ -26,6 +26,7 @@ pub(super) struct LogModels {
     removed: BTreeSet<StoreId>,
 }
 
+/// What one replica's log is expected to contain.
 #[derive(Default)]
 struct LogModel {
     store: StoreId,
@@ -114,6 +115,7 @@ pub(super) struct Audited<S> {
     pub(super) auditor: Auditor,
 }
 
+/// The handles that one process needs to compare its logs with their models.
 #[derive(Clone)]
 pub(super) struct Auditor {
     pub(super) process: Process,
@@ -231,6 +233,7 @@ impl<S: GroupStorage> GroupStorage for Audited<S> {
     }
 }
 
+/// The log of one group, wrapped so that its model follows its writes.
 pub(super) struct AuditedLog<L> {
     log: L,
     group: GroupId,

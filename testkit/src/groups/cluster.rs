@@ -241,7 +241,7 @@ impl<E: Engine> Cluster<E> {
             not_bootstrapped.retain(|node| {
                 before
                     .and_then(|all| all.get(node))
-                    .is_none_or(|it| it.commit == Index::ZERO)
+                    .is_none_or(|status| status.commit == Index::ZERO)
             });
             (
                 placements.clone(),
@@ -410,7 +410,7 @@ impl<E: Engine> Scenario for Cluster<E> {
         }
         self.replacements
             .values_mut()
-            .for_each(|it| it.proceed(&mut self.simulation, &self.state));
+            .for_each(|replacement| replacement.proceed(&mut self.simulation, &self.state));
         self.fail_on_violation();
     }
 }

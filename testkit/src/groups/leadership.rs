@@ -183,12 +183,12 @@ impl Leadership {
         let leads = |node: &NodeId| {
             view.replicas
                 .get(node)
-                .is_some_and(|it| it.role == Role::Leader)
+                .is_some_and(|status| status.role == Role::Leader)
         };
         let has_leader = |node: &NodeId| {
             view.replicas
                 .get(node)
-                .is_some_and(|it| it.leader.is_some())
+                .is_some_and(|status| status.leader.is_some())
         };
         let lost = self
             .followers

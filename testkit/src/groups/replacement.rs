@@ -25,6 +25,7 @@ pub(super) struct ReplacementGoal {
     pub(super) new: NodeId,
 }
 
+/// A stage in the replacement of a replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Step {
     /// The old replica's log is removed without a membership change. The replica restarts with its

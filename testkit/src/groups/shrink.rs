@@ -64,7 +64,7 @@ pub fn shrink(
     }
 }
 
-/// Removes half of the groups at a time, then ever smaller blocks of groups. At least 1 group
+/// Removes half of the groups at a time, then ever smaller blocks of groups. At least one group
 /// remains.
 fn remove_groups(shrinker: &mut Shrinker<Plan, Failed, impl FnMut(&Plan) -> Option<Failed>>) {
     let mut block_len = shrinker.plan.groups.len();

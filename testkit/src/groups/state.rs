@@ -28,6 +28,7 @@ pub(super) struct ClusterState {
     pub(super) without_heartbeats: BTreeSet<NodeId>,
 }
 
+/// The operator's decisions and the checkers' observations for one group.
 #[derive(Default)]
 pub(super) struct Group {
     pub(super) initial_members: Vec<NodeId>,

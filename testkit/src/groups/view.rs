@@ -79,7 +79,7 @@ impl ActiveFaults {
         self.members
             .keys()
             .copied()
-            .filter(|it| self.reaches(node, *it) && self.reaches(*it, node))
+            .filter(|peer| self.reaches(node, *peer) && self.reaches(*peer, node))
             .collect()
     }
 

@@ -98,6 +98,7 @@ impl fmt::Debug for SimulatedClock {
     }
 }
 
+/// A timer that fires in virtual time.
 struct SimulatedTimer {
     clock: SimulatedClock,
     slot: Option<EventKey>,

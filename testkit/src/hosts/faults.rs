@@ -42,7 +42,7 @@ pub enum Fault {
     Blackout,
     /// A process is paused, and later resumed.
     Pause,
-    /// The network is partitioned into 2 sides.
+    /// The network is partitioned into two sides.
     Partition,
     /// Some links are cut, in one direction or in both.
     Cut,
@@ -159,7 +159,7 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         self.cut_until(&[(from.into(), to.into())], Duration::MAX);
     }
 
-    /// Drops all frames between 2 machines, in both directions.
+    /// Drops all frames between two machines, in both directions.
     pub fn sever(&mut self, one: impl Into<NodeId>, other: impl Into<NodeId>) {
         let one = one.into();
         let other = other.into();

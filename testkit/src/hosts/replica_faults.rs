@@ -59,6 +59,7 @@ pub(super) struct PendingWork {
 /// A group, a sender and a receiver.
 type GroupLink = (GroupId, NodeId, NodeId);
 
+/// The state that all clones of a `ReplicaFaults` share.
 #[derive(Default)]
 pub(super) struct State {
     until: BTreeMap<(NodeId, ReplicaFault, GroupId), Duration>,

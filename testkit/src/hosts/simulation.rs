@@ -151,8 +151,8 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         self.sockets.lock().traffic()
     }
 
-    /// Sets the extra delay of each frame between 2 machines, in both directions. The delay models
-    /// distance, so it outlasts the faults.
+    /// Sets the extra delay of each frame between two machines, in both directions. The delay
+    /// models distance, so it outlasts the faults.
     pub fn set_link_delay(
         &mut self,
         one: impl Into<NodeId>,
@@ -441,7 +441,7 @@ impl<A: Clone + Send + 'static> Simulation<A> {
             if !machine.is_poll_scheduled
                 && machine
                     .unpaused(now)
-                    .is_some_and(|it| it.executor.has_work())
+                    .is_some_and(|running| running.executor.has_work())
             {
                 machine.is_poll_scheduled = true;
                 let delay = Resolution::Nanos.uniform(&mut self.poll_rng, &self.setup.turn_delay);

@@ -1,4 +1,6 @@
 //! Clients. They outlive incarnations, and keep a session until a replica reports it as expired.
+//!
+//! An *incarnation* is one lifetime of the group, from its bootstrap to its deletion.
 
 use bytes::BytesMut;
 use consensus_api::{ChangeCursor, ChangePosition, Error, Payload, SessionId, SessionOp};
@@ -13,10 +15,12 @@ use crate::shared::Shared;
 /// session.
 const IDLE_MAX_MS: u64 = 3_600_000;
 
+/// A client that writes unique numbers in a session, one at a time.
 #[derive(Default)]
 pub(super) struct Client {
     /// The client's session, and the incarnation that opened the session.
     session: Option<(SessionId, usize)>,
+    /// The sequence number of the latest command.
     sequence: u64,
     /// The command without a response, and the incarnation that it was sent to.
     pending: Option<(u64, usize)>,
@@ -26,6 +30,7 @@ pub(super) struct Client {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Consumer {
     cursor: ChangeCursor,
+    /// The incarnation that `cursor` belongs to.
     incarnation: usize,
     /// The number of values in the state at `cursor`.
     values: usize,
@@ -68,14 +73,14 @@ impl Replica {
         };
         let reply = self.node.propose_in_session(op, bytes.freeze()).await;
         let mut world = world.lock();
-        let is_survivor = opened_in != self.incarnation;
+        let is_old_session = opened_in != self.incarnation;
         match reply {
             Ok((_, SessionAnswer::Answered(response))) => {
                 let response =
                     <(u64, u64)>::decode(response).expect("the state machine encoded it");
                 let checked = world.histories[self.incarnation].acknowledge(command, response);
                 world.report(self.node.id(), checked);
-                world.findings.count(if is_survivor {
+                world.findings.count(if is_old_session {
                     "writes in restored sessions"
                 } else {
                     "writes answered"
@@ -85,7 +90,7 @@ impl Replica {
                     .take_if(|(pending, _)| *pending == command);
                 return true;
             }
-            Err(Error::SessionExpired { .. }) if is_survivor => {
+            Err(Error::SessionExpired { .. }) if is_old_session => {
                 world
                     .findings
                     .count("sessions of earlier incarnations refused");
@@ -102,6 +107,7 @@ impl Replica {
         false
     }
 
+    /// Opens a session for `client`, and checks that no other client was given the same ID.
     async fn open_session(&self, world: &Shared<World>, client: usize) {
         let Ok((_, SessionAnswer::Opened(session))) = self.node.open_session(IDLE_MAX_MS).await
         else {
@@ -142,20 +148,20 @@ impl Replica {
         let mut changes = self.node.resume_changes(consumer.cursor);
         let next = changes.next().await;
         let mut world = world.lock();
-        let is_own = consumer.incarnation == self.incarnation;
+        let is_own_cursor = consumer.incarnation == self.incarnation;
         let expected = world.histories[self.incarnation].value_at(consumer.values);
         let advanced = match next {
-            Ok(change) if is_own && Some(change.command) == expected => {
+            Ok(change) if is_own_cursor && Some(change.command) == expected => {
                 world.findings.count("changes consumed");
                 self.consumer_at(changes.position(), consumer.values + 1)
             }
-            Err(ChangeError::OtherCluster { .. }) if !is_own => {
+            Err(ChangeError::OtherCluster { .. }) if !is_own_cursor => {
                 world
                     .findings
                     .count("cursors of earlier incarnations refused");
                 None
             }
-            Err(ChangeError::Compacted { .. }) if is_own => None,
+            Err(ChangeError::Compacted { .. }) if is_own_cursor => None,
             Err(ChangeError::Node(_)) => return false,
             next => {
                 let what = format!(
@@ -172,6 +178,7 @@ impl Replica {
         advanced.is_some()
     }
 
+    /// Returns a consumer at `position`, where the state has `values` values.
     fn consumer_at(&self, position: ChangePosition, values: usize) -> Option<Consumer> {
         Some(Consumer {
             cursor: self.node.changes(position).cursor()?,

@@ -1,5 +1,7 @@
 //! The operator: bootstraps, extends, backs up and deletes each incarnation, and makes and corrects
 //! mistakes.
+//!
+//! An *incarnation* is one lifetime of the group, from its bootstrap to its deletion.
 
 use consensus_api::NodeId;
 
@@ -10,6 +12,7 @@ use super::service::Replica;
 use super::world::{Backup, Job, Placement};
 use crate::hosts::DiskFault;
 
+/// Number of incarnations in one run.
 const INCARNATIONS: usize = 3;
 /// Maximum time until the operator corrects a mistake.
 const MISTAKE_MILLIS_MAX: u64 = 6000;
@@ -23,7 +26,9 @@ enum Source {
 }
 
 impl Incarnations {
+    /// Runs all incarnations, each from its bootstrap to its deletion.
     pub(super) fn operate(&mut self) {
+        // The host that missed the last deletion, and so still has its old log.
         let mut stale = None;
         for _ in 0..INCARNATIONS {
             let mut hosts = self.simulation.nodes();
@@ -63,20 +68,22 @@ impl Incarnations {
     /// Begins an incarnation. The host `stale` still has its log of the previous incarnation.
     fn bootstrap(&mut self, members: &[NodeId], stale: Option<NodeId>) {
         let source = self.draw_source();
-        let (values, mark) = match &source {
+        let (values, source_label) = match &source {
             Source::Given(values) if values.is_empty() => (values, "blank initial states"),
             Source::Given(values) => (values, "given initial states"),
             Source::Restored(backup) => (&backup.values, "restores"),
         };
         self.simulation.log(format_args!(
-            "{members:?} bootstrap an incarnation: {mark}, {values:?}"
+            "{members:?} bootstrap an incarnation: {source_label}, {values:?}"
         ));
         self.world
             .lock()
             .histories
             .push(History::new(values.clone()));
-        self.world.lock().findings.count(mark);
+        self.world.lock().findings.count(source_label);
         self.add_clients();
+        // At most one member starts by mistake with an old log or with another initial state. The
+        // operator later deletes its log, and starts it correctly.
         let stale = stale.filter(|stale| members.contains(stale));
         let has_mismatch = stale.is_none() && members.len() > 1 && self.rng.one_in(2);
         let mistaken = stale.or(self.rng.pick(members).copied().filter(|_| has_mismatch));
@@ -121,6 +128,7 @@ impl Incarnations {
             .collect()
     }
 
+    /// Draws an initial state for a member that the operator sets up differently by mistake.
     fn draw_other_source(&mut self, correct: &Source) -> Source {
         match (correct, self.draw_source()) {
             // A reversed state has the same length and the same bytes, in another order.
@@ -141,6 +149,7 @@ impl Incarnations {
         }
     }
 
+    /// Starts an initial member. `is_wrong` states that `source` differs from that of the others.
     fn start_initial(&mut self, host: NodeId, members: &[NodeId], source: Source, is_wrong: bool) {
         let incarnation = self.world.lock().incarnation();
         let mut placement = Placement {
@@ -172,13 +181,14 @@ impl Incarnations {
         );
     }
 
+    /// Sets the incarnation, the members and the values with which `host` starts its replica.
     fn set_placement(&self, host: NodeId, placement: Placement) {
         self.simulation
             .log(format_args!("node {host} is to run {placement:?}"));
         self.world.lock().placements.insert(host, placement);
     }
 
-    /// Adds a host as a voter.
+    /// Adds a host as a voter. If `is_stale`, it first runs on its old log, which is then deleted.
     fn add(&mut self, host: NodeId, members: &[NodeId], is_stale: bool) {
         let mut placement = Placement {
             incarnation: self.world.lock().incarnation(),
@@ -228,6 +238,7 @@ impl Incarnations {
         });
     }
 
+    /// Makes a random member take a snapshot, and copies that snapshot as a backup.
     fn back_up(&mut self, members: &[NodeId]) {
         let Some(&host) = self.rng.pick(members) else {
             return;
@@ -277,6 +288,7 @@ impl Incarnations {
         self.do_jobs(hosts, &Job::Delete);
     }
 
+    /// Assigns `job` to each of `hosts`, and runs the simulation until all jobs are done.
     fn do_jobs(&mut self, hosts: impl IntoIterator<Item = NodeId>, job: &Job) {
         self.world
             .lock()

@@ -69,6 +69,7 @@ pub(super) async fn boot<E: Engine, S: GroupStorage>(
     Err("the tool has done its job".into())
 }
 
+/// The program of one process, which runs a host and executes the operator's jobs.
 struct Service<E> {
     host: Host<(), E>,
     process: Process,

@@ -16,6 +16,7 @@ use super::machine::Values;
 use super::world::{Backup, CLUSTER, GROUP};
 use crate::hosts::BootError;
 
+/// Backs up and restores a log while its host is stopped.
 pub(super) struct Tool<S> {
     storage: S,
     identity: Identity,

@@ -44,8 +44,8 @@ impl Resolution {
     }
 }
 
-/// Draws a duration of at most `max`, skewed towards short durations: many bugs need 2 events close
-/// together.
+/// Draws a duration of at most `max`, skewed towards short durations: many bugs need two events
+/// close together.
 pub(crate) fn skewed(random: &mut Random, max: Duration) -> Duration {
     let max = max / [1, 1, 4, 32][random.below(4) as usize];
     Resolution::Nanos.uniform(random, &(Duration::ZERO..=max))

@@ -60,7 +60,7 @@ pub struct Network {
     pub counts: NetworkCounts,
 }
 
-/// The state of one direction between 2 nodes.
+/// The state of one direction between two nodes.
 #[derive(Clone, Copy, Default, Debug)]
 struct Link {
     /// Frames that are sent before this time are dropped.
@@ -172,8 +172,8 @@ impl Network {
         }
     }
 
-    /// Sets the extra delay of each frame between 2 nodes, in both directions. It remains when the
-    /// model is replaced.
+    /// Sets the extra delay of each frame between two nodes, in both directions. It remains when
+    /// the model is replaced.
     pub(crate) fn set_extra_delay(
         &mut self,
         a: NodeId,
@@ -355,7 +355,7 @@ impl Network {
         Some(frame)
     }
 
-    /// Breaks the connection between 2 nodes. The frames in flight in both directions are lost.
+    /// Breaks the connection between two nodes. The frames in flight in both directions are lost.
     pub(crate) fn break_connection(&mut self, a: NodeId, b: NodeId) {
         for link in [(a, b), (b, a)] {
             self.links.entry(link).or_default().connection += 1;

@@ -20,7 +20,7 @@ pub(crate) fn links_where(
         .collect()
 }
 
-/// Draws a partition of any of 6 shapes. Returns the name of the shape, too.
+/// Draws a partition of any of six shapes. Returns the name of the shape, too.
 pub(crate) fn any_shape(
     nodes: &[NodeId],
     random: &mut Random,

@@ -1,4 +1,4 @@
-//! [`Event`]: one event of a node, of a link between 2 nodes, or of the network.
+//! [`Event`]: one event of a node, of a link between two nodes, or of the network.
 
 use consensus_api::{EngineStatus, NodeId, Time};
 use serde::Serialize;

@@ -14,7 +14,7 @@ use super::probe::Tagged;
 use crate::Random;
 
 const SESSIONS: usize = 3;
-/// Maximum pause between 2 requests of a member, in milliseconds.
+/// Maximum pause between two requests of a member, in milliseconds.
 const PAUSE_MILLIS_MAX: u64 = 200;
 /// Maximum number of commands that are proposed together, and usually share an entry.
 const BURST_MAX: u64 = 4;
@@ -30,6 +30,7 @@ pub(super) struct Clients {
     pub(super) acknowledged: Index,
 }
 
+/// A client session, which has at most one request in flight.
 struct Session {
     id: SessionId,
     sequence: u64,
@@ -162,7 +163,7 @@ impl<S: StateMachine> Member<S> {
         }
         if let Some(session) = self.world.lock().clients.sessions[slot]
             .as_mut()
-            .filter(|it| it.sequence == sequence)
+            .filter(|session| session.sequence == sequence)
         {
             (session.sequence, session.pending) = (sequence + 1, None);
         }

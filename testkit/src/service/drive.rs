@@ -29,6 +29,7 @@ const IMAGE_ONE_IN: u64 = 8;
 #[derive(Clone)]
 pub(super) struct Drive(Shared<State>);
 
+/// The contents and the power state of a `Drive`.
 struct State {
     rng: Random,
     /// The number of operations that succeed before the power fails.

@@ -12,7 +12,8 @@ use node::internal::Incompatibility;
 use crate::encodings::is_same_payload;
 use crate::hosts::Findings;
 
-/// Number of characters that a message shows on each side of the first difference between 2 states.
+/// Number of characters that a message shows on each side of the first difference between two
+/// states.
 const EXCERPT_CHARS: usize = 150;
 /// Maximum number of consecutive timers with the same time. The clients send fewer commands in a
 /// run.
@@ -251,7 +252,7 @@ impl History {
     }
 }
 
-/// Shortens 2 texts to the surroundings of their first difference.
+/// Shortens two texts to the surroundings of their first difference.
 fn excerpts(texts: [String; 2]) -> [String; 2] {
     let common = texts[0]
         .chars()

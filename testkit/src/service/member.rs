@@ -21,12 +21,14 @@ use crate::shared::Shared;
 
 /// The member that is added during a run.
 pub(super) const NEW_MEMBER: NodeId = NodeId(4);
+/// The pause between two attempts of a step.
 const BACKOFF: Duration = Duration::from_millis(100);
 
 /// The state outside the cluster. Lock it before the [`History`].
 #[derive(Default)]
 pub(super) struct World {
     pub(super) clients: Clients,
+    /// The destination of the events that the members deliver from the outbox.
     pub(super) receiver: Receiver,
     /// The period in which the clients are idle.
     pub(super) idle: Range<Duration>,
@@ -38,9 +40,10 @@ pub(super) struct World {
     pub(super) recovering: BTreeMap<NodeId, String>,
 }
 
-/// One start of a member.
+/// A member's node and its surroundings, from one start of its process until that process ends.
 pub(super) struct Member<S: StateMachine> {
     pub(super) node: Node<Probe<S>>,
+    /// The simulated process, which provides time and random numbers.
     pub(super) process: Process,
     pub(super) recorder: Arc<Recorder<S>>,
     pub(super) world: Shared<World>,
@@ -53,7 +56,7 @@ impl<S: StateMachine> Member<S> {
         self.recorder.history.lock()
     }
 
-    /// Runs until the process ends. All parts share 1 task, because tokio wakes the tasks that
+    /// Runs until the process ends. All parts share one task, because tokio wakes the tasks that
     /// watch a status in a random order.
     pub(super) async fn run(&self) {
         let clients = async {
@@ -243,6 +246,7 @@ impl<S: StateMachine> Member<S> {
     }
 }
 
+/// Fails with the message from `cause` unless the condition holds.
 fn require(holds: bool, cause: impl FnOnce() -> String) -> Result<(), String> {
     if holds { Ok(()) } else { Err(cause()) }
 }

@@ -60,10 +60,12 @@ impl<C: Payload> Payload for Tagged<C> {
     }
 }
 
-/// The program, the disk and the history of one start of a replica.
+/// Reports what a replica applies to the history. Each start of a replica has its own recorder.
 pub(super) struct Recorder<S: StateMachine> {
+    /// The release of the user's service that the replica runs.
     pub(super) program: Program<S>,
     pub(super) replica: Replica,
+    /// The replica's simulated disk.
     pub(super) drive: Drive,
     pub(super) history: Shared<History>,
 }
@@ -83,6 +85,7 @@ impl<S: StateMachine> Recorder<S> {
         }
     }
 
+    /// Adds the response to a record from `begin`, and stores the record in the history.
     fn finish(&self, applied: Applied, response: &S::Response) {
         let response = self.encode("a response", response);
         self.history.lock().record_command::<S>(Applied {
@@ -91,6 +94,7 @@ impl<S: StateMachine> Recorder<S> {
         });
     }
 
+    /// Encodes `value`. On failure, reports a violation that names `what`, and returns no bytes.
     pub(super) fn encode(&self, what: &str, value: &impl Payload) -> Bytes {
         let report = |error: &PayloadError| {
             self.history
@@ -117,7 +121,8 @@ impl<S: StateMachine> Recorder<S> {
 /// The state machine that a simulated node runs.
 pub(super) struct Probe<S: StateMachine> {
     pub(super) machine: S,
-    /// The agreed version of a state in memory.
+    /// The state machine version that the members have agreed on. Unused for a state on disk, which
+    /// gets the version with each commit.
     version: u32,
     recorder: Arc<Recorder<S>>,
 }
@@ -141,14 +146,14 @@ impl<S: StateMachine> Probe<S> {
 
     /// Returns the log time of the earliest timer.
     pub(super) fn next_due(&self) -> Result<Option<LogTime>, Failure> {
-        let timer = self
-            .machine
-            .database()
-            .map_or_else(|| Ok(self.machine.next_timer()), |it| it.next_timer())?;
+        let timer = self.machine.database().map_or_else(
+            || Ok(self.machine.next_timer()),
+            |database| database.next_timer(),
+        )?;
         Ok(timer.map(|(due, _)| due))
     }
 
-    /// Applies the recorded commands of 1 entry, without a node.
+    /// Applies the recorded commands of one entry, without a node.
     pub(super) fn replay(&mut self, entry: &[Applied]) -> Result<(), Failure> {
         let version = entry.first().map_or(0, |applied| applied.version);
         let mut commands = entry.iter().map(|applied| {
@@ -179,6 +184,7 @@ impl<S: StateMachine> Probe<S> {
     }
 }
 
+/// Tags a timer's command with the log time at which it is due.
 fn tag_timer<C>((due, command): (LogTime, C)) -> (LogTime, Tagged<C>) {
     (
         due,

@@ -250,7 +250,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Applies all commands to a fresh state machine, 1 entry at a time. Its probe compares the
+    /// Applies all commands to a fresh state machine, one entry at a time. Its probe compares the
     /// responses and the states.
     fn replay<S: StateMachine>(&self, program: &Program<S>, rng: Random) -> Result<(), Failure> {
         let replica = Replica {

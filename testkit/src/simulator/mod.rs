@@ -4,7 +4,7 @@
 //! network, the disks and the clocks are simulated, with the faults of [`Faults`]. A disk can also
 //! be a [`Medium`] with a real log on it. A seed determines the whole run.
 //!
-//! A run has 2 phases. In the fault phase, faults are injected and the checkers check every step.
+//! A run has two phases. In the fault phase, faults are injected and the checkers check every step.
 //! In the recovery phase, faults stop and every node that can start is started. Then a leader must
 //! be elected soon, every request must get a response, and the replicas must converge.
 //!

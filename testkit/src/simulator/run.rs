@@ -17,7 +17,7 @@ pub(crate) type Checked = Result<(), Violation>;
 type Failed = Box<(Violation, Report)>;
 
 /// Simulated time in which all requests must get responses and all replicas must converge, once
-/// faults have stopped. It covers request timeouts, 2 elections and a snapshot transfer.
+/// faults have stopped. It covers request timeouts, two elections and a snapshot transfer.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time for which clients keep sending requests in the recovery phase.
 const RECOVERY_REQUEST_TIME: Duration = Duration::from_secs(6);

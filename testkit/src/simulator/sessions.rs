@@ -82,7 +82,7 @@ impl<E: Engine> Simulation<E> {
     fn next_node(&mut self) -> usize {
         let decides = |member: &super::Member<E>| {
             let status = member.engine().map(Engine::standing);
-            status.is_some_and(|it| it.leader.is_some() || it.role == Role::Peer)
+            status.is_some_and(|status| status.leader.is_some() || status.role == Role::Peer)
         };
         let all = 0..self.members.len();
         let useful: Vec<usize> = all

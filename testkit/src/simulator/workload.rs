@@ -82,6 +82,7 @@ pub struct Turn<'a> {
     requests: Vec<(NodeId, OpId, Request)>,
 }
 
+/// A request that a workload's client sends to a node.
 #[derive(Debug)]
 enum Request {
     Propose(Vec<u8>),

@@ -54,7 +54,7 @@ fn admin(address: impl ToString) -> AdminClient {
     AdminClient::remote("", [address.to_string()], None)
 }
 
-/// Starts 3 members with a large state, and a client listener on the first member.
+/// Starts three members with a large state, and a client listener on the first member.
 async fn cluster<E: Engine>() -> ([Node<Text>; 3], ClientListener) {
     let nodes = ClusterSetup::<E>::new("texts", 1..=3)
         .start(Text::default)

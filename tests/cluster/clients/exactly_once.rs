@@ -45,7 +45,7 @@ pub(crate) async fn commands_under_faults_apply_exactly_once<E: Engine>() {
     let mut cluster = Served::start::<E>(ClientListenerConfig::default()).await;
     let end = Arc::new(AtomicBool::new(false));
     let clients = [(); 3].map(|()| cluster.client(no_deadline()));
-    // Each client has 4 commands in flight.
+    // Each client has four commands in flight.
     let workers = clients.iter().flat_map(|client| [client; 4]);
     let workers: Vec<_> = workers
         .map(|client| tokio::spawn(increment(client.clone(), end.clone())))

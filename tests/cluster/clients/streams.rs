@@ -45,7 +45,7 @@ fn listen(network: &DuplexNetwork, address: &str) -> Incoming {
     incoming
 }
 
-/// Returns the transport of member `id`, which listens at `address` and knows the 3 initial
+/// Returns the transport of member `id`, which listens at `address` and knows the three initial
 /// members.
 fn transport(network: &DuplexNetwork, id: u64, address: &str) -> Tcp {
     let mut peers = quorate::transport::Peers::from(urls("members"));

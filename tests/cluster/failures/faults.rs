@@ -137,7 +137,8 @@ impl SimpleLog for FlakyLog {
     }
 }
 
-/// Starts 3 nodes on [`FlakyLog`]s. Returns the leader, the leader's log, and the 2 followers.
+/// Starts three nodes on [`FlakyLog`]s. Returns the leader, the leader's log, and the two
+/// followers.
 async fn flaky_cluster<E: Engine>() -> (Node<Ledger>, FlakyLog, [Node<Ledger>; 2]) {
     let setup = ledgers::<E>(1..=3);
     let logs = [(); 3].map(|()| FlakyLog::default());

@@ -73,8 +73,8 @@ pub(crate) async fn full_disk_refuses_writes_until_space_is_freed<E: Engine>() {
     node.shutdown().await;
 }
 
-/// Starts 3 nodes, and fills the disk of a follower. Returns the cluster, the fault plan of that
-/// disk, and the IDs of the leader, the node with the full disk and the third node.
+/// Starts three nodes, and fills the disk of a follower. Returns the cluster, the fault plan of
+/// that disk, and the IDs of the leader, the node with the full disk and the third node.
 async fn with_full_follower<E: Engine>() -> (TestCluster<Ledger>, FaultPlan, [u64; 3]) {
     let plans = [(); 3].map(|()| FaultPlan::default());
     let disks = plans.clone();

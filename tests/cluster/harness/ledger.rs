@@ -27,7 +27,7 @@ pub(crate) fn ledgers<E>(members: impl IntoIterator<Item = u64>) -> ClusterSetup
     ClusterSetup::new("ledger", members)
 }
 
-/// Starts 3 nodes with in-memory logs.
+/// Starts three nodes with in-memory logs.
 pub(crate) fn in_memory<E: Engine>(config: &NodeConfig) -> [Node<Ledger>; 3] {
     ledgers::<E>(1..=3)
         .config(config.clone())

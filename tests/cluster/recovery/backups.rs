@@ -52,8 +52,8 @@ async fn backup_of<E: Engine>(numbers: impl IntoIterator<Item = u64>) -> Vec<u8>
     backup
 }
 
-/// Restores `backup` on 3 members with engine `E`, and retries a session command there. Returns the
-/// restored state.
+/// Restores `backup` on three members with engine `E`, and retries a session command there. Returns
+/// the restored state.
 async fn restored_on<E: Engine>(backup: &[u8], retried: (SessionOp, Bytes)) -> Vec<u64> {
     let setup = ClusterSetup::<E>::new(NEW, 1..=3).on_files();
     for id in [1, 2, 3] {

@@ -22,7 +22,7 @@ use crate::services::site::{Site, numbers};
 
 const IDS: [u64; 3] = [1, 2, 3];
 
-/// Returns the files up to 2 levels below `directory` that have `extension`, in ascending order.
+/// Returns the files up to two levels below `directory` that have `extension`, in ascending order.
 fn files(directory: &Path, extension: &str) -> Vec<PathBuf> {
     let list = |path: &Path| {
         fs::read_dir(path)

@@ -15,7 +15,7 @@ use tests::wait::eventually;
 use tests::watched::Watched;
 use tests::{ClusterSetup, TestCluster};
 
-/// A counter with padding, so that its snapshot has at least 3 chunks.
+/// A counter with padding, so that its snapshot has at least three chunks.
 #[derive(Clone, Serialize, Deserialize)]
 struct Heavy {
     count: u64,
@@ -34,7 +34,7 @@ impl StateMachine for Heavy {
     snapshot_with_serde!();
 }
 
-/// The snapshot chunks that the 3 nodes send.
+/// The snapshot chunks that the three nodes send.
 #[derive(Default)]
 struct Chunks {
     /// The number of chunks that each node has sent.
@@ -70,7 +70,7 @@ impl Chunks {
     }
 }
 
-/// Starts 3 nodes that send snapshots from followers, and retain `keep_bytes` of log behind a
+/// Starts three nodes that send snapshots from followers, and retain `keep_bytes` of log behind a
 /// snapshot.
 fn start<E: Engine>(keep_bytes: u64) -> (TestCluster<Heavy>, Arc<Chunks>) {
     let config = NodeConfig::default()
@@ -166,8 +166,8 @@ pub(crate) async fn delegated_snapshot_is_sent_only_by_follower<E: Engine>() {
     cluster.node(lagging).propose(1).await.unwrap();
 }
 
-/// The leader's snapshot replaces the partial snapshot from the follower. Snapshots of 2 members at
-/// the same index may differ in their bytes, so a transfer cannot resume from another sender.
+/// The leader's snapshot replaces the partial snapshot from the follower. Snapshots of two members
+/// at the same index may differ in their bytes, so a transfer cannot resume from another sender.
 pub(crate) async fn delegate_failure_makes_leader_send_snapshot<E: Engine>() {
     let (mut cluster, chunks) = start::<E>(0);
     let [leader, follower, lagging] = leave_one_behind(&mut cluster).await;
@@ -229,7 +229,7 @@ pub(crate) async fn restarted_receiver_resumes_transfer<E: Engine>() {
             .await
     };
     while read().await != Ok((101, 5 << 19)) {}
-    // 3 chunks were missing. The first may be requested twice, and a slow machine may resend
+    // Three chunks were missing. The first may be requested twice, and a slow machine may resend
     // another.
     let sent = chunks.sent(sender) - before;
     assert!(

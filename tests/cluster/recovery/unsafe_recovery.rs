@@ -29,7 +29,7 @@ fn start_new<E: Engine>(new: &ClusterSetup<E, FileLog>, id: u64) -> Node<Ledger>
         .unwrap()
 }
 
-/// Writes `numbers` on 3 members and stops them. Returns the ledger's contents.
+/// Writes `numbers` on three members and stops them. Returns the ledger's contents.
 async fn write_and_stop<E: Engine>(
     old: &ClusterSetup<E, FileLog>,
     numbers: std::ops::Range<u64>,

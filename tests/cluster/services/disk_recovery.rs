@@ -21,7 +21,7 @@ use tests::{copy_directory, stop};
 use super::disk::add_all;
 use super::site::{Site, add_once, numbers, open_session};
 
-/// Returns the site and the description of a new cluster of 3 nodes.
+/// Returns the site and the description of a new cluster of three nodes.
 fn new_cluster() -> (Site, NewCluster) {
     let mut site = Site::new(&[1, 2, 3]);
     site.setup.name = "new";

@@ -56,8 +56,8 @@ impl Slow {
     }
 }
 
-/// Starts 3 initial members that write the snapshot of their initial state, and no further snapshot
-/// until their gates open.
+/// Starts three initial members that write the snapshot of their initial state, and no further
+/// snapshot until their gates open.
 fn start_gated(
     initial_jobs: &[&str],
     start: impl Fn(u64, Slow) -> Node<Slow>,

@@ -154,8 +154,8 @@ mod second {
     }
 }
 
-/// Describes 3 members with logs in files. The election timeouts are short, because members restart
-/// often.
+/// Describes three members with logs in files. The election timeouts are short, because members
+/// restart often.
 fn on_files<E>() -> ClusterSetup<E, FileLog> {
     let config = NodeConfig::default()
         .heartbeat(Duration::from_millis(30))

@@ -56,7 +56,7 @@ pub(crate) async fn refused<S: StateMachine>(node: &Node<S>, command: S::Command
     }
 }
 
-/// Without the refusal, 2 members would stop permanently at the third member's command.
+/// Without the refusal, two members would stop permanently at the third member's command.
 pub(crate) async fn command_undecodable_by_peers_is_refused<E: Engine>() {
     let setup = on_files::<E>();
     let [one, two, three] = setup.start(first::Jobs::default).into_nodes();

@@ -21,7 +21,7 @@ enum Flaw {
     JoinsParts,
     /// Reports node 3 as the sender of every frame.
     MistakesSender,
-    /// Swaps 2 consecutive frames occasionally.
+    /// Swaps two consecutive frames occasionally.
     Reorders,
     /// Drops 1 frame in 10 without a report.
     Loses,

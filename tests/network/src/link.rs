@@ -1,4 +1,4 @@
-//! [`Link`]: the properties of one direction between 2 hosts, and the queue of its packets in
+//! [`Link`]: the properties of one direction between two hosts, and the queue of its packets in
 //! flight.
 
 use std::collections::VecDeque;
@@ -11,7 +11,7 @@ const WAIT_TIME_MAX: Duration = Duration::from_millis(50);
 /// Maximum size of the packets in flight on a link. Further packets are dropped.
 const INFLIGHT_BYTES_MAX: usize = 64 << 20;
 
-/// The properties of one direction between 2 hosts. The default has no delay, loss or limit.
+/// The properties of one direction between two hosts. The default has no delay, loss or limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Link {
     /// The one-way delay. No packet arrives earlier, and packets arrive in order.

@@ -101,7 +101,7 @@ fn flapping_connection_loses_no_acknowledged_write() {
 }
 
 /// Frames of an old connection arrive after later frames of the next connection. The receiver
-/// accepts 1 connection per peer at a time, so no frame is duplicated.
+/// accepts one connection per peer at a time, so no frame is duplicated.
 #[test]
 fn late_frames_of_old_connection_lose_no_acknowledged_write() {
     on_a_cluster(async |cluster, leader, follower| {

@@ -53,7 +53,8 @@ fn name(node: u64) -> String {
     Tls::name_of(&ClusterName::new("orchard").unwrap(), NodeId(node))
 }
 
-/// Starts 2 members with these TLS settings, without waiting for a connection. `None` disables TLS.
+/// Starts two members with these TLS settings, without waiting for a connection. `None` disables
+/// TLS.
 async fn pair(tls: [Option<Tls>; 2]) -> [Member; 2] {
     let configure = |tcp: Tcp, node: u64| match &tls[node as usize - 1] {
         Some(tls) => tcp.with_tls(tls),

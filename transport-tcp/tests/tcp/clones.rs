@@ -1,4 +1,4 @@
-//! Tests with 2 processes that run on copies of the same disk.
+//! Tests with two processes that run on copies of the same disk.
 
 use consensus_api::{NodeId, PeerRefusalKind, Transport, TransportEvent};
 

@@ -126,7 +126,7 @@ async fn concurrent_traffic_in_both_directions_keeps_order() {
     tokio::try_join!(a, b).unwrap();
 }
 
-/// Sends numbered frames on 2 lanes, receives the same number from `other`, and checks the order
+/// Sends numbered frames on two lanes, receives the same number from `other`, and checks the order
 /// within each lane.
 async fn exchange_frames(mut member: Member, other: u64) -> Member {
     const COUNT: u32 = 20_000;

@@ -23,8 +23,8 @@ fn status_refusal_kind(member: &Member) -> Option<PeerRefusalKind> {
         .map(|refusal| refusal.kind)
 }
 
-/// Starts 2 members that must refuse each other. Asserts that both report the refusal once with the
-/// given text fragments, that both show `kind` in their status, and that no frame arrives.
+/// Starts two members that must refuse each other. Asserts that both report the refusal once with
+/// the given text fragments, that both show `kind` in their status, and that no frame arrives.
 async fn refuse_each_other(identities: [Identity; 2], kind: PeerRefusalKind, text: &[&str]) {
     let (mut a, mut b) = Member::pair_as(identities, config()).await;
     for (member, other) in [(&mut a, 2), (&mut b, 1)] {
@@ -180,7 +180,7 @@ async fn second_process_with_same_id_is_refused() {
     let mut older = RawPeer::connect_as(address, &first, 1).await;
     let _newer = RawPeer::connect_as(address, &second, 1).await;
     older.wait_closed().await;
-    // A replaced incarnation that connects again must still be running, so 2 processes share the
+    // A replaced incarnation that connects again must still be running, so two processes share the
     // ID.
     let mut older = RawPeer::dial_with_hello(address, &hello([1, 1], &first, 1)).await;
     assert_eq!(older.read_frame().await.unwrap().kind, REFUSAL);

@@ -1,5 +1,5 @@
-//! Runs the openssl commands from the documentation of `Tls` verbatim, and connects 2 members with
-//! the resulting certificates.
+//! Runs the openssl commands from the documentation of `Tls` verbatim, and connects two members
+//! with the resulting certificates.
 
 use std::path::Path;
 use std::process::Command;

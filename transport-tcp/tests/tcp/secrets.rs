@@ -16,7 +16,7 @@ fn secret(text: &str) -> Secret {
     Secret::new(text).unwrap()
 }
 
-/// Starts 2 members with these secrets, without waiting for a connection.
+/// Starts two members with these secrets, without waiting for a connection.
 async fn pair(secrets: [Option<Secret>; 2]) -> [Member; 2] {
     let configure = |tcp: Tcp, node: u64| match &secrets[node as usize - 1] {
         Some(secret) => tcp.with_secret(secret.clone()),

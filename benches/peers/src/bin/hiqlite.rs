@@ -1,5 +1,5 @@
-//! Measures hiqlite as 3 processes on 1 disk, under the load of the benchmark in `examples/sqlite`.
-//! Prints the transactions per second.
+//! Measures hiqlite as three processes on one disk, under the load of the benchmark in
+//! `examples/sqlite`. Prints the transactions per second.
 //!
 //! The logs are synced before an acknowledgement (`LogSync::Immediate`), which is not hiqlite's
 //! default. Snapshots are off, which favours hiqlite: by default it copies its whole database every

@@ -1,6 +1,6 @@
 //! Measures latency against the rate of writes, for quorate and for openraft.
 //!
-//! Each system runs as 3 processes on an emulated network, with synced logs on one disk and the
+//! Each system runs as three processes on an emulated network, with synced logs on one disk and the
 //! same [state machine](table). The load generator runs in the leader's process. The steps of the 2
 //! ladders alternate. Every member takes a snapshot in the middle of every step. After a step, all
 //! members of the system must reach the same state.

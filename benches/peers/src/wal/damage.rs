@@ -14,8 +14,8 @@ use bytes::Bytes;
 use super::{Log, Open, okaywal, ours, payload, raft_engine};
 use crate::Failure;
 
-/// Number of acknowledged entries, each synced separately. They fill 3 segments in the logs that
-/// are opened with small segments.
+/// Number of acknowledged entries, each synced separately. They fill three segments in the logs
+/// that are opened with small segments.
 const ENTRIES: u64 = 96;
 const SECTOR: u64 = 512;
 

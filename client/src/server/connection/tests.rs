@@ -6,7 +6,7 @@ use tokio::time::sleep;
 
 use super::*;
 
-/// Writes 2 frames, the first with the reservation `first`, to a client that starts reading after
+/// Writes two frames, the first with the reservation `first`, to a client that starts reading after
 /// `pause`. Returns the received text.
 async fn received_after_a_pause(first: Reservation, pause: Duration) -> String {
     let config = ClientListenerConfig::default();

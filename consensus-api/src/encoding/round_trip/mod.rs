@@ -2,7 +2,7 @@
 //! otherwise.
 //!
 //! A type's `Serialize` and `Deserialize` implementations can disagree, and postcard's bytes do not
-//! reveal that. The check has 3 steps:
+//! reveal that. The check has three steps:
 //! 1. [`probe`] records once per type what `Deserialize` asks for: the type's [`schema`].
 //! 2. [`checker`] compares each call of `Serialize` with the schema while writing the bytes. Plain
 //!    types match and need no further check.

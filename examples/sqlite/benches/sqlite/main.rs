@@ -1,4 +1,4 @@
-//! Measures replicated SQLite as 3 processes on 1 disk, and prints a Markdown table. It reads
+//! Measures replicated SQLite as three processes on one disk, and prints a Markdown table. It reads
 //! `/proc`, so it needs Linux.
 
 #![allow(clippy::cast_precision_loss, reason = "approximate values suffice")]

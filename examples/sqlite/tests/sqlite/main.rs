@@ -17,7 +17,7 @@ use replicated_sqlite::{Command, Outcome, Sqlite, Statement, Value};
 use rusqlite::Connection;
 use tempfile::TempDir;
 
-/// A cluster of 1 member in this process.
+/// A cluster of one member in this process.
 struct Single {
     node: Node<OnDisk<Sqlite>>,
     directory: TempDir,

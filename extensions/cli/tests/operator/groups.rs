@@ -25,8 +25,8 @@ fn setup() -> ClusterSetup<Raft, SharedFileLog, Tcp> {
         .on_tcp()
 }
 
-/// Starts 3 hosts, and returns them with their endpoints. Each group's sum starts at the group's
-/// number.
+/// Starts three hosts, and returns them with their endpoints. Each group's sum starts at the
+/// group's number.
 async fn machines(setup: &ClusterSetup<Raft, SharedFileLog, Tcp>) -> (Vec<Machine>, String) {
     let mut machines = Vec::new();
     for id in 1..=3 {

@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 use crate::files::{ANY_PORT, accept_backup, restore_listener};
 use crate::{cluster, endpoints, run_until, run_with_streams};
 
-/// Runs a command with `--json`, asserts that it succeeds and prints exactly 1 value, and returns
+/// Runs a command with `--json`, asserts that it succeeds and prints exactly one value, and returns
 /// the value.
 pub(crate) async fn json_output(endpoints: &str, arguments: &str) -> Value {
     let (code, [out, error]) = run_with_streams(endpoints, &format!("{arguments} --json")).await;

@@ -41,7 +41,7 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 
 type Nodes = Vec<(Node<Sum>, ClientListener)>;
 
-/// Starts 3 members and a fourth node that waits to join, each with a client listener.
+/// Starts three members and a fourth node that waits to join, each with a client listener.
 async fn cluster() -> Nodes {
     cluster_on(&LocalNetwork::new()).await
 }

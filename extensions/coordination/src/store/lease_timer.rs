@@ -139,7 +139,7 @@ impl LeaseTimer {
     /// without the stalls that do not count.
     fn record_renewals(&mut self, leases: &Leases, time: Duration) {
         for (serial, lease) in leases.renewals_from(self.next_serial) {
-            // The lease clock never gains more than 1 step on real time.
+            // The lease clock never gains more than one step on real time.
             let age_ms = leases
                 .clock_ms
                 .saturating_sub(leases.renewed_at_ms(lease) + STEP_MAX_MS);

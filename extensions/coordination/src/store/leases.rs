@@ -7,7 +7,7 @@
 //! their commands. A single step is capped at [`STEP_MAX_MS`]. The lease clock thus stops while
 //! there is no leader, and a client that could not renew during the outage keeps its remaining TTL.
 //!
-//! A wait may have started before a renewal, so each lease gets its TTL plus 1 step. Steps are
+//! A wait may have started before a renewal, so each lease gets its TTL plus one step. Steps are
 //! short while any lease is about to expire, and long otherwise. A short lease thus expires soon
 //! after its TTL, and long leases cost few log entries.
 //!

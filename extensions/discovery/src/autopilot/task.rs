@@ -95,7 +95,7 @@ impl<S: StateMachine> Task<S> {
         }
     }
 
-    /// Handles join requests and periodic polls, with at most 1 membership change in flight.
+    /// Handles join requests and periodic polls, with at most one membership change in flight.
     async fn run_loop(mut self, mut requests: mpsc::Receiver<(SocketAddr, JoinRequest)>) {
         let _check = report_conditions(&self.node, self.conditions.subscribe());
         let mut poll = interval(POLL_INTERVAL);

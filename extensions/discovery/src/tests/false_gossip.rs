@@ -1,5 +1,5 @@
 //! Real nodes with arbitrary false gossip: no acknowledged write is lost, replicas do not diverge,
-//! and each term has at most 1 leader.
+//! and each term has at most one leader.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

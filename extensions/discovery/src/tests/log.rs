@@ -159,8 +159,8 @@ impl Network {
         self.reachable_members(at).map(|(node, _)| node).collect()
     }
 
-    /// Records the addresses at which `leader` reaches the members, unless 2 members would share an
-    /// address.
+    /// Records the addresses at which `leader` reaches the members, unless two members would share
+    /// an address.
     fn record_addresses(&mut self, leader: usize) {
         let mut found: BTreeMap<u64, String> = self.reachable_members(leader).collect();
         while let Some(blocked) = found.iter().find_map(|(node, address)| {

@@ -278,8 +278,8 @@ fn autopilot_under_faults_stays_safe_and_repairs_cluster() {
                 "too few voters are left"
             );
         }
-        // Recovery phase: all killed machines return at new addresses, and at least 1 machine runs
-        // at a seed.
+        // Recovery phase: all killed machines return at new addresses, and at least one machine
+        // runs at a seed.
         (network.log.false_gossip_rate, network.delay_max) = (0.0, SECOND / 100);
         network
             .processes

@@ -1,4 +1,4 @@
-//! Test of an unassigned machine that receives gossip from 2 clusters with the same name.
+//! Test of an unassigned machine that receives gossip from two clusters with the same name.
 
 use std::time::Duration;
 

@@ -21,7 +21,7 @@ use crate::{Failure, runtime};
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 /// The unit in which Linux reports the CPU time of a process.
 const TICK: Duration = Duration::from_millis(10);
-/// A cluster counts as idle if it uses at most 2 ticks of CPU time in this interval.
+/// A cluster counts as idle if it uses at most two ticks of CPU time in this interval.
 const IDLE: Duration = Duration::from_millis(100);
 const CLIENT_PORT: u16 = 2379;
 const PEER_PORT: u16 = 2380;

@@ -69,7 +69,7 @@ impl Program {
         }))
     }
 
-    /// Returns the approximate number of writes between 2 snapshots, with the program's default
+    /// Returns the approximate number of writes between two snapshots, with the program's default
     /// settings.
     pub const fn writes_per_snapshot(&self, value_bytes: usize) -> usize {
         match self.kind {

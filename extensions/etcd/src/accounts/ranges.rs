@@ -69,7 +69,7 @@ fn reaches(end: Option<&Bytes>, key: &Bytes) -> bool {
     end.is_none_or(|end| end >= key)
 }
 
-/// Returns the greater of 2 range ends, where `None` is unbounded.
+/// Returns the greater of two range ends, where `None` is unbounded.
 fn max_end(one: Option<Bytes>, other: Option<Bytes>) -> Option<Bytes> {
     Some(one?.max(other?))
 }

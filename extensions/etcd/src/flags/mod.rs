@@ -47,7 +47,7 @@ struct GivenFlag {
 pub enum Action {
     /// Run a member.
     Member(Flags),
-    /// Run 3 members on this machine.
+    /// Run three members on this machine.
     Local(Flags),
     /// Initialize a member of a new cluster from this snapshot file.
     Restore(PathBuf, Flags),

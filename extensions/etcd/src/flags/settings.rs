@@ -16,10 +16,10 @@ use super::tls::{ClientTlsSettings, PeerTlsSettings, TlsFlags};
 use super::url::{address, list};
 
 /// Interval at which the members compare state digests. The store updates its digest incrementally,
-/// so a comparison costs 1 entry per member.
+/// so a comparison costs one entry per member.
 const COMPARED_EVERY_ENTRIES: u64 = 10_000;
-/// Amount of log between snapshots: 4 times the default, because each snapshot writes all keys and
-/// their history.
+/// Amount of log between snapshots: four times the default, because each snapshot writes all keys
+/// and their history.
 const SNAPSHOT_EVERY_BYTES: u64 = 256 << 20;
 const SNAPSHOT_EVERY_ENTRIES: u64 = 400_000;
 
@@ -152,7 +152,7 @@ impl Settings {
         })
     }
 
-    /// Returns the settings of 3 members on this machine, with the ports of etcd's own example.
+    /// Returns the settings of three members on this machine, with the ports of etcd's own example.
     ///
     /// # Errors
     /// A message that names the flag and the remedy.
@@ -183,7 +183,7 @@ impl Settings {
                     .with_value("data-dir", format!("{data}/{name}"))
                     .with_value("wal-dir", wal),
             )?;
-            // The members share the memory of 1 process.
+            // The members share the memory of one process.
             settings
                 .server
                 .quota_bytes

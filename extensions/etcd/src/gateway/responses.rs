@@ -16,7 +16,7 @@ use crate::gateway::{errors, json_response};
 use crate::grpc::framing::{CHUNK_BYTES, PREFIX_BYTES};
 
 /// Size after which a message of a stream continues in another HTTP chunk. Some clients, such as
-/// OpenStack's `etcd3gw`, parse each chunk as 1 message, so this size exceeds the largest event.
+/// OpenStack's `etcd3gw`, parse each chunk as one message, so this size exceeds the largest event.
 const STREAM_CHUNK_BYTES: usize = 8 << 20;
 
 /// Awaits `future`, and fails at the `deadline`.

@@ -59,8 +59,8 @@ pub(super) async fn run(origin: Origin, directory: &DataDirectory) -> Result<Ori
     Ok(recovered)
 }
 
-/// Draws the suffix of the new name. Clusters that are recovered from 2 copies of a directory must
-/// differ too.
+/// Draws the suffix of the new name. Clusters that are recovered from two copies of a directory
+/// must differ too.
 fn random_suffix() -> Result<u64, String> {
     getrandom::u64()
         .map_err(|error| format!("--force-new-cluster: the system has no random numbers: {error}"))

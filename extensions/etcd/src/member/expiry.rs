@@ -65,7 +65,7 @@ impl MemberHandle {
     }
 
     /// Returns the time from a login or an extension to the token's expiry, in milliseconds. Beyond
-    /// the lifetime, it has 1 step by which log time may lag, and 1 step in which uses need no
+    /// the lifetime, it has one step by which log time may lag, and one step in which uses need no
     /// extension.
     pub(crate) fn token_validity_ms(&self) -> u64 {
         millis(self.token_lifetime() + 2 * self.token_step())

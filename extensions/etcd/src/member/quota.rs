@@ -39,7 +39,7 @@ impl ServerConfig {
     }
 }
 
-/// Returns the largest quota that is safe with `memory_bytes`. A member holds 2 states while it
+/// Returns the largest quota that is safe with `memory_bytes`. A member holds two states while it
 /// installs a snapshot, or while it writes a snapshot of history that is being compacted. The last
 /// third is for deletes, responses and the allocator's fragmentation.
 pub(crate) fn quota_within(memory_bytes: u64) -> u64 {

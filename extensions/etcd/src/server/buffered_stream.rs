@@ -24,8 +24,10 @@ const BUFFER_BYTES_MAX: usize = 64 << 10;
 /// The HTTP connection owns one clone, and [`drive`](Self::drive) is called on another.
 pub(crate) struct BufferedStream<I>(Arc<Mutex<Buffer<I>>>);
 
+/// The state that the clones of a `BufferedStream` share.
 struct Buffer<I> {
     stream: I,
+    /// Replaces the invalid `:authority` header that some etcd clients send.
     filter: AuthorityFilter,
     bytes: Vec<u8>,
     /// Length of the prefix of `bytes` that is already written to `stream`.
@@ -73,6 +75,7 @@ impl<I: AsyncWrite + Unpin> BufferedStream<I> {
 }
 
 impl<I: AsyncWrite + Unpin> Buffer<I> {
+    /// Writes all buffered bytes to the stream, and flushes it.
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while self.sent < self.bytes.len() {
             match ready!(Pin::new(&mut self.stream).poll_write(cx, &self.bytes[self.sent..]))? {

@@ -1,4 +1,7 @@
 //! Streams a snapshot at the client's pace. A stalled client occupies no thread.
+//!
+//! The stream is a database file in etcd's format (bbolt), followed by the SHA-256 hash of that
+//! file.
 
 use std::sync::Arc;
 
@@ -33,9 +36,11 @@ struct SnapshotStream {
     member: MemberHandle,
     /// The writer and the running hash of its output. `None` once the final hash is queued.
     writing: Option<(Writer, Sha256)>,
+    /// Encoded bytes that the next messages carry.
     unsent: Bytes,
     /// Number of database bytes that are not sent yet.
     remaining_bytes: u64,
+    /// This download's share of the budget for unsent keys, released when the download ends.
     _permit: OwnedSemaphorePermit,
 }
 
@@ -88,7 +93,10 @@ async fn read_state(member: &MemberHandle) -> Result<(Store, Arc<Accounts>), Sta
     if linearizable.is_ok() || last == Index::ZERO {
         return linearizable;
     }
+    // Check the caller against the applied state first, because a replay of the log is expensive.
+    // `LOCAL` reads that state without contacting other members.
     member.require_root(LOCAL).await?;
+    // Entries that are not applied may still be committed, so the snapshot must include them.
     let state = match member.log_replay().get().cloned() {
         _ if applied >= last => member.read(LOCAL, read).await?,
         None => return linearizable,
@@ -109,6 +117,7 @@ async fn read_state(member: &MemberHandle) -> Result<(Store, Arc<Accounts>), Sta
 }
 
 impl SnapshotStream {
+    /// Returns the next message and the remaining download, or `None` after the hash.
     async fn next(mut self) -> Result<Option<(SnapshotResponse, Self)>, Status> {
         if self.unsent.is_empty() {
             let Some((mut writer, mut hash)) = self.writing.take() else {

@@ -31,7 +31,7 @@ const MAGIC: &[u8; 8] = b"QRETCD01";
 /// previous version can read all other snapshots.
 const MAGIC_WITH_ACCOUNTS: &[u8; 8] = b"QRETCD02";
 /// Magic of a snapshot with alarms. It is followed by the length-prefixed alarms, and then by
-/// either of the other 2 formats.
+/// either of the other two formats.
 const MAGIC_WITH_ALARMS: &[u8; 8] = b"QRETCD03";
 /// Magic of a snapshot with quotas or extended tokens. It is followed by a length-prefixed
 /// [`LimitsPart`], and then by any other format.

@@ -9,7 +9,7 @@
 //! ETCD=http://127.0.0.1:2379 RECORD=1 cargo test -p quorate-etcd --test etcd every_call    records the responses
 //! ```
 //!
-//! Each file of the table has 1 request per line, followed by the indented response. Messages are
+//! Each file of the table has one request per line, followed by the indented response. Messages are
 //! in protobuf's text format. `KV/Put key: "a"` is a unary call, `w < create_request {...}` sends
 //! on the stream `w`, and `w >` waits for its next response. `ann | KV/Put ...` is a call with the
 //! token that `Auth/Authenticate` last returned for `ann`.

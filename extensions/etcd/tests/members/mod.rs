@@ -1,5 +1,5 @@
-//! Tests with 3 member processes, which are killed, stopped, restarted, joined by a fourth member,
-//! and restored.
+//! Tests with three member processes, which are killed, stopped, restarted, joined by a fourth
+//! member, and restored.
 
 mod deployments;
 mod joining;

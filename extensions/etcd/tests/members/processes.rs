@@ -288,7 +288,7 @@ impl Cluster {
     }
 
     /// Adds the user `root`, grants it its role and enables authentication. The array names the
-    /// member for each of the 3 steps.
+    /// member for each of the three steps.
     pub(crate) async fn enable_auth(&self, [adds, grants, enables]: [u64; 3]) {
         let root = || "root".to_owned();
         let add = AuthUserAddRequest {

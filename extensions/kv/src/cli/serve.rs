@@ -18,7 +18,7 @@ use crate::member::ports::check_distinct;
 use crate::member::waiting::Waiting;
 use crate::member::{ClientAuthentication, MemberConfig, RunningMember};
 
-/// Runs a cluster of 3 members in this process. The members communicate over TCP.
+/// Runs a cluster of three members in this process. The members communicate over TCP.
 pub(crate) async fn run_three(options: Options) -> Result<(), Explanation> {
     console::print(format_args!("data in {}", options.data.display()));
     let first_ports = [

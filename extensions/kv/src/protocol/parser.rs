@@ -2,7 +2,7 @@
 //! and arguments).
 //!
 //! A command is a RESP array of bulk strings. The crate `redis-protocol` decodes each string. This
-//! module decodes the array, for 3 reasons: parsing resumes where partial input ended, nested
+//! module decodes the array, for three reasons: parsing resumes where partial input ended, nested
 //! arrays cannot cause recursion, and limits are checked before anything is stored. The words are
 //! zero-copy slices of the input buffer.
 

@@ -142,7 +142,7 @@ impl<'a, R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<'a, R, W> {
         self.held_back.is_some() || !self.has_capacity() && !self.input.is_empty()
     }
 
-    /// Returns whether another command may start. An unauthenticated client has at most 1 command
+    /// Returns whether another command may start. An unauthenticated client has at most one command
     /// in flight.
     fn has_capacity(&self) -> bool {
         let is_unauthenticated = self.session.permission.is_none();

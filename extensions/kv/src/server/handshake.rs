@@ -11,7 +11,7 @@ use tokio::sync::Mutex;
 use tokio::task::yield_now;
 
 /// Runs `handshake`. Before each poll, acquires `lock` and yields, so that other ready tasks run
-/// between any 2 handshake steps.
+/// between any two handshake steps.
 pub(crate) async fn throttled<F: Future>(lock: &Mutex<()>, handshake: F) -> F::Output {
     let mut handshake = pin!(handshake);
     loop {

@@ -15,7 +15,7 @@ use crate::protocol::reply::{Protocol, Reply};
 use crate::state::command::{Command, Query, Response, Step};
 use crate::state::store::Store;
 
-/// Maximum number of keys that a query visits between 2 commands. For so few keys, another thread
+/// Maximum number of keys that a query visits between two commands. For so few keys, another thread
 /// would cost more than it saves.
 const INLINE_VISITS_MAX: usize = 1000;
 /// The first byte of an encoded [`TimedQuery::AtLogTime`]. No encoded [`Query`] begins with it, so

@@ -68,7 +68,7 @@ fn leader_killed_only_in_flight_request_has_unknown_outcome() {
         writer.join().expect("the writer does not panic")
     });
     let acknowledged = acknowledged.into_inner();
-    // A connection without pipelining has at most 1 request in flight.
+    // A connection without pipelining has at most one request in flight.
     assert!(unknown <= 1, "{unknown} requests ended unknown");
     let counted: i64 = cluster
         .query(follower, &["GET", "n"])

@@ -256,7 +256,7 @@ fn damaged_snapshot_of_only_member_prevents_start() {
     );
 }
 
-/// A tmpfs with space for 3 segments. Mounting needs privileges.
+/// A tmpfs with space for three segments. Mounting needs privileges.
 struct Mounted(PathBuf);
 
 impl Mounted {

@@ -12,7 +12,7 @@ use crate::files::Files;
 use crate::processes::{Cluster, MEMBERS};
 use crate::selected;
 
-/// Runs 3 members until each has logged its role. Writes their logs to files, and returns the
+/// Runs three members until each has logged its role. Writes their logs to files, and returns the
 /// paths.
 fn logs_of(files: &Files, configure: impl Fn(u64, &mut Command) -> &mut Command) -> [String; 3] {
     let mut cluster = Cluster::unstarted(&[]);

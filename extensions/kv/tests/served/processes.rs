@@ -58,12 +58,12 @@ impl DerefMut for Cluster {
 }
 
 impl Cluster {
-    /// Starts 3 members and waits for a leader.
+    /// Starts three members and waits for a leader.
     pub(crate) fn start() -> Self {
         Self::start_with(&[])
     }
 
-    /// Starts 3 members with additional `options`, and waits for a leader. The options may have
+    /// Starts three members with additional `options`, and waits for a leader. The options may have
     /// [placeholders](ProcessCluster::expand).
     pub(crate) fn start_with(options: &[&str]) -> Self {
         Self::unstarted(options).started()
@@ -81,7 +81,7 @@ impl Cluster {
         }
     }
 
-    /// Starts all 3 members, and waits for a leader.
+    /// Starts all three members, and waits for a leader.
     pub(crate) fn started(mut self) -> Self {
         MEMBERS.into_iter().for_each(|id| self.start_member(id));
         self.leader();

@@ -162,8 +162,8 @@ impl Machines {
     }
 }
 
-/// Follows the 3 steps of docs/rotation.md. In each step, a machine restarts while its peers are a
-/// step behind.
+/// Follows the three steps of docs/rotation.md. In each step, a machine restarts while its peers
+/// are a step behind.
 #[test]
 fn rotation_of_all_secrets_refuses_no_member() {
     let mut machines = Machines::new(3);

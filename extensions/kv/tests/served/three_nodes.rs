@@ -1,5 +1,5 @@
-//! `kv` without a subcommand: 3 nodes in a single process, as the first command of README.md starts
-//! them.
+//! `kv` without a subcommand: three nodes in a single process, as the first command of README.md
+//! starts them.
 
 use std::path::Path;
 use std::process::Command;
@@ -12,7 +12,7 @@ use tests::process::{Dialog, is_installed};
 use crate::processes::{command, connect, kv};
 use crate::selected;
 
-/// A process with 3 nodes, whose Redis ports are `first_port` and the next 2 ports.
+/// A process with three nodes, whose Redis ports are `first_port` and the next two ports.
 struct ThreeNodes {
     dialog: Dialog,
     first_port: u16,

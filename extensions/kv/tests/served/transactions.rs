@@ -182,7 +182,7 @@ fn transactions_and_scan_reply_as_in_redis() {
     assert_eq!(ours[1].exchange(&bytes), redis[1].exchange(&bytes));
 }
 
-/// Clients of all members transfer money between 2 accounts concurrently. The sum must stay
+/// Clients of all members transfer money between two accounts concurrently. The sum must stay
 /// constant.
 const ROUNDS: u64 = 40;
 

@@ -1,4 +1,4 @@
-//! Time and memory as the data grows: 2 hosts in this process, with log files, and 1 replica of
+//! Time and memory as the data grows: two hosts in this process, with log files, and one replica of
 //! each partition in redb.
 
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! The pause of a split: 3 hosts in this process, with log files and TCP, split a range in the
+//! The pause of a split: three hosts in this process, with log files and TCP, split a range in the
 //! middle while a client writes to each half.
 
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -59,7 +59,7 @@ impl<S: Partition> Partitions<S> {
     }
 
     /// Transfers the leadership of a group to the voter on the host `to`. The group's writes wait
-    /// meanwhile, for at most 1 election timeout. With
+    /// meanwhile, for at most one election timeout. With
     /// [`balance_leaders`](crate::PlannerConfig#structfield.balance_leaders), the planner reverts
     /// an imbalance that this call causes.
     ///

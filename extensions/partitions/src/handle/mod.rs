@@ -193,8 +193,8 @@ impl<S: Partition> Partitions<S> {
     }
 
     /// Groups items by the partitions of their keys, in the order of each group's first item. The
-    /// halves of a split in progress count as 2 partitions. After [`Error::Apart`], group the items
-    /// again.
+    /// halves of a split in progress count as two partitions. After [`Error::Apart`], group the
+    /// items again.
     ///
     /// # Errors
     /// [`Error::Unavailable`] if this host has not synced the map in time after its start.

@@ -1,4 +1,7 @@
 //! [`Layout`]: the initial partitions and hosts of a cluster.
+//!
+//! The *map* is the replicated record of each partition's keys and hosts. A *cut* is a key at which
+//! one range ends and the next begins.
 
 use consensus_api::{Membership, NodeId, OptionError};
 use serde::{Deserialize, Serialize};
@@ -31,6 +34,7 @@ pub(crate) struct Layout {
 }
 
 impl Layout {
+    /// Validates the settings. The error names the option that the user must correct.
     pub(crate) fn check(&self) -> Result<(), OptionError> {
         let reject = |option, problem: String| Err(OptionError::new(option, problem));
         let hosts = self.hosts.len();
@@ -84,6 +88,7 @@ impl Layout {
         &self.hosts[..self.copies.max(MAP_VOTERS_MIN).min(self.hosts.len())]
     }
 
+    /// Returns the hash slot or the key range of each initial partition, in order.
     pub(super) fn spans(&self) -> Vec<Span> {
         match &self.scheme {
             Scheme::Hash(count) => (0..*count)

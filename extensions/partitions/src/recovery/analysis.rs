@@ -3,7 +3,7 @@
 //!
 //! A map and the groups' logs may disagree in both directions. A surviving map may lack splits that
 //! groups have completed, and the survivor of a group may lack splits that the map has recorded. 2
-//! facts decide: a group's first key never changes, and of 2 groups with the same first key the
+//! facts decide: a group's first key never changes, and of two groups with the same first key the
 //! group with the higher id has replaced the other.
 
 use std::collections::{BTreeMap, BTreeSet};

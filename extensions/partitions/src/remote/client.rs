@@ -55,7 +55,7 @@ struct Shared {
 }
 
 impl<S: Partition> RemotePartitions<S> {
-    /// Connects through `connector`. No 2 clients may have the same `client_id`.
+    /// Connects through `connector`. No two clients may have the same `client_id`.
     pub(crate) async fn connect(
         connector: Connector,
         seeds: &[String],

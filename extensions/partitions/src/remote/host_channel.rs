@@ -10,7 +10,7 @@ use crate::remote::directory::Target;
 use crate::remote::dispatcher::{Dispatcher, decode};
 use crate::remote::protocol::Operation;
 
-/// A channel from a remote client to the [`ClientPolicy`](crate::ClientPolicy) of 1 host, for
+/// A channel from a remote client to the [`ClientPolicy`](crate::ClientPolicy) of one host, for
 /// requests that refer to state in the memory of that host. The channel never retries, and never
 /// changes its host.
 pub struct HostChannel {

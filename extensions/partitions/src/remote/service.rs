@@ -20,7 +20,7 @@ use crate::shard::request::{command_bytes, encoded, query_bytes};
 /// Lower bound of the size limit of a command or a query. The limit of the log does not apply to
 /// queries.
 const PAYLOAD_BYTES_MIN: usize = 64 << 10;
-/// Upper bound of the bytes in a request besides the command or query, for a span with 2 keys.
+/// Upper bound of the bytes in a request besides the command or query, for a span with two keys.
 const ENVELOPE_BYTES: usize = 2 * Map::CUT_BYTES_MAX + 256;
 /// Time for which the addresses from a health check are reused, so that the number of clients does
 /// not determine the rate of checks.
@@ -75,7 +75,7 @@ impl Service {
     ///
     /// A client from before a recovery of the map may only request a description, which gives that
     /// client the new ID. The hosts that have missed the recovery reject the client from then on,
-    /// so the client never alternates between the 2 generations.
+    /// so the client never alternates between the two generations.
     fn check_cluster(&self, request: &Request) -> Result<Option<ClusterId>, Error> {
         let context = self.partitions.context();
         let host = context.id;

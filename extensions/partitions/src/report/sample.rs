@@ -208,8 +208,8 @@ impl Page {
             .collect()
     }
 
-    /// Leaves replicas to the next page until the encoding fits into `bytes_max`, or only 1 replica
-    /// is left.
+    /// Leaves replicas to the next page until the encoding fits into `bytes_max`, or only one
+    /// replica is left.
     pub(super) fn shrink_to(&mut self, bytes_max: usize) {
         while self.replicas.len() > 1
             && postcard::to_stdvec(&(&*self, self.impediments()))

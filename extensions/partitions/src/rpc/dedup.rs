@@ -4,6 +4,9 @@
 //! Rejections are cached like any response: a rejected command must not execute when its frame
 //! arrives again. Eviction is safe, because an evicted call is ignored: at worst, its caller gets
 //! an unknown outcome.
+//!
+//! An *incarnation* is one run of a host's process. Each call of `mutated` guards a deliberate bug
+//! that only mutation tests enable.
 
 use consensus_api::internal::{DedupTable, RecentRequests, RequestState};
 use consensus_api::{Frame, NodeId};
@@ -27,17 +30,20 @@ const INCARNATIONS_MAX: usize = 2;
 /// eviction or a restart.
 pub(crate) struct ReceivedCommands {
     callers: DedupTable<Caller, INCARNATIONS_MAX>,
+    /// The latest token. Tokens have the type `Incarnation` because responses carry them as such.
     last_token: Incarnation,
 }
 
 /// The record of one incarnation of a calling host.
 struct Caller {
     token: Incarnation,
+    /// The recent calls by number, with the responses of those that have ended.
     calls: RecentRequests<Frame, CALLS_MAX, RESPONSE_BYTES_MAX>,
 }
 
 impl ReceivedCommands {
-    /// Returns an empty table, whose tokens follow this random incarnation.
+    /// Returns an empty table. Tokens count up from this host's random `incarnation`, so that a
+    /// restarted host does not repeat them.
     pub(crate) fn new(incarnation: Incarnation) -> Self {
         Self {
             callers: DedupTable::default(),

@@ -124,7 +124,7 @@ impl<S: Partition> DiskView<S> {
         Arc::new(Handle(self.database.clone()))
     }
 
-    /// Runs `read` between 2 transactions.
+    /// Runs `read` between two transactions.
     pub(super) fn between_commits<T>(
         &self,
         read: impl FnOnce(&OwnState, &dyn Database<S>) -> T,

@@ -1,5 +1,5 @@
-//! Tests of a split between 2 shards with duplicate, late and interleaved steps, and of the shard's
-//! encodings.
+//! Tests of a split between two shards with duplicate, late and interleaved steps, and of the
+//! shard's encodings.
 //!
 //! The old shard *seals* the *half* (it stops serving the keys from `m` on), sends it in chunks,
 //! and *releases* (drops) it.

@@ -13,7 +13,7 @@ use crate::map::Map;
 use crate::shard::import::{ImportStage, ImportStep};
 use crate::span::Span;
 
-/// Bytes reserved in a command for the metadata of a chunk: 2 keys and some integers.
+/// Bytes reserved in a command for the metadata of a chunk: two keys and some integers.
 const CHUNK_OVERHEAD_BYTES: usize = 2 * Map::CUT_BYTES_MAX + 256;
 
 /// Returns the maximum size in bytes of a chunk in a command of `command_bytes_max` bytes.

@@ -57,7 +57,7 @@ fn rows(world: &mut World) -> Rows {
     world.run_ok_on(host, async |actor| actor.scan().await)
 }
 
-/// Returns the rows and a backup of a cluster with 3 ranges.
+/// Returns the rows and a backup of a cluster with three ranges.
 fn source(engine: TestEngine) -> (Rows, Backup) {
     let mut world = World::filled(engine, 1, ClusterSpec::quiet(3));
     for at in ["f", "k"] {

@@ -271,7 +271,7 @@ fn growing_range(engine: TestEngine) -> Violations {
     world.finish()
 }
 
-/// Returns true if each group has its voters in 3 zones.
+/// Returns true if each group has its voters in three zones.
 fn is_spread(report: &Report) -> bool {
     report.groups().all(|group| {
         let zones = group

@@ -523,7 +523,7 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
     }
 
     /// Waits up to a second for a machine on which `holds` is true, and cuts its power at one of
-    /// its next 2 disk operations.
+    /// its next two disk operations.
     fn crash_when(&mut self, holds: fn(&ReplicaFaults, NodeId) -> bool) {
         let replica_faults = &self.fault_state.replica_faults;
         let hosts = healthy(self.sim);

@@ -121,8 +121,8 @@ impl KeyQueues {
         let (grant, granted) = oneshot::channel();
         let state = &mut *lock(&self.state);
         if !state.by_key.contains_key(key) {
-            // Only a conflict starts a queue. Otherwise a key that 1 client writes repeatedly would
-            // keep its queue for ever.
+            // Only a conflict starts a queue. Otherwise a key that one client writes repeatedly
+            // would keep its queue for ever.
             let mut may_start = claim.has_conflicted;
             may_start |= mutated("turns/any-waiter-starts-queue");
             if !may_start {

@@ -1,7 +1,7 @@
 //! A remote table's side of the queues of contended keys.
 //!
 //! A remote transaction waits in the queue of a host, usually the leader of the key's partition.
-//! That host also runs its commit. So the commits of all remote clients form 1 pipeline, and a
+//! That host also runs its commit. So the commits of all remote clients form one pipeline, and a
 //! waiting client writes nothing to the log.
 //!
 //! The client chooses the ID of the attempt. If the host does not respond, the client learns the

@@ -3,8 +3,8 @@
 //!
 //! A wall clock is ahead of log time either because it is wrong, or because all clocks were stepped
 //! forward and log time is catching up. Log time lags in this way only for steps of less than a
-//! day. The coordinator need not tell the 2 cases apart: it uses log time, and so advances no other
-//! clock.
+//! day. The coordinator need not tell the two cases apart: it uses log time, and so advances no
+//! other clock.
 
 use std::time::Duration;
 

@@ -1,4 +1,7 @@
 //! The limits of the garbage collection, which removes a tablet's old versions and outcomes.
+//!
+//! A *tablet* is the part of a table in one partition. Its *records* are the versions of values and
+//! the *outcomes* of decided transactions. Each command removes a bounded number of old records.
 
 use crate::protocol::TRANSACTION_BYTES_MAX;
 
@@ -10,6 +13,6 @@ pub(super) const COLLECTED_MAX: usize = 1024;
 /// Number of additional records that a command removes while a byte limit is exceeded. Even the
 /// smallest records add up to more bytes than a command can add.
 pub(super) const EXCESS_COLLECTED_MAX: usize = TRANSACTION_BYTES_MAX / 128;
-/// Bytes of history, and of outcomes, that a command removes at least while the byte limit is
+/// Bytes of old versions, and of outcomes, that a command removes at least while the byte limit is
 /// exceeded.
 pub(crate) const COLLECTED_BYTES_MIN: u64 = TRANSACTION_BYTES_MAX as u64;

@@ -17,7 +17,7 @@ use crate::tablet::ord_map;
 
 /// Maximum number of keys with a queue in one tablet.
 const QUEUES_MAX: usize = 1024;
-/// Maximum number of tickets in one queue. A coordinator has 1 ticket for all its transactions.
+/// Maximum number of tickets in one queue. A coordinator has one ticket for all its transactions.
 const TICKETS_MAX: usize = 1024;
 
 /// The queues of all contended keys of a tablet.

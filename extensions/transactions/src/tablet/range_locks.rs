@@ -1,5 +1,8 @@
 //! [`RangeLocks`]: the read locks on the ranges that prepared attempts have scanned. They prevent
 //! phantoms until the attempt is finished.
+//!
+//! An *attempt* is one try to commit a transaction. A *tablet* is the part of a table in one
+//! partition.
 
 use std::ops::Bound;
 
@@ -18,12 +21,14 @@ use crate::time::HybridTime;
 /// locks.
 const HOLDERS_MAX: usize = 256;
 
+/// The range locks of one tablet, by the attempt that holds them.
 #[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
 pub(super) struct RangeLocks {
     #[serde(deserialize_with = "ord_map::deserialize")]
     by_holder: OrdMap<Attempt, Vec<RangeLock>>,
 }
 
+/// A read lock that keeps other attempts from writing any key in `range`.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 struct RangeLock {
     range: KeyRange,
@@ -89,6 +94,7 @@ impl RangeLocks {
                 };
                 Some(LockRecord {
                     held_key,
+                    // The count covers locks on single keys, not ranges.
                     key_count: 0,
                     time: *time,
                 })

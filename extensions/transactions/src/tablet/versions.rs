@@ -166,7 +166,7 @@ impl Versions {
     }
 
     /// Returns the key that divides the newest versions into halves of equal size, or `None` if
-    /// there are fewer than 2 keys.
+    /// there are fewer than two keys.
     pub(super) fn middle_key(&self) -> Option<&Bytes> {
         self.values.key_after(self.data_bytes() / 2)
     }

@@ -1,6 +1,6 @@
 //! Transactions that write keys without reading them, so that only locks and clocks order them.
-//! Each transaction writes its number to one key of every partition, so all 3 keys must be equal at
-//! every timestamp.
+//! Each transaction writes its number to one key of every partition, so all three keys must be
+//! equal at every timestamp.
 
 use std::sync::{Arc, Mutex};
 
@@ -11,7 +11,8 @@ use super::scripted::PARTITION_KEYS;
 use super::world::{Backend, HOSTS, Scenario, World};
 use crate::{HybridTime, Table};
 
-/// Writes `number` to all 3 keys. Returns a timestamp at or after the commit, or `None` on error.
+/// Writes `number` to all three keys. Returns a timestamp at or after the commit, or `None` on
+/// error.
 async fn overwrite(table: Table, number: u64) -> Option<HybridTime> {
     let mut keys = PARTITION_KEYS.map(key);
     keys.rotate_left(number as usize % PARTITION_KEYS.len());

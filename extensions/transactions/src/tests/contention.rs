@@ -140,8 +140,8 @@ fn assert_fair(results: &[Ended], count: usize) {
     assert!(all(0).max() < all(count - 1).min());
 }
 
-/// Asserts that no other client has finished more than 2 transactions during any later transaction
-/// of a client.
+/// Asserts that no other client has finished more than two transactions during any later
+/// transaction of a client.
 fn assert_round_robin(results: &[Ended], clients: u64) {
     for client in 0..clients {
         let ends: Vec<usize> = (0..results.len())
@@ -175,7 +175,7 @@ fn hot_key_with_120_remote_clients_is_fair_and_not_slower_than_1_client() {
         );
         assert!(contended <= alone);
         assert_round_robin(&results, 120);
-        // The excess transactions of 1 table are ordered by arrival. So a client that commits
+        // The excess transactions of one table are ordered by arrival. So a client that commits
         // before the queue exists keeps that lead.
         if tasks == 1 {
             // The first client commits several times while the others learn of the conflict. The

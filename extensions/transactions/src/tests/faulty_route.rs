@@ -1,5 +1,5 @@
 //! [`FaultyRoute`]: a route that duplicates and delays commands, drops responses, and crashes the
-//! process between any 2 commands.
+//! process between any two commands.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};

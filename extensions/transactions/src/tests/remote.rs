@@ -43,7 +43,7 @@ fn access() -> ClientAccess {
         })
 }
 
-/// Starts 3 hosts, with ranges that are cut at "m".
+/// Starts three hosts, with ranges that are cut at "m".
 async fn start() -> Vec<Member> {
     let setup = ClusterSetup::<Raft>::new("table", 1..=3).for_hosts();
     let config = TableConfig::default()

@@ -17,7 +17,7 @@ use crate::turn_protocol::{TurnAction, TurnRequest, TurnResponse};
 /// The time that a message takes between a client and its host.
 const LATENCY: Duration = Duration::from_micros(200);
 
-/// A fault that is injected into 1 request.
+/// A fault that is injected into one request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum RequestFault {
     /// The request is not sent, and the client knows that.

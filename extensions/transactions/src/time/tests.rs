@@ -58,7 +58,7 @@ impl Timer for ManualClock {
     }
 }
 
-/// Lets 5 processes exchange timestamps in random order. Returns each tick with the true time.
+/// Lets five processes exchange timestamps in random order. Returns each tick with the true time.
 fn gossip(seed: u64, wall: impl Fn(u64, &mut Random) -> LogTime) -> Vec<(HybridTime, u64)> {
     let mut random = Random::new(seed);
     let mut clocks = [HybridClock::default(); 5];

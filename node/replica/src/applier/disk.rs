@@ -112,7 +112,7 @@ impl AnyApplier {
     }
 
     /// Applies the next entries, and returns the responses for each entry. A state on disk commits
-    /// them in 1 transaction, and in a further transaction from each change of the agreed version
+    /// them in one transaction, and in a further transaction from each change of the agreed version
     /// on, and after the marker of a comparison. The responses are kept only for the positions in
     /// `entries` at which `is_awaited` returns true, because each response needs an allocation.
     pub fn apply_all(

@@ -5,7 +5,7 @@
 //! Ongaro's thesis, section 6.3, and *Patterns of Distributed Systems*, "Idempotent Receiver".
 //!
 //! Sessions are replicated state: every replica makes the same changes at the same entries, based
-//! only on the log and on log time. The cache is bounded in 3 ways: the client acknowledges
+//! only on the log and on log time. The cache is bounded in three ways: the client acknowledges
 //! responses, each session has an idle timeout, and [`Limits`] evict the session that would expire
 //! first. A command of an expired session is rejected, and never applied again.
 

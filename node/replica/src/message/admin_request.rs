@@ -35,7 +35,7 @@ pub enum AdminRequest {
         /// The new address.
         address: String,
     },
-    /// Readmits a member that lost its data, in 2 steps. The first request demotes a voter to a
+    /// Readmits a member that lost its data, in two steps. The first request demotes a voter to a
     /// learner, and keeps its old store ID. Once that is committed, the same request replaces the
     /// old store ID with the new store ID.
     Readmit {

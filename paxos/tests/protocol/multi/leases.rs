@@ -22,7 +22,7 @@ fn leased() -> Cluster {
     cluster
 }
 
-/// Returns voters `1..=count` with leases and a window of 8 slots.
+/// Returns voters `1..=count` with leases and a window of eight slots.
 fn with_small_window(count: u64) -> Cluster {
     Cluster::with_options(
         voters(1..=count),

@@ -9,8 +9,8 @@ use crate::multi::{
     leader_info, log_of, sizes, timing, value, windowed,
 };
 
-/// Returns 3 voters with the given window, and the entries that an earlier leader left in `slots`
-/// of node 2.
+/// Returns three voters with the given window, and the entries that an earlier leader left in
+/// `slots` of node 2.
 fn with_values_in_slots(
     window: u64,
     slots: impl IntoIterator<Item = u64>,

@@ -8,8 +8,8 @@ use crate::multi::{
     value, voters, windowed,
 };
 
-/// Returns 3 voters with a phase 1 quorum of `promises`, and the entries that were placed in their
-/// logs as (node, slot, ballot).
+/// Returns three voters with a phase 1 quorum of `promises`, and the entries that were placed in
+/// their logs as (node, slot, ballot).
 fn with_accepted_values(promises: usize, logs: &[(u64, u64, Generation)]) -> (Cluster, Vec<Entry>) {
     let options = MultiPaxosConfig::default().phase_1_quorum(Some(promises));
     let mut cluster = Cluster::with_options(voters(1..=3), options, 1);

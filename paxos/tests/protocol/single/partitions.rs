@@ -58,7 +58,7 @@ fn hub_after_quorum_loss_keeps_writing() {
     for count in [3, 5] {
         let mut cluster = Cluster::connected(count);
         let (writes, slowest) = try_writes(&mut cluster, &Links::star(1, 2..=count));
-        // With 3 members, each spoke forms a quorum with the hub.
+        // With three members, each spoke forms a quorum with the hub.
         let expected: Vec<bool> = (1..=count).map(|id| id == 1 || count == 3).collect();
         assert_eq!(writes, expected, "{count} members");
         assert!(

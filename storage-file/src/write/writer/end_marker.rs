@@ -51,7 +51,7 @@ impl Writer {
     /// Writes an end marker without syncing. Until the marker is written, damage to the last write
     /// group looks like a torn write.
     ///
-    /// The 2 batches of the marker are in different blocks, so that damage to the end of the log
+    /// The two batches of the marker are in different blocks, so that damage to the end of the log
     /// leaves one of them. On a full disk the marker may be omitted.
     pub(crate) fn write_end_marker(&mut self, marker: EndMarker) -> Result<(), StorageError> {
         self.unmarked_since = None;

@@ -64,7 +64,7 @@ fn interleaved_groups_with_same_indices_stay_separate() {
         (0..3).for_each(|group| drop(host.submit(group, put([entries_of(group)[at].clone()]))));
     }
     host.poll_storage().unwrap();
-    // Check 3 states: as written, as recovered, and as rewritten by the first start.
+    // Check three states: as written, as recovered, and as rewritten by the first start.
     for _ in 0..3 {
         assert!((0..3).all(|group| host.entries(group).unwrap() == entries_of(group)));
         disk.crash();

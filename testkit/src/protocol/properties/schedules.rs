@@ -28,7 +28,7 @@ pub struct Odds {
     pub crash: u64,
     /// Probability that a crashed member does not restart immediately.
     pub stay_down: u64,
-    /// Probability that a change of the network partitions it into 2 sides.
+    /// Probability that a change of the network partitions it into two sides.
     pub split: u64,
     /// Probability that a change of the network that is no partition cuts random one-way links.
     pub cut: u64,

@@ -107,7 +107,7 @@ pub(crate) fn count_stopped_thread() {
     due.iter().for_each(|waiter| _ = waiter.wake());
 }
 
-/// A step at which loom may switch threads. Loom explores both orders of any 2 steps on the same
+/// A step at which loom may switch threads. Loom explores both orders of any two steps on the same
 /// value. A step synchronises no memory.
 #[derive(Default, Debug)]
 pub(crate) struct SwitchPoint(loom::sync::Condvar);

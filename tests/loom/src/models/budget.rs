@@ -24,7 +24,7 @@ models! {
 }
 
 const BYTES_MAX: usize = 10;
-/// The size of a request. Only 1 request fits into a budget.
+/// The size of a request. Only one request fits into a budget.
 const BYTES: usize = 6;
 
 /// A client's side of a budget.

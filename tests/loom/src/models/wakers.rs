@@ -16,8 +16,8 @@ models! {
     readiness_woken_during_poll_sees_every_event: [4, 5],
 }
 
-/// Returns a source that is ready once another thread has counted 2 events. Only the wake-ups make
-/// the events visible.
+/// Returns a source that is ready once another thread has counted two events. Only the wake-ups
+/// make the events visible.
 fn two_events() -> impl FnMut(&mut Context<'_>) -> Poll<()> {
     let events = Arc::new(AtomicUsize::new(0));
     let mut counted = Some(events.clone());

@@ -1,5 +1,5 @@
 //! [`DiskPartitions`]: `examples/disk-partitions`, whose ranges keep their state in redb. A
-//! transaction is limited to 1 partition.
+//! transaction is limited to one partition.
 
 use anyhow::Result;
 use disk_partitions::{CLUSTER, Command, Operation, Texts};

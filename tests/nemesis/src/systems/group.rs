@@ -21,7 +21,7 @@ pub(super) struct Group<'a> {
 }
 
 impl<'a> Group<'a> {
-    /// Starts 3 members.
+    /// Starts three members.
     pub(super) fn start(cluster: &'a Cluster, engine: Engine, program: Program) -> Result<Self> {
         let group = Self {
             cluster,

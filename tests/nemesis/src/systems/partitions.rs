@@ -21,14 +21,14 @@ use crate::cluster::{
 };
 use crate::options::{Engine, Options};
 
-/// The initial hosts. A partition has 3 replicas, so a replica can always move.
+/// The initial hosts. A partition has three replicas, so a replica can always move.
 const HOSTS: [u64; 4] = [1, 2, 3, 4];
 /// The number of hosts onto which the backup is restored.
 const RESTORED_HOSTS: u64 = 3;
 /// The number of hosts that are lost before a recovery. Each group keeps a survivor, and some group
 /// loses its majority.
 const LOST_HOSTS: usize = 2;
-/// The number of zones of a run with `--planner`. Any 4 consecutive hosts cover all zones.
+/// The number of zones of a run with `--planner`. Any four consecutive hosts cover all zones.
 const ZONES: u64 = 3;
 /// The options of a host in a run with `--planner`. The ranges of the workloads soon exceed this
 /// size.

@@ -26,7 +26,7 @@ const OPERATIONS_PER_CONNECTION: u64 = 25;
 /// A transaction of a client. Times are nanoseconds since the start of the history.
 #[derive(Clone, Debug)]
 pub(super) struct Operation {
-    /// A process has at most 1 operation in flight. So a client becomes a new process after an
+    /// A process has at most one operation in flight. So a client becomes a new process after an
     /// unknown outcome.
     pub(super) process: u64,
     pub(super) invoked: u64,

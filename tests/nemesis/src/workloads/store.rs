@@ -71,7 +71,7 @@ impl Failure {
 
 /// A client of the system under test.
 pub(crate) trait Store {
-    /// Executes steps on distinct keys as 1 transaction. Returns a text for each step. Only the
+    /// Executes steps on distinct keys as one transaction. Returns a text for each step. Only the
     /// texts of reads have a meaning.
     fn execute(&mut self, steps: &[Step]) -> Result<Vec<String>, Failure>;
 

@@ -77,7 +77,7 @@ fn string(text: &str, is_huffman: bool) -> Vec<u8> {
     [encoded, bytes].concat()
 }
 
-/// Returns a connection with 3 requests, whose bodies resemble requests. `name` precedes the
+/// Returns a connection with three requests, whose bodies resemble requests. `name` precedes the
 /// encoded authority `value`.
 fn connection(name: &[u8], value: &[u8], flags: u8) -> Vec<u8> {
     let is_padded = usize::from(flags & PADDED != 0);

@@ -1,6 +1,6 @@
 //! The key that signs tokens, and its replacement after a restore.
 //!
-//! All copies that are restored from 1 file begin with the same key, so that key must not sign or
+//! All copies that are restored from one file begin with the same key, so that key must not sign or
 //! verify any token. A key that a member generates is random, and ends with a tag over the
 //! cluster's name. A restored cluster has a new name, so its key has no valid tag and is
 //! *inherited*. An inherited key verifies no token, and the first login replaces it.

@@ -53,7 +53,7 @@ fn large_store(options: &str) -> Store {
     store
 }
 
-/// Sends `lines` in 1 pipeline, and returns the encoded replies.
+/// Sends `lines` in one pipeline, and returns the encoded replies.
 async fn pipelined(node: Node<Store>, lines: &[&str]) -> BytesMut {
     let mut pipeline = Pipeline::new(node);
     let mut out = BytesMut::new();

@@ -84,7 +84,7 @@ fn peer_with_tls_among_peers_without_is_rejected() {
     );
 }
 
-/// Covers each of the 3 files missing or with wrong contents, and the valid files of another
+/// Covers each of the three files missing or with wrong contents, and the valid files of another
 /// member.
 #[test]
 fn invalid_certificate_files_prevent_start() {

@@ -154,7 +154,7 @@ pub(super) fn export_of_sealed_half<S: Storage>() -> Violations {
     violations
 }
 
-/// Returns the backup and the rows of a cluster with 2 ranges.
+/// Returns the backup and the rows of a cluster with two ranges.
 fn backup_of_two_ranges<S: Storage>() -> (Backup, Rows) {
     let (mut source, _) = Cluster::<S>::filled(4, 1);
     source.world.run_ok_on(1, async |actor| {
@@ -403,8 +403,8 @@ fn sizes<S: Storage>() -> Violations {
     cluster.finish()
 }
 
-/// Cuts the power of all hosts, or kills 1 host, at a random point after the seal. Returns true if
-/// the split was in progress then.
+/// Cuts the power of all hosts, or kills one host, at a random point after the seal. Returns true
+/// if the split was in progress then.
 fn interrupt_split_on_disk(seed: u64) -> bool {
     let (mut cluster, requests) = Cluster::<Disk>::filled(seed, 3);
     until_sealed(&mut cluster);

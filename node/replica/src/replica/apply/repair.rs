@@ -1,8 +1,8 @@
 //! [`Repairs`]: takes the snapshots that replace damaged data, and retries failed snapshots.
 //!
 //! A damaged snapshot is replaced by a snapshot with a higher index. Transfers identify a snapshot
-//! by its mark, store and length, but 2 snapshots of the same state may differ in their bytes. With
-//! the same index, a peer could resume a transfer and join parts of both. So if the damaged
+//! by its mark, store and length, but two snapshots of the same state may differ in their bytes.
+//! With the same index, a peer could resume a transfer and join parts of both. So if the damaged
 //! snapshot has the latest state, the node first commits an entry without effect.
 
 use std::time::Duration;

@@ -175,7 +175,7 @@ impl Timekeeper {
         let round_trip = now.since(asked);
         let read_at = match known {
             _ if round_trip <= ROUND_TRIP_MAX => asked + round_trip / 2,
-            // One of the 2 processes was paused. The peer's wall clock, compared with its earlier
+            // One of the two processes was paused. The peer's wall clock, compared with its earlier
             // report, shows when it responded.
             Some((before, wall)) => before.monotonic_time_of(wall).max(asked).min(now),
             None => now,

@@ -313,7 +313,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Starts a leadership transfer if this node is the leader. Call it before a graceful stop.
-    /// [`is_quiet`](Self::is_quiet) returns `false` during the transfer, for at most 1 election
+    /// [`is_quiet`](Self::is_quiet) returns `false` during the transfer, for at most one election
     /// timeout.
     pub fn hand_over(&mut self, now: Time) {
         self.cx.now = now;

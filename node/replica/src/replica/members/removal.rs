@@ -1,6 +1,6 @@
 //! [`RemovalDetector`]: detects that this node was removed from its cluster.
 //!
-//! There are 2 sources of evidence. The first is **the node's own log**: a committed membership
+//! There are two sources of evidence. The first is **the node's own log**: a committed membership
 //! without this node follows a membership with it. That does not count if a leader keeps sending,
 //! because then the node was added again. The second is **another member** that does not know this
 //! node, and has reached at least the entry that made this node a member. A lagging member or an

@@ -1,7 +1,7 @@
 //! [`StateBeforeLog`]: ensures that a replica applies entry 1 only to the cluster's initial state.
 //!
 //! A cluster with an initial state has no entry 1, because its log begins after a snapshot. Entry 1
-//! exists in 2 cases:
+//! exists in two cases:
 //!
 //! * The initial state was blank, or the storage keeps no snapshots. The origin has the digest of
 //!   the state, and each replica compares its own digest with it.

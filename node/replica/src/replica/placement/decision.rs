@@ -12,7 +12,7 @@ use crate::placement_status::MoveReason;
 /// Number of consecutive reports in which a voter must be ready before it gets leadership.
 const READY_REPORTS_MIN: u32 = 2;
 /// Number of reports in which a voter must show a gain, without interruption, before it gets
-/// leadership. They span 3 election timeouts.
+/// leadership. They span three election timeouts.
 const GAIN_REPORTS_MIN: u32 = 6;
 /// Minimum gain in latency, in percent of the leader's estimate.
 const GAIN_PERCENT_MIN: u32 = 20;

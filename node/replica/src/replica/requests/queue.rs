@@ -77,7 +77,7 @@ pub(crate) struct ProposalBatch<P> {
     omitted: u32,
 }
 
-/// A position between 2 commands of a batch, given as the tickets, commands and bytes before it.
+/// A position between two commands of a batch, given as the tickets, commands and bytes before it.
 #[derive(Clone, Copy, Default, Debug)]
 struct Position {
     tickets: usize,

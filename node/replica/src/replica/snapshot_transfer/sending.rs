@@ -1,6 +1,6 @@
 //! [`OutgoingTransfers`]: the sending side of snapshot transfers.
 //!
-//! Each peer gets 1 chunk at a time: a chunk is read, sent and acknowledged before the next chunk
+//! Each peer gets one chunk at a time: a chunk is read, sent and acknowledged before the next chunk
 //! is read. So a transfer needs the memory of a single chunk, and a receiver that restarts reports
 //! where to resume. The timeout adapts to the measured time per chunk, so a rate-limited lane
 //! causes no retransmissions.
@@ -350,7 +350,7 @@ mod tests {
         transfers
     }
 
-    /// Sends a snapshot of 8 chunks over a lane that takes `chunk_takes` per chunk. Returns the
+    /// Sends a snapshot of eight chunks over a lane that takes `chunk_takes` per chunk. Returns the
     /// number of chunks sent, and the end time.
     fn send(chunk_takes: Duration) -> (u64, Time) {
         let mut transfers = OutgoingTransfers::new(RETRY_AFTER);

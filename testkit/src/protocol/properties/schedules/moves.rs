@@ -222,7 +222,7 @@ impl<E: Engine> Schedule<E> {
             .unwrap_or_default()
     }
 
-    /// Heals the network, and then possibly partitions it into 2 sides or cuts random one-way
+    /// Heals the network, and then possibly partitions it into two sides or cuts random one-way
     /// links.
     fn cut_links(&mut self) {
         self.cut.clear();

@@ -42,7 +42,7 @@ impl Held {
 }
 
 impl Gateway {
-    /// Grants a lease with 1 key, and returns its ID.
+    /// Grants a lease with one key, and returns its ID.
     fn grant(&self) -> Result<u64> {
         let granted = self.call(
             "lease/grant",

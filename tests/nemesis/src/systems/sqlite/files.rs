@@ -11,7 +11,7 @@ use rusqlite::{Connection, OpenFlags, Row};
 
 use crate::cluster::{Cluster, data};
 
-/// Selects the replicated tables. The other 2 tables depend on how a member has divided the log
+/// Selects the replicated tables. The other two tables depend on how a member has divided the log
 /// into batches.
 const TABLES: &str = "SELECT name FROM sqlite_schema WHERE type = 'table' AND name NOT IN ('quorate_records', 'quorate_feed')";
 

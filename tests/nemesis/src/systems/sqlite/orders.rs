@@ -18,7 +18,7 @@ use crate::workloads::store::REQUEST_TIMEOUT;
 use crate::workloads::{Client, Successes, Workload};
 
 const WRITERS: usize = 2;
-/// The difference between the numbers of the first orders of 2 writers.
+/// The difference between the numbers of the first orders of two writers.
 const NUMBERS_PER_WRITER: i64 = 1_000_000_000;
 
 /// An order has the time of its entry, which must be the same on all members. Its timer is due
@@ -101,7 +101,7 @@ impl Session<'_> {
         self.select(sql)?.into_iter().map(number).collect()
     }
 
-    /// Inserts orders in 1 transaction. Returns false if the transaction was rejected.
+    /// Inserts orders in one transaction. Returns false if the transaction was rejected.
     fn order(&self, numbers: &[i64]) -> Result<bool> {
         let statements = numbers
             .iter()

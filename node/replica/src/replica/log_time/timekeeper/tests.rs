@@ -98,7 +98,7 @@ fn log_time_before_majority_reports_is_unknown() {
     cluster.record_reading(2, Some(0), None);
     cluster.advance(SECOND);
     assert_eq!(cluster.log_offset(), None);
-    // Clocks are missing, and 2 clocks may be wrong, so the earliest clock counts.
+    // Clocks are missing, and two clocks may be wrong, so the earliest clock counts.
     cluster.record_reading(3, Some(TEN_YEARS), None);
     cluster.advance(SECOND);
     assert_eq!(cluster.log_offset(), Some(0));
