@@ -1,5 +1,8 @@
 //! The command `compare`: compares the replicas of each group at one log position, and names those
 //! that differ.
+//!
+//! A *group* is one of several logs in a process, which is called a *host*. A *digest* is a hash of
+//! a replica's state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,6 +21,7 @@ use crate::text::{number, printable};
 /// The advice that follows a divergence.
 const REMEDY: &str = "Find the cause first: `apply` may depend on a clock, on randomness or on hash order. Then remove each member that is \
                       wrong, and add it again with empty directories.\n";
+/// The advice that follows a divergence in a cluster with partitions.
 const REMEDY_FOR_PARTITIONS: &str = "Find the cause first: `apply` may depend on a clock, on randomness or on hash order. Then move the \
                                      partition off each host that is wrong, with `quorate partitions move GROUP FROM TO`. Add a host \
                                      first if all hosts have the partition.\n";

@@ -33,6 +33,7 @@ pub(crate) struct NewMemberOptions {
     initial_members: Vec<NodeId>,
 }
 
+/// Parses an item of `--initial-members`.
 fn listed_id(text: &str) -> Result<NodeId, String> {
     node_id(text.trim())
 }

@@ -1,4 +1,6 @@
 //! [`Options`]: the options that all commands share.
+//!
+//! A *group* is one of several logs in a process, which is called a *host*.
 
 use clap::Args;
 use program::{address, name};

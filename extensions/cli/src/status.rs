@@ -1,4 +1,6 @@
 //! The commands `status` and `watch`: print the health of a cluster.
+//!
+//! The *observer* is the node on whose view the combined health is based.
 
 use std::time::Duration;
 

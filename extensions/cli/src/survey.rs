@@ -1,5 +1,9 @@
 //! [`ClusterState`]: asks the endpoints for their health checks, and finds the members that the
 //! endpoints do not reach.
+//!
+//! An *endpoint* is a client address that the operator has named. The *observer* is the node on
+//! whose view the combined health is based. The *map* is the replicated record of each partition's
+//! keys and hosts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -32,6 +36,7 @@ const CATCH_UP_INTERVAL: Duration = Duration::from_millis(50);
 pub(crate) struct NodeState {
     pub(crate) status: Status,
     pub(crate) health: Health,
+    /// The node's state of leader placement, which moves leadership to the preferred voter.
     pub(crate) placement: Option<PlacementStatus>,
     /// The latency of a linearizable read on the node, or the reason why the read failed.
     pub(crate) readiness: Result<Duration, String>,

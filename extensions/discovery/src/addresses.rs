@@ -1,4 +1,6 @@
 //! Name resolution for seeds, and detection of this machine's advertised address.
+//!
+//! A *seed* is a configured address or DNS name at which machines look for each other.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -18,6 +20,7 @@ const RESOLVE_INTERVAL: Duration = Duration::from_secs(1);
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval between warnings while this machine's own address is unknown.
 const WARN_INTERVAL: Duration = Duration::from_secs(5);
+/// Delay between attempts to determine this machine's own address.
 const RESOLVE_BACKOFF: Duration = Duration::from_millis(200);
 
 /// Returns the seeds normalized, sorted and deduplicated. An item may be a comma-separated list, as

@@ -37,7 +37,9 @@ const REQUEST_INTERVAL: Duration = Duration::from_millis(250);
 /// Interval between checks whether the machine can bootstrap or join a cluster.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+/// The wait reason of a machine that knows its cluster, but no live member.
 const NO_MEMBER: &str = "no member of the cluster that this machine knows responds";
+/// The wait reason of a machine that must not bootstrap a cluster.
 const NO_BOOTSTRAP: &str = "no member of an existing cluster responds, and this machine is set not to bootstrap a new cluster; start a \
                             machine that has the data, or for a new, empty cluster permit the bootstrap (without --no-bootstrap)";
 
@@ -240,6 +242,7 @@ impl Agent {
         }
     }
 
+    /// Runs the gossip, the seed probes and the bootstrap or join attempts that are due.
     pub(crate) fn advance(&mut self, now: Duration) {
         self.gossip.advance(now);
         if now >= self.hello_at {

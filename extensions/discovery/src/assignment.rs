@@ -1,4 +1,6 @@
 //! [`Assignment`]: the node ID and peers that discovery assigns to a machine.
+//!
+//! A *machine* is a process with a data directory, which may not have a node ID yet.
 
 use consensus_api::NodeId;
 

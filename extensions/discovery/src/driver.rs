@@ -1,4 +1,7 @@
 //! [`Driver`]: runs the [`Agent`] with a UDP socket, the state file and a clock.
+//!
+//! The *agent* is the discovery protocol without I/O. A *seed* is a configured address or DNS name
+//! at which machines look for each other. The *autopilot* chooses the leader's membership changes.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -78,6 +81,7 @@ pub(crate) struct Driver {
     /// The time and the error of the last save, if it failed.
     save_failure: Option<(Instant, DiscoveryError)>,
     seeds: Vec<SeedName>,
+    /// Holds back each fault until the fault has lasted for some seconds.
     debounce: Debounce,
     /// The lasting faults, for the node's health checks.
     pub(crate) conditions: watch::Sender<Vec<Condition>>,

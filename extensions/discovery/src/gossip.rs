@@ -304,6 +304,7 @@ impl Gossip {
         }
     }
 
+    /// Fires SWIM's due timers, and starts an anti-entropy exchange if one is due.
     pub(crate) fn advance(&mut self, now: Duration) {
         self.now = now;
         while self

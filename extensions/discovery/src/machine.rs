@@ -1,4 +1,6 @@
 //! [`MachineId`] and [`Machine`]: the machines that gossip reports.
+//!
+//! A *machine* is a process with a data directory, which may not have a node ID yet.
 
 use std::fmt;
 use std::net::SocketAddr;

@@ -1,4 +1,6 @@
 //! [`Policy`]: the settings by which a machine manages the membership.
+//!
+//! The *autopilot* chooses the leader's membership changes.
 
 use std::time::Duration;
 

@@ -1,4 +1,6 @@
 //! [`Seeds`]: the configured seed addresses, and the machine found at each address.
+//!
+//! A *seed* is a configured address or DNS name at which machines look for each other.
 
 use std::net::SocketAddr;
 

@@ -1,4 +1,6 @@
 //! The decision of a stopping machine whether to wait for the leader.
+//!
+//! A *standby* is a learner that has caught up, and so can take the vote of a voter.
 
 use consensus_api::{NodeId, Role};
 use node::Status;

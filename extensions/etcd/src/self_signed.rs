@@ -27,6 +27,7 @@ pub fn ensure(config: &TlsConfig, content: &SelfSigned) -> Result<(), String> {
     Ok(())
 }
 
+/// Fails unless the certificate and the key can be read, and are valid now.
 fn check(config: &TlsConfig) -> Result<(), Box<dyn Error>> {
     let certificate =
         Certificate::parse(&fs::read(&config.certificate)?, &fs::read(&config.key)?, "")?;

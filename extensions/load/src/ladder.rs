@@ -52,6 +52,7 @@ pub struct Ladder {
     rates: Vec<u32>,
     /// The highest acceptable latency.
     bound: Duration,
+    /// The number of final steps that narrow down the highest rate within the bound.
     bisections: usize,
 }
 

@@ -1,4 +1,7 @@
 //! [`plot`]: draws latency against rate as SVG.
+//!
+//! A *step* is one run at a fixed rate. A *series* holds the steps of one system or one kind of
+//! request.
 
 use std::io;
 use std::ops::Range;

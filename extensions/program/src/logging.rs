@@ -81,6 +81,7 @@ impl LogOptions {
 pub struct Logging {
     format: LogFormat,
     level: Option<Level>,
+    /// The function that each line passes through before the line is written.
     rewrite: fn(String) -> String,
 }
 

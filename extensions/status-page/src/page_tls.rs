@@ -19,7 +19,9 @@ use tokio::net::TcpStream;
 #[derive(Clone)]
 pub struct PageTls(Arc<Accept>);
 
+/// A function that starts the TLS handshake on a connection.
 type Accept = dyn Fn(TcpStream) -> Accepting + Send + Sync;
+/// A TLS handshake in progress.
 type Accepting = Pin<Box<dyn Future<Output = io::Result<Socket>> + Send>>;
 /// A connection, with or without TLS.
 pub(crate) type Socket = Box<dyn Stream>;

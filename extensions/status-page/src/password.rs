@@ -27,6 +27,7 @@ pub struct PagePassword {
     from_file: Option<PasswordList>,
 }
 
+/// A function that returns whether a client's password is accepted.
 type IsRight = dyn Fn(&[u8]) -> bool + Send + Sync;
 
 impl PagePassword {

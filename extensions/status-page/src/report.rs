@@ -41,6 +41,7 @@ pub struct Report {
     checked_at_ms: u64,
     /// The interval at which the page polls this report.
     refresh_seconds: f64,
+    /// Whether the page also serves `/partitions.json`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     has_partitions: bool,
 }

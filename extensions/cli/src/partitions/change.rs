@@ -1,4 +1,8 @@
 //! The subcommands of `partitions` that split ranges, move replicas, and add and remove hosts.
+//!
+//! The *map* is the replicated record of each partition's keys and hosts. It is *settled* when no
+//! split or move is in progress. A *plan* lists the moves that empty the draining hosts and balance
+//! the others.
 
 use std::time::{Duration, Instant};
 
@@ -19,6 +23,7 @@ use crate::text::printable_lines;
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum number of moves in the text of a plan. The JSON has all moves.
 const MOVES_SHOWN_MAX: usize = 50;
+/// The command that executes the plan, as messages quote it.
 const RUN_PLAN: &str = "`quorate partitions plan --run`";
 
 pub(super) async fn split(cluster: &Cluster<'_>, at: Key) -> Result<(), Failure> {

@@ -1,4 +1,6 @@
 //! [`Cluster`]: the clients with which the subcommands of `partitions` reach the hosts.
+//!
+//! A *table* is a transactional key-value store on the partitions.
 
 use program::Explanation;
 use quorate::client::ClientCredentials;

@@ -1,5 +1,9 @@
 //! The subcommands `locks` and `recover` of `partitions`. Each change first prints what may be
 //! lost, and needs confirmation.
+//!
+//! A *table* is a transactional key-value store on the partitions. A transaction's *primary* is the
+//! partition whose log decides whether the transaction commits. The *map* is the replicated record
+//! of each partition's keys and hosts.
 
 use program::Explanation;
 use quorate::NodeId;
@@ -189,6 +193,7 @@ async fn affected_locks(
         .map_err(|error| error.to_string())
 }
 
+/// Opens the cluster's table. Fails for plain partitions, which have no locks.
 async fn table_of(cluster: &Cluster<'_>) -> Result<Table, Failure> {
     Ok(cluster
         .table()

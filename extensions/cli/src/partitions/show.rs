@@ -1,4 +1,7 @@
 //! The command `partitions` without a subcommand: prints the hosts and the partitions.
+//!
+//! The *map* is the replicated record of each partition's keys and hosts. The *planner* balances
+//! leaders and replicas, and splits ranges.
 
 use std::cmp::Reverse;
 use std::process::ExitCode;
@@ -169,6 +172,7 @@ fn describe(table: &PartitionTable, total: usize, filter: &Filter) -> String {
     parts.join("\n")
 }
 
+/// Escapes each line for the terminal, and ends it with a line feed.
 fn lines(lines: impl Iterator<Item = String>) -> String {
     lines.map(|line| printable(&line) + "\n").collect()
 }
@@ -206,6 +210,7 @@ fn replicas(group: &GroupRow) -> String {
         .join(",")
 }
 
+/// Formats a table cell, with `-` for a missing value.
 fn cell(text: Option<String>) -> String {
     text.map_or_else(|| "-".to_owned(), |text| printable(&text))
 }

@@ -165,6 +165,7 @@ impl Autopilot {
         self.machines = machines;
     }
 
+    /// Records that `step` has failed, so that the step is skipped for `BACKOFF`.
     pub(crate) fn record_failure(&mut self, now: Duration, step: MembershipStep) {
         self.failed.push((step, now));
     }

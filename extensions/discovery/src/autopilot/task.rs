@@ -1,4 +1,6 @@
 //! [`Task`]: runs the [`Autopilot`] alongside a node, and executes its steps.
+//!
+//! The *autopilot* chooses the leader's membership changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -39,6 +41,7 @@ pub(crate) struct Task<S: StateMachine> {
     presence: PresenceTracker,
     /// The number of warning thresholds that each suspected member has passed.
     warnings: BTreeMap<NodeId, usize>,
+    /// Holds back each fault until the fault has lasted for some seconds.
     debounce: Debounce,
     /// The lasting faults, for the node's health checks.
     conditions: watch::Sender<Vec<Condition>>,

@@ -243,6 +243,7 @@ impl Accounts {
     }
 }
 
+/// Inserts a user or a role. Fails with `if_exists` if the name is taken.
 fn add<T>(
     to: &mut BTreeMap<String, T>,
     name: String,
@@ -258,6 +259,7 @@ fn add<T>(
     }
 }
 
+/// Returns true if `key` and `range_end` form a valid, non-empty range.
 fn is_range(key: &Bytes, range_end: &Bytes) -> bool {
     !key.is_empty() && (range_end.is_empty() || &**range_end == b"\0" || range_end > key)
 }

@@ -58,6 +58,7 @@ impl Accounts {
         self.restricted_user(caller).map(drop)
     }
 
+    /// Checks that the caller is unrestricted, as a user with the role `root` is.
     pub(crate) fn check_root(&self, caller: &Caller) -> Result<(), AccountRefusal> {
         permit(self.restricted_user(caller)?.is_none())
     }

@@ -21,8 +21,11 @@ const IGNORED_BY_RESTORE: &[&str] = &[
 /// The flags that permit a start on a data directory that needs recovery.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RecoveryFlags {
+    /// `--force-new-cluster`: continue as the only member, after the majority is lost.
     pub forces_new_cluster: bool,
+    /// `--accept-moved-data`: a copied data directory replaces the original.
     pub accepts_moved_data: bool,
+    /// `--rejoin-if-damaged`: replace a damaged log with the data of the other members.
     pub rejoins_if_damaged: bool,
 }
 

@@ -297,6 +297,7 @@ fn with_placement(mut config: NodeConfig, flags: &Flags) -> Result<NodeConfig, S
     Ok(config)
 }
 
+/// Returns the server's options from the flags for tokens, passwords, the quota and the gateway.
 fn server(flags: &Flags, node_config: &NodeConfig) -> Result<ServerConfig, String> {
     let (flag, lifetime) = token_lifetime(flags);
     let cost = flags.value("bcrypt-cost");
@@ -340,6 +341,7 @@ fn token_lifetime(flags: &Flags) -> (&'static str, &str) {
     }
 }
 
+/// Returns the history that automatic compaction keeps, or `None` if compaction is off.
 fn retention(flags: &Flags, warnings: &mut Vec<String>) -> Result<Option<Retention>, String> {
     let mode = flags.value("auto-compaction-mode");
     let amount = flags.value("auto-compaction-retention");

@@ -4,6 +4,8 @@
 //! states may lack users or permissions, so they must not be served. The gate opens when the member
 //! has reached the cluster. Without a majority, the gate opens if the member has replayed its log,
 //! and has the accounts with which it last served.
+//!
+//! The *accounts* are the users, roles and permissions.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -29,6 +31,7 @@ const WAIT_MIN: Duration = Duration::from_secs(5);
 #[derive(Clone, Default)]
 pub(super) struct Gate(watch::Sender<Phase>);
 
+/// The state of a gate. Requests pass in every phase except `Closed`.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 enum Phase {
     /// Requests wait.

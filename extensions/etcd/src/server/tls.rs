@@ -53,6 +53,7 @@ struct Shared {
 #[derive(Debug)]
 struct Loaded {
     config: Arc<ServerConfig>,
+    /// The checks of the certificates' validity, for warnings and health checks.
     audit: CertificateAudit,
     /// Whether the clients' authority has signed the member's certificate too.
     is_signed_by_authority: bool,

@@ -76,6 +76,7 @@ fn compacted(reader: &mut Reader<impl Read + Seek>) -> io::Result<Revision> {
     Ok(compacted)
 }
 
+/// Builds the store from the buckets of the leases and the keys.
 fn store(reader: &mut Reader<impl Read + Seek>, warnings: &mut Vec<String>) -> io::Result<Store> {
     let compacted = compacted(reader)?;
     let mut import = Import::new(compacted);
@@ -141,6 +142,8 @@ fn put_at(revision: Revision, pair: wire::KeyValue) -> io::Result<KeyValue> {
     })
 }
 
+/// Builds the users and roles. `hash` is the database's hash, from which the token signing key is
+/// derived.
 fn accounts(reader: &mut Reader<impl Read + Seek>, hash: &[u8]) -> io::Result<Accounts> {
     let mut is_enabled = false;
     let mut revision = 0;

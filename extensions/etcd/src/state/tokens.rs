@@ -3,6 +3,8 @@
 //! A token contains its first expiry time. A member that sees the token in use proposes a later
 //! time, which then holds at all members. An extension only replaces the expiry time: the
 //! signature, the user and the password are checked as before.
+//!
+//! *Log time* is the timestamp of a log entry, which is equal on all members.
 
 use imbl::{OrdMap, OrdSet};
 use quorate::machine::LogTime;

@@ -1,4 +1,6 @@
 //! [`Waiting`]: the listeners of a machine that waits for discovery.
+//!
+//! *Discovery* finds the other machines by gossip, and assigns this machine its node ID.
 
 use std::sync::{Arc, OnceLock};
 

@@ -100,6 +100,7 @@ impl Limits {
         set_bytes.max(self.request_bytes_max)
     }
 
+    /// Returns the result of `effective` for a process that may open `files` files.
     fn within(self, files: u64) -> (Self, Vec<String>) {
         let mut effective_limits = self;
         let mut warnings = Vec::new();

@@ -1,4 +1,6 @@
 //! [`Request`]: a parsed Redis command.
+//!
+//! A *step* is a single write or query of the store.
 
 use bytes::Bytes;
 

@@ -252,6 +252,7 @@ impl Request {
 /// Maximum number of bytes of a client's input that an error quotes.
 const QUOTED_BYTES_MAX: usize = 128;
 
+/// Returns the error for a command that is not in the table.
 fn unknown(name: &[u8], arguments: &[Bytes]) -> Reply {
     if let Some(reply) = unsupported::error_for(name) {
         return reply;

@@ -2,6 +2,8 @@
 //!
 //! The queued commands become a single store command. So the transaction is isolated, and atomic
 //! across crashes. The store compares the versions of watched keys when it applies that command.
+//!
+//! A *step* is a single write or query of the store.
 
 use bytes::Bytes;
 use quorate::machine::LogTime;
@@ -26,6 +28,7 @@ pub(crate) enum TransactionControl {
 /// The transaction state of a connection.
 #[derive(Debug, Default)]
 pub(crate) struct Transaction {
+    /// The queued commands. `None` outside of MULTI.
     open: Option<Queue>,
 }
 
@@ -99,6 +102,7 @@ impl Transaction {
 }
 
 impl Queue {
+    /// Queues `request`, and returns the request to execute now, usually the reply QUEUED.
     fn push(&mut self, request: Request, bytes: usize, limits: &Limits) -> Request {
         self.bytes += bytes;
         if self.bytes > limits.request_bytes_max {

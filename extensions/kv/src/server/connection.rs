@@ -42,6 +42,7 @@ pub(crate) struct Connection<'a, R, W> {
     pipeline: Pipeline,
     parser: Parser,
     input: BytesMut,
+    /// The name and the arguments of the command that was just parsed. The buffer is reused.
     words: Vec<Bytes>,
     /// A command that must wait for earlier commands.
     held_back: Option<Request>,

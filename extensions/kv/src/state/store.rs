@@ -115,6 +115,7 @@ impl Store {
         )
     }
 
+    /// Evaluates a query without limiting the size of the response.
     fn respond(&self, query: &Query, now: LogTime) -> Result<Response, Undecided> {
         let value_of =
             |key: &Bytes| Ok(self.get_decided(key, now)?.map(|value| value.bytes.clone()));
@@ -184,6 +185,7 @@ impl Store {
         }))
     }
 
+    /// Returns the unexpired keys that match `pattern`, sorted.
     fn matching(&self, pattern: &[u8], now: LogTime) -> Result<Vec<Option<Bytes>>, Undecided> {
         self.check_decided(now)?;
         let live = self

@@ -62,6 +62,7 @@ struct Shared {
 struct Loaded {
     server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
+    /// The checks of the certificates' validity, for warnings and health checks.
     audit: CertificateAudit,
     /// Whether the member's certificate is itself one of the trusted authorities.
     is_own_authority: bool,

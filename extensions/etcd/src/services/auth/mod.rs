@@ -1,4 +1,7 @@
 //! etcd's Auth service: logins, users, roles and permissions.
+//!
+//! *Log time* is the timestamp of a log entry, which is equal on all members. Tokens expire by log
+//! time, and a *tick* is a command that advances it.
 
 pub(crate) mod hashed_password;
 mod signing_key;

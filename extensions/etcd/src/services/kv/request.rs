@@ -26,6 +26,7 @@ pub(crate) fn key_range(key: Bytes, range_end: Bytes) -> Result<KeyRange, Status
     })
 }
 
+/// Validates a range request, and converts it into a query of the store.
 pub(super) fn query(request: &RangeRequest) -> Result<RangeQuery, Status> {
     let invalid_sort = |_| Status::invalid_argument(INVALID_SORT);
     let order = SortOrder::try_from(request.sort_order).map_err(invalid_sort)?;

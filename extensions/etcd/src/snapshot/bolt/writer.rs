@@ -163,6 +163,7 @@ struct Tree {
     flags: u32,
 }
 
+/// The elements of a tree at one height that are not yet in a page.
 #[derive(Default)]
 struct Level {
     elements: Vec<Element>,
@@ -190,6 +191,7 @@ impl Tree {
         }
     }
 
+    /// Writes `elements` as a page at `height`, and adds that page to its parent.
     fn write_child(&mut self, height: usize, elements: &[Element], pages: &mut Pages) {
         let child = pages.write(height, self.flags, elements);
         let key = elements
