@@ -16,10 +16,12 @@ use crate::{Arguments, failure, options, page};
 #[derive(Default)]
 struct Totals {
     seeds: u64,
+    /// Number of seeds that ran on the real file log.
     on_files: u64,
     steps: u64,
     checks: u64,
     simulated: Duration,
+    /// The longest time from the end of the faults until there was a leader.
     led_after_max: Duration,
     counts: BTreeMap<&'static str, u64>,
 }

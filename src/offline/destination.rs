@@ -102,6 +102,7 @@ impl Destination {
         Ok((destination, log))
     }
 
+    /// Keeps the created files after a successful restore or recovery.
     pub(super) fn keep(mut self) {
         self.before = None;
     }

@@ -183,6 +183,7 @@ pub(crate) fn features_of_all_targets(project: &Project) -> Result<()> {
     )
 }
 
+/// Runs clippy on `selection` without features, and then with each public feature alone.
 fn with_each_feature(project: &Project, selection: &[&str]) -> Result<()> {
     let sh = shell(project)?;
     let features = project.library()?.features.keys().map(String::as_str);

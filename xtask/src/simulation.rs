@@ -1,4 +1,6 @@
 //! The steps that simulate clusters, check models and seed bugs.
+//!
+//! A *seeded bug* is a deliberate defect that a test enables, to show that the checks detect it.
 
 use anyhow::{Result, ensure};
 use xshell::{Shell, cmd};

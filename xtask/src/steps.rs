@@ -45,6 +45,7 @@ pub(crate) struct Step {
     pub(crate) tier: Tier,
     pub(crate) lane: Lane,
     pub(crate) run: fn(&Project) -> Result<()>,
+    /// The description that `--list` prints.
     pub(crate) about: &'static str,
 }
 

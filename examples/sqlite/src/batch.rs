@@ -25,6 +25,7 @@ pub(crate) struct Batch<'a> {
     pub(crate) last_position: Option<ChangePosition>,
 }
 
+/// A change in the batch, kept so that it can be repeated after a rollback.
 enum Change {
     Client(LogTime, Vec<Statement>),
     Service(&'static str, Vec<Value>),

@@ -123,6 +123,7 @@ async fn page(
     ))
 }
 
+/// Returns the changes of `page` as JSON, without the transactions that the database rejected.
 fn without_rejected(
     database: &Sqlite,
     page: Vec<(ChangePosition, Value)>,

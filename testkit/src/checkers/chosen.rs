@@ -20,6 +20,7 @@ pub(super) const NAME: &str = "chosen";
 pub(super) struct Chosen {
     accepted: BTreeMap<(Index, Generation), BTreeSet<NodeId>>,
     values: BTreeMap<Index, (Generation, Fingerprint)>,
+    /// The commit index of each member at its last check.
     checked: BTreeMap<NodeId, Index>,
     memberships: BTreeMap<Index, Membership>,
 }
@@ -30,6 +31,7 @@ impl Chosen {
         self.checked.remove(&node);
     }
 
+    /// Records the acceptances on the disk of `member`, and checks the newly chosen values.
     pub(super) fn written<E: Engine>(
         &mut self,
         initial_members: &Membership,

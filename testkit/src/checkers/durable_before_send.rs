@@ -1,6 +1,9 @@
 //! Durable before send: no member counts a peer's entry or vote that is not on the peer's disk. The
 //! checker verifies that a leader's round is on the disks of a quorum, and that each peer's match
 //! index is on that peer's disk.
+//!
+//! A *round* is the number of a term or a ballot. A log with *holes* may lack entries below its
+//! last entry, as in Paxos.
 
 use consensus_api::{Engine, PeerProgress, Role};
 
@@ -10,6 +13,7 @@ use crate::cluster::{Member, Violation};
 
 pub(super) const NAME: &str = "speech";
 
+/// Checks the member at position `at`, if it is a leader. Returns the number of checks.
 pub(super) fn stepped<E: Engine>(
     memberships: &Memberships,
     members: &[Member<E>],

@@ -1,4 +1,6 @@
 //! The engine's own invariants: of one state, of one step, and of the whole cluster.
+//!
+//! A parameter `at` is a node's position in `members`.
 
 use consensus_api::Engine;
 
@@ -10,6 +12,7 @@ pub(super) const NAME: &str = "invariants";
 /// step.
 #[derive(Debug)]
 pub(super) struct EngineChecker<E> {
+    /// Each member's engine after its previous step. `None` after a crash.
     before: Vec<Option<E>>,
 }
 

@@ -1,6 +1,8 @@
 //! Lease safety: while a leader may serve reads from its lease, no other member is the leader. If
 //! several members act as leader, a copy of each outdated leader's engine gets a lease read, and
 //! must not serve it locally.
+//!
+//! A *generation* is a term or a ballot: a *round* number and a node.
 
 use consensus_api::{Effects, Engine, Event, Generation, ReadId, Role, Time};
 
@@ -9,6 +11,7 @@ use crate::cluster::{Member, Violation};
 
 pub(super) const NAME: &str = "leases";
 
+/// Checks each outdated leader. Returns the number of checks.
 pub(super) fn stepped<E: Engine>(members: &[Member<E>], now: Time) -> Result<u64, Violation> {
     let newest = members.iter().filter_map(leader_generation).max();
     let superseded = members.iter().filter(|member| {

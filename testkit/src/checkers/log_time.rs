@@ -1,4 +1,6 @@
 //! Log time stays close to true time, as long as a majority of the wall clocks is correct.
+//!
+//! *Log time* is the timestamp of an entry, which is equal on all nodes.
 
 use consensus_api::{Engine, LogTime, Time};
 
@@ -20,6 +22,7 @@ pub(crate) struct LogTimes {
     /// Whether the correct clocks were ever fewer than a majority. From then on, log time may have
     /// any value.
     lost_correct_majority: bool,
+    /// Whether any member has known the log time.
     has_begun: bool,
     /// Whether log time may lag. That is the case once no running member knew the log time, either
     /// after it had been known, or while the running members with correct clocks were no majority.

@@ -2,6 +2,9 @@
 //! next membership, so that no 2 quorums decide independently (Raft thesis, sections 4.1 and 4.3).
 //! If changes take effect at a log index, each membership names its predecessor and that index. A
 //! change that was acknowledged to an operator is committed.
+//!
+//! A log with *holes* may lack entries below its last entry, as in Paxos. A snapshot's *mark* is
+//! its last index, with the term and the membership at that index.
 
 use std::collections::BTreeMap;
 

@@ -2,6 +2,9 @@
 //! step, and work with any engine.
 //!
 //! [`Run::watched_by`](crate::simulator::Run::watched_by) enables a single checker.
+//!
+//! A parameter `at` is a node's position in `members`. The *history* is the record of all client
+//! requests and their responses. A *ticket* is the number of a request.
 
 mod agreement;
 mod answers;

@@ -1,5 +1,7 @@
 //! FIFO order: the writes of one incarnation of a node appear in the log in the order in which they
 //! were proposed.
+//!
+//! An *incarnation* is one run of a node's process.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,8 @@
 //! A wiped member takes no part: its new disk stays empty, and it is neither leader nor candidate,
 //! until it is removed and added again. The member counts as added once some node's membership
 //! lists it without a disk, or with its new disk.
+//!
+//! A member is *wiped* when its disk is replaced by an empty disk.
 
 use std::collections::BTreeSet;
 

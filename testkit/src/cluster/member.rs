@@ -1,5 +1,8 @@
 //! [`Member`]: one simulated node, with a real replica and a real applier on a simulated disk and
 //! clock.
+//!
+//! A *replica* is a node's logic without its I/O, and the *applier* applies committed entries to
+//! the state machine. *Log time* is the timestamp of an entry, which is equal on all nodes.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -45,6 +48,7 @@ pub struct Member<E: Engine> {
     pub(crate) refused: bool,
     /// Offset of the wall clock from true time.
     pub(crate) wall_offset_ms: i64,
+    /// Amount by which the monotonic clock runs fast, in parts per thousand.
     drift_permille: u64,
     pub(crate) config: NodeConfig,
     engine: E::Options,

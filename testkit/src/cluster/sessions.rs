@@ -1,4 +1,6 @@
 //! [`SessionRequests`]: the requests of clients with sessions, and their responses.
+//!
+//! A *ticket* is the number of a request.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +14,9 @@ pub(crate) const IN_SESSION: u64 = 1 << 63;
 #[derive(Clone, Debug, Default)]
 pub struct SessionRequests {
     pub(crate) requests: BTreeMap<u64, Request>,
+    /// The current session of each client, if it has one.
     pub(crate) clients: BTreeMap<u64, Option<SessionId>>,
+    /// The last ticket, without the bit `IN_SESSION`.
     newest: u64,
 }
 

@@ -5,6 +5,9 @@
 //! A crash is a copy of the files of the open database. That detects data that is still buffered in
 //! the process, but not a missing sync. The checks run in 1 thread, so they do not test guarantee 4
 //! (Isolated).
+//!
+//! *Records* are the node's own data, such as the applied index, which the database stores beside
+//! the state. The *script* is the log of test entries.
 
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};

@@ -40,6 +40,7 @@ pub(crate) struct Trio<T> {
     ends: [End<T>; 3],
     /// Sender, receiver and contents of every accepted frame.
     sent: Vec<(u64, u64, Frame)>,
+    /// Number of probe frames so far, which makes each probe unique.
     probes: usize,
     ticker: Ticker,
     promise: &'static str,

@@ -1,4 +1,7 @@
 //! [`Cluster`]: simulated hosts with their groups, polled by the checkers.
+//!
+//! A *group* is one of several replicated logs in a process, and that process is a *host*. A
+//! *quiescent* group is idle and sends no heartbeats; *host heartbeats* replace them.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -29,6 +32,7 @@ pub struct Cluster<E: Engine> {
     /// The longest election timeout.
     pub(super) timeout: Duration,
     pub(super) leaderships: BTreeMap<GroupId, Leadership>,
+    /// The state of each group at the checkers' last poll.
     views: BTreeMap<GroupId, View>,
     /// The latest replacement in each group.
     pub(super) replacements: BTreeMap<GroupId, Replacement>,
@@ -222,6 +226,7 @@ impl<E: Engine> Cluster<E> {
         }
     }
 
+    /// Returns the current state of `group`, and starts its replicas that are due.
     fn view(
         &mut self,
         group: GroupId,

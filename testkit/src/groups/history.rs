@@ -1,4 +1,7 @@
 //! [`History`]: the commands that one group has applied, and the responses that its clients got.
+//!
+//! A *group* is one of several replicated logs in a process. The *ledger* is the simulated state
+//! machine, which records the position of each command.
 
 use std::collections::BTreeMap;
 
@@ -27,6 +30,7 @@ pub(super) struct History {
     applied: Vec<(u64, u64)>,
     /// The invocation timestamp and the outcome of each write.
     writes: BTreeMap<u64, (u64, Outcome)>,
+    /// The completed reads of each key.
     reads: BTreeMap<u64, Vec<Call>>,
 }
 

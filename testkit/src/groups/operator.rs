@@ -1,4 +1,7 @@
 //! Group faults and operator actions on a [`Cluster`].
+//!
+//! A *group* is one of several replicated logs in a process, and that process is a *host*. A
+//! *quiescent* group is idle and sends no heartbeats; *host heartbeats* replace them.
 
 use std::time::Duration;
 

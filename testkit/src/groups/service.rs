@@ -1,5 +1,7 @@
 //! [`Service`]: the program of every process. It runs a host, and the replicas that the operator
 //! has placed on that host.
+//!
+//! A *group* is one of several replicated logs in a process, and that process is a *host*.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,6 +23,7 @@ pub(super) type Replica = Node<Machine, ()>;
 /// The program that a process of a [`Cluster`](super::Cluster) runs: a host and its replicas.
 pub struct Service<E: Engine> {
     host: Host<(), E>,
+    /// Whether this host lets idle groups stop their heartbeats.
     pub(super) quiesces: bool,
     pub(super) request_deadline: Duration,
     pub(super) auditor: Auditor,

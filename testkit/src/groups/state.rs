@@ -1,5 +1,8 @@
 //! [`ClusterState`]: the operator's decisions and the checkers' observations. It survives every
 //! crash.
+//!
+//! A *group* is one of several replicated logs in a process, and that process is a *host*. *Host
+//! heartbeats* replace the heartbeats of idle groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -48,6 +51,7 @@ pub(super) struct Group {
 /// The operator's settings for the replica of one group on one host.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Placement {
+    /// Whether the replica waits to be added, instead of being an initial member.
     pub(super) joins: bool,
     /// The replica is not started before this time.
     pub(super) start_not_before: Duration,

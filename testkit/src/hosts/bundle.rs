@@ -1,5 +1,8 @@
 //! Parses the bundles in which hosts exchange the frames of their groups. `docs/wire-format.md`
 //! specifies the encoding.
+//!
+//! A *group* is one of several replicated logs in a process, and that process is a *host*. A
+//! *quiescent* group is idle and sends no heartbeats; *host heartbeats* replace them.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -7,6 +10,7 @@ use std::ops::RangeInclusive;
 use bytes::Buf;
 use consensus_api::{Frame, Generation, GroupId, Index, Message};
 
+/// The first byte of a bundle's head.
 const BUNDLE: u8 = 19;
 /// A group number that no host runs.
 const UNUSED_GROUP: GroupId = GroupId(u32::MAX);

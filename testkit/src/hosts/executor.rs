@@ -27,6 +27,7 @@ thread_local! {
 pub(super) struct PollState {
     is_over: bool,
     clock_reads: u64,
+    /// Wakes the `block_on` in `Executor::run` when the poll is over.
     simulator: Option<Waker>,
 }
 

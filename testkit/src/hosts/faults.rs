@@ -1,4 +1,6 @@
 //! [`Fault`]: scripted and random faults of machines and of the network.
+//!
+//! The *recovery phase* is the last part of a run, in which no faults are injected.
 
 use std::time::Duration;
 
@@ -21,6 +23,7 @@ use crate::recording::Kind;
 const CRASH_WAIT_MAX: Duration = Duration::from_millis(500);
 /// Approximate number of disk operations in a segment rotation plus a snapshot.
 const CRASH_OPERATIONS_MAX: u64 = 24;
+/// The limits of a wall clock's jump. Each jump draws one of them.
 const WALL_JUMP_MILLIS_MAX: [u64; 3] = [2_000, 60_000, 400 * 86_400_000];
 const DISK_ERRORS: [DiskFault; 4] = [
     DiskFault::Error,

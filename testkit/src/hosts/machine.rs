@@ -132,6 +132,7 @@ pub(super) struct Machine<A> {
     pub(super) wall: Shared<WallClock>,
     /// The wall clock settings without faults.
     pub(super) normal_wall: WallClock,
+    /// Number of processes that have started on this machine.
     pub(super) starts: u64,
     pub(super) running: Option<Running<A>>,
     pub(super) is_poll_scheduled: bool,

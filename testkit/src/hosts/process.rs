@@ -1,4 +1,6 @@
 //! [`Process`]: the simulator's interface for code that runs in a simulated process.
+//!
+//! The *journal* is the text log of a run.
 
 use std::fmt::{self, Display};
 use std::future::poll_fn;

@@ -1,5 +1,7 @@
 //! [`ReplicaFaults`]: faults of single replicas, for programs that start and remove their groups
 //! themselves.
+//!
+//! A *group* is one of several replicated logs in a process, and that process is a *host*.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -62,10 +64,12 @@ type GroupLink = (GroupId, NodeId, NodeId);
 /// The state that all clones of a `ReplicaFaults` share.
 #[derive(Default)]
 pub(super) struct State {
+    /// The end of each fault.
     until: BTreeMap<(NodeId, ReplicaFault, GroupId), Duration>,
     pub(super) counts: ReplicaFaultCounts,
     pub(super) work: BTreeMap<NodeId, PendingWork>,
     replay_delay_max: Option<Duration>,
+    /// The last frames that arrived on each link, newest first.
     recent: BTreeMap<GroupLink, VecDeque<Frame>>,
     /// The last frames from and to each removed replica.
     removed_replicas: BTreeMap<(NodeId, GroupId), Vec<(GroupLink, Frame)>>,

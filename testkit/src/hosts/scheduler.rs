@@ -1,4 +1,6 @@
 //! [`Scheduler`]: the event queue, the fault schedule and the journal of a simulation of processes.
+//!
+//! The *journal* is the text log of a run. An *incarnation* is one run of a node's process.
 
 use std::fmt::Display;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -62,6 +64,7 @@ pub(super) struct Scheduler {
     pub(super) queue: EventQueue<Event>,
     pub(super) faults: FaultSchedule,
     pub(super) journal: Journal,
+    /// The running digest of all events so far.
     trace: DefaultHasher,
 }
 

@@ -1,4 +1,6 @@
 //! [`Simulation`]: the machines, the network and the event loop.
+//!
+//! The *journal* is the text log of a run.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
@@ -41,6 +43,7 @@ pub struct Simulation<A> {
     pub(super) machines: BTreeMap<NodeId, Machine<A>>,
     /// The stream for random faults.
     pub(super) rng: Random,
+    /// The stream for the delays before a woken process is polled.
     poll_rng: Random,
 }
 

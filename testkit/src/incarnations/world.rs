@@ -1,5 +1,7 @@
 //! [`World`]: the state that outlives the processes: the operator's jobs, the backups, the clients,
 //! and the checkers' records.
+//!
+//! An *incarnation* is one lifetime of the group, from its bootstrap to its deletion.
 
 use std::collections::BTreeMap;
 
@@ -41,6 +43,7 @@ pub(super) struct Placement {
     pub(super) members: Vec<NodeId>,
     /// The initial values of the state machine.
     pub(super) initial_values: Vec<u64>,
+    /// Whether the log was restored from a backup that differs from the other members' state.
     pub(super) has_wrong_backup: bool,
 }
 

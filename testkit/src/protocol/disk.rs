@@ -1,4 +1,6 @@
 //! [`EngineDisk`]: the submitted and the durable writes of a bare engine.
+//!
+//! A *bare* engine is the consensus protocol alone, without a node around it.
 
 use consensus_api::{Batch, Entry, EntryRange, Index, WriteSeq};
 

@@ -1,5 +1,8 @@
 //! One run of a [`Service`]: the faults with the rolling upgrade, the recovery, a power loss of all
 //! members, and the replay.
+//!
+//! The *replay* applies all recorded commands to a fresh state machine. The *earlier program* is
+//! the release that the upgrade starts from.
 
 use std::collections::BTreeSet;
 use std::future::ready;

@@ -1,5 +1,7 @@
 //! Journal entries for the events of a replica: role changes, commits, writes, snapshots and
 //! responses.
+//!
+//! The *journal* is the text log of a run. A *generation* is a term or a ballot.
 
 use consensus_api::{Batch, EngineStatus, Index, NodeId, Op, Time, WriteSeq};
 

@@ -180,6 +180,7 @@ enum SimEvent {
         node: NodeId,
         peer: NodeId,
     },
+    /// A broken connection is established again, unless a partition separates its ends.
     Reconnect {
         a: NodeId,
         b: NodeId,
@@ -195,6 +196,7 @@ enum SimEvent {
     SessionRequest {
         client: u64,
     },
+    /// A client sends the request with the number `ticket` again.
     SessionRetry {
         ticket: u64,
     },
@@ -202,19 +204,24 @@ enum SimEvent {
     Turn {
         is_closing: bool,
     },
+    /// An operator requests a leadership transfer if `transfer`, or else a membership change.
     AdminRequest {
         transfer: bool,
     },
+    /// An operator takes the next step to add a node again that has lost its disk.
     Readmit {
         node: NodeId,
     },
+    /// A node that the admin request `ticket` has removed is shut down permanently.
     Retire {
         node: NodeId,
         ticket: u64,
     },
+    /// A client sends a new request in place of a failed request.
     Retry {
         write: bool,
     },
+    /// A client stops waiting for the response to `op`.
     GiveUp {
         op: u64,
     },
@@ -234,13 +241,17 @@ impl From<Packet> for SimEvent {
 /// An event for one incarnation of a node. It is dropped if the node has restarted.
 #[derive(Debug)]
 enum NodeEvent {
+    /// The replica's deadline is reached.
     Wake,
+    /// The replica gets another step, in which it may send a deferred commit index.
     Flush,
+    /// The oldest write in flight completes.
     Written,
     Apply,
     Load(Load),
     ReadChunk(ChunkRead),
     WriteChunk(ChunkWrite),
+    /// A snapshot that the node has taken reaches its disk.
     SnapshotKept { mark: SnapshotMark, bytes: Bytes },
 }
 

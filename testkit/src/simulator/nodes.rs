@@ -1,5 +1,8 @@
 //! Handles the events of a node, and executes the outputs of its replica. This module takes the
 //! place of the node's driver.
+//!
+//! A *replica* is a node's logic without its I/O, which the *driver* performs. A parameter `at` is
+//! a node's position in `members`. An *incarnation* is one run of a node's process.
 
 use std::time::Duration;
 

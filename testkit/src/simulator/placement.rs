@@ -1,5 +1,8 @@
 //! [`Placement`]: the options of leader placement in a run, and the distances that give it a reason
 //! to move the leader.
+//!
+//! *Leader placement* moves leadership to a preferred member: by *rank*, which is the zone and then
+//! the priority, or by latency.
 
 use std::time::Duration;
 

@@ -1,4 +1,7 @@
 //! The methods of [`Workbench`] that prepare disks, and take and transfer snapshots.
+//!
+//! A *round* is the number of a term or a ballot. The *hard state* is an engine's stored round with
+//! its vote or promise.
 
 use consensus_api::{Engine, Entry, Generation, Index, NodeId, Op, SnapshotMark};
 

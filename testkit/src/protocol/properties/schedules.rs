@@ -1,6 +1,9 @@
 //! Randomized tests of an engine, with loss, duplication, reordering, partitions, crashes, slow
 //! disks, slow reads, snapshots, membership changes and leadership transfers. All invariants are
 //! checked after every step. At the end the faults stop, and the logs must converge.
+//!
+//! A *schedule* is the random sequence of actions of one seed. A *generation* is a term or a
+//! ballot.
 
 mod moves;
 
@@ -17,6 +20,7 @@ use crate::protocol::{Cluster, timing};
 use crate::{Random, requested_seeds};
 
 const SEEDS: Range<u64> = 0..160;
+/// Number of random actions in a schedule.
 const MOVES: u32 = 4000;
 /// The time within which a cluster must make progress once the faults have stopped.
 const RECOVERY_SECONDS_MAX: u32 = 25;
