@@ -105,6 +105,7 @@ pub(crate) async fn run(arguments: &[String]) -> Result<(), Failure> {
     tokio::try_join!(found, serve, respond).map(drop)
 }
 
+/// Waits until the machines that gossip reports satisfy `condition`.
 async fn until(discovery: &Discovery, condition: impl Fn(&[Machine]) -> bool) {
     while !condition(&discovery.machines()) {
         sleep(Duration::from_millis(50)).await;

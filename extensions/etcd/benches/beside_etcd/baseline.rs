@@ -47,6 +47,7 @@ impl Baseline {
     }
 }
 
+/// Collects the times that `sample` returns, for `PROBE_TIME` or `SAMPLES_MAX` samples.
 fn probe(mut sample: impl FnMut() -> Result<Duration, Failure>) -> Result<Latency, Failure> {
     let begin = Instant::now();
     let mut latency = Latency::default();

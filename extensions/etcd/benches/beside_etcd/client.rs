@@ -35,6 +35,7 @@ impl Client {
         ))
     }
 
+    /// Returns `clients` clients, of which up to `CLIENTS_PER_CONNECTION` share a connection.
     pub async fn many(url: &str, clients: usize) -> Result<Vec<Self>, Failure> {
         let mut connections = Vec::new();
         for _ in 0..clients.div_ceil(CLIENTS_PER_CONNECTION) {

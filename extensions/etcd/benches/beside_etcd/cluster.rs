@@ -114,6 +114,7 @@ impl Cluster {
         self.url(host, CLIENT_PORT)
     }
 
+    /// Returns the data directory of the member on `host`.
     fn data(&self, host: usize) -> PathBuf {
         self.directory.path().join(format!("n{host}"))
     }

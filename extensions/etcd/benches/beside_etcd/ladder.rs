@@ -1,5 +1,8 @@
 //! Measures the latency of writes at rising rates, up to the knee. Then holds the highest rate
 //! within the bound through a snapshot.
+//!
+//! A *step* is one run at a fixed rate, and a *ladder* is the sequence of these rates. The *knee*
+//! is the step at which the cluster is overloaded.
 
 use std::fs;
 use std::time::Duration;
@@ -49,6 +52,7 @@ impl Contestant {
         }
     }
 
+    /// Runs one step at `rate` for `time`, counts its snapshots, and compacts the history.
     fn run(&mut self, rate: u32, time: Duration, options: &Options) -> Result<Step, Failure> {
         let leader = self.cluster.leader()?;
         let mut load = OpenLoop::new(time);

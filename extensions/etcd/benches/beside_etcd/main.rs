@@ -57,6 +57,7 @@ fn milliseconds(time: Duration) -> f64 {
     time.as_nanos() as f64 / 1e6
 }
 
+/// Describes the processors and the kernel, for the first line of the output.
 fn machine() -> Result<String, Failure> {
     let processors = fs::read_to_string("/proc/cpuinfo")?;
     let model = processors

@@ -79,6 +79,7 @@ impl Program {
     }
 }
 
+/// Returns the standard output of `program` when run with `flag`.
 fn output(program: &Path, flag: &str) -> Result<String, Failure> {
     let output = Command::new(program).arg(flag).output();
     let output = output.map_err(|error| format!("cannot run {}: {error}", program.display()))?;

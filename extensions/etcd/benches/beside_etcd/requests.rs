@@ -27,6 +27,7 @@ pub enum Role {
     Follower,
 }
 
+/// The load of a row. A paced load runs in an open loop at `PACED_RATE`.
 #[derive(Clone, Copy)]
 pub enum Workload {
     ManyWriters,
@@ -198,6 +199,7 @@ struct Writes {
     sent_bytes: f64,
 }
 
+/// Runs a closed loop of `writers` clients at the member on `host`.
 fn closed_writes(
     cluster: &Cluster,
     host: usize,

@@ -52,6 +52,7 @@ pub fn measure(table: &mut Table<'_>) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Creates the watchers, and returns the time from the first put until all events have arrived.
 async fn run_round(
     url: String,
     watchers: usize,
