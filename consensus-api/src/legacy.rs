@@ -2,6 +2,8 @@
 //!
 //! Programs of earlier releases create these strings, and peers send them, so they must never
 //! change. Each cause is converted to its text and back here, and nowhere else.
+//!
+//! A *store* is a node's disk, identified by a random ID.
 
 use std::fmt;
 

@@ -23,6 +23,7 @@ pub struct CertificateAudit {
     /// The certificates that this process presents, with their intermediates.
     own: Vec<CertificateValidity>,
     authorities: Vec<CertificateValidity>,
+    /// The first problem found, with its remedy.
     fault: Option<String>,
 }
 
@@ -140,6 +141,7 @@ impl CertificateAudit {
     }
 }
 
+/// Verifies that one of `authorities` has signed `certificate` for `usage`.
 fn verify(
     certificate: &Certificate,
     usage: CertificateUsage,

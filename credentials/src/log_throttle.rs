@@ -20,6 +20,7 @@ pub struct LogThrottle<K> {
     subjects_max: usize,
 }
 
+/// The throttling state of one subject.
 #[derive(Debug)]
 struct Logged {
     /// Time of the subject's last log line.

@@ -19,6 +19,7 @@ pub struct ReloadFailures(Mutex<State>);
 
 #[derive(Debug)]
 struct State {
+    /// The message of the last failed reload, by the name of the credentials.
     causes: BTreeMap<&'static str, String>,
     throttle: LogThrottle<String>,
 }

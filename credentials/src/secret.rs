@@ -50,6 +50,7 @@ pub const PROOF_BYTES: usize = 32;
 #[derive(Clone)]
 pub struct Secret(Arc<Shared>);
 
+/// The state that all clones of a `Secret` share.
 struct Shared {
     file: Option<PathBuf>,
     keys: Mutex<Keys>,

@@ -83,6 +83,7 @@ impl fmt::Debug for Source {
 pub struct Certificate {
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
+    /// The owner as named in errors, such as "the node's".
     whose: &'static str,
 }
 

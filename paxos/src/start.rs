@@ -1,4 +1,6 @@
 //! Recovery code that both engines share: the acceptor's promise and the commit index.
+//!
+//! The *watermark* is the commit index that was written to disk.
 
 use consensus_api::{Index, LogSummary, NodeId, StartError};
 

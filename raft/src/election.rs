@@ -1,5 +1,7 @@
 //! Leader election: timeouts, pre-vote, voting, and becoming leader (thesis, sections 3.4, 3.6.1,
 //! 4.2.3, 9.6).
+//!
+//! A *generation* is a term together with its leader.
 
 use consensus_api::internal::mutation::mutated;
 use consensus_api::{

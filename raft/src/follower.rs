@@ -1,5 +1,7 @@
 //! The follower's side of replication: the consistency check, conflicts, acknowledgements (thesis,
 //! section 3.5).
+//!
+//! A *generation* is a term together with its leader.
 
 use consensus_api::internal::mutation::mutated;
 use consensus_api::{

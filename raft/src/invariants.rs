@@ -1,5 +1,8 @@
 //! Raft's invariants as assertions: on a single state, on a step, and on a whole cluster. They
 //! include the five safety properties of the thesis' figure 3.2.
+//!
+//! A *generation* is a term together with its leader. The *watermark* is the commit index that was
+//! written to disk.
 
 use consensus_api::{
     Engine, Generation, Index, Invariants, Membership, NodeId, ReadQueue, TrackedLog,
@@ -60,6 +63,7 @@ pub(crate) fn check(raft: &Raft) -> u64 {
     invariants.0
 }
 
+/// Asserts the order of the compacted, snapshot, applied, commit and last indices.
 fn check_bounds(raft: &Raft, invariants: &mut Invariants) {
     let log = &raft.log;
     invariants.hold(
@@ -340,6 +344,7 @@ pub(crate) fn check_cluster(members: &[&Raft]) -> u64 {
     invariants.0
 }
 
+/// Asserts leader completeness, and that the members store what the leader has counted.
 fn check_leader_among(
     leader: &Raft,
     leading: &Leadership,

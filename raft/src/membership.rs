@@ -1,4 +1,7 @@
 //! The active membership, and its consequences for campaigning and for the leader's peers.
+//!
+//! A *generation* is a term together with its leader. A *store* is a node's disk, identified by a
+//! random ID.
 
 use consensus_api::internal::mutation::mutated;
 use consensus_api::{

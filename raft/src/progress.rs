@@ -1,4 +1,8 @@
 //! [`Peer`]: the leader's replication progress and flow control for another member.
+//!
+//! A *store* is a node's disk, identified by a random ID. A *host heartbeat* is a message between
+//! two hosts (processes with many consensus groups) that replaces the heartbeats of their idle, or
+//! *quiescent*, groups.
 
 use consensus_api::{
     FlowLimits, Index, NodeId, PeerProgress, ReadRound, StoreId, Time, UnhashedTime, Window,

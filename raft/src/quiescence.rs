@@ -2,6 +2,9 @@
 //!
 //! A host heartbeat only renews contact, which delays elections and check-quorum. A lease still
 //! depends only on the responses to the group's own heartbeats.
+//!
+//! A *host* is a process that runs replicas of many *groups*, each with its own log. A *host
+//! heartbeat* is one message between two hosts that stands for all their idle groups.
 
 use consensus_api::internal::mutation::mutated;
 use consensus_api::{NodeId, Time, UnhashedTime};

@@ -1,4 +1,7 @@
 //! Startup: validates the recovered log and creates the engine from it.
+//!
+//! A *generation* is a term together with its leader. The *watermark* is the commit index that was
+//! written to disk.
 
 use consensus_api::internal::mutation::mutated;
 use consensus_api::{
@@ -116,6 +119,7 @@ fn check_log(node: NodeId, summary: &LogSummary) -> Result<HardState, StartError
     Ok(hard_state)
 }
 
+/// Returns the error for a log that the engine of `node` cannot start from.
 fn refuse(node: NodeId, problem: String) -> StartError {
     StartError::Log { node, problem }
 }

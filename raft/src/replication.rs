@@ -1,5 +1,8 @@
 //! The leader's side of replication: proposals, appends, heartbeats, acknowledgements and the
 //! commit rule (thesis, sections 3.5, 3.6.2 and 10.2).
+//!
+//! A *generation* is a term together with its leader. A *read round* is a number that followers
+//! echo to confirm the leadership for pending reads.
 
 use consensus_api::internal::mutation::mutated;
 use consensus_api::{

@@ -1,5 +1,7 @@
 //! Installing a snapshot from the leader (thesis, chapter 5). The engine decides which member needs
 //! a snapshot, and the node transfers it.
+//!
+//! A snapshot's *mark* is the index, term and membership of the last entry that it covers.
 
 use consensus_api::internal::mutation::mutated;
 use consensus_api::{After, Effects, Index, NodeId, Op, ReadRound, SnapshotMark};

@@ -67,6 +67,7 @@ pub struct FaultPlan {
 
 type Listener = dyn Fn(Operation, &str) + Send + Sync;
 
+/// The operation counters and the planned faults behind a `FaultPlan`.
 #[derive(Default)]
 struct Plan {
     counts: BTreeMap<Operation, u64>,
@@ -193,6 +194,7 @@ impl FaultPlan {
     }
 }
 
+/// A directory whose operations are subject to a `FaultPlan`.
 struct FaultyFolder {
     inner: Arc<dyn Folder>,
     plan: FaultPlan,
@@ -278,6 +280,7 @@ impl Folder for FaultyFolder {
     }
 }
 
+/// A file whose operations are subject to a `FaultPlan`.
 struct FaultyFile {
     inner: Arc<dyn File>,
     name: String,

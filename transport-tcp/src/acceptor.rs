@@ -1,4 +1,7 @@
 //! [`Acceptor`]: the task that accepts connections of peers.
+//!
+//! A connection's *purpose* is either consensus messages or bulk data, such as snapshots. An
+//! *incarnation* is one run of a node's process.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,4 +1,7 @@
 //! [`DialledProcess`]: the process at a peer's address, and a liveness probe for that process.
+//!
+//! An *incarnation* is one run of a node's process. A *store* is a node's disk, identified by a
+//! random ID.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,6 +21,7 @@ pub(crate) struct DialledProcess {
     /// The address that was dialled.
     pub(crate) address: Arc<str>,
     outbox: Arc<Outbox>,
+    /// The number of pings sent on this connection.
     pings: AtomicU64,
     /// The number of pongs. The sender is dropped when the connection ends.
     pongs: watch::Receiver<u64>,

@@ -1,4 +1,6 @@
 //! [`Inbox`]: the received frames that the node has not taken yet.
+//!
+//! A connection's *purpose* is either consensus messages or bulk data, such as snapshots.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};

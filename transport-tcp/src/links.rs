@@ -1,5 +1,7 @@
 //! [`Links`]: the peers that this node dials, with two connections each. Every connection has its
 //! own outbox (send queue).
+//!
+//! A *lane* is the priority class of a frame: control, data or bulk.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

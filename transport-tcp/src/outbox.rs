@@ -1,4 +1,6 @@
 //! [`Outbox`]: the frames queued for one connection.
+//!
+//! A *lane* is the priority class of a frame: control, data or bulk.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard};
@@ -40,6 +42,7 @@ struct State {
     frame_bytes_max: usize,
 }
 
+/// The queued frames of one lane, with their size in bytes including overhead.
 #[derive(Debug, Default)]
 struct Queue {
     frames: VecDeque<Frame>,

@@ -38,6 +38,7 @@ struct Contact {
 struct Outage {
     since: Instant,
     reason: Arc<str>,
+    /// Whether the outage has lasted long enough to be reported to the operator.
     is_reported: bool,
 }
 

@@ -50,6 +50,7 @@ pub struct Tls {
     names_hosts: bool,
 }
 
+/// The state that all clones of a `Tls` share.
 #[derive(Debug)]
 struct Shared {
     /// The files to reload, or `None` if the certificates came from memory.
@@ -161,6 +162,7 @@ impl Tls {
         self.install(Sources::new(certificate, key, authority).load()?)
     }
 
+    /// Replaces the configurations, unless the new certificate is unusable or names another node.
     fn install(&self, configs: TlsConfigs) -> Result<(), TransportError> {
         let mut shared = self.shared();
         if let Some(name) = &shared.name {

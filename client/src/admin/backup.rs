@@ -151,6 +151,7 @@ impl AdminClient {
         }
     }
 
+    /// Returns the only configured node. Fails unless this client has exactly one address.
     fn only_node(&self) -> Result<&(String, Remote), Error> {
         match &self.members[..] {
             [node] => Ok(node),

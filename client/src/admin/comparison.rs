@@ -1,4 +1,6 @@
 //! The admin client's side of a comparison of replicas.
+//!
+//! The *marker* is a random value in a no-op write. Each member computes its digest at that entry.
 
 use bytes::Bytes;
 use consensus_api::Error;
@@ -72,6 +74,7 @@ async fn prepare<'a>(
     }
 }
 
+/// Waits for the digest that the member sends as the reply to `call`.
 async fn receive(mut call: StreamingCall<'_>) -> Result<ReplicaDigest, Error> {
     match call.next().await {
         Ok(Frame::Reply(Ok(Reply::Query(response)))) => {

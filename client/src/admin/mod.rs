@@ -291,6 +291,7 @@ impl AdminClient {
         self.send_call(AdminCall::NoopRead).await.map(drop)
     }
 
+    /// Sends a call whose reply has no content.
     async fn change(&self, call: AdminCall) -> Result<(), Error> {
         self.send_call(call).await.map(drop)
     }
@@ -372,6 +373,7 @@ async fn call_local<T>(
     .map_err(invalid)
 }
 
+/// Logs a response that does not decode, and returns the error for the caller.
 fn invalid(error: WireError) -> Error {
     tracing::warn!(
         "a member's response to an admin call is invalid: {}",

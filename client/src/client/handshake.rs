@@ -15,11 +15,13 @@ use crate::protocol::wire::{
     PROVING_MAGIC, REFUSED, WELCOME, nonce,
 };
 
+/// The error if the other side responds in another protocol.
 const NO_LISTENER: &str = "the address is not the client port of a cluster";
 const CLOSED: &str = "it closed the connection, as the members' port does; give the address of the member's client port";
 const CLOSED_TO_PROOFS: &str = "it closed the connection, as the members' port does; give the address of the member's client port, or upgrade a member that does not support secrets";
 pub(crate) const CLOSED_TO_GROUPS: &str = "it closed the connection, as the members' port does; give the address of the member's client port, or upgrade a member that does not support groups";
 pub(crate) const CLOSED_TO_EXTENSIONS: &str = "it closed the connection, as the members' port does; give the address of the member's client port, or upgrade a member that does not support extensions";
+/// The error if the member's own proof of the secret is wrong. "It" is the member.
 pub(crate) const UNPROVEN: &str =
     "it does not know the client's secret; give it the same secret, or check the address";
 

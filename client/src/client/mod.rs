@@ -414,6 +414,7 @@ impl Shared {
     }
 }
 
+/// Logs a response that does not decode, and returns the error for the caller.
 fn undecodable(error: &consensus_api::PayloadError, reason: &'static str) -> Error {
     tracing::warn!(
         "a response does not decode, so client and members differ in their types: {error}"

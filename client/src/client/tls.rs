@@ -42,6 +42,7 @@ pub struct ClientTls {
     name: Option<ServerName<'static>>,
 }
 
+/// The sources from which the TLS settings are loaded and reloaded.
 #[derive(Clone, Debug)]
 struct Files {
     authority: Source,

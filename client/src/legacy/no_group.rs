@@ -1,4 +1,7 @@
 //! A connection to the listener itself, as a handshake that names a reserved group.
+//!
+//! A *host* is a process that runs replicas of many *groups*, each with its own log. An *extension*
+//! is a service with its own request type on the client port.
 
 use consensus_api::GroupId;
 

@@ -1,4 +1,6 @@
 //! [`ExtensionRequest`]: the request type of an extension, which both sides of a connection share.
+//!
+//! An *extension* is a service with its own request type on the client port.
 
 use consensus_api::Payload;
 

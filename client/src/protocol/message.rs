@@ -1,5 +1,7 @@
 //! [`Request`] and [`Reply`]: the messages between a client and a member, independent of the
 //! transport.
+//!
+//! A *session* numbers a client's commands, so that the replicas detect retries.
 
 use bytes::{Bytes, BytesMut};
 use consensus_api::{Error, Index, Payload, SessionOp};

@@ -1,4 +1,6 @@
 //! The server side of admin calls, including the streaming of backups.
+//!
+//! A *host* is a process that runs replicas of many *groups*, each with its own log.
 
 use std::sync::Arc;
 
@@ -23,6 +25,7 @@ const CHUNKS_MAX: usize = 4;
 
 const ALREADY_RUNNING: &str = "this node runs already, and a restore bootstraps a new cluster; name a node that waits for a backup";
 
+/// The refusal of a request for a list, on a connection to a group.
 const NAMES_A_GROUP: &str =
     "groups and extensions are listed only on a connection that names no group";
 

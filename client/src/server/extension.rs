@@ -12,6 +12,7 @@ use crate::protocol::wire::{Call, OVERHEAD_BYTES, RESPONSE_BYTES_MAX};
 use crate::server::access::ClientAccess;
 use crate::server::connection::{Caller, Handled, Handler};
 
+/// The refusal of a group's request, on a connection to an extension.
 const NAMES_NO_GROUP: &str = "the connection names an extension; name the group in the handshake";
 const UNSENDABLE: &str =
     "the request was executed, but its response is too large or cannot be encoded";

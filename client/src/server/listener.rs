@@ -1,5 +1,8 @@
 //! [`ClientListener`]: accepts clients for a node or a host, and routes each connection to the
 //! requested group or extension.
+//!
+//! A *host* is a process that runs replicas of many *groups*, each with its own log. An *extension*
+//! is a service with its own request type on the client port.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -351,6 +354,7 @@ impl Shared {
         }
     }
 
+    /// Serves the group of `node`, and closes the connections to an earlier node of that group.
     fn serve_group(&self, node: AnyNode, query: QueryFn) {
         let group = node.group();
         let service = Arc::new(GroupService::new(

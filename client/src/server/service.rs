@@ -1,5 +1,7 @@
 //! [`GroupService`]: serves the requests on the connections that a listener has admitted to a
 //! group.
+//!
+//! A *host* is a process that runs replicas of many *groups*, each with its own log.
 
 use std::sync::Arc;
 
@@ -21,6 +23,7 @@ use crate::server::admin::{AnyHost, execute_admin_call, no_leader_reason, send_b
 use crate::server::budget::{ResponseBudget, ResponsePermit};
 use crate::server::connection::{Caller, Handled, Handler, Limits, NOT_READ, UNCOUNTED_BYTES_MAX};
 
+/// The refusal of an extension's request, on a connection to a group.
 const NAMES_NO_EXTENSION: &str =
     "the connection names a group; name the extension in the handshake";
 

@@ -50,6 +50,7 @@ pub struct ListenerTls {
     files: Reloadable<Files>,
 }
 
+/// The sources from which the TLS settings are loaded and reloaded.
 #[derive(Clone, Debug)]
 struct Files {
     certificate: Source,
@@ -60,6 +61,7 @@ struct Files {
     admitted: Vec<(Permission, Source)>,
 }
 
+/// The TLS configurations and client verifiers that were built from `Files`.
 #[derive(Clone, Debug)]
 struct Loaded {
     config: Arc<ServerConfig>,

@@ -2,6 +2,8 @@
 //!
 //! Each engine transfers leadership in its own way. The rejections and responses are shared, so
 //! that operators see the same messages with every engine.
+//!
+//! A *generation* is a Raft term with its leader, or a Paxos ballot.
 
 use crate::{Effects, Generation, NodeId, Outcome, ProposalId, Refusal};
 

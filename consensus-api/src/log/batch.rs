@@ -1,4 +1,6 @@
 //! [`Batch`]: the changes that are written to the log together, and how two batches are merged.
+//!
+//! A *generation* is a Raft term with its leader, or a Paxos ballot.
 
 use bytes::Bytes;
 use smallvec::SmallVec;

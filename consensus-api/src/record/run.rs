@@ -12,6 +12,8 @@
 //!
 //! Delta records keep small entries small, in the log and on the wire. The enclosing format must
 //! store the number of entries and the length of the run.
+//!
+//! *Log time* is the timestamp of an entry, which is equal on all replicas.
 
 mod check;
 

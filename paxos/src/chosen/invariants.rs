@@ -1,4 +1,6 @@
 //! The state and step invariants that both engines share.
+//!
+//! The *watermark* is the commit index that was written to disk.
 
 use consensus_api::{Generation, Index, Invariants, Membership, NodeId, TrackedLog, quorum};
 

@@ -1,6 +1,10 @@
 //! The invariants of Multi-Paxos, as assertions on a state, on a step and on a whole cluster. Each
 //! check returns the number of assertions evaluated. An engine knows the ballots in its log but not
 //! the values; the simulator checks that equal ballots mean equal values.
+//!
+//! The *barrier* is a new leader's no-op after all recovered values. A leader is *serving* once it
+//! has proposed its barrier. The *watermark* is the commit index that was written to disk. The
+//! *window* is the number of slots above the commit index in which a leader may propose.
 
 use consensus_api::{Index, Invariants, Membership, ReadQueue};
 
@@ -176,6 +180,7 @@ fn check_leading(paxos: &MultiPaxos, leading: &Leadership, invariants: &mut Inva
     invariants.0 += leading.reads.check(leading.barrier().unwrap_or_default());
 }
 
+/// Checks the values and the promises that phase 1 has collected.
 fn check_recovery(paxos: &MultiPaxos, leading: &Leadership, invariants: &mut Invariants) {
     let phase_one = &leading.phase_one;
     let mut bytes = 0;

@@ -1,5 +1,8 @@
 //! Catch-up: requests chosen entries from any member that has them, and stores the entries
 //! received.
+//!
+//! The *barrier* is a new leader's no-op after all recovered values. A leader is *serving* once it
+//! has proposed its barrier.
 
 use consensus_api::{After, Effects, Entry, Generation, Index, NodeId};
 

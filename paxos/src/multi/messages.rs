@@ -1,4 +1,6 @@
 //! [`Message`]: the messages between members, and their encoding.
+//!
+//! A *report* lists the values that a voter has accepted.
 
 use bytes::{Bytes, BytesMut};
 use consensus_api::{

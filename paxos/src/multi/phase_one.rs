@@ -4,6 +4,9 @@
 //! A *report* lists the values that a voter has accepted. The leader requests each report in parts,
 //! and asks for the next part when the previous part arrives. So a report of any length comes in
 //! frames of bounded size, and a lost part is requested again.
+//!
+//! The *window* is the number of slots above the commit index in which a leader may propose. A slot
+//! is *open* until it is known to be chosen.
 
 use std::collections::BTreeMap;
 

@@ -2,6 +2,9 @@
 //!
 //! Host heartbeats only renew contact, which delays elections and check-quorum. Only the group's
 //! heartbeats grant and confirm leases.
+//!
+//! A *host* is a process that runs replicas of many *groups*, each with its own log. A *host
+//! heartbeat* is one message between two hosts that stands for all their idle groups.
 
 use consensus_api::{NodeId, Time, UnhashedTime};
 

@@ -11,6 +11,9 @@
 //! A lease read needs no messages. With each response, a member grants the leader a period in which
 //! the member promises nothing to other proposers. No phase 1 quorum can promise a higher ballot
 //! until the grants of a phase 2 quorum have expired.
+//!
+//! The *barrier* is a new leader's no-op after all recovered values. A leader is *serving* once it
+//! has proposed its barrier. An *incarnation* is one run of a node's process.
 
 use consensus_api::internal::mutation::mutated;
 use consensus_api::{Effects, Generation, Index, NodeId, ReadId, ReadRound, Refusal};

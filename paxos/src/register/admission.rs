@@ -103,6 +103,7 @@ impl Admission {
         self.can_vote() || matches!(self.stage, Stage::Confirming(_))
     }
 
+    /// Returns the time of the next retry, or `Time::MAX` once this disk can vote.
     pub(super) const fn deadline(&self) -> Time {
         if self.can_vote() {
             Time::MAX

@@ -39,6 +39,7 @@ struct QueuedRequest {
     /// True once a state that contains the change was proposed. From then on the change may take
     /// effect.
     proposed: bool,
+    /// The time at which the request times out.
     expires: Time,
 }
 

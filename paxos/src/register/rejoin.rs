@@ -21,6 +21,9 @@
 //!
 //! A rejoining member transfers no state. If two members lose their disks at the same time, neither
 //! can rejoin.
+//!
+//! A *store* is a node's disk, identified by a random ID. A *cell* is the acceptor state of one
+//! register.
 
 use std::collections::BTreeMap;
 

@@ -4,6 +4,8 @@
 //! A member proposes in a slot only when it knows that all lower slots are chosen. So no value is
 //! accepted above an open slot, each member has at most one attempt in progress, and a member's
 //! values are chosen in the order in which the member received them.
+//!
+//! A slot is *open* until it is known to be chosen.
 
 use consensus_api::internal::mutation::mutated;
 use consensus_api::{
@@ -53,6 +55,7 @@ pub(super) struct Promised {
 pub(super) struct Fetching {
     pub(super) from: NodeId,
     pub(super) accepted: Generation,
+    /// Number of fetch attempts so far.
     tries: u32,
 }
 
@@ -151,6 +154,7 @@ impl Paxos {
         }
     }
 
+    /// Sets the current attempt to phase 1 in `slot`, without any promises. Sends nothing.
     fn begin_attempt(&mut self, ballot: Generation, slot: Index) {
         self.attempt = Some(Attempt {
             ballot,

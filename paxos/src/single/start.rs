@@ -1,4 +1,6 @@
 //! Recovery of the engine from storage.
+//!
+//! An *incarnation* is one run of a node's process.
 
 use std::collections::BTreeMap;
 

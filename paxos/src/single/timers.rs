@@ -1,5 +1,8 @@
 //! [`Timers`]: the timers and the backoff of leaderless Paxos. They are excluded from the state
 //! hash.
+//!
+//! An *attempt* is one try to get a value chosen at one ballot. A slot is *open* until it is known
+//! to be chosen.
 
 use std::time::Duration;
 
@@ -46,6 +49,7 @@ impl Timers {
         }
     }
 
+    /// Returns the next random number.
     pub(super) fn roll(&mut self) -> u64 {
         self.prng.roll()
     }

@@ -1,5 +1,7 @@
 //! Recovery: reads and verifies all segments of a log without changing any file. [`scan`] explains
 //! how a torn write is distinguished from damage.
+//!
+//! A *store* is a node's disk, identified by a random ID.
 
 pub(crate) mod contents;
 pub(crate) mod read_buffer;

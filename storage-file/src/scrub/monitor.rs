@@ -47,6 +47,7 @@ impl Monitor {
         }
     }
 
+    /// Publishes the disk usage. Sums up the files again only if that is due.
     fn measure(&mut self) {
         let directory = self.target.directory.path();
         let started = Instant::now();

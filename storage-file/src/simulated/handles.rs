@@ -26,6 +26,7 @@ impl SimulatedFolder {
         })
     }
 
+    /// Performs the directory operation that `change` returns, unless a fault is planned.
     fn change(&self, change: impl FnOnce(&mut State) -> io::Result<NameChange>) -> io::Result<()> {
         self.disk.operate(self.restarts, Operation::Name, |state| {
             let change = change(state)?;

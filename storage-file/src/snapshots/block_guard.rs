@@ -39,6 +39,7 @@ impl BlockGuard {
         Ok(Some(Self(file)))
     }
 
+    /// Truncates the file in steps, if it has no links left and no other guard exists.
     fn free(&self) -> io::Result<()> {
         let found = self.0.metadata()?;
         if found.nlink() > 0 {

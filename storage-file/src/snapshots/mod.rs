@@ -13,6 +13,9 @@
 //!
 //! On a full disk, recycled segment files are deleted to make space for a snapshot, because the log
 //! can only be compacted after a snapshot.
+//!
+//! A snapshot's *mark* is the index, term and membership of the last entry that it covers. A
+//! *store* is a node's disk, identified by a random ID.
 
 mod block_guard;
 mod directory;
@@ -95,6 +98,7 @@ pub(crate) fn file_name(index: u64) -> String {
     format!("{index:016x}.snap")
 }
 
+/// Parses the name of a finished snapshot into its log index.
 pub(crate) fn index_of(name: &str) -> Option<u64> {
     u64::from_str_radix(name.strip_suffix(".snap")?, 16).ok()
 }
@@ -110,6 +114,7 @@ fn finished_indices(directory: &dyn Folder) -> io::Result<Vec<u64>> {
     Ok(indices)
 }
 
+/// Returns the file name under which `incoming` is received and resumed.
 fn partial_name(incoming: &IncomingSnapshot) -> String {
     let IncomingSnapshot { mark, store, len } = incoming;
     format!("{:016x}.{:032x}.{len:016x}{PARTIAL}", mark.index.0, store.0)

@@ -178,6 +178,7 @@ impl Preallocator {
         ));
     }
 
+    /// Continues to fill the partly filled spare, if there is one.
     fn continue_partial(&self) {
         let partial = lock(&self.state).partial.take();
         if let Some(allocation) = partial {

@@ -1,5 +1,8 @@
 //! [`Writer`]: the only code that appends to segments. Each write group takes one write and one
 //! sync.
+//!
+//! A *write group* is the batches that share one write and one sync. A *spare* is the preallocated
+//! file of the next segment.
 
 mod cleaning;
 mod end_marker;
@@ -269,6 +272,7 @@ impl Writer {
         RESERVED_BYTES.min(self.segment_bytes / 8)
     }
 
+    /// Returns whether `bytes` and one empty batch fit into the current segment.
     const fn fits(&self, bytes: u64) -> bool {
         self.end + bytes + EMPTY_BATCH_BYTES <= self.capacity
     }

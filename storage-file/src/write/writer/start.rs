@@ -4,6 +4,9 @@
 //! small last segment with a copy of its content. If the file system cannot replace files safely,
 //! the log continues in the last segment unless the tail is torn. Frequent restarts therefore do
 //! not accumulate files.
+//!
+//! A segment's *checkpoint* is its first batch, which repeats all state except entries. A *seal*
+//! marks the end of a finished segment, so that recovery detects a missing next segment.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
