@@ -3,6 +3,9 @@
 //! Stored snapshots hold these bytes, so they never change. No other code mentions a reserved
 //! value. **Add nothing to this module:** a new feature gets its own command or snapshot format,
 //! under the agreed version of the state machine.
+//!
+//! *Log time* is the timestamp of a log entry, which is equal on all replicas. The *lease clock* is
+//! the replicated clock by which leases expire.
 
 use consensus_api::LogTime;
 

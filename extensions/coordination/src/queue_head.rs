@@ -1,4 +1,6 @@
 //! [`QueueHead`]: the first position in a wait queue, which a lock or a leadership owns.
+//!
+//! A *queue* is the set of keys of one lock's or election's contenders, and the oldest key wins.
 
 use std::time::Duration;
 
@@ -33,6 +35,7 @@ pub(crate) struct QueueHead {
 
 /// Backoff before a failed delete is retried.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+/// The error if the task that owns the queue key ends without a result.
 const RUNTIME_GONE: Error = Error::Node(NodeError::OutcomeUnknown {
     reason: "the tokio runtime is shutting down",
 });

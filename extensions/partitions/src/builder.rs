@@ -1,5 +1,8 @@
 //! [`PartitionsBuilder`]: configures the initial layout of a cluster, and starts the partitions of
 //! one host.
+//!
+//! A *host* is a process that runs replicas of many consensus groups. The *map*, the state of group
+//! 0, records each partition's keys and hosts.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -75,6 +78,7 @@ pub struct PartitionsBuilder<S, D, E> {
     zones: Option<Zones>,
     scheme: Option<Scheme>,
     copies: Option<usize>,
+    /// True if this host joins an existing cluster instead of bootstrapping it.
     joins: bool,
     config: PartitionsConfig,
     configure_map: Configure<MapMachine, D, E>,
@@ -224,6 +228,7 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
         Ok(statistics)
     }
 
+    /// Returns the validated initial layout, or `None` on a host that joins.
     fn layout(&self) -> Result<Option<Layout>, OptionError> {
         if self.joins {
             return Ok(None);
@@ -246,6 +251,7 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
     }
 }
 
+/// Returns the function that starts this host's replica of the map, and hides the engine's type.
 fn start_map<D: 'static, E: Choice + 'static>(
     host: Host<D, E>,
     configure: Configure<MapMachine, D, E>,

@@ -1,5 +1,9 @@
 //! [`PartitionsConfig`] and [`PlannerConfig`]: the options of one host's partitions, each with its
 //! default and its range.
+//!
+//! A *host* is a process that runs replicas of many consensus groups. The *map* is the replicated
+//! record of each partition's keys and hosts. The *planner* balances leaders and replicas, and
+//! splits ranges, in periodic *rounds*.
 
 use std::time::Duration;
 

@@ -1,5 +1,9 @@
 //! [`HostContext`]: the state that the router, server, replica manager and reconciler of one host
 //! share.
+//!
+//! The *map*, the state of group 0, records each partition's keys and hosts. The *epoch* of the map
+//! rises with each change. Each recovery of the map from a lost quorum begins a new *generation* of
+//! the map. The *reconciler* is the task that executes the splits and moves in the map.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -39,6 +43,7 @@ pub(crate) struct HostContext {
     pub(crate) config: PartitionsConfig,
     /// This host's replica of group 0. A recovery of the map replaces it.
     pub(crate) map_replica: RwLock<MapReplica>,
+    /// The newest map that this host has seen.
     pub(crate) latest: Arc<LatestMap>,
     pub(crate) rpc: Rpc,
     pub(crate) statistics: Statistics,
@@ -51,6 +56,7 @@ pub(crate) struct HostContext {
     pub(crate) is_stopped: AtomicBool,
     /// True if the partitions keep their states on disk.
     pub(crate) is_on_disk: bool,
+    /// The states of partitions that this host keeps for backups in progress.
     pub(crate) exports: Exports,
 }
 
@@ -88,6 +94,7 @@ impl HostContext {
         lock(&self.signals)
     }
 
+    /// Applies `change` to the signals, and wakes the tasks that wait in `map_where`.
     fn signal(&self, change: impl FnOnce(&mut Signals)) {
         change(&mut self.signals());
         self.latest.wake();

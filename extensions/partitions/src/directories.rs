@@ -6,6 +6,9 @@
 //! orphan-<id>-<n>/        a state directory whose log was lost; the operator may delete it
 //! tmp/                    exports in progress; emptied at startup
 //! ```
+//!
+//! A *host* is a process that runs replicas of many consensus groups. A *page* is a command that
+//! inserts some consecutive keys into a database.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
@@ -35,6 +38,7 @@ const GROUP: &str = "group-";
 /// The name of the directory for exports in progress.
 const SCRATCH: &str = "tmp";
 
+/// The user's function that opens or creates the database in a directory.
 type OpenFn<D> = dyn Fn(&Path) -> Result<D, DiskError> + Send + Sync;
 
 impl<D: DiskPartition> Partitions<OnDisk<D>> {

@@ -1,4 +1,6 @@
 //! [`DiskPartition`]: a partition whose state is in an embedded database.
+//!
+//! A *span* is a partition's key range or hash slot.
 
 use node::{DiskError, DiskQueryable, OnDisk};
 

@@ -1,4 +1,6 @@
 //! [`Error`]: the errors of requests, and whether a request may have taken effect.
+//!
+//! The *map* is the replicated record of each partition's keys and hosts.
 
 use consensus_api::PayloadError;
 use consensus_api::internal::{Explain, Explanation};

@@ -4,6 +4,10 @@
 //! The image states the keys that the group served at that read, and the next export begins where
 //! those keys end. Ranges never merge, so some group always begins there. If a split has sealed
 //! those keys, the export waits until the new group serves them.
+//!
+//! An *image* is a partition's state at one point of its log. A *span* is a partition's key range
+//! or hash slot. A split *seals* the keys that move (the *half*): the old group keeps them, but
+//! stops serving them.
 
 use std::sync::Arc;
 
@@ -210,6 +214,7 @@ impl Procedure for EndExport {
     }
 }
 
+/// Returns the export `id` of this host, and postpones its expiry.
 fn exported(router: &Router, id: ExportId) -> Result<Arc<Exported>, Error> {
     router
         .context

@@ -1,5 +1,8 @@
 //! [`Image`]: the description of a partition's state at one position of its log, as a backup stores
 //! it. [`Exports`] keeps the chunks of the images that are being read from this host.
+//!
+//! A *span* is a partition's key range or hash slot. An *export* is an image that a host keeps
+//! while a backup reads it. An *incarnation* is one run of a host's partitions.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -32,7 +35,9 @@ pub struct Image {
     /// True if each chunk is the command of a [`Page`](crate::Page). Otherwise the chunks together
     /// are a snapshot.
     pub(crate) is_on_disk: bool,
+    /// Number of chunks.
     pub(crate) chunks: u64,
+    /// Total size of the chunks.
     pub(crate) bytes: u64,
     /// The CRC32C of all chunks.
     pub(crate) checksum: u32,
@@ -105,6 +110,7 @@ impl Spool {
         })
     }
 
+    /// Returns the description of these chunks, as the image of the keys `span`.
     pub(crate) const fn image(&self, span: Span, version: u32) -> Image {
         let Tally {
             chunks,
@@ -161,6 +167,7 @@ pub(crate) struct ExportId {
 pub(crate) struct Exported {
     pub(crate) image: Image,
     pub(crate) spool: Spool,
+    /// The image's share of `EXPORTS_MAX`.
     pub(crate) _permit: OwnedSemaphorePermit,
 }
 

@@ -1,4 +1,6 @@
 //! [`Impediment`]: a reason why a partition with a leader refuses requests.
+//!
+//! A *hold* is a lease that keeps a timestamp readable.
 
 use consensus_api::NodeId;
 use serde::{Deserialize, Serialize};

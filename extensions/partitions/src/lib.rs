@@ -1,6 +1,9 @@
 //! One state over many consensus groups: each key belongs to a partition, and each partition is a
 //! group on some of the hosts.
 //!
+//! A *host* is a process that runs replicas of many consensus groups. The *map* is the replicated
+//! record of each partition's keys and hosts.
+//!
 //! Implement [`Partition`] for a state machine, and open [`Partitions`] on every host.
 //! `docs/partitions.md` has an example, the work of operators, and the limits.
 //!

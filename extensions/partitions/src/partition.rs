@@ -1,4 +1,6 @@
 //! [`Partition`]: a state machine that holds some of the keys.
+//!
+//! *Log time* is the timestamp of a log entry, which is equal on all replicas.
 
 use consensus_api::{LogTime, Queryable};
 

@@ -1,4 +1,7 @@
 //! [`Request`]: a command, a query or a step, as the router and the replicas see it.
+//!
+//! A *step* is an internal command of a split or an import. A *span* is a partition's key range or
+//! hash slot.
 
 use bytes::Bytes;
 use consensus_api::{Index, Payload, PayloadError, Raw};
@@ -30,6 +33,7 @@ pub(crate) trait Request: Sized + Send {
     /// Returns false for a stale read, which any replica can serve.
     fn needs_leader(&self) -> bool;
 
+    /// Executes the request on the local `replica`, without retries.
     fn execute(
         self,
         replica: ShardHandle,

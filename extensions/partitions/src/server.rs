@@ -1,5 +1,8 @@
 //! [`Server`]: the task that receives all RPC frames. It delivers responses to pending calls, and
 //! executes the calls of other hosts.
+//!
+//! An *incarnation* is one run of a host's partitions. A *procedure* is an idempotent RPC between
+//! hosts.
 
 use std::collections::BTreeSet;
 use std::future::poll_fn;
@@ -60,6 +63,7 @@ pub(crate) struct Server {
     /// The procedure calls in flight. A resent call does not start a second execution meanwhile.
     procedures: BTreeSet<(NodeId, CallId)>,
     running: FuturesUnordered<BoxFuture<'static, CompletedCall>>,
+    /// The sum that the `running` calls count towards `served_bytes_max`.
     running_bytes: usize,
 }
 
@@ -198,6 +202,7 @@ impl Server {
         }
     }
 
+    /// Starts the procedure `P`, unless the same call is already running.
     fn start<P: Procedure>(&mut self, call: Call, body: Bytes) {
         if self.procedures.contains(&(call.from, call.id)) {
             return;
@@ -262,6 +267,7 @@ impl Server {
         true
     }
 
+    /// Sends the response to `call`. The response to a command is also cached for duplicates.
     fn respond(&mut self, call: Call, outcome: Result<Bytes, Error>) {
         let Call {
             from,

@@ -47,6 +47,7 @@ impl Span {
         keys.into_iter().all(|key| self.contains(key.as_ref()))
     }
 
+    /// Returns true if this span has all keys of `other`. A hash slot covers only itself.
     pub(crate) fn covers(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Range(range), Self::Range(other)) => range.intersection(other) == *other,

@@ -1,4 +1,7 @@
 //! [`Statistics`]: what a host records about itself for the reports of the cluster.
+//!
+//! The *planner* balances leaders and replicas, and splits ranges, in periodic *rounds*. A host's
+//! *rank* is its preference as a leader, by priority and zone.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -69,6 +72,7 @@ struct Load {
 }
 
 impl Load {
+    /// Starts a new window if the current window has ended.
     fn advance(&mut self, now: Time) {
         let age = now.since(self.current_since);
         if age >= 2 * LOAD_WINDOW {

@@ -1,4 +1,6 @@
 //! [`AccessSet`]: what one run of a transaction's closure has read and written.
+//!
+//! A *run* is one execution of a transaction's closure.
 
 use bytes::Bytes;
 use quorate_partitions::KeyRange;
@@ -52,6 +54,7 @@ impl AccessSet {
             .chain(self.inherited.iter().map(|(key, _)| key))
     }
 
+    /// Returns the accesses without their values, for finding the contended keys after a conflict.
     pub(crate) fn probes(&self) -> Probes {
         let probe = |Access { key, read, write }: &Access| Probe {
             key: key.clone(),

@@ -1,4 +1,7 @@
 //! [`Error`]: the errors of transactions and reads.
+//!
+//! A *name* is a transaction's idempotency key. The optional *clock-bound wait* delays a response
+//! until its timestamp is certainly in the past.
 
 use std::fmt;
 
@@ -214,6 +217,7 @@ impl Error {
         }
     }
 
+    /// Returns the error for a value of `key` that cannot be encoded or decoded.
     pub(crate) fn of_key(key: &[u8], problem: impl fmt::Display) -> Self {
         Self::Encoding {
             what: format!("the value of \"{}\"", key.escape_ascii()),
@@ -221,6 +225,7 @@ impl Error {
         }
     }
 
+    /// Returns the error for a closure's result that cannot be encoded or decoded.
     pub(crate) fn of_result(problem: impl fmt::Display) -> Self {
         Self::Encoding {
             what: "the transaction's result".into(),

@@ -10,6 +10,7 @@ pub(crate) struct RouteRefusal<'a> {
 }
 
 impl<'a> RouteRefusal<'a> {
+    /// The suffix that marks a reason as a refusal by the partitions.
     const OUTCOME: &'static str = "; it did not happen";
 
     /// Returns `None` for a refusal by the table itself.

@@ -4,6 +4,8 @@
 //!
 //! A *turn* is the right to write a contended key next. A *run* is one execution of a transaction's
 //! closure.
+//!
+//! An *attempt* is one try to commit a transaction.
 
 use std::time::Duration;
 

@@ -8,6 +8,9 @@
 //!
 //! Holders cannot renew while the cluster stalls. After a stall, no lease ends for [`GRACE`]. A
 //! stall that is longer than an election does not count at all.
+//!
+//! The *lease clock* is the replicated clock by which leases expire. Each grant or renewal has a
+//! *serial number* that is local to the member.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -99,6 +102,7 @@ impl LeaseTimer {
         (!self.is_stalled(now)).then(|| deadline.saturating_sub(now.saturating_sub(self.uncounted)))
     }
 
+    /// Returns true if this member has seen no progress for longer than `STALL`.
     fn is_stalled(&self, now: Duration) -> bool {
         self.progress
             .is_some_and(|(_, seen_at)| now.saturating_sub(seen_at) > STALL)

@@ -19,6 +19,8 @@
 //!
 //! A client counts the TTL from the time at which it sent the renewal, because the response may be
 //! delayed.
+//!
+//! *Log time* is the timestamp of a log entry, which is equal on all replicas.
 
 use std::time::Duration;
 

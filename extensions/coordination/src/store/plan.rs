@@ -199,6 +199,7 @@ impl<'a> Planner<'a> {
         puts.map(|(_, bytes)| bytes).sum()
     }
 
+    /// Checks that the key and the lease that `put` needs exist, and records the size of the put.
     fn check_put(&mut self, put: &'a Put) -> Result<(), Refusal> {
         let keeps_value_or_lease = put.value.is_none() || put.lease == PutLease::Keep;
         let before = if keeps_value_or_lease || put.returns_previous {

@@ -14,6 +14,8 @@
 //! The oldest revision of an [imported](crate::Import) history may change keys whose previous
 //! values are gone. Such a snapshot starts with "QRCOORD2". A delete may then name a missing key,
 //! and a put may start with `3: u8  create  version: u64`, followed by the usual fields.
+//!
+//! The *lease clock* is the replicated clock by which leases expire.
 
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 use std::sync::Arc;
@@ -31,6 +33,7 @@ use crate::store::Store;
 use crate::store::import::is_consistent;
 
 const MAGIC: &[u8; 8] = b"QRCOORD1";
+/// The magic of a snapshot whose oldest revision changes keys without known previous values.
 const MAGIC_IMPORTED: &[u8; 8] = b"QRCOORD2";
 /// Tag that precedes each item of a list. In a list of events, the tag of a put.
 const MORE: u8 = 1;

@@ -1,5 +1,9 @@
 //! [`PartitionsAdmin`]: administers partitions of any state machine, in the same process or through
 //! the client ports of the hosts.
+//!
+//! A *host* is a process that runs replicas of many consensus groups. The *map* is the replicated
+//! record of each partition's keys and hosts. A *draining* host gets no new replicas, and its
+//! replicas are to be moved away.
 
 pub(crate) mod protocol;
 mod remote;
@@ -27,8 +31,10 @@ use crate::{Plan, RecoveryPlan, Report};
 
 /// The way to a host that executes requests.
 trait Channel: Send + Sync {
+    /// Executes `request`, and returns its encoded result.
     fn send(&self, request: AdminRequest) -> BoxFuture<'_, Result<Bytes, Error>>;
 
+    /// Returns true if the service behind the channel has partitions.
     fn is_partitioned(&self) -> BoxFuture<'_, Result<bool, Error>>;
 }
 

@@ -1,4 +1,9 @@
 //! [`AdminRequest`]: the requests of operators on the client port.
+//!
+//! The *map* is the replicated record of each partition's keys and hosts. An *image* is a
+//! partition's state at one point of its log. An *export* is an image that a host keeps while a
+//! backup reads it. A *span* is a partition's key range or hash slot. An *impediment* is a reason
+//! why a partition with a leader refuses requests.
 
 use bytes::Bytes;
 use client::{ExtensionRequest, Permission};
@@ -37,14 +42,18 @@ pub(crate) enum AdminRequest {
     },
     Drain(NodeId),
     RemoveHost(NodeId),
+    /// Exports the partition that follows the keys `after`, or the first partition.
     BeginExport {
         after: Option<Span>,
     },
+    /// Returns the chunk `number` of an export.
     ReadExport {
         export: Export,
         number: u64,
     },
+    /// Frees the chunks of an export.
     EndExport(Export),
+    /// Executes a step of the restore of the backup `id`.
     Import {
         id: u64,
         step: RestoreStep,
@@ -54,6 +63,7 @@ pub(crate) enum AdminRequest {
         new: NodeId,
         address: String,
     },
+    /// Plans the recovery from the loss of these hosts.
     PlanRecovery(Vec<NodeId>),
     Recover(RecoveryPlan),
     /// Returns a report, and the impediments of each partition. Hosts of release 0.1.2 refuse this
@@ -66,14 +76,19 @@ pub(crate) enum AdminRequest {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename = "ImportStep")]
 pub(crate) enum RestoreStep {
+    /// Stops the empty partition from serving.
     Begin(Span),
+    /// Delivers the chunk `number` of `image`.
     Write {
         image: Image,
         number: u64,
         chunk: Bytes,
     },
+    /// Checks and loads the delivered chunks. The partition still serves nothing.
     Load(Image),
+    /// Makes the partition serve the loaded image.
     Open(Span),
+    /// Empties the partition and lets it serve again, unless the restore has opened it.
     Abort(Span),
 }
 

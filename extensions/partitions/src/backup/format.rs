@@ -9,6 +9,9 @@
 //! Each crc is the CRC32C of all preceding bytes except the other crcs. So it also detects a record
 //! from another backup or another position. A length has its own crc, so that a flipped bit cannot
 //! cause a large allocation.
+//!
+//! *Plain* partitions are those that hold no transactional table. An *image* is a partition's state
+//! at one point of its log. A *span* is a partition's key range or hash slot.
 
 use std::collections::BTreeSet;
 
@@ -180,6 +183,7 @@ fn push_span(spans: &mut Vec<Span>, span: Span) -> Option<()> {
     Some(())
 }
 
+/// Returns true if the consecutive `spans` reach the end of the key space, or the last slot.
 fn covers_all_keys(spans: &[Span]) -> bool {
     match spans.last() {
         Some(Span::Range(range)) => range.end.is_none(),

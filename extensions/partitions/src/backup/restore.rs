@@ -7,6 +7,10 @@
 //! 4. *Serve*, if the partitions hold all that was loaded.
 //!
 //! Every step is idempotent, so an interrupted restore can be repeated.
+//!
+//! *Plain* partitions are those that hold no transactional table. An *image* is a partition's state
+//! at one point of its log. A *span* is a partition's key range or hash slot. A *cut* is a key at
+//! which one range ends and the next begins.
 
 use std::collections::BTreeSet;
 use std::io::SeekFrom;

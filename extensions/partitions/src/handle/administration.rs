@@ -2,6 +2,10 @@
 //!
 //! A call records its change in the map, and then only waits. The change completes even if the
 //! caller is cancelled or its host fails.
+//!
+//! The *map* is the replicated record of each partition's keys and hosts. A *draining* host gets no
+//! new replicas, and its replicas are to be moved away. A host has *synced* the map once the map's
+//! log has recorded the host's start.
 
 use std::sync::Arc;
 
@@ -208,6 +212,7 @@ impl<S: Partition> Partitions<S> {
         }
     }
 
+    /// Records `moves` in the map, and waits until their groups have no move in progress.
     pub(super) async fn run_moves(&self, moves: &[Move]) -> Result<(), Error> {
         self.change(Change::Move(moves.to_vec())).await?;
         let has_settled = |map: &Map| {
@@ -218,6 +223,7 @@ impl<S: Partition> Partitions<S> {
         self.wait_until("a move is not complete", has_settled).await
     }
 
+    /// Proposes `change` to the map, once this host may serve.
     pub(super) async fn change(&self, change: Change) -> Result<(), Error> {
         self.known_map().await?;
         self.context().change(change).await

@@ -1,4 +1,7 @@
 //! The report of the cluster, rebalancing plans and leadership transfers, from any host.
+//!
+//! The *map* is the replicated record of each partition's keys and hosts. A *quiescent* group is
+//! idle, and sends no heartbeats.
 
 use consensus_api::{GroupId, NodeId};
 

@@ -1,4 +1,7 @@
 //! [`Partitions`]: the public handle of one host's partitions, with its commands and queries.
+//!
+//! A *host* is a process that runs replicas of many consensus groups. The *map*, the state of group
+//! 0, records each partition's keys and hosts. A *span* is a partition's key range or hash slot.
 
 mod administration;
 mod balancing;
@@ -49,6 +52,7 @@ pub(crate) fn listener_factory(host: Host<(), ()>) -> ListenerFactory {
     Box::new(move |config, incoming, access| config.serve_host(incoming, &host, access))
 }
 
+/// The tasks and the router that all clones of a handle share. Dropping the value stops them.
 struct Running {
     listener_factory: ListenerFactory,
     router: Arc<Router>,
@@ -56,6 +60,7 @@ struct Running {
 }
 
 impl Running {
+    /// Marks the partitions as stopped, aborts their tasks, and returns the tasks for joining.
     fn abort(&self) -> Vec<JoinHandle<()>> {
         self.router.context.stop();
         let tasks = mem::take(&mut *lock(&self.tasks));
@@ -228,6 +233,7 @@ impl<S: Partition> Partitions<S> {
         self.running.router.route::<Query<S>>(bytes).await
     }
 
+    /// Returns the newest map, once this host may serve. Waits up to `request_deadline`.
     async fn known_map(&self) -> Result<Arc<Map>, Error> {
         let context = self.context();
         context

@@ -3,6 +3,10 @@
 //! A progress report may arrive twice, or long after another host has sent the same report. Each
 //! report therefore names its subject, and has no effect unless the map still waits for exactly
 //! that report.
+//!
+//! The *map* records each partition's keys and hosts, and its *epoch* rises with each change. A
+//! *draining* host gets no new replicas, and its replicas are to be moved away. A *cut* is a key at
+//! which one range ends and the next begins.
 
 use consensus_api::{GroupId, Membership, NodeId};
 use serde::{Deserialize, Serialize};
@@ -56,6 +60,7 @@ pub(crate) enum Change {
         group: GroupId,
         epoch: u64,
     },
+    /// A step of the unsafe recovery of groups that have lost their quorums.
     Recovery(RecoveryStep),
     /// Report: a host that was leaving at `epoch` no longer has a part in the group, which still
     /// waits for a joining host.
@@ -191,6 +196,7 @@ impl Map {
         self.begin_moves(&moves).map(|_| true)
     }
 
+    /// Adds a group on `hosts` under a new ID. Fails unless `initial_members` are a majority.
     fn allocate_group(
         &mut self,
         hosts: &[NodeId],
@@ -360,6 +366,7 @@ impl Map {
         Ok(true)
     }
 
+    /// Applies `Change::Rebootstrap`. Does nothing once `old` has bootstrapped.
     fn rebootstrap(&mut self, old: GroupId, initial_members: &[NodeId]) -> ChangeResult {
         let Some(placement) = self.placement(old) else {
             return Ok(false);

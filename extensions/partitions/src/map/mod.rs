@@ -1,4 +1,8 @@
 //! [`Map`]: the keys and hosts of each group. It is the state of group 0.
+//!
+//! A *host* is a process that runs replicas of many consensus groups. A *group* is the consensus
+//! group of a partition or of the map. A *cut* is a key at which one range ends and the next
+//! begins.
 
 pub(crate) mod change;
 pub(crate) mod layout;
@@ -72,6 +76,7 @@ pub struct Split {
     pub group: GroupId,
 }
 
+/// What the map records about a host.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 struct HostEntry {
     /// Empty for the initial hosts, whose transports are configured with each other's addresses.

@@ -3,6 +3,10 @@
 //!
 //! Between `Begin` and `End` no split or move begins, and no host removes a log. The map may then
 //! list groups that no partition names.
+//!
+//! The *map* records each partition's keys and hosts, and its *epoch* rises with each change. Each
+//! recovery of the map from a lost quorum begins a new *generation* of the map. A *frozen* group
+//! has lost its quorum, and its *survivors* are its remaining replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -147,6 +151,7 @@ impl Map {
         Ok(true)
     }
 
+    /// Applies `RecoveryStep::End`. Fails while a partition does not serve, or has a frozen group.
     fn end_recovery(&mut self) -> Result<bool, Error> {
         let splits = self
             .partitions

@@ -1,5 +1,8 @@
 //! [`Decisions`]: the planner's output. It holds the actions, and the reasons why the planner does
 //! not do more.
+//!
+//! The *planner* balances leaders and replicas, and splits ranges, in periodic *rounds*. A
+//! *draining* host gets no new replicas, and its replicas are to be moved away.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -67,6 +70,7 @@ pub(super) struct Decisions {
 }
 
 impl Decisions {
+    /// Adds `action`, and notes its group, so that the group gets no second action in a round.
     pub(super) fn act(&mut self, action: Action) {
         self.actions.push(action);
         match action {

@@ -1,4 +1,7 @@
 //! The procedures by which the planner acts on groups that have no replica on its own host.
+//!
+//! The *planner* balances leaders and replicas, and splits ranges, in periodic *rounds*. A
+//! *procedure* is an idempotent RPC between hosts.
 
 use consensus_api::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};

@@ -4,6 +4,9 @@
 //! The reconciler has no essential state: its work follows from the map and the groups' logs. The
 //! next leader therefore continues after any crash, and the steps that a deposed leader repeats
 //! have no effect.
+//!
+//! The *map*, the state of group 0, records each partition's keys and hosts. A group *opens* when
+//! it starts to serve its keys.
 
 mod bootstrap;
 mod members;
@@ -58,6 +61,7 @@ enum Job {
 enum Queue {
     Splits,
     Moves,
+    /// All other jobs: bootstraps, openings, and membership changes of the map's group.
     Small,
 }
 

@@ -7,6 +7,10 @@
 //! A split on disk is *abandoned* if a page cannot be encoded: the new group declines the upper
 //! half, the old group unseals it, and the map drops the new group. Routers also try the new group,
 //! so the old group must not unseal while the new group may still open.
+//!
+//! The *map* is the replicated record of each partition's keys and hosts. A *page* is a command
+//! that inserts some consecutive keys into a database. The *responses* are the records by which a
+//! shard detects retried commands.
 
 use bytes::Bytes;
 use consensus_api::{Failure, GroupId, Index};

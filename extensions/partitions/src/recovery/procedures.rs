@@ -1,4 +1,8 @@
 //! The RPCs of a recovery.
+//!
+//! The *map* records each partition's keys and hosts, and its *epoch* rises with each change. A
+//! *store ID* is a random number that identifies a replica's log. A split *seals* the keys that
+//! move (the *half*): the old group keeps them, but stops serving them.
 
 use consensus_api::{Generation, GroupId, Index, Membership, NodeId, StateMachine};
 use futures::future::join_all;
@@ -141,6 +145,7 @@ impl Procedure for DescribeReplicas {
     }
 }
 
+/// Returns the position and the voters of a replica's log. The caller adds the keys.
 async fn describe_log<M: StateMachine>(
     replica: &Node<M>,
 ) -> Result<ReplicaState, consensus_api::Error> {
@@ -182,6 +187,7 @@ async fn describe_map(
     })
 }
 
+/// Returns the log and the keys of a partition's replica. Only a leader reads linearizably.
 async fn describe_shard(
     context: &HostContext,
     map: &Map,

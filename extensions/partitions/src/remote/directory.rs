@@ -1,5 +1,7 @@
 //! [`Directory`]: what a remote client knows about the cluster, and the choice of the host for each
 //! attempt. It does no I/O.
+//!
+//! The *map* records each partition's keys and hosts, and its *epoch* rises with each change.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,9 +43,11 @@ pub(crate) struct Directory {
     /// Number of endpoints chosen so far.
     choices: u64,
     pub(crate) map: Arc<Map>,
+    /// The ID of the cluster that the client has connected to. Requests carry this ID.
     pub(crate) cluster: Option<ClusterId>,
     pub(crate) permission: Permission,
     pub(crate) payload_bytes_max: usize,
+    /// The `ClientPolicy::settings` that a host has sent most recently.
     pub(crate) settings: Bytes,
 }
 

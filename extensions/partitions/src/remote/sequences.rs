@@ -12,6 +12,7 @@ use crate::shard::once::RequestId;
 
 /// The sequence numbers of a client.
 pub(crate) struct Sequences {
+    /// The random ID of the client.
     client: u128,
     state: Mutex<State>,
 }

@@ -1,4 +1,6 @@
 //! The methods of [`Partitions`] that serve remote clients and operators on a client listener.
+//!
+//! The *map*, the state of group 0, records each partition's keys and hosts.
 
 use std::io;
 use std::sync::Arc;
@@ -76,6 +78,7 @@ impl<S: Partition> Partitions<S> {
 }
 
 impl AnyPartitions {
+    /// Registers the groups, the services and the health check of these partitions with `listener`.
     fn add_to(
         &self,
         listener: &ClientListener,

@@ -1,4 +1,7 @@
 //! The problems that a [`Report`] shows, as conditions of the health model.
+//!
+//! The *map* is the replicated record of each partition's keys and hosts. An *impediment* is a
+//! reason why a partition with a leader refuses requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -60,6 +63,7 @@ impl Report {
             .collect()
     }
 
+    /// Returns the condition for the partitions that have `impediment`, if there are any.
     fn impeded_by(&self, impediment: Impediment) -> Option<Condition> {
         let (partitions, _) =
             self.affected(|partition| partition.impediments.contains(&impediment))?;
@@ -169,6 +173,7 @@ impl Report {
     }
 }
 
+/// Returns the group's commit index, as the highest sum of a replica's applied index and lag.
 fn commit_index(group: &GroupReport) -> Index {
     let commit = |replica: &ReplicaReport| {
         Some(Index(

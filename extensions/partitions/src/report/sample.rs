@@ -2,6 +2,9 @@
 //!
 //! A sample reads only published status and local state. It sends no message in any group, so
 //! quiescent groups stay quiescent.
+//!
+//! An *impediment* is a reason why a partition with a leader refuses requests. A *quiescent* group
+//! is idle, and sends no heartbeats.
 
 use std::time::Duration;
 
@@ -68,7 +71,9 @@ pub(super) struct ReplicaSample {
     /// On a leader, the members that have not stored all committed entries, each with the number of
     /// missing entries.
     pub(super) unsynced: Vec<(NodeId, u64)>,
+    /// The reason why the replica is down.
     pub(super) problem: Option<String>,
+    /// The requests that the replica has executed in `Page::period`.
     pub(super) requests: Requests,
     pub(super) bytes: Option<u64>,
     pub(super) stuck_locks: u64,

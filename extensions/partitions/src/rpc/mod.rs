@@ -2,6 +2,9 @@
 //!
 //! A call is resent with the same id until a response arrives. The receiving host deduplicates
 //! commands.
+//!
+//! An *incarnation* is one run of a host's partitions. The *map* is the replicated record of each
+//! partition's keys and hosts.
 
 pub(crate) mod dedup;
 pub(crate) mod identity;
@@ -135,6 +138,7 @@ impl Rpc {
         self.send_as_is(to, lane, self.identity.add_lineage(frame))
     }
 
+    /// Sends `frame` without adding the prefix that identifies this host's cluster.
     fn send_as_is(&self, to: NodeId, lane: Lane, frame: Frame) -> Result<(), SendError> {
         self.channel()
             .as_mut()

@@ -1,5 +1,8 @@
 //! [`Empty`] and [`Disk`]: the operations that a shard needs on the user's state, in memory and on
 //! disk.
+//!
+//! A *shard* is the state machine of a partition, which wraps the user's state machine. A *page* is
+//! a command that inserts some consecutive keys into a database.
 
 use std::sync::Arc;
 

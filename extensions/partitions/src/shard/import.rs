@@ -4,6 +4,10 @@
 //! A *fenced* shard serves nothing and does not split. The importer checks by a read that the state
 //! is empty, because a database cannot be read inside a command. `Watch` before that read and
 //! `Fence` after it prove that no command was applied in between.
+//!
+//! A *shard* is the state machine of a partition, which wraps the user's state machine. An *image*
+//! is a partition's state at one point of its log. A *page* is a command that inserts some
+//! consecutive keys into a database.
 
 use bytes::Bytes;
 use consensus_api::Index;
@@ -65,9 +69,11 @@ pub(super) enum Import {
         tally: Tally,
         chunks: Vec<Bytes>,
     },
+    /// The shard has the whole image of the backup `id`, and is still fenced.
     Loaded {
         id: u64,
     },
+    /// The shard serves the image of the backup `id`.
     Opened {
         id: u64,
     },

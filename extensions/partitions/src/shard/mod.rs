@@ -67,9 +67,11 @@ enum Storage<S> {
     Disk(DiskView<S>),
 }
 
+/// The parts of a shard in memory, besides the state that it serves.
 struct Memory<S> {
     /// The sealed half, until its new group has received it.
     half: Option<S>,
+    /// The records by which the shard detects retries of exactly-once commands.
     responses: Responses,
     empty: Empty<S>,
 }

@@ -7,6 +7,9 @@
 //!
 //! A split copies the whole table to the new group, so the records need no keys. The constants here
 //! are part of the replicated behaviour: a change needs a new command.
+//!
+//! A *shard* is the state machine of a partition, which wraps the user's state machine. *Log time*
+//! is the timestamp of a log entry, which is equal on all replicas.
 
 #[cfg(test)]
 mod tests;
@@ -39,6 +42,7 @@ const RECORD_OVERHEAD_BYTES: usize = 48;
 /// Number of buckets of clients. A database stores each bucket in a record, so a transaction
 /// rewrites only a part of the table.
 pub(super) const BUCKETS: u32 = u64::BITS;
+/// The shift that turns a client's ID into its bucket: the highest bits select the bucket.
 const BUCKET_SHIFT: u32 = u128::BITS - BUCKETS.ilog2();
 
 /// The recent exactly-once commands of a shard, with their responses.

@@ -1,5 +1,8 @@
 //! The size of a local replica, and a key near its middle. The user's state machine reports both,
 //! or the host measures them.
+//!
+//! A *shard* is the state machine of a partition, which wraps the user's state machine. A *page* is
+//! a command that inserts some consecutive keys into a database.
 
 use std::io::{self, Write};
 
@@ -82,6 +85,7 @@ fn bytes_on_disk<S: Partition>(shard: &Shard<S>, disk: &dyn Disk<S>) -> Result<u
     Ok(read_pages(shard, disk, PAGE_BYTES, u64::MAX)?.bytes)
 }
 
+/// Returns a page boundary near the middle of a state on disk, if the state has several pages.
 fn middle_on_disk<S: Partition>(
     shard: &Shard<S>,
     disk: &dyn Disk<S>,

@@ -10,6 +10,9 @@
 //! ```
 //!
 //! A part is a `u64` length and that number of bytes.
+//!
+//! A *shard* is the state machine of a partition, which wraps the user's state machine. The
+//! *responses* are the records by which a shard detects retried commands.
 
 use std::io::{self, Read, Write};
 

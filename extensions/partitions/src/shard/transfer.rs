@@ -3,6 +3,10 @@
 //!
 //! A *sealed half* is the state of the keys from a split key on, which the old group has stopped
 //! serving and keeps for the new group.
+//!
+//! A *shard* is the state machine of a partition, which wraps the user's state machine. A *page* is
+//! a command that inserts some consecutive keys into a database. The *responses* are the records by
+//! which a shard detects retried commands.
 
 use bytes::Bytes;
 use consensus_api::{GroupId, Index};
@@ -126,11 +130,13 @@ pub(crate) enum Progress {
     Sealed,
     /// The next chunk must start at this offset.
     Wants(u64),
+    /// The step is rejected, for this reason.
     Refused(String),
     /// The next chunk must start at this offset of the page that begins with this key.
     WantsPage(Key, u64),
     /// The shard has applied no command since the entry with this index.
     Watching(Index),
+    /// The stage that the import has reached.
     Import(ImportStage),
     /// The split is abandoned: its new group never opens.
     Abandoned,

@@ -10,6 +10,8 @@
 //! such a read by value, and rejects it if the earlier commit failed.
 //!
 //! The transactions of [remote tables](super::remote_turns) wait in these queues too.
+//!
+//! A *coordinator* runs the transactions and reads of one host or remote client.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::pin;

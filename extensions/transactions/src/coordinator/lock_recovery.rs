@@ -1,5 +1,8 @@
 //! An operator's listing of locks, and their resolution when the primary partition is lost or was
 //! rebuilt.
+//!
+//! A transaction's *primary* partition records its decision, the *verdict*. A partition accepts no
+//! new write at or before its *closed* timestamp.
 
 use consensus_api::{GroupId, Time};
 use futures::future::{join, join_all};

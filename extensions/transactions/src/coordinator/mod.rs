@@ -3,6 +3,9 @@
 //!
 //! This file has the coordinator's state, and the sending and retrying of requests. Each submodule
 //! adds the methods for one part of the protocol.
+//!
+//! A transaction's *primary* partition records its decision, the *verdict*. A *resolution* releases
+//! a transaction's locks, or tells its deciding partition that all are released.
 
 mod commit;
 mod hosted_turns;
@@ -81,6 +84,7 @@ pub(crate) struct Coordinator {
     hosted_turns: HostedTurns,
     /// In a remote table: what is known about the queues on the hosts.
     remote_queues: RemoteQueues,
+    /// A key of each hash partition, by which a request to the whole partition is routed.
     slot_keys: SlotKeys,
     runtime: Handle,
 }

@@ -7,6 +7,8 @@
 //! An *intent* is a prepared write. Its transaction may have committed, so a read that finds an
 //! intent asks the transaction's primary partition for the decision, the `Verdict`. The protocol
 //! calls a read timestamp a `moment`.
+//!
+//! The optional *clock-bound wait* delays a response until its timestamp is certainly in the past.
 
 use std::collections::BTreeMap;
 

@@ -7,6 +7,8 @@
 //! A transaction first runs optimistically. It queues for a key that it writes if the key has a
 //! queue, and for any contended key after its second conflict. It waits between two runs, holds no
 //! lock meanwhile, and takes its turns in key order. So there are no deadlocks.
+//!
+//! A *ticket* is a coordinator's entry in the queue of a contended key.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

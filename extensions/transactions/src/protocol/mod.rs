@@ -5,6 +5,9 @@
 //! decision, the *verdict*; the others are *secondaries*. A commit is *settled* once all
 //! secondaries have applied it. A *ticket* is a coordinator's entry in the queue of a contended
 //! key. A field named `moment` is a read timestamp.
+//!
+//! An *attempt* is one try to commit a transaction. A *coordinator* runs the transactions and reads
+//! of one host or remote client.
 
 mod version_1;
 

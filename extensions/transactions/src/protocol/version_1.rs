@@ -4,6 +4,9 @@
 //! A *ticket* is a coordinator's entry in the queue of a contended key. Each renewal of a ticket
 //! gets the next number of a sequence, by which tickets expire. A *hold* is a lease that keeps a
 //! timestamp readable. An *alarm* forbids growth of the data while a host is full.
+//!
+//! A *tablet* is the part of a table in one partition. An *attempt* is one try to commit a
+//! transaction.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,6 @@
 //! [`RemoteRoute`]: the [`Route`] of a table in another process.
+//!
+//! A *coordinator* runs the transactions and reads of one host or remote client.
 
 use std::sync::Arc;
 

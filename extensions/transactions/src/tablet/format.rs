@@ -1,5 +1,8 @@
 //! The earlier snapshot formats. A tablet writes such a format until all members of its group
 //! support the next version.
+//!
+//! A *tablet* is the part of a table in one partition. A *hold* is a lease that keeps a timestamp
+//! readable.
 
 use std::collections::BTreeMap;
 

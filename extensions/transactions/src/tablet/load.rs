@@ -1,5 +1,8 @@
 //! A tablet's side of a bulk load. From the beginning of a load to its end, the tablet serves no
 //! read and no transaction.
+//!
+//! A *tablet* is the part of a table in one partition. A *bulk load* fills an empty table without
+//! transactions. A partition accepts no new write at or before its *closed* timestamp.
 
 use quorate_partitions::KeyRange;
 use serde::{Deserialize, Serialize};
@@ -116,6 +119,7 @@ impl Tablet {
         Ok(())
     }
 
+    /// Stops serving, and chooses the timestamp of the loaded versions. The tablet must be empty.
     fn begin_load(&mut self, id: u64, timestamp: HybridTime, limits: Limits) -> Result<(), Reply> {
         self.check_loadable()?;
         // Reads at closed timestamps have seen an empty tablet, so the loaded versions need a later

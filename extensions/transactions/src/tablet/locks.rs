@@ -29,6 +29,7 @@ pub(super) struct Locks {
     by_holder: OrdMap<Attempt, Keys>,
 }
 
+/// One attempt's read lock or write lock on a key.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 struct Lock {
     holder: Attempt,

@@ -5,6 +5,9 @@
 //! decision, the *verdict*. As a *secondary* it locks keys until that decision. A function that
 //! returns `Result<_, Reply>` or `Result<_, Answer>` returns a rejection as its error, which is
 //! sent like any other response.
+//!
+//! An *attempt* is one try to commit a transaction. A *name* is a transaction's idempotency key.
+//! *Log time* is the timestamp of a log entry, which is equal on all replicas.
 
 pub(crate) mod collection;
 mod format;

@@ -1,5 +1,8 @@
 //! [`Versions`]: multi-version storage of values. *Patterns of Distributed Systems*, "Versioned
 //! Value".
+//!
+//! The *history* consists of the replaced versions of values. A *hold* is a lease that keeps a
+//! timestamp readable. *Log time* is the timestamp of a log entry, which is equal on all replicas.
 
 use bytes::Bytes;
 use imbl::OrdMap;

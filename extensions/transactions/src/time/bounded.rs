@@ -31,7 +31,9 @@ use crate::time::millis;
 #[derive(Clone)]
 pub struct BoundedClock {
     clock: Arc<dyn Clock>,
+    /// Maximum drift of the monotonic clock from the true time, in parts per million.
     drift_ppm_max: u32,
+    /// The error above which the clock has no bound.
     error_max: Duration,
     report: Arc<Mutex<Option<Measurement>>>,
 }
