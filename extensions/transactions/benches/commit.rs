@@ -32,10 +32,12 @@ type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 const HOSTS: [u64; 3] = [1, 2, 3];
 /// Number of groups of each kind that the clients' host leads.
 const GROUPS: usize = 8;
+/// The numbers of partitions, with one client each, at which throughput is measured.
 const WIDTHS: [usize; 4] = [1, 2, 4, GROUPS];
 /// Number of clients that compete for a hot key.
 const CONTENDERS: usize = 120;
 
+/// The state machine of the group without partitions.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Counter(u64);
 
@@ -158,6 +160,7 @@ struct Series {
     clients: Vec<Work>,
     latencies: Vec<Duration>,
     conflicts: usize,
+    /// Total duration of the slices so far.
     took: Duration,
 }
 
@@ -171,6 +174,7 @@ impl Series {
         }
     }
 
+    /// Runs all clients concurrently for `duration`, and adds their measurements.
     async fn slice(&mut self, duration: Duration) -> Result<()> {
         let start = Instant::now();
         for latencies in try_join_all(
@@ -188,12 +192,14 @@ impl Series {
         Ok(())
     }
 
+    /// Returns a percentile of the latencies, in milliseconds. The latencies must be sorted.
     fn millis(&self, percentile: usize) -> f64 {
         self.latencies
             .get(self.latencies.len() * percentile / 100)
             .map_or(f64::NAN, |it| it.as_secs_f64() * 1e3)
     }
 
+    /// Returns the successful operations per second.
     fn rate(&self) -> f64 {
         f64::from(self.latencies.len() as u32) / self.took.as_secs_f64()
     }
@@ -409,6 +415,7 @@ async fn main() -> Result<()> {
     Ok(())
 }
 
+/// Runs a slice of each series in each round, and then sorts the latencies.
 async fn run_interleaved(mut all: Vec<&mut Series>, rounds: usize, slice_ms: u64) -> Result<()> {
     let mut prng = Prng(1);
     for _ in 0..rounds {

@@ -33,6 +33,7 @@ pub(crate) async fn delayed(target: SocketAddr, delay: Duration) -> io::Result<S
     Ok(address)
 }
 
+/// Spawns the tasks that copy one direction of a connection, with each read delayed by `delay`.
 fn forward(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, delay: Duration) {
     // The hosts limit their bytes in flight, and so the length of the queue.
     let (sender, mut receiver) = mpsc::unbounded_channel();

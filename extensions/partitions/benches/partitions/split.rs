@@ -108,6 +108,7 @@ async fn split<S: Store>(builders: Vec<PartitionsBuilder<S, (), Raft>>, mib: u64
     Ok(())
 }
 
+/// Writes `row` repeatedly until `is_over` is set, and returns the highest latency.
 async fn longest_write<S: Store>(
     client: &Partitions<S>,
     row: u64,

@@ -20,12 +20,16 @@ const BATCHES_IN_FLIGHT: usize = 64;
 const CACHE_BYTES: usize = 256 << 10;
 
 const ROWS: TableDefinition<&[u8], &[u8]> = TableDefinition::new("rows");
+/// The table in which quorate keeps its own metadata.
 const RECORDS: TableDefinition<u32, &[u8]> = TableDefinition::new("quorate");
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Command {
+    /// A client's write of rows.
     Put(Vec<(Key, Bytes)>),
+    /// The rows that a split copies to its new partition.
     Insert(Vec<(Key, Bytes)>),
+    /// The removal of the rows that a split has copied.
     Delete(KeyRange),
 }
 
