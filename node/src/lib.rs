@@ -1,8 +1,8 @@
 //! Runs a quorate consensus engine on tokio. This crate holds the code that is the same for all
 //! engines.
 //!
-//! A node consists of 2 synchronous parts, [`Replica`] and [`Applier`], inside a thin asynchronous
-//! driver:
+//! A node consists of two synchronous parts, [`Replica`] and [`Applier`], inside a thin
+//! asynchronous driver:
 //!
 //! ```text
 //!             Node (handle)                     The path of a write:

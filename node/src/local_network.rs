@@ -1,4 +1,6 @@
 //! [`LocalNetwork`]: a transport between nodes in one process.
+//!
+//! A *lane* is a priority class of the transport: control, data or bulk.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
@@ -83,6 +85,7 @@ struct Refusal {
 /// The incoming frames of a node. A sender locks only the receiver's queue, once per frame.
 #[derive(Debug, Default)]
 struct Mailbox {
+    /// The identity of the receiving node, once its transport is attached.
     owner: OnceLock<Identity>,
     is_closed: AtomicBool,
     is_isolated: AtomicBool,

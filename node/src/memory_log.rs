@@ -1,4 +1,7 @@
 //! [`MemoryLog`]: a log in memory, for tests, examples and clusters in one process.
+//!
+//! A *store* is a node's disk, identified by a random ID. A snapshot's *mark* names its last entry,
+//! and the membership as of that entry.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -18,7 +21,9 @@ use consensus_api::{
 #[derive(Debug, Default)]
 pub struct MemoryLog {
     shared: Arc<Mutex<Contents>>,
+    /// The newest write, which counts as durable at once.
     submitted: WriteSeq,
+    /// The newest write that `poll_durable` has returned.
     reported: WriteSeq,
     waker: Option<Waker>,
 }

@@ -3,6 +3,8 @@
 //! The deliverer first commits an acknowledgement, and uses its index as the fencing token. A later
 //! deliverer therefore has a higher token, on every engine. The library keeps no replicated state
 //! of its own for the outbox.
+//!
+//! The *deliverer* is the member that currently delivers the events.
 
 use std::collections::VecDeque;
 use std::fmt::Display;
@@ -18,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::handle::Node;
 
-/// Maximum number of events that are delivered between 2 acknowledgements.
+/// Maximum number of events that are delivered between two acknowledgements.
 const EVENTS_MAX: usize = 256;
 /// Maximum backoff after a failed delivery.
 const BACKOFF_MAX: Duration = Duration::from_secs(10);

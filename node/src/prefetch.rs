@@ -1,7 +1,9 @@
 //! [`Region`]: memory to load into the processor's cache before it is used.
 //!
-//! On a host with many groups, a replica's state has left the cache between 2 polls. A poll would
+//! On a host with many groups, a replica's state has left the cache between two polls. A poll would
 //! miss its cache lines one after another. Prefetches overlap these misses.
+//!
+//! A *host* is a process that runs replicas of many consensus *groups*.
 
 use std::ptr;
 

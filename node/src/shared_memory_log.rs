@@ -1,5 +1,7 @@
 //! [`SharedMemoryLog`]: the logs of a host's groups in memory, for tests, examples and clusters in
 //! one process.
+//!
+//! A *host* is a process that runs replicas of many consensus *groups*.
 
 use std::collections::BTreeMap;
 use std::future::ready;
@@ -17,6 +19,7 @@ use crate::memory_log::MemoryLog;
 pub struct SharedMemoryLog {
     store: StoreId,
     logs: BTreeMap<GroupId, MemoryLog>,
+    /// Number of logs created so far. It gives a log that is created again a new store ID.
     created: u64,
 }
 

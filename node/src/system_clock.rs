@@ -97,6 +97,7 @@ impl Clock for SystemClock {
 /// [`Clock::now`].
 struct SystemTimer {
     origin: BootTime,
+    /// The current deadline, and the sleep that waits for it.
     sleep: Option<(Time, Pin<Box<Sleep>>)>,
 }
 

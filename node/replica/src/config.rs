@@ -25,7 +25,7 @@ pub enum ApplyOn {
     /// A worker thread. A slow state machine does not delay heartbeats.
     #[default]
     Thread,
-    /// The node's own task. This saves 2 thread switches per batch, but heartbeats wait for
+    /// The node's own task. This saves two thread switches per batch, but heartbeats wait for
     /// `apply`. Use it only if `apply` is always fast.
     Inline,
 }
@@ -38,8 +38,8 @@ pub enum SnapshotSource {
     Leader,
     /// A follower that has a recent snapshot, which saves the leader's disk and network bandwidth.
     /// The leader sends the snapshot itself if no follower can, or if the chosen follower is
-    /// unreachable or reports no progress for 4 times `election_timeout_min`. An engine without a
-    /// leader ignores this setting.
+    /// unreachable or reports no progress for four times `election_timeout_min`. An engine without
+    /// a leader ignores this setting.
     Follower,
 }
 
@@ -52,8 +52,8 @@ pub enum LeaderPlacement {
     #[default]
     Rank,
     /// Leadership also moves to the voter of equal rank with the lowest estimated write latency.
-    /// The gain must be at least 20 % and 2 ms, for 3 times `election_timeout_min`. Each voter then
-    /// measures its round trips to all members, twice per `election_timeout_min`.
+    /// The gain must be at least 20 % and 2 ms, for three times `election_timeout_min`. Each voter
+    /// then measures its round trips to all members, twice per `election_timeout_min`.
     Latency,
 }
 

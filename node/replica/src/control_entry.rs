@@ -3,6 +3,9 @@
 //!
 //! Each is an [`InternalRequest`] in a `Sessions` entry. A node proposes them only after all
 //! members have agreed on a version that knows them.
+//!
+//! A *timer* is a command that the state machine wants applied at a given time. *Labels* are a
+//! member's key-value pairs, such as its zone.
 
 use std::collections::BTreeMap;
 
@@ -21,6 +24,7 @@ pub(crate) type LabelsEncoding = Map<Text, Text>;
 /// The earliest timer of a state machine.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PendingTimer {
+    /// The log time (the timestamp that all nodes share) at which the timer is due.
     pub(crate) due: LogTime,
     /// The encoded command, or the reason why the encoding refuses the command.
     pub(crate) command: Result<Bytes, String>,

@@ -2,6 +2,9 @@
 //!
 //! A node stores the origin in the hard state of its log and in its snapshots.
 //! `docs/dev/store-identity.md` explains how members get it.
+//!
+//! A *store* is a node's disk, identified by a random ID. A *lineage* is a prefix of the cluster
+//! ID, which a new cluster takes over from an earlier one.
 
 pub(crate) mod initial_state;
 

@@ -1,12 +1,15 @@
 //! [`PlacementStatus`]: why the leader is where it is, and how leadership last moved.
+//!
+//! *Placement* moves leadership to the preferred voter. A voter's *rank* is its preference as the
+//! leader, from its priorities and its zone.
 
 use std::fmt;
 use std::time::Duration;
 
 use consensus_api::{Generation, NodeId};
 
-/// The state of leader placement, as `Node::leader_placement` returns it. `Display` gives 1 or 2
-/// sentences for an operator.
+/// The state of leader placement, as `Node::leader_placement` returns it. `Display` gives one or
+/// two sentences for an operator.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 #[non_exhaustive]
 pub struct PlacementStatus {

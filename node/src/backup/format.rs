@@ -9,6 +9,8 @@
 //! Each crc is the CRC32C of all preceding bytes except the other crcs. So it also detects a chunk
 //! from another backup or another position. The description holds the length of the state. Chunks
 //! have no length fields, because a flipped bit could change them.
+//!
+//! The *description* is the backup's metadata, a `BackupInfo`.
 
 use std::io;
 use std::sync::Arc;

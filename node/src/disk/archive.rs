@@ -9,6 +9,8 @@
 //!
 //! Two exports of the same state may differ in their bytes. The checksums also detect a transfer
 //! that continued with another export.
+//!
+//! A *state on disk* is a state machine that keeps its state in a database.
 
 #[cfg(test)]
 mod tests;
@@ -51,6 +53,7 @@ impl Snapshot for Checkpoint {
 #[derive(Debug)]
 struct Item {
     path: String,
+    /// The length of the file in bytes, or `DIRECTORY`.
     len: u64,
     checksum: u32,
 }
@@ -365,7 +368,7 @@ impl Write for Unpacker {
     }
 }
 
-/// Returns the result of a sync in the background. The kernel reports a failed write to only 1
+/// Returns the result of a sync in the background. The kernel reports a failed write to only one
 /// sync, so no result may be dropped.
 fn wait_for_sync(sync: Option<JoinHandle<io::Result<()>>>) -> io::Result<()> {
     let Some(sync) = sync else {

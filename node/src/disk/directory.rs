@@ -11,6 +11,9 @@
 //! A directory gets its final name by a rename, after its files are durable. A database is never
 //! opened under a path that an earlier database had, because a reader of the earlier database may
 //! still be open, and may delete files by name when it closes.
+//!
+//! A *state on disk* is a state machine that keeps its state in a database. The node's *records*,
+//! such as the applied index, are stored in that database.
 
 use std::fs::{self, File, TryLockError};
 use std::io;
@@ -133,6 +136,7 @@ pub(super) fn names_in(directory: &Path) -> io::Result<Vec<String>> {
     Ok(names)
 }
 
+/// Returns the number that follows `prefix` in a directory's name.
 fn number_of(name: &str, prefix: &str) -> Option<u64> {
     name.strip_prefix(prefix)?.parse().ok()
 }

@@ -157,8 +157,8 @@ pub trait DiskQueryable: DiskStateMachine {
     fn query(&self, query: Self::Query) -> Self::Answer;
 }
 
-/// The commands of 1 or more committed entries, which belong in 1 transaction. A batch may have no
-/// commands.
+/// The commands of one or more committed entries, which belong in one transaction. A batch may have
+/// no commands.
 pub struct ApplyBatch<'a, D: DiskStateMachine> {
     version: u32,
     transaction: Transaction<'a, OnDisk<D>>,

@@ -1,4 +1,9 @@
 //! [`Store`]: owns the directory of a state on disk, and replaces the database in it.
+//!
+//! A *state on disk* is a state machine that keeps its state in a database. The node's *records*,
+//! such as the applied index, are stored in that database. A *checkpoint* is a snapshot that refers
+//! to the state machine's database, and holds no copy. The *agreed version* is the version that all
+//! members support, as the log records it.
 
 use std::error::Error;
 use std::fs::File;
@@ -36,6 +41,7 @@ pub(super) struct Opened<D> {
 pub(super) struct Store<D> {
     current: Mutex<Arc<Opened<D>>>,
     pub(super) files: Files<D>,
+    /// The last error of the database, which `Node::database_error` returns.
     pub(super) last_error: Arc<Mutex<Option<Arc<dyn Error + Send + Sync>>>>,
 }
 

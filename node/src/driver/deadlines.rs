@@ -3,6 +3,9 @@
 //! The replica enforces deadlines until it passes a request to the state machine. A slow state
 //! machine may keep the request much longer. So the driver and the other thread share the request's
 //! ticket, and whichever comes first completes it.
+//!
+//! The *driver* is the task that runs a node's replica and does its I/O. A *ticket* holds the
+//! response channel of a pending request.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, Weak};
@@ -16,7 +19,7 @@ use crate::handle::permit::Permit;
 use crate::handle::responder::Responder;
 use crate::handle::ticket::{ProposalTicket, ReadFn, ReadTicket, Waiter};
 
-/// Minimum interval between 2 scans of the pending requests. A request fails at most this long
+/// Minimum interval between two scans of the pending requests. A request fails at most this long
 /// after its deadline.
 const SCAN_INTERVAL: Duration = Duration::from_millis(20);
 

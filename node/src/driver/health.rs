@@ -1,5 +1,8 @@
 //! [`HealthMonitor`]: starts a node's health checks, periodically and on request, and collects the
 //! findings of its parts.
+//!
+//! *Findings* are what the storage, the transport and the service report to a health check. A
+//! *host* is a process that runs replicas of many consensus *groups*.
 
 use std::mem;
 use std::sync::Weak;
@@ -111,6 +114,7 @@ impl<E: Engine> Driver<E> {
         }
     }
 
+    /// Returns this node's status, and its report with the findings of all its parts.
     fn own_report(&mut self, now: Time, wall: LogTime) -> (Status, MemberReport) {
         let mut findings = Findings::default();
         self.log.check_health(&mut findings);

@@ -1,4 +1,8 @@
 //! The parts of a driver's round that apply only to a group of a host.
+//!
+//! A *host* is a process that runs replicas of many consensus *groups*. A *quiescent* group is
+//! idle, and sends no heartbeats. *Host heartbeats* between the hosts replace the heartbeats of
+//! such groups. *Notices* are the host's requests to a group, such as to stop.
 
 use consensus_api::{Engine, Time, TransportEvent};
 

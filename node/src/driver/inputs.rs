@@ -1,4 +1,8 @@
 //! [`Inputs`]: polls all event sources of a driver, and buffers their events for the next round.
+//!
+//! The *driver* is the task that runs a node's replica and does its I/O. The *worker* runs the
+//! state machine, on the node's task or on another thread. The *budget* limits the bytes of the
+//! requests in flight on a node.
 
 use std::mem;
 use std::sync::Arc;
@@ -38,6 +42,7 @@ pub(crate) struct Inputs {
     pub(crate) requests: Vec<Request>,
     /// Whether all handles are dropped, so that no more requests can arrive.
     pub(crate) abandoned: bool,
+    /// The frames and connection events from the transport.
     pub(crate) arrivals: Vec<TransportEvent>,
     pub(crate) feedback: Vec<Feedback>,
     /// The log reads that have completed.
@@ -132,6 +137,7 @@ impl Inputs {
         self.feedback.shrink_to_fit();
     }
 
+    /// Adds a log read to the reads in flight.
     pub(crate) fn load(&mut self, loading: Loading) {
         self.loading.get_or_insert_default().push(loading);
         self.readiness.loading.force_poll();

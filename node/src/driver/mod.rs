@@ -5,6 +5,10 @@
 //! Queue"). Each *round* collects events, advances the replica, and executes its outputs. Results
 //! that are available at once, such as a write to a log in memory, are handled in the same round.
 //! The hot path has no timer: events that arrive during a round are batched into the next round.
+//!
+//! The *worker* runs the state machine, on the node's task or on another thread. A *host* is a
+//! process that runs replicas of many consensus *groups*. A *quiescent* group is idle, and sends no
+//! heartbeats.
 
 mod addresses;
 mod batcher;
@@ -60,6 +64,7 @@ pub(crate) struct Driver<E: Engine> {
     pub(crate) timer: DriverTimer,
     pub(crate) inputs: Inputs,
     pub(crate) worker: WorkerPort,
+    /// Fails the requests that time out while another thread holds them.
     deadlines: Deadlines,
     /// Set for a state on disk.
     disk_reads: Option<Box<DiskReads>>,
@@ -77,6 +82,7 @@ pub(crate) struct Driver<E: Engine> {
     /// The ID of the last admin or snapshot request. The replica returns the ID with the result.
     pub(crate) last_request_id: u64,
     pub(crate) stopping: Option<Stopping>,
+    /// Delays proposals under load, so that more of them share an entry.
     batcher: Batcher,
     /// The cached wall-clock reading.
     wall: LogTime,

@@ -1,5 +1,8 @@
 //! [`StatusPublisher`]: publishes a node's status to its handles, and logs changes of role and
 //! leader.
+//!
+//! A *generation* is a term or a ballot. A *host* is a process that runs replicas of many consensus
+//! *groups*.
 
 use std::time::Duration;
 

@@ -1,4 +1,6 @@
 //! Atomic batches: several commands that are proposed in one entry, and complete together.
+//!
+//! The *budget* limits the bytes of the requests in flight on a node.
 
 use std::cell::Cell;
 

@@ -5,6 +5,8 @@
 //! contend with each other and with the node.
 //!
 //! A request releases its bytes by dropping its [`Permit`](super::permit::Permit).
+//!
+//! A *host* runs many nodes in one process, and has a further budget for all of them.
 
 use std::collections::BTreeMap;
 use std::mem;

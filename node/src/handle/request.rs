@@ -1,4 +1,8 @@
 //! [`Request`]: the messages from a node's handles to its driver.
+//!
+//! The *driver* is the task that runs a node's replica and does its I/O. The *budget* limits the
+//! bytes of the requests in flight on a node. The *applier* owns the state machine, and applies
+//! committed entries to it.
 
 use std::sync::Weak;
 
@@ -49,14 +53,19 @@ pub(crate) enum Request {
         first: Index,
         response: oneshot::Sender<LogRead>,
     },
+    /// Returns the engine's membership, which may be uncommitted.
     Members(oneshot::Sender<Membership>),
+    /// Returns a read of the end of the log, which the caller runs.
     LogPosition(oneshot::Sender<BoxFuture<'static, Result<LogPosition, StorageError>>>),
     Health(HealthRequest),
     Metrics(oneshot::Sender<Counts>),
+    /// Logs a warning, and adds it to the node's status.
     Warn(String),
     /// Stops the node at once, with this cause.
     Fail(String),
+    /// Gives the transport another address at which to try a member.
     SuggestAddress(NodeId, String),
+    /// Takes a snapshot, and returns its last index.
     Snapshot(oneshot::Sender<Result<Index, Error>>),
     /// Shuts the node down gracefully. The sender is notified once the log is closed.
     Stop(oneshot::Sender<()>),
@@ -71,6 +80,7 @@ pub(crate) enum HealthRequest {
     Cluster(oneshot::Sender<Health>),
     /// Returns the report of this node alone.
     Own(oneshot::Sender<MemberReport>),
+    /// Adds a check of the service, which runs until the service drops it.
     AddCheck(Weak<HealthCheckFn>),
 }
 

@@ -1,4 +1,7 @@
 //! [`Responder`]: delivers the responses of an entry to the clients that wait for them.
+//!
+//! A *ticket* holds the response channel of a pending request. The commands of an *atomic batch*
+//! share a ticket.
 
 use consensus_api::{Error, Index, Time};
 use replica::Tickets;
@@ -8,6 +11,7 @@ use crate::handle::ticket::ProposalTicket;
 
 /// The tickets of an entry, in the order of its commands.
 pub(crate) struct Responder {
+    /// The index of the entry, which each client gets with its response.
     index: Index,
     tickets: Tickets<ProposalTicket>,
     /// The ticket of an atomic batch that expects more responses.

@@ -1,4 +1,6 @@
 //! [`NodeShared`]: the state that all handles of a node share.
+//!
+//! The *budget* limits the bytes of the requests in flight on a node.
 
 use std::any::{TypeId, type_name};
 use std::future::poll_fn;
@@ -45,6 +47,7 @@ pub(crate) struct NodeShared {
     /// The threads for queries on a view of the state.
     pub(crate) pool: Arc<Pool>,
     pub(crate) service: ServiceType,
+    /// Returns the last error of the database. Set if the state is on disk.
     pub(crate) database_error: Option<LastError>,
 }
 

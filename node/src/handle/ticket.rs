@@ -3,6 +3,9 @@
 //!
 //! A *ticket* accompanies its request through the replica, which returns the ticket with the
 //! result. The tickets do not name the state machine's types, so that the driver is compiled once.
+//!
+//! The *budget* limits the bytes of the requests in flight on a node. The *applier* owns the state
+//! machine, and applies committed entries to it.
 
 use std::any::Any;
 use std::sync::{Arc, Mutex};
@@ -16,6 +19,7 @@ use tokio::sync::oneshot;
 use crate::handle::permit::Permit;
 use crate::handle::responder::Responder;
 
+/// Reason for an unknown outcome: the function that maps a session response has panicked.
 const KEEP_PANICKED: &str = "the caller's `keep` function panicked";
 
 /// The result of a write: its log index and its response.

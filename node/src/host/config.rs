@@ -1,4 +1,6 @@
 //! [`HostConfig`]: the options of a host, with their defaults and ranges.
+//!
+//! A *host* is a process that runs replicas of many consensus *groups*.
 
 use consensus_api::options;
 

@@ -7,6 +7,9 @@
 //! *confirms* all groups in the copy, and replaces their own heartbeats. If the digests differ, the
 //! receiver requests a *full resync* of the records. So the copy is correct again within a few host
 //! heartbeats after any loss, delay, duplication or restart.
+//!
+//! A *host* is a process that runs replicas of many consensus *groups*. A *quiescent* group is
+//! idle, and sends no heartbeats. A *generation* is a term or a ballot.
 
 #[cfg(test)]
 mod tests;
@@ -60,6 +63,7 @@ pub(crate) enum Signal {
     Wake(GroupId),
     /// Begins a full resync. All quiescence records follow.
     ResyncBegin,
+    /// Ends a full resync. The receiver drops the records that the resync did not include.
     ResyncEnd,
 }
 
@@ -333,6 +337,7 @@ impl Link {
         }
     }
 
+    /// Changes the state. On a change, the groups that the peer leads check their quiescence.
     fn set_state(&mut self, state: LinkState, out: &mut Vec<LinkAction>) {
         if std::mem::replace(&mut self.state, state) == state {
             return;

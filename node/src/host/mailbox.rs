@@ -1,4 +1,8 @@
 //! [`Mailbox`]: the incoming transport events of a group, and the notices from its host.
+//!
+//! A *host* is a process that runs replicas of many consensus *groups*. A *quiescent* group is
+//! idle, and sends no heartbeats. A *bundle* is a transport frame that holds the frames of many
+//! groups.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
@@ -176,6 +180,7 @@ impl Mailbox {
         }
     }
 
+    /// Notes that `leader`, last confirmed at `confirmed_at`, has ended its group's quiescence.
     pub(crate) fn set_removed_record(&self, leader: NodeId, confirmed_at: Time) {
         lock(&self.state).removed_record = Some((leader, confirmed_at));
         self.notify(Notices::CHECK);

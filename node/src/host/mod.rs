@@ -1,5 +1,8 @@
 //! [`Host`]: runs many groups in one process, with a shared transport, storage, clock and thread
 //! pool.
+//!
+//! A *group* is one replicated log with its state machine. *Group 0* uses the transport like a
+//! plain node, and manages the peers' addresses. A *generation* is a term or a ballot.
 
 pub(crate) mod bundle;
 pub(crate) mod channel;
@@ -66,6 +69,7 @@ pub(crate) struct HostInner {
     pub(crate) group_config: NodeConfig,
     /// The source of the groups' seeds, in a simulation.
     pub(crate) simulation: Option<Mutex<Prng>>,
+    /// The options and other values that the groups share, to save memory.
     pub(crate) interned: Arc<Interned>,
     pub(crate) runtime: Handle,
     /// Closed once the host's task has ended, and the storage is closed.

@@ -12,6 +12,8 @@
 //!   replica, as long as another worker exists.
 //!
 //! The scheduler has no clock, and measures no load.
+//!
+//! A *host* is a process that runs replicas of many consensus *groups*.
 
 #[cfg(test)]
 mod tests;

@@ -1,6 +1,10 @@
 //! [`HostShared`]: the state that a host's task shares with the drivers of its groups.
 //!
 //! The lock order is the order of the fields. A mailbox's lock comes last.
+//!
+//! A *host* is a process that runs replicas of many consensus *groups*. A *quiescent* group is
+//! idle, and sends no heartbeats. A *bundle* is a transport frame that holds the frames of many
+//! groups. *Group 0* uses the transport like a plain node, and manages the peers' addresses.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering::Relaxed};
@@ -28,6 +32,7 @@ pub(crate) struct HostShared {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) scheduler: Arc<Scheduler>,
     pub(crate) pools: Arc<Pools>,
+    /// Limits the bytes of requests in flight in all groups together.
     pub(crate) budget: Arc<HostBudget>,
     pub(crate) counts: Counts,
     /// The number under which the storage keeps the log of group 0.
@@ -36,6 +41,7 @@ pub(crate) struct HostShared {
     pub(crate) stopped: OnceLock<StopCause>,
     /// Notified when a group's mailbox is removed.
     pub(crate) departures: Notify,
+    /// The queues of incoming events, for each group and channel.
     pub(crate) mailboxes: Mutex<Mailboxes>,
     pub(crate) peers: Mutex<Peers>,
     /// The frames that the host's task has not collected yet, for each worker's queue.
@@ -92,6 +98,7 @@ pub(crate) struct Peers {
 #[derive(Debug)]
 pub(crate) struct Peer {
     pub(crate) outbox: Outbox,
+    /// Tracks the groups that are quiescent between the two hosts.
     pub(crate) link: Link,
     /// Set once group 0 has removed the peer: the time since which no other group has used the
     /// peer.
@@ -131,6 +138,7 @@ impl Peers {
         })
     }
 
+    /// Queues a message for the host `to` itself, and not for one of its groups.
     pub(crate) fn signal(&mut self, to: NodeId, signal: &Signal) {
         self.for_sending(to).outbox.signal(signal);
     }

@@ -1,5 +1,9 @@
 //! [`Task`]: the tokio task of a host. It routes incoming frames to mailboxes, polls the storage,
 //! sends bundles, and sends host heartbeats.
+//!
+//! A *host* is a process that runs replicas of many consensus *groups*. A *bundle* is a transport
+//! frame that holds the frames of many groups. A *quiescent* group is idle, and sends no
+//! heartbeats. *Host heartbeats* between the hosts replace the heartbeats of such groups.
 
 use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
@@ -36,6 +40,7 @@ pub(crate) struct Task {
     timer: DriverTimer,
     /// The time of the next host heartbeats.
     heartbeat_at: Time,
+    /// Whether all groups have been asked to stop.
     has_stopped_all: bool,
     /// A reused buffer.
     arrivals: Vec<TransportEvent>,

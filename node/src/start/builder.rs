@@ -1,4 +1,6 @@
 //! [`Builder`]: configures and starts a node.
+//!
+//! A *host* is a process that runs replicas of many consensus *groups*.
 
 use std::any::Any;
 use std::fmt;
@@ -166,9 +168,9 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
     /// passed to [`Node::builder`] are ignored.
     ///
     /// Use `join` at every start of this node. Once it has been added, its log lists the members.
-    /// Give its transport the address of at least 1 member, and preferably several; they report the
-    /// other addresses. While any member runs release 0.1.0, give it all addresses, because a node
-    /// accepts no connection from a peer whose address it lacks.
+    /// Give its transport the address of at least one member, and preferably several; they report
+    /// the other addresses. While any member runs release 0.1.0, give it all addresses, because a
+    /// node accepts no connection from a peer whose address it lacks.
     #[must_use]
     #[doc(alias = "learner")]
     pub fn join(mut self) -> Self {

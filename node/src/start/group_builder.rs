@@ -1,4 +1,8 @@
 //! [`GroupBuilder`]: configures and starts the replica of a group on a host.
+//!
+//! A *group* is one replicated log with its state machine, and a *host* is a process that runs many
+//! groups. A *lineage* is a prefix of the cluster ID, which a new cluster takes over from an
+//! earlier one.
 
 use std::any::Any;
 use std::fmt;
@@ -69,8 +73,11 @@ pub struct GroupBuilder<S, D, E> {
     machine: S,
     config: NodeConfig,
     engine_options: Option<Box<dyn Any + Send>>,
+    /// Whether the replica waits to be added, instead of bootstrapping the group.
     joins: bool,
+    /// Whether the replica runs without contact to other members, to read a survivor's state.
     is_detached: bool,
+    /// The group whose log group 0 uses in place of its own log.
     replacement_log: Option<GroupId>,
     lineage: Option<Lineage>,
 }

@@ -1,4 +1,7 @@
 //! [`StartingMachine`]: the state machine of a starting node, without its type.
+//!
+//! The *applier* owns the state machine, and applies committed entries to it. A *deferred replay*
+//! applies the entries of a recovered cluster at the node's first start.
 
 use consensus_api::{Failure, Membership, StateMachine};
 use replica::Applier;
@@ -17,6 +20,7 @@ pub(super) trait OpenedMachine {
 
     fn into_applier(self: Box<Self>) -> Box<AnyApplier>;
 
+    /// Drops the applier, and returns its state machine.
     fn close(self: Box<Self>) -> Box<dyn StartingMachine>;
 }
 

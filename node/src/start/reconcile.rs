@@ -13,6 +13,9 @@
 //! | the state is ahead of any other log | refuse, because the log has lost entries that the node has acknowledged |
 //!
 //! The node also refuses to start if no peer can have the state.
+//!
+//! A *checkpoint* is a snapshot that refers to the state machine's database, and holds no copy. A
+//! *quarantined* log is a damaged log that the storage has set aside.
 
 use consensus_api::{
     Engine, Failure, Generation, Index, NodeId, Recovered, SNAPSHOT_CHUNK_BYTES_MAX, Snapshot,

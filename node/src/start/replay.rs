@@ -1,5 +1,8 @@
 //! [`Replay`]: turns the snapshot and the entries of a survivor into the first snapshot of a new
 //! cluster.
+//!
+//! The *survivor* is a remaining member of a cluster that has permanently lost its quorum. A
+//! snapshot's *mark* names its last entry, and the membership as of that entry.
 
 use consensus_api::{Entry, Failure, Index, NodeId, SnapshotMark, SnapshotStorage, StartError};
 use replica::internal::{AnyApplier, SharedOrigin};

@@ -1,5 +1,8 @@
 //! [`restore_backup`] and [`OpenBackup`]: initialize the log of a new cluster's member from a
 //! backup.
+//!
+//! A snapshot's *mark* names its last entry, and the membership as of that entry. A *generation* is
+//! a term or a ballot.
 
 use std::any::type_name;
 use std::fmt;
@@ -266,7 +269,9 @@ fn state_error<S>(info: &BackupInfo, Failure(cause): Failure) -> BackupError {
 struct CopyingReader {
     backup: Source,
     copy: Box<dyn SnapshotWriter>,
+    /// Closes when the caller drops its future, which cancels the restore.
     owner: Owner,
+    /// The bytes that are copied already, and that the state machine has not read yet.
     chunk: Bytes,
     /// The last error, which the state machine sees only as an I/O error.
     failed: Option<BackupError>,

@@ -10,6 +10,9 @@
 //! with its own name, stores and members starts, as after an engine change. So no promise or later
 //! message of the lost members counts. Transports reject nodes of another cluster, and members
 //! reject a known node ID with an unknown store.
+//!
+//! A *store* is a node's disk, identified by a random ID. A snapshot's *mark* names its last entry,
+//! and the membership as of that entry. A *generation* is a term or a ballot.
 
 use std::cmp::Ordering;
 use std::marker::PhantomData;
@@ -47,11 +50,13 @@ pub struct UnsafeRecovery<E, L> {
     /// The ID of the old cluster, and the digest of its initial state.
     origin: SharedOrigin,
     hard_state: Bytes,
+    /// Whether the snapshot only refers to a database, and so does not hold the state.
     needs_database: bool,
     node: NodeId,
     store: StoreId,
     snapshot: Option<SnapshotMark>,
     committed: Index,
+    /// The index of the last entry before the first gap.
     last: Index,
     /// The generation of the entry `last`.
     generation: Generation,
@@ -67,8 +72,8 @@ pub struct NewCluster {
     /// The cluster's name. It must differ from the old name, so that returning members of the old
     /// cluster are rejected.
     pub name: String,
-    /// The initial members, which all start from the same state. Usually there is 1, and the others
-    /// are added later. With an engine that cannot change its membership, list all members.
+    /// The initial members, which all start from the same state. Usually there is one, and the
+    /// others are added later. With an engine that cannot change its membership, list all members.
     pub members: Vec<NodeId>,
 }
 

@@ -22,6 +22,7 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(300);
 /// Waits for a snapshot storage while a node starts. Starting is synchronous, and blocks the
 /// calling thread. On a single-threaded runtime, no timer fires and no socket is polled meanwhile.
 pub(crate) struct FallbackRuntime {
+    /// Whether the start may block the only worker thread of the node's runtime.
     is_needed: bool,
     started: OnceCell<Started>,
 }

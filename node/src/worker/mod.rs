@@ -1,4 +1,8 @@
 //! [`Worker`]: runs the applier. The [`port`] decides on which task or thread.
+//!
+//! The *applier* owns the state machine, and applies committed entries to it. The *driver* is the
+//! task that runs a node's replica and does its I/O. A *state on disk* is a state machine that
+//! keeps its state in a database.
 
 pub(crate) mod block_on;
 pub(crate) mod fallback_runtime;
@@ -82,9 +86,11 @@ pub(crate) struct Worker {
     labels: BTreeMap<String, String>,
     /// Whether snapshots of any size are verified.
     verifies_snapshots: bool,
+    /// Whether the worker should run on the node's task or on a thread.
     pub(crate) placement: ApplyPlacement,
     /// The host's threads that write snapshots. `None` for a node without a host.
     writers: Option<Arc<Pool>>,
+    /// Whether applying has failed. The worker then ignores all further work.
     failed: bool,
 }
 

@@ -1,5 +1,9 @@
 //! [`WorkerPort`]: passes work to a worker that runs on the node's task, on a dedicated thread, or
 //! on a host's thread pool.
+//!
+//! The *worker* runs the state machine, on the node's task or on another thread. A *host* is a
+//! process that runs replicas of many consensus *groups*. A worker's *placement* says where it
+//! should run.
 
 use std::sync::{Arc, mpsc};
 use std::{io, mem, thread};
@@ -50,6 +54,7 @@ enum Location {
     /// does not monopolize a thread.
     Pool {
         returned: oneshot::Receiver<Box<Worker>>,
+        /// The work that has arrived since the job began.
         waiting: Vec<Work>,
     },
     /// The worker is lost: no thread could be spawned, and it must not run on the node's task.

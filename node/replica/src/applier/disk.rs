@@ -13,6 +13,10 @@
 //!
 //! Once the journal is larger than the base, a transaction writes a new base and empties the
 //! journal records.
+//!
+//! A *state on disk* is a state machine that keeps its state in a database. The *agreed version* is
+//! the version that all members support, as the log records it. A snapshot's *mark* names its last
+//! entry, and the membership as of that entry.
 
 use std::fmt;
 use std::io::Read;
@@ -35,8 +39,11 @@ use crate::legacy::reserved_sessions::has_marker;
 use crate::reply::{AnyReply, BoxedReply, ReplySink};
 use crate::snapshot_header::SnapshotHeader;
 
+/// The key of the progress record, which says where to continue after a restart.
 const PROGRESS_KEY: u32 = FIRST_RECORD_KEY;
+/// The key of the base record, which holds the whole session table.
 const BASE_KEY: u32 = PROGRESS_KEY + 1;
+/// The key of the first journal record. The others have consecutive keys.
 const JOURNAL_KEY: u32 = BASE_KEY + 1;
 /// The format of the records.
 const FORMAT: u8 = 1;
@@ -48,6 +55,7 @@ pub(crate) struct DiskState {
     pub(crate) database: Arc<dyn AnyDatabase>,
     /// The size of the base record in bytes. `None` if the next transaction must write a base.
     base_bytes: Option<usize>,
+    /// Number of journal records since the base.
     journal_records: u32,
     journal_bytes: usize,
 }

@@ -2,6 +2,9 @@
 //! snapshots and of a persistent state machine, and derives session IDs.
 //!
 //! The *origin* is the cluster ID, with the digest of the cluster's initial state.
+//!
+//! The *applier* owns the state machine, and applies committed entries to it. The *agreed version*
+//! is the version that all members support, as the log records it.
 
 use std::io;
 

@@ -1,4 +1,9 @@
 //! [`AnyApplier`]: owns the state machine, and applies committed entries to it.
+//!
+//! A *state on disk* is a state machine that keeps its state in a database. *Log time* is the
+//! timestamp of entries, which is equal on all nodes. The *agreed version* is the version that all
+//! members support, as the log records it. A snapshot's *mark* names its last entry, and the
+//! membership as of that entry.
 
 mod command_gap;
 pub(crate) mod comparison;
@@ -92,7 +97,8 @@ pub struct AnyApplier<M: ?Sized = dyn AnyMachine> {
     /// The digest of the restored snapshot, if the initial members have to compare it. Otherwise
     /// zero.
     stored_digest: [u8; 16],
-    /// The last field, so that a reference to the applier coerces to the default of `M`.
+    /// The state machine. It is the last field, so that a reference to the applier coerces to the
+    /// default of `M`.
     machine: M,
 }
 
@@ -645,10 +651,13 @@ impl Extension {
     }
 }
 
+/// The refusal to open a session on a state machine that persists its own state.
 const NO_SESSIONS: &str = "this state machine persists its own state, which cannot include the cached responses of sessions; implement `DiskStateMachine`";
+/// Reason for an unknown outcome: the command's response is no longer cached.
 const ACKNOWLEDGED: &str =
     "the client has acknowledged this command already, and no longer waits for its response";
 
+/// The remedy that follows the panic of a state machine that blocked on a runtime thread.
 const NEEDS_THREAD: &str = "; a state machine that waits needs a thread: set the node's option `apply_on` to `ApplyOn::Thread`";
 
 /// Runs code of the state machine, and converts a panic into a [`Failure`].
@@ -665,6 +674,7 @@ fn panic_failure(message: &str) -> Failure {
     Failure(format!("the state machine panicked: {message}{remedy}"))
 }
 
+/// Returns the failure that stops the node at the command `at`.
 fn apply_failure(at: ApplyContext, cause: &str) -> Failure {
     Failure(format!(
         "entry {} command {} could not be applied: {cause}; the node stops here at every start, until its state machine can apply the command",

@@ -1,4 +1,7 @@
 //! [`PointInTime`]: a snapshot that has been taken but not yet written.
+//!
+//! A snapshot's *mark* names its last entry, and the membership as of that entry. A *session*
+//! numbers a client's commands, so that a retry is not applied again.
 
 use std::fmt;
 use std::io::{self, Write};
@@ -15,6 +18,7 @@ pub struct PointInTime<T> {
     pub mark: SnapshotMark,
     pub(crate) header: SnapshotHeader,
     pub(crate) sessions: SessionsSnapshot,
+    /// The state machine's own snapshot.
     pub(crate) state: T,
     pub(crate) verifier: Verifier,
 }

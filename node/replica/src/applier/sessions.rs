@@ -8,6 +8,8 @@
 //! only on the log and on log time. The cache is bounded in three ways: the client acknowledges
 //! responses, each session has an idle timeout, and [`Limits`] evict the session that would expire
 //! first. A command of an expired session is rejected, and never applied again.
+//!
+//! *Log time* is the timestamp of entries, which is equal on all nodes.
 
 mod journal;
 mod snapshot;
@@ -63,6 +65,7 @@ pub(crate) struct Sessions {
     table: BTreeMap<SessionId, Arc<Session>>,
     /// The sessions by expiry time.
     by_expiry: BTreeSet<(LogTime, SessionId)>,
+    /// The bytes of all cached responses, including their overhead.
     responses_bytes: usize,
     /// The changes that a state on disk has not stored yet. `None` for other states.
     journal: Option<Vec<u8>>,
@@ -76,6 +79,7 @@ struct Session {
     expires_at: LogTime,
     /// The client has received all responses below this sequence number.
     acknowledged: u64,
+    /// The responses that the client has not acknowledged, by sequence number.
     responses: BTreeMap<u64, CachedResponse>,
 }
 

@@ -1,5 +1,7 @@
 //! [`Skipped`]: the commands in the log that were not applied, such as the retries of a session. A
 //! change stream omits them.
+//!
+//! A *change stream* passes the applied commands to a consumer, in log order.
 
 use std::collections::VecDeque;
 use std::ops::{Range, RangeInclusive};
@@ -87,7 +89,7 @@ impl Skipped {
         }
     }
 
-    /// Appends the encoding: `u64` index, `u32` count, and for each run a `u64` index and 2 `u32`
+    /// Appends the encoding: `u64` index, `u32` count, and for each run a `u64` index and two `u32`
     /// offsets.
     pub(crate) fn encode(&self, out: &mut impl BufMut) {
         out.put_u64_le(self.known_after.0);

@@ -1,4 +1,6 @@
 //! [`HealthGauge`]: the metrics of the health model.
+//!
+//! The *observer* is the member that runs the health check.
 
 use consensus_api::health::{ProblemKind, Severity};
 

@@ -1,5 +1,7 @@
 //! Derives a member's own problems from its disk, its certificates and the conditions that its
 //! parts report.
+//!
+//! *Findings* are what the storage, the transport and the service report to a health check.
 
 use std::time::Duration;
 
@@ -22,6 +24,7 @@ const SLOW_SYNC_EXPIRY: Duration = Duration::from_secs(10);
 /// The latest syncs of the log, if they were slow.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct SlowSyncs {
+    /// Number of consecutive slow syncs, up to the last sync.
     count: u32,
     latency: Duration,
     ended_at: Time,

@@ -49,7 +49,7 @@ pub struct Health {
     /// The observer's recent warnings with their times, the newest last. A warning stays after its
     /// cause is gone.
     pub warnings: Vec<(LogTime, String)>,
-    /// The sets of voters, each with the size of its quorum. There are 2 sets during a joint
+    /// The sets of voters, each with the size of its quorum. There are two sets during a joint
     /// configuration.
     voter_sets: Vec<(Vec<NodeId>, usize)>,
 }

@@ -3,6 +3,9 @@
 //! The target of a check is the highest commit index that any member had when it was first asked.
 //! A member lags if it does not reach the target before the timeout. So lag is measured in time,
 //! and is independent of the write rate and the size of entries.
+//!
+//! The *observer* is the member that runs the health check. A *store* is a node's disk, identified
+//! by a random ID.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,6 +19,7 @@ use crate::status::Status;
 /// The reports that a health check has collected so far.
 #[derive(Debug)]
 pub(crate) struct RunningCheck {
+    /// The number that matches the members' reports to this check.
     pub(crate) id: u64,
     pub(crate) started_at: Time,
     /// The index that each member must commit and apply in order not to lag.

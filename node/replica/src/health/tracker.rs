@@ -12,6 +12,7 @@ use crate::log_field::log_field;
 /// The problems of the previous health check.
 #[derive(Default, Debug)]
 pub(crate) struct ProblemTracker {
+    /// The wall-clock time at which each problem was first found.
     start_times: BTreeMap<ProblemKey, LogTime>,
     /// The problems that were logged, and have not ended.
     logged: BTreeMap<ProblemKey, Problem>,

@@ -13,6 +13,8 @@
 //!  8 bytes  ff "rolled" 01
 //!           the hard state above without the engine's part, if the origin is known
 //! ```
+//!
+//! The *origin* is the cluster ID, with the digest of the cluster's initial state.
 
 use bytes::{Bytes, BytesMut};
 use consensus_api::internal::{Encoding, Optional, Rest};

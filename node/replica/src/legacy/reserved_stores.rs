@@ -3,6 +3,9 @@
 //! A verdict consists of the store that it is for, its kind (one byte), and 16 bytes. A member
 //! drops a verdict for another store than its own, so an older member drops these messages. Real
 //! store IDs are random, and do not collide with the reserved IDs.
+//!
+//! A *store* is a node's disk, identified by a random ID. A *verdict* says which store the sender
+//! has recorded for the receiver.
 
 use bytes::{Bytes, BytesMut};
 use consensus_api::{MessageError, StoreId, Wire};

@@ -1,4 +1,6 @@
 //! [`SessionIdKind`]: the request for a unique session ID, as the payload of a `SessionOp::Open`.
+//!
+//! A *session* numbers a client's commands, so that a retry is not applied again.
 
 /// The payload of a [`SessionOp::Open`](consensus_api::SessionOp::Open) that requests a session ID
 /// which is unique across clusters. Versions before 0.1.2 ignore it.

@@ -1,4 +1,6 @@
 //! [`AdminRequest`]: an operator's request to change a cluster, and its encoding between nodes.
+//!
+//! A *store* is a node's disk, identified by a random ID.
 
 use bytes::{Bytes, BytesMut};
 use consensus_api::internal::mutation::mutated;

@@ -1,4 +1,7 @@
 //! [`Hello`]: the handshake data that identifies a node's cluster.
+//!
+//! A *store* is a node's disk, identified by a random ID. The *initial state* is the state that
+//! precedes a cluster's first entry.
 
 use bytes::BytesMut;
 use consensus_api::internal::{Encoding, Optional};

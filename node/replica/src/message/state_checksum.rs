@@ -2,6 +2,8 @@
 //!
 //! The checksum counts how often each byte value occurs, so it misses differences in order. It is
 //! used only in a bootstrap with such members.
+//!
+//! The *initial state* is the state that precedes a cluster's first entry.
 
 use std::io::{self, Write};
 

@@ -1,4 +1,7 @@
 //! Connects a [`Replica`] with its [`Applier`] at startup.
+//!
+//! The *applier* owns the state machine, and applies committed entries to it. The *origin* is the
+//! cluster ID, with the digest of the cluster's initial state.
 
 use consensus_api::{Engine, Failure, Index, StartError, StateMachine};
 

@@ -2,6 +2,9 @@
 //!
 //! The driver enables health checks, because a report includes findings of the storage and the
 //! transport.
+//!
+//! A *store* is a node's disk, identified by a random ID. An *incarnation* is one run of a node.
+//! The *target* of a check is the commit index that every member must reach.
 
 use std::mem;
 use std::time::Duration;
@@ -34,7 +37,9 @@ pub(crate) struct HealthChecks {
     query_at: Time,
     /// Whether a report has arrived since the check was last advanced.
     has_new_report: bool,
+    /// The start times of the problems in this member's own report.
     own_problems: ProblemTracker,
+    /// The start times of the problems in the results of this node's checks.
     cluster_problems: ProblemTracker,
 }
 

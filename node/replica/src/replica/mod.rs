@@ -4,6 +4,10 @@
 //! The replica owns the engine, the entry cache, the pending requests and the order of log writes.
 //! Its inputs are method calls, and its results are [`Outputs`]. It has no clock, no I/O and no
 //! tasks, so a simulator runs the same code as the driver.
+//!
+//! The *driver* is the task that runs a node's replica and does its I/O. *Log time* is the
+//! timestamp of entries, which is equal on all nodes. The members are *steady* while their upkeep
+//! has no work and no timer.
 
 mod accessors;
 pub(crate) mod apply;
@@ -105,8 +109,10 @@ pub struct Replica<E: Engine, P, R> {
     /// Set once this node has taken part in a health check.
     health: Option<Box<HealthChecks>>,
     log_clock: LogClock,
+    /// The snapshots that are being sent to peers, or fetched from a peer.
     transfers: SnapshotTransfers,
     members: WatchedMembers<E::Options>,
+    /// Detects a member that runs on an older state of its disk.
     rollback: RollbackGuard,
     /// The earliest time at which this node, as a learner, reports its applied index again.
     report_applied_at: Time,

@@ -1,5 +1,8 @@
 //! The methods of [`Replica`] that propose queued commands, request read indexes, and accept
 //! forwarded proposals on the leader.
+//!
+//! A *generation* is a term or a ballot. An *incarnation* is one run of a node. *Log time* is the
+//! timestamp of entries, which is equal on all nodes.
 
 use consensus_api::{Engine, Entry, Error, Event, Generation, NodeId, ReadId, SendError, Time};
 

@@ -1,5 +1,9 @@
 //! The methods of [`Replica`] that a host uses to quiesce an idle group and to limit its memory.
 //! The host's `HostedGroup` decides when.
+//!
+//! A *host* is a process that runs replicas of many consensus *groups*. A *quiescent* group is
+//! idle, and sends no heartbeats. *Host heartbeats* between the hosts replace the heartbeats of
+//! such groups.
 
 use bytes::Bytes;
 use consensus_api::{Effects, Engine, Frame, NodeId, Time};

@@ -1,4 +1,8 @@
 //! Creates a [`Replica`] from its recovered log and its newest snapshot.
+//!
+//! A snapshot's *mark* names its last entry, and the membership as of that entry. A *generation* is
+//! a term or a ballot. A *store* is a node's disk, identified by a random ID. A *host* is a process
+//! that runs replicas of many consensus *groups*.
 
 use std::sync::Arc;
 

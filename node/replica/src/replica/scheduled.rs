@@ -5,6 +5,9 @@
 //! * The *announcement* is an entry that records this node's labels, such as its zone, in the log.
 //!
 //! A proposal may be lost, so the node repeats both kinds until the applier withdraws them.
+//!
+//! The *applier* owns the state machine, and applies committed entries to it. *Log time* is the
+//! timestamp of entries, which is equal on all nodes.
 
 use std::time::Duration;
 

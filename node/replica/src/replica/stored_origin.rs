@@ -20,6 +20,7 @@ use crate::origin::{Origin, SharedOrigin};
 pub struct StoredOrigin {
     /// The origin, once it is known.
     pub shared: SharedOrigin,
+    /// Whether the origin is in the log, or its write is queued.
     is_written: bool,
     /// The engine's latest hard state, kept until the origin is written, because that write must
     /// include it.

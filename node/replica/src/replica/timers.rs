@@ -2,6 +2,9 @@
 //! timer that is not set.
 //!
 //! There is no dispatch by timer. [`Replica::advance`] lets every part do the work that is due.
+//!
+//! The members are *steady* while their upkeep has no work and no timer. A *quiescent* group is
+//! idle, and sends no heartbeats.
 
 use consensus_api::{Engine, Time};
 

@@ -4,6 +4,9 @@
 //! only if that store belongs to this cluster, and the membership records no other store for the
 //! sender. In the handshake, a *hello* identifies the sender's cluster, and a *verdict* says which
 //! store the sender has recorded for the receiver.
+//!
+//! A *generation* is a term or a ballot. An *incarnation* is one run of a node. The members are
+//! *steady* while their upkeep has no work and no timer.
 
 use consensus_api::internal::mutation::mutated;
 use consensus_api::{
@@ -190,8 +193,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
         let is_empty = self.engine.membership().members().next().is_none();
         let is_undecided = self.hello_received(from, store, hello, None) == Relation::Undecided;
-        // An empty node needs a verdict to join. It queries only a cluster member, so that 2 empty
-        // nodes do not query each other in a loop.
+        // An empty node needs a verdict to join. It queries only a cluster member, so that two
+        // empty nodes do not query each other in a loop.
         if is_empty
             && is_undecided
             && hello.is_some_and(|hello| hello.origin.is_some() && !hello.is_empty)

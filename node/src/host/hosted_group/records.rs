@@ -1,5 +1,9 @@
 //! The methods of [`HostedGroup`] that publish a leader's quiescence record, and match a follower
 //! against such a record.
+//!
+//! A *quiescent* group is idle, and sends no heartbeats. Its leader announces that to the members'
+//! hosts in a *quiescence record*. Periodic *host heartbeats* between those hosts *confirm* the
+//! record.
 
 use consensus_api::internal::lock;
 use consensus_api::internal::mutation::mutated;

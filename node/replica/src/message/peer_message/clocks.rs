@@ -3,6 +3,9 @@
 //! A member of release 0.1.0 responds to a [query](crate::legacy::clock_query) with a reading that
 //! has no clocks. It cannot decode a real reading, but readings are sent only in response to a
 //! query.
+//!
+//! *Log time* is the timestamp of entries, which is equal on all nodes. An *incarnation* is one run
+//! of a node.
 
 use consensus_api::{Incarnation, LogTime, Time};
 

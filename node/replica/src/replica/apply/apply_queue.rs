@@ -1,5 +1,8 @@
 //! [`ApplyQueue`]: flow control for committed entries on their way to the state machine, and the
 //! snapshot schedule.
+//!
+//! An entry is *dispatched* once it is passed to the state machine. A *host* is a process that runs
+//! replicas of many consensus *groups*.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -87,7 +90,7 @@ enum Compaction {
 /// Size in bytes up to which a snapshot never extends the snapshot interval.
 const SMALL_SNAPSHOT_BYTES: u64 = 64 << 20;
 
-/// Bounds on the distance in bytes between 2 sampled log offsets.
+/// Bounds on the distance in bytes between two sampled log offsets.
 const SAMPLE_DISTANCE_BYTES_MAX: u64 = 256 << 10;
 const SAMPLE_DISTANCE_BYTES_MIN: u64 = 512;
 

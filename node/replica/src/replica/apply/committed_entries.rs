@@ -1,5 +1,10 @@
 //! The methods of [`Replica`] that dispatch committed entries to the state machine, and compact the
 //! log after a snapshot.
+//!
+//! An entry is *dispatched* once it is passed to the state machine. A snapshot's *mark* names its
+//! last entry, and the membership as of that entry. The *agreed version* is the version that all
+//! members support, as the log records it. *Log time* is the timestamp of entries, which is equal
+//! on all nodes.
 
 use std::ops::Range;
 

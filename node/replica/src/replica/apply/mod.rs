@@ -24,8 +24,11 @@ pub(crate) struct Apply {
     pub(crate) queue: ApplyQueue,
     /// The last index of the newest snapshot.
     pub(crate) snapshot: Index,
+    /// The callers that wait for a snapshot.
     pub(crate) waiters: SnapshotWaiters,
+    /// The snapshots that replace damaged data or follow a failed snapshot.
     pub(crate) repairs: Repairs,
+    /// The entries that lagging members still need.
     pub(crate) retention: LogRetention,
 }
 

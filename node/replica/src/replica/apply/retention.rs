@@ -1,10 +1,10 @@
 //! [`LogRetention`]: retains log entries for lagging members.
 //!
 //! A member that receives a snapshot then needs all entries after it. On a slow link, the sender
-//! takes 1 or 2 further snapshots during the transfer. With the usual compaction, the entries would
-//! be gone when the snapshot arrives, and the member would need snapshot after snapshot. So the log
-//! retains more, up to [`keep_bytes_max`](crate::NodeConfig::keep_bytes_max), until no member needs
-//! the entries or the disk is full.
+//! takes one or two further snapshots during the transfer. With the usual compaction, the entries
+//! would be gone when the snapshot arrives, and the member would need snapshot after snapshot. So
+//! the log retains more, up to [`keep_bytes_max`](crate::NodeConfig::keep_bytes_max), until no
+//! member needs the entries or the disk is full.
 //!
 //! A member's progress is inferred from the entries that are sent to it. This works for every
 //! engine, with or without a leader.

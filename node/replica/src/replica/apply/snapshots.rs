@@ -1,4 +1,6 @@
 //! Requests for a snapshot of this node's state.
+//!
+//! An entry is *dispatched* once it is passed to the state machine.
 
 use consensus_api::{Error, Index};
 

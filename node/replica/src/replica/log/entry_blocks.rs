@@ -120,6 +120,7 @@ impl EntryBlocks {
         self.loaded.clear();
     }
 
+    /// Returns the number of log truncations so far.
     pub(crate) const fn epoch(&self) -> u64 {
         self.epoch
     }

@@ -1,4 +1,6 @@
 //! [`LogState`]: the replica's view of its log: cached entries, pending writes and free space.
+//!
+//! The *origin* is the cluster ID, with the digest of the cluster's initial state.
 
 pub(crate) mod cache;
 pub(crate) mod disk_space;
@@ -24,11 +26,13 @@ pub(crate) struct LogState<M> {
     pub(crate) compacted: Index,
     pub(crate) cache: Cache,
     pub(crate) writes: WritePipeline<M>,
+    /// The entries that are encoded or read from disk for peers.
     pub(crate) blocks: EntryBlocks,
     pub(crate) disk_space: DiskSpaceMonitor,
     /// The time since which the disk has reported no progress. Meaningful only while a write is in
     /// flight.
     pub(crate) last_disk_progress: Time,
+    /// The recent slow syncs, for health checks.
     pub(crate) slow_syncs: SlowSyncs,
 }
 

@@ -1,5 +1,8 @@
 //! [`LogClock`]: polls the voters' clocks for the [`Timekeeper`], detects local clock skew, and
 //! advances log time in an idle cluster.
+//!
+//! *Log time* is the timestamp of entries, which is equal on all nodes. A *time tick* is an entry
+//! that only advances log time. An *incarnation* is one run of a node.
 
 mod timekeeper;
 
@@ -24,7 +27,7 @@ const POLL_HEARTBEATS: u32 = 20;
 /// kept for more than twice its idle timeout.
 const FIRST_TICK_MS: u64 = 60_000;
 /// Interval in milliseconds at which time ticks stop. All sessions have expired by then, because
-/// the longest idle timeout is 1 week.
+/// the longest idle timeout is one week.
 const TICK_INTERVAL_MAX_MS: u64 = 14 * 24 * 3_600_000;
 /// Backoff between leadership transfers of a leader with a skewed clock, in multiples of
 /// `election_timeout_max`.

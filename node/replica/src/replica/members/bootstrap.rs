@@ -16,6 +16,9 @@
 //!
 //! A majority is not sufficient. A majority that bootstraps without the third member is
 //! indistinguishable from a node with a lost store plus a member that was offline all along.
+//!
+//! A *store* is a node's disk, identified by a random ID. A *hello* identifies the sender's cluster
+//! in a handshake. A *verdict* says which store the sender has recorded for the receiver.
 
 pub(crate) mod decision;
 

@@ -1,5 +1,8 @@
 //! The methods of [`Replica`] for membership changes, version agreements, address upkeep and
 //! leadership transfers.
+//!
+//! A *ticket* stands for a pending request, and is returned with its result. A *generation* is a
+//! term or a ballot. The members are *steady* while their upkeep has no work and no timer.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -6,6 +6,10 @@
 //! The hello is attached to store queries, and to the *verdicts* that respond to them with the
 //! store that is recorded for the querying node. So the handshake works on every transport, for
 //! each group of a host, and with versions that have no cluster IDs.
+//!
+//! A *store* is a node's disk, identified by a random ID. A *hello* identifies the sender's cluster
+//! in a handshake. The *origin* is the cluster ID, with the digest of the cluster's initial state.
+//! The *effective* membership is the engine's membership, which may be uncommitted.
 
 use std::collections::BTreeMap;
 

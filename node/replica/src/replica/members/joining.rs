@@ -1,5 +1,9 @@
 //! The methods of [`Replica`] that bootstrap or join a cluster, and establish its initial state and
 //! its ID. The ID and the digest of the initial state together are the cluster's *origin*.
+//!
+//! A *store* is a node's disk, identified by a random ID. A *hello* identifies the sender's cluster
+//! in a handshake. A *verdict* says which store the sender has recorded for the receiver. A
+//! *lineage* is a prefix of the cluster ID, which a new cluster takes over from an earlier one.
 
 use consensus_api::internal::Lineage;
 use consensus_api::{ClusterId, Engine, Event, Index, Membership, NodeId, StoreId};

@@ -43,8 +43,11 @@ use crate::replica::context::Context;
 pub(crate) struct Members<O> {
     pub(crate) admin: AdminRequests,
     pub(crate) peers: TransportPeers,
+    /// The stores that this node rejects, or accepts provisionally.
     pub(crate) stores: StoreGuard,
+    /// The committed membership, and the evidence that this node was removed.
     pub(crate) removal: RemovalDetector,
+    /// What this node knows of the state that precedes entry 1.
     pub(crate) before_log: StateBeforeLog,
     handshakes: Handshakes,
     /// Set during the bootstrap. Meanwhile the engine may be read, but gets no events.
@@ -53,6 +56,7 @@ pub(crate) struct Members<O> {
 }
 
 impl<O> Members<O> {
+    /// Returns the state after a start. `is_substitute` says that the log replaces a damaged log.
     pub(crate) fn recover(
         identity: &Identity,
         config: &NodeConfig,

@@ -16,6 +16,8 @@
 //!
 //! Each step is an ordinary membership change, and the log determines the next step. So the leader
 //! may change, and any member may stop, between steps.
+//!
+//! A *store* is a node's disk, identified by a random ID.
 
 use consensus_api::{Membership, NodeId, StoreId};
 

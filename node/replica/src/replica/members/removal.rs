@@ -5,6 +5,9 @@
 //! because then the node was added again. The second is **another member** that does not know this
 //! node, and has reached at least the entry that made this node a member. A lagging member or an
 //! uncommitted removal proves nothing.
+//!
+//! A *store* is a node's disk, identified by a random ID. The *effective* membership is the
+//! engine's membership, which may be uncommitted.
 
 use std::time::Duration;
 

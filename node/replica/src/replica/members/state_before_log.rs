@@ -8,6 +8,9 @@
 //! * The cluster was bootstrapped with a member of a version before 0.1.2, and may have an initial
 //!   state. A member sends entry 1 only to initial members. When another member needs that entry,
 //!   the sender takes a snapshot and compacts the entry away.
+//!
+//! The *origin* is the cluster ID, with the digest of the cluster's initial state. A *store* is a
+//! node's disk, identified by a random ID.
 
 use consensus_api::internal::mutation::mutated;
 use consensus_api::{Index, LogSummary, Membership, NodeId, SnapshotMark};

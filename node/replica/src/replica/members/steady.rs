@@ -1,5 +1,7 @@
 //! [`WatchedMembers`]: a dirty flag around [`Members`], which lets a replica skip membership upkeep
 //! for most entries.
+//!
+//! The *effective* membership is the engine's membership, which may be uncommitted.
 
 use std::ops::{Deref, DerefMut};
 

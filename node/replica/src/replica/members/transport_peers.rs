@@ -1,5 +1,8 @@
 //! [`TransportPeers`]: keeps the transport's peer addresses and store IDs in sync with the
 //! effective membership.
+//!
+//! A *store* is a node's disk, identified by a random ID. The *effective* membership is the
+//! engine's membership, which may be uncommitted.
 
 mod address_discovery;
 mod address_records;
@@ -31,8 +34,11 @@ pub(crate) struct TransportPeers {
     leaving: BTreeMap<NodeId, Time>,
     /// Time for which the transport keeps a removed member.
     timeout: Duration,
+    /// Requests the addresses that this node lacks.
     pub(crate) discovery: AddressDiscovery,
+    /// Records the members' addresses in the log, while this node leads.
     pub(crate) records: AddressRecords,
+    /// The peers that were added although the membership does not list them.
     pub(crate) unknown: UnknownPeers,
 }
 

@@ -1,5 +1,9 @@
 //! The decisions of leader placement, as pure functions: the latency estimate, and the choice of a
 //! successor.
+//!
+//! *Placement* moves leadership to the preferred voter. A voter's *rank* is its preference as the
+//! leader, from its priorities and its zone. A *gain* is a clearly lower write latency than that of
+//! the leader.
 
 use std::cmp::Reverse;
 use std::time::Duration;

@@ -8,7 +8,7 @@
 //! Placement sets no timer. Its rounds run when heartbeats advance the replica, so a quiescent
 //! group has no rounds.
 //!
-//! 3 rules prevent loops:
+//! Three rules prevent loops:
 //!
 //! * All leaders see the same order of ranks, and the engine's own priority is the first part of a
 //!   rank.
@@ -16,6 +16,9 @@
 //!   reports that it cannot lead.
 //! * A member that loses leadership for any other cause than placement or an operator reports that
 //!   it cannot lead, for a growing backoff.
+//!
+//! A voter's *rank* is its preference as the leader, from its priorities and its zone. A
+//! *generation* is a term or a ballot. A *quiescent* group is idle, and sends no heartbeats.
 
 mod decision;
 mod leader;
@@ -65,6 +68,7 @@ pub(crate) struct PlacementState {
     newest_write: WriteSeq,
     /// The backoff after this member lost leadership.
     backoff: LeadershipBackoff,
+    /// Whether this node is shutting down, and so reports that it cannot lead.
     is_stopping: bool,
     /// Set if this member places by latency.
     measurements: Option<Measurements>,
@@ -93,6 +97,7 @@ struct Transfer {
     from: NodeId,
     to: Option<NodeId>,
     reason: MoveReason,
+    /// The time after which a new leader is no longer attributed to this transfer.
     deadline: Time,
 }
 

@@ -1,5 +1,8 @@
 //! [`Forwarding`]: the state for forwarding proposals to the leader, and for deduplicating them on
 //! the leader.
+//!
+//! A *generation* is a term or a ballot. An *incarnation* is one run of a node. *Log time* is the
+//! timestamp of entries, which is equal on all nodes.
 
 use bytes::Bytes;
 use consensus_api::internal::DedupTable;

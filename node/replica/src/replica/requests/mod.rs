@@ -1,4 +1,8 @@
 //! [`Requests`]: the pending proposals and reads.
+//!
+//! A *generation* is a term or a ballot. An entry is *dispatched* once it is passed to the state
+//! machine. `P` and `R` are the *tickets* of proposals and reads: values that are returned with the
+//! result.
 
 pub(crate) mod forwarding;
 pub(crate) mod freshness;
@@ -102,10 +106,12 @@ impl<P, R> Requests<P, R> {
         }
     }
 
+    /// Returns whether neither generation limit waits for entries to be dispatched.
     const fn are_limits_taken(&self) -> bool {
         self.aborted.valid_after.is_none() && self.forgotten.valid_after.is_none()
     }
 
+    /// Retries or fails the proposals below each limit that takes effect before entry `next`.
     #[cold]
     fn take_valid_limits(&mut self, next: Index) {
         if let Some(generation) = self.aborted.take_valid(next) {

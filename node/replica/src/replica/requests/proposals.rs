@@ -3,6 +3,9 @@
 //! See *Patterns of Distributed Systems*, "Request Waiting List". A pending entry is keyed by the
 //! [`ProposalId`] that its node assigned. An index would not work as the key, because another
 //! node's entry may end up at that index.
+//!
+//! An *incarnation* is one run of a node. A *time tick* is an entry that only advances log time,
+//! the timestamp that all nodes share.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

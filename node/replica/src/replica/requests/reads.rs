@@ -1,9 +1,11 @@
 //! [`Reads`]: reads that wait for their read index, and then for the state machine to reach that
 //! index.
 //!
-//! A linearizable read requests a read index from the leader. All queued reads share a *round*: 1
-//! request to the leader, and 1 confirmation by a quorum (Ongaro's thesis, section 6.4). A read has
-//! no effect, so a lost round is retried.
+//! A linearizable read requests a read index from the leader. All queued reads share a *round*: one
+//! request to the leader, and one confirmation by a quorum (Ongaro's thesis, section 6.4). A read
+//! has no effect, so a lost round is retried.
+//!
+//! A *generation* is a term or a ballot. An *incarnation* is one run of a node.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -35,6 +37,7 @@ pub(crate) struct Reads<R> {
     /// Whether a round is needed only to refresh `freshness`.
     refresh: bool,
     freshness: Freshness,
+    /// The read-index requests in flight.
     rounds: WaitingList<ReadId, Round<R>>,
     /// Reads whose read index is known, by that index.
     by_read_index: BTreeMap<Index, Vec<QueuedRead<R>>>,

@@ -1,4 +1,7 @@
 //! The methods of [`Replica`] that connect snapshot transfers with the engine and the driver.
+//!
+//! The *driver* is the task that runs a node's replica and does its I/O. A snapshot's *mark* names
+//! its last entry, and the membership as of that entry.
 
 use std::cmp::Reverse;
 

@@ -1,5 +1,7 @@
 //! [`SnapshotTransfers`]: sends snapshots to members that need compacted entries, and receives
 //! snapshots.
+//!
+//! A leader may *delegate* a transfer to a follower, which then sends its own snapshot.
 
 pub(crate) mod delegation;
 mod events;
@@ -38,6 +40,7 @@ struct OriginWrite {
 }
 
 impl SnapshotTransfers {
+    /// Returns an empty state. All timeouts are multiples of `retry_after`.
     pub(crate) fn new(retry_after: Duration) -> Self {
         Self {
             sending: OutgoingTransfers::new(retry_after * 2),

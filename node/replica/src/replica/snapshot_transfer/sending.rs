@@ -4,6 +4,8 @@
 //! is read. So a transfer needs the memory of a single chunk, and a receiver that restarts reports
 //! where to resume. The timeout adapts to the measured time per chunk, so a rate-limited lane
 //! causes no retransmissions.
+//!
+//! A transfer is *delegated* if this node makes it on behalf of the leader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

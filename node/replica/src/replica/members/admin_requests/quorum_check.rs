@@ -1,13 +1,15 @@
 //! [`QuorumChecks`]: a leader confirms that a quorum of the new voters is reachable before it
 //! begins a membership change.
 //!
-//! With node 2 down, a cluster of 3 continues, but node 3 must not be removed: node 1 alone is no
-//! majority of nodes 1 and 2, so nothing could be committed any more. Recent contact is no proof,
-//! because node 2 may have failed since. So the leader probes the new voters, and counts only
-//! responses to probes that it sent after the request arrived.
+//! With node 2 down, a cluster of three continues, but node 3 must not be removed: node 1 alone is
+//! no majority of nodes 1 and 2, so nothing could be committed any more. Recent contact is no
+//! proof, because node 2 may have failed since. So the leader probes the new voters, and counts
+//! only responses to probes that it sent after the request arrived.
 //!
 //! The probe is a [`ClockMessage::Query`]. Members of every release respond to it, and the response
 //! repeats the time of the query.
+//!
+//! A *generation* is a term or a ballot. An *incarnation* is one run of a node.
 
 use consensus_api::quorum::majority;
 use consensus_api::{Engine, Generation, Membership, NodeId, ProposalId, Refusal, Time};

@@ -5,6 +5,10 @@
 //! responded with the same state. It derives the cluster's origin once all others are ready too.
 //! Without that second round, a member could start without an ID because of a stale response from a
 //! peer that has since been upgraded, while a third member starts with an ID.
+//!
+//! The *origin* is the cluster ID, with the digest of the cluster's initial state. A *store* is a
+//! node's disk, identified by a random ID. A *hello* identifies the sender's cluster in a
+//! handshake.
 
 use consensus_api::internal::mutation::mutated;
 use consensus_api::{Identity, Membership, NodeId};

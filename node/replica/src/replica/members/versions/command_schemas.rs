@@ -17,6 +17,8 @@
 //! Members send a digest first, and the full schema only if the digests differ. Commands wait until
 //! the schema arrives. A command that is forwarded too early is rejected, and the sender knows the
 //! schema before it retries.
+//!
+//! A *command schema* describes the encoding of a program's commands.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -125,6 +127,7 @@ impl CommandSchemas {
         self.update_mixed(now);
     }
 
+    /// Recomputes whether any member may be unable to decode some of this node's commands.
     fn update_mixed(&mut self, now: Time) {
         let is_mixed = self
             .peers
