@@ -50,6 +50,7 @@ pub const PROOF_BYTES: usize = 32;
 #[derive(Clone)]
 pub struct Secret(Arc<Shared>);
 
+/// The state that all clones of a `Secret` share.
 struct Shared {
     file: Option<PathBuf>,
     keys: Mutex<Keys>,
@@ -135,7 +136,7 @@ impl Secret {
     /// [`reload`](Self::reload).
     ///
     /// # Errors
-    /// If a secret is too short or too long, or there are more than 7 further secrets; nothing
+    /// If a secret is too short or too long, or there are more than seven further secrets; nothing
     /// changes then.
     pub fn replace(&self, current: &[u8], further: &[&[u8]]) -> Result<(), TransportError> {
         *self.keys() = Keys::new(current, further)?;

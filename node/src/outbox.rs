@@ -1,8 +1,10 @@
-//! [`Outbox`]: events in the replicated state, which 1 member delivers to another system.
+//! [`Outbox`]: events in the replicated state, which one member delivers to another system.
 //!
 //! The deliverer first commits an acknowledgement, and uses its index as the fencing token. A later
 //! deliverer therefore has a higher token, on every engine. The library keeps no replicated state
 //! of its own for the outbox.
+//!
+//! The *deliverer* is the member that currently delivers the events.
 
 use std::collections::VecDeque;
 use std::fmt::Display;
@@ -18,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::handle::Node;
 
-/// Maximum number of events that are delivered between 2 acknowledgements.
+/// Maximum number of events that are delivered between two acknowledgements.
 const EVENTS_MAX: usize = 256;
 /// Maximum backoff after a failed delivery.
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
@@ -136,7 +138,7 @@ impl<S: StateMachine + Outbox<S::Command>, D> Node<S, D> {
     ///
     /// Run this on every member. Only the leader delivers. With a leaderless engine, the first
     /// connected voter delivers, and the next voter takes over if the outbox makes no progress.
-    /// Around a failover, 2 members may deliver the same events, with different [fencing
+    /// Around a failover, two members may deliver the same events, with different [fencing
     /// tokens](Delivery::fencing_token).
     ///
     /// If `deliver` fails, the same event is retried with a backoff of up to 10 s, and later events

@@ -1,4 +1,7 @@
 //! [`Message`]: the messages between members, and their encoding.
+//!
+//! A *generation* is a term together with its leader. A *read round* is a number that followers
+//! echo to confirm the leadership for pending reads.
 
 use std::fmt;
 
@@ -9,7 +12,7 @@ use consensus_api::{
 
 use crate::election::Candidacy;
 
-/// A Raft term: the election counter. Each term has at most 1 leader.
+/// A Raft term: the election counter. Each term has at most one leader.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Term(pub u64);
 

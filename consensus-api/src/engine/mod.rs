@@ -1,5 +1,9 @@
 //! The [`Engine`] trait, a consensus protocol as a pure state machine, and the types that configure
 //! and describe an engine.
+//!
+//! A *generation* is a Raft term with its leader, or a Paxos ballot. A *host heartbeat* is a
+//! message between two hosts (processes with many consensus groups) that replaces the heartbeats of
+//! their idle, or *quiescent*, groups.
 
 pub(crate) mod durable_state;
 pub(crate) mod event;
@@ -91,7 +95,7 @@ pub trait Engine: Clone + Hash + Debug + Send + 'static {
     /// Returns whether the engine can accept another proposal now. While this method returns
     /// `false`, the node batches commands.
     ///
-    /// A leaderless engine allows 1 entry in flight per member, because a later entry could
+    /// A leaderless engine allows one entry in flight per member, because a later entry could
     /// otherwise be chosen before an earlier entry. The default returns `true`.
     fn takes_proposals(&self) -> bool {
         true

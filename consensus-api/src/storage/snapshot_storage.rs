@@ -1,5 +1,8 @@
 //! The [`SnapshotStorage`] trait. Snapshots are written and read in chunks, and are never held in
 //! memory as a whole.
+//!
+//! A snapshot's *mark* is the index, term and membership of the last entry that it covers. A
+//! *store* is a node's disk, identified by a random ID.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -60,7 +63,7 @@ pub trait SnapshotStorage: Send + Sync + 'static {
     /// Returns a [`StorageError`] if the snapshot cannot be created.
     async fn begin(&self, mark: &SnapshotMark) -> Result<Box<dyn SnapshotWriter>, StorageError>;
 
-    /// Starts writing a snapshot that another node sends. At most 1 snapshot per sending store is
+    /// Starts writing a snapshot that another node sends. At most one snapshot per sending store is
     /// received at a time.
     ///
     /// If an earlier writer for an equal [`IncomingSnapshot`] was dropped or its process ended, the

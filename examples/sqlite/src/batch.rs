@@ -1,4 +1,4 @@
-//! [`Batch`]: many clients' transactions in 1 transaction of SQLite, each of them in a savepoint.
+//! [`Batch`]: many clients' transactions in one transaction of SQLite, each of them in a savepoint.
 //!
 //! Some errors make SQLite roll back the outer transaction: `ON CONFLICT ROLLBACK`,
 //! `RAISE(ROLLBACK)`, and a write that exceeds its steps. The batch then runs its earlier changes
@@ -25,6 +25,7 @@ pub(crate) struct Batch<'a> {
     pub(crate) last_position: Option<ChangePosition>,
 }
 
+/// A change in the batch, kept so that it can be repeated after a rollback.
 enum Change {
     Client(LogTime, Vec<Statement>),
     Service(&'static str, Vec<Value>),

@@ -1,7 +1,7 @@
 //! Background tasks that run alongside a node: [`keep_time`] advances the lease clock, and
 //! [`compact_periodically`] compacts the history.
 //!
-//! The lease clock cannot use the node's timers, for 3 reasons:
+//! The lease clock cannot use the node's timers, for three reasons:
 //!
 //! * A timer is due in log time, which may jump when wall clocks differ. A lease would then end
 //!   early.
@@ -10,6 +10,10 @@
 //!   snapshot.
 //!
 //! The store's timer only ends the leases that have already expired by the lease clock.
+//!
+//! The *lease clock* is the replicated clock by which leases expire. *Log time* is the timestamp of
+//! a log entry, which is equal on all replicas. The *history* holds the events of past revisions
+//! until they are compacted.
 
 use std::time::Duration;
 
@@ -26,8 +30,8 @@ pub(crate) const HISTORY_RETENTION: Duration = Duration::from_secs(5 * 60);
 const LOCAL_READ: ReadLevel = ReadLevel::AtLeast(Index::ZERO);
 
 /// Advances the lease clock until the node stops. [`Coordination`](crate::Coordination) runs this
-/// task for its node. Without `Coordination`, **at least 1 node must run it**, and preferably every
-/// node. Otherwise leases do not expire on time.
+/// task for its node. Without `Coordination`, **at least one node must run it**, and preferably
+/// every node. Otherwise leases do not expire on time.
 ///
 /// ```no_run
 /// # use quorate_coordination::{Store, keep_time};
@@ -80,7 +84,7 @@ impl ProposedTick {
     /// Returns the part of the command's latency that counts towards the next wait.
     ///
     /// A lease that was renewed while the command was in flight loses both the command's advance
-    /// and this time. Its margin is 1 step, so the sum must not exceed 1 step.
+    /// and this time. Its margin is one step, so the sum must not exceed one step.
     fn counted_latency(self, clock: LeaseClock, now: Duration) -> Duration {
         let advance_ms = clock.now_ms.saturating_sub(self.since_ms);
         if advance_ms == 0 || advance_ms > self.waited_ms {

@@ -1,4 +1,7 @@
 //! [`Discovery`]: the public API.
+//!
+//! A *machine* is a process with a data directory, which may not have a node ID yet. A *standby* is
+//! a learner that has caught up, and so can take the vote of a voter.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -68,7 +71,7 @@ impl DiscoveryConfig {
     /// Starts discovery.
     ///
     /// * `seeds` are the addresses of some machines of the cluster, and must be the same list on
-    ///   each machine. 3 seeds are recommended, because bootstrapping requires machines at a
+    ///   each machine. Three seeds are recommended, because bootstrapping requires machines at a
     ///   majority of the seeds.
     /// * `listen` is the UDP address of this machine. The node must listen for TCP connections on
     ///   the same address and port.

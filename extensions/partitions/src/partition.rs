@@ -1,4 +1,6 @@
 //! [`Partition`]: a state machine that holds some of the keys.
+//!
+//! *Log time* is the timestamp of a log entry, which is equal on all replicas.
 
 use consensus_api::{LogTime, Queryable};
 
@@ -76,8 +78,8 @@ pub trait Partition: Queryable + Sized {
         None
     }
 
-    /// Returns a key that divides the state into 2 parts of about equal size. The method is called
-    /// once for each automatic split. The result need not be equal on all replicas.
+    /// Returns a key that divides the state into two parts of about equal size. The method is
+    /// called once for each automatic split. The result need not be equal on all replicas.
     ///
     /// With the default, `None`, a range in memory splits only at the keys that you pass to
     /// [`split`](crate::Partitions::split).

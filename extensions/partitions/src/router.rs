@@ -2,6 +2,9 @@
 //!
 //! The router tolerates stale maps: a group that does not serve the keys rejects the request
 //! without effect. The router retries only requests that certainly had no effect.
+//!
+//! The *map* is the replicated record of each partition's keys and hosts. A *step* is an internal
+//! command of a split or an import. An *incarnation* is one run of a host's partitions.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -28,7 +31,7 @@ use crate::shard::request::{Reply, once_bytes, step_bytes};
 use crate::shard::transfer::{Progress, ShardStep};
 use crate::timer::{sleep, unless};
 
-/// The first backoff between 2 attempts. It doubles, up to a quarter of `probe_timeout`.
+/// The first backoff between two attempts. It doubles, up to a quarter of `probe_timeout`.
 const BACKOFF_MIN: Duration = Duration::from_millis(2);
 
 /// The result of sending a request to a group once.
@@ -341,7 +344,7 @@ impl Router {
 }
 
 /// Groups items by the partitions of their keys, in the order of each group's first item. The
-/// halves of a split count as 2 partitions.
+/// halves of a split count as two partitions.
 pub(crate) fn group_by_partition<T>(
     map: &Map,
     items: impl IntoIterator<Item = T>,

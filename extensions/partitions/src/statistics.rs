@@ -1,4 +1,7 @@
 //! [`Statistics`]: what a host records about itself for the reports of the cluster.
+//!
+//! The *planner* balances leaders and replicas, and splits ranges, in periodic *rounds*. A host's
+//! *rank* is its preference as a leader, by priority and zone.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -60,7 +63,7 @@ pub(crate) struct Requests {
     pub(crate) reads: u64,
 }
 
-/// The request counts of 2 consecutive windows.
+/// The request counts of two consecutive windows.
 #[derive(Default)]
 struct Load {
     current_since: Time,
@@ -69,6 +72,7 @@ struct Load {
 }
 
 impl Load {
+    /// Starts a new window if the current window has ended.
     fn advance(&mut self, now: Time) {
         let age = now.since(self.current_since);
         if age >= 2 * LOAD_WINDOW {

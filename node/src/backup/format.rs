@@ -9,6 +9,8 @@
 //! Each crc is the CRC32C of all preceding bytes except the other crcs. So it also detects a chunk
 //! from another backup or another position. The description holds the length of the state. Chunks
 //! have no length fields, because a flipped bit could change them.
+//!
+//! The *description* is the backup's metadata, a `BackupInfo`.
 
 use std::io;
 use std::sync::Arc;
@@ -28,7 +30,7 @@ const PREAMBLE_BYTES: usize = 16;
 /// Upper limit of the description in bytes. The largest part is a membership of 1024 members with
 /// addresses.
 const DESCRIPTION_BYTES_MAX: usize = 1 << 20;
-/// Bytes of the state between 2 checksums.
+/// Bytes of the state between two checksums.
 pub(crate) const CHUNK_BYTES: usize = 1 << 20;
 const CRC_BYTES: usize = 4;
 /// Maximum characters of the state machine's type name that are stored. The compiler's type names

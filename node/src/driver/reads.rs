@@ -1,5 +1,9 @@
 //! Routes the reads that are ready. A barrier completes on the driver, a read of a state on disk
 //! runs on a pool, and the worker runs the rest.
+//!
+//! A *barrier* is a read that only returns the applied index. A *state on disk* is a state machine
+//! that keeps its state in a database. The *worker* runs the state machine, on the node's task or
+//! on another thread.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -74,7 +78,7 @@ impl DiskReads {
 
 const STOPPED: &str = "the node has stopped";
 
-/// Takes a view of the database between 2 transactions. Its export holds `running`.
+/// Takes a view of the database between two transactions. Its export holds `running`.
 fn take_view(applier: &AnyApplier, running: mpsc::WeakSender<()>) -> Result<View, Failure> {
     let database = applier
         .database()

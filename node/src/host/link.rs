@@ -7,6 +7,9 @@
 //! *confirms* all groups in the copy, and replaces their own heartbeats. If the digests differ, the
 //! receiver requests a *full resync* of the records. So the copy is correct again within a few host
 //! heartbeats after any loss, delay, duplication or restart.
+//!
+//! A *host* is a process that runs replicas of many consensus *groups*. A *quiescent* group is
+//! idle, and sends no heartbeats. A *generation* is a term or a ballot.
 
 #[cfg(test)]
 mod tests;
@@ -33,7 +36,7 @@ pub(crate) struct QuiescenceRecord {
     pub(crate) heartbeat: Bytes,
 }
 
-/// The periodic message between 2 hosts that replaces the heartbeats of their quiescent groups.
+/// The periodic message between two hosts that replaces the heartbeats of their quiescent groups.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct HostHeartbeat {
     /// The sequence number. It starts at a random value, so that an echo for an earlier incarnation
@@ -60,6 +63,7 @@ pub(crate) enum Signal {
     Wake(GroupId),
     /// Begins a full resync. All quiescence records follow.
     ResyncBegin,
+    /// Ends a full resync. The receiver drops the records that the resync did not include.
     ResyncEnd,
 }
 
@@ -91,7 +95,7 @@ pub(crate) enum LinkState {
     Confirmed,
 }
 
-/// One end of the link between 2 hosts.
+/// One end of the link between two hosts.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub(crate) struct Link {
     /// The records of the quiescent groups that this host leads, and of which the peer is a member.
@@ -180,7 +184,7 @@ impl Link {
         }
     }
 
-    /// Returns whether no group is quiescent between the 2 hosts.
+    /// Returns whether no group is quiescent between the two hosts.
     pub(crate) fn is_empty(&self) -> bool {
         self.led.groups.is_empty() && self.followed.groups.is_empty()
     }
@@ -333,6 +337,7 @@ impl Link {
         }
     }
 
+    /// Changes the state. On a change, the groups that the peer leads check their quiescence.
     fn set_state(&mut self, state: LinkState, out: &mut Vec<LinkAction>) {
         if std::mem::replace(&mut self.state, state) == state {
             return;

@@ -1,5 +1,8 @@
 //! [`restore_backup`] and [`OpenBackup`]: initialize the log of a new cluster's member from a
 //! backup.
+//!
+//! A snapshot's *mark* names its last entry, and the membership as of that entry. A *generation* is
+//! a term or a ballot.
 
 use std::any::type_name;
 use std::fmt;
@@ -28,7 +31,7 @@ use crate::worker::block_on::{Owner, block_on, block_on_owned, run_on_thread};
 /// Restores a backup into any log storage. For a data directory, use `quorate::offline::restore`.
 ///
 /// Initializes the log of `node`, an initial member of a new cluster, from a backup of `cluster`.
-/// Call it once for each initial member, with the same backup. Usually there is 1 initial member,
+/// Call it once for each initial member, with the same backup. Usually there is one initial member,
 /// and the others are added later. `machine` must be in its initial state, and is returned with the
 /// state of the backup.
 ///
@@ -266,7 +269,9 @@ fn state_error<S>(info: &BackupInfo, Failure(cause): Failure) -> BackupError {
 struct CopyingReader {
     backup: Source,
     copy: Box<dyn SnapshotWriter>,
+    /// Closes when the caller drops its future, which cancels the restore.
     owner: Owner,
+    /// The bytes that are copied already, and that the state machine has not read yet.
     chunk: Bytes,
     /// The last error, which the state machine sees only as an I/O error.
     failed: Option<BackupError>,

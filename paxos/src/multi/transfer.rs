@@ -5,6 +5,9 @@
 //! flight, and asks the target to start a ballot at once. The target skips the pre-vote. Its phase
 //! 1 request names the former leader's ballot, so that leases granted at that ballot do not delay
 //! it. If the target does not lead within the minimum election timeout, the leader resumes.
+//!
+//! The *barrier* is a new leader's no-op after all recovered values. A leader is *serving* once it
+//! has proposed its barrier.
 
 use consensus_api::{After, Effects, Generation, NodeId, ProposalId, Refusal, TransferRequest};
 
@@ -38,8 +41,9 @@ impl MultiPaxos {
         let newest = self.configurations.newest();
         let are_voters_changing =
             self.change.changes_voters(newest) || self.configurations.takes_effect_at().is_some();
-        let is_open = self.change.is_in_progress() || self.is_change_open();
-        self.transfer.check_idle(are_voters_changing, is_open)?;
+        let is_membership_pending = self.change.is_in_progress() || self.is_change_open();
+        self.transfer
+            .check_idle(are_voters_changing, is_membership_pending)?;
         request.transfer_target(|node| newest.is_voter(node), || self.transfer_target())
     }
 

@@ -11,7 +11,7 @@ use std::path::Path;
 
 use crate::disk::freeing_stalls_syncs;
 
-/// Number of bytes freed between 2 syncs.
+/// Number of bytes freed between two syncs.
 const STEP_BYTES: u64 = 16 << 20;
 
 /// A shared lock on a snapshot file. Dropping the last guard truncates the file in steps, if the
@@ -39,6 +39,7 @@ impl BlockGuard {
         Ok(Some(Self(file)))
     }
 
+    /// Truncates the file in steps, if it has no links left and no other guard exists.
     fn free(&self) -> io::Result<()> {
         let found = self.0.metadata()?;
         if found.nlink() > 0 {

@@ -1,5 +1,7 @@
 //! Monotonicity: the snapshot index never decreases, even across restarts. Round, commit index and
 //! applied index never decrease within an incarnation.
+//!
+//! A *round* is the number of a term or a ballot. An *incarnation* is one run of a node's process.
 
 use consensus_api::{Engine, Index};
 
@@ -8,11 +10,13 @@ use crate::cluster::Member;
 
 pub(super) const NAME: &str = "monotony";
 
+/// The checker that compares each node's progress with its earlier progress.
 #[derive(Debug)]
 pub(super) struct Monotonicity {
     seen: Vec<Seen>,
 }
 
+/// The values that were last observed on one node.
 #[derive(Clone, Copy, Debug, Default)]
 struct Seen {
     durable_snapshot: Index,

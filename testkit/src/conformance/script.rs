@@ -1,5 +1,8 @@
 //! [`Script`]: a log with the user's commands, which the suites of state machines apply through the
 //! node's [`Applier`].
+//!
+//! *Log time* is the timestamp of an entry, which is equal on all nodes. A *version agreement* is
+//! the entry at which all members switch to a version of the state machine.
 
 use std::fmt::Display;
 use std::ops::Range;
@@ -26,7 +29,7 @@ pub(super) struct Subject<'a, S> {
     /// The guarantee that a failure violates.
     pub(super) promise: &'static str,
     pub(super) make: &'a dyn Fn() -> Result<S, Failure>,
-    /// Returns whether 2 replicas have the same state.
+    /// Returns whether two replicas have the same state.
     pub(super) is_same: &'a IsSameFn<'a, S>,
 }
 
@@ -90,8 +93,8 @@ impl<S: StateMachine> Subject<'_, S> {
         })
     }
 
-    /// Fails unless 2 replicas have the same state, digest and earliest timer. `what` describes the
-    /// violation.
+    /// Fails unless two replicas have the same state, digest and earliest timer. `what` describes
+    /// the violation.
     pub(super) fn require_same(
         &self,
         one: &Applier<S>,

@@ -3,6 +3,8 @@
 //! Each function takes `make`, which returns the unattached transports of nodes 1, 2 and 3, and
 //! runs in the caller's runtime. A transport may lose frames, so frames that must arrive are sent
 //! repeatedly.
+//!
+//! A *lane* is a priority class of frames, with its own queue.
 
 use std::time::Duration;
 
@@ -316,7 +318,7 @@ pub async fn refusals_are_reported<T: Transport>(
     })
 }
 
-/// Returns 3 identities, each pair of which differs in cluster or engine.
+/// Returns three identities, each pair of which differs in cluster or engine.
 fn foreign_identities() -> [Identity; 3] {
     let [one, two, three] = cluster();
     let other = ClusterName::new("another").expect("a name of 7 bytes");

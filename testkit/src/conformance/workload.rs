@@ -1,5 +1,8 @@
 //! Test data for the suites: entries, and sequences of batches with all operations that an engine
 //! may use.
+//!
+//! A *round* is the number of a term or a ballot. A snapshot's *mark* is its last index, with the
+//! term and the membership at that index. The *watermark* is a stored hint of the commit index.
 
 use bytes::{Bytes, BytesMut};
 use consensus_api::{
@@ -91,6 +94,7 @@ pub(crate) fn batches(seed: u64, count: usize) -> Vec<Batch> {
     batches
 }
 
+/// Generates random batches of log operations.
 struct Generator {
     random: Random,
     /// The log as of the last batch. An operation is generated without regard to earlier operations

@@ -1,5 +1,8 @@
 //! [`Audited`]: a group storage with a model of each of its logs. A log is compared with its model
 //! whenever it is opened.
+//!
+//! A *group* is one of several replicated logs in a process, and that process is a *host*. A *store
+//! ID* is the random number that identifies a log, and so its disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Arguments;
@@ -26,6 +29,7 @@ pub(super) struct LogModels {
     removed: BTreeSet<StoreId>,
 }
 
+/// What one replica's log is expected to contain.
 #[derive(Default)]
 struct LogModel {
     store: StoreId,
@@ -114,6 +118,7 @@ pub(super) struct Audited<S> {
     pub(super) auditor: Auditor,
 }
 
+/// The handles that one process needs to compare its logs with their models.
 #[derive(Clone)]
 pub(super) struct Auditor {
     pub(super) process: Process,
@@ -231,6 +236,7 @@ impl<S: GroupStorage> GroupStorage for Audited<S> {
     }
 }
 
+/// The log of one group, wrapped so that its model follows its writes.
 pub(super) struct AuditedLog<L> {
     log: L,
     group: GroupId,

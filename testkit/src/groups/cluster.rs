@@ -1,4 +1,7 @@
 //! [`Cluster`]: simulated hosts with their groups, polled by the checkers.
+//!
+//! A *group* is one of several replicated logs in a process, and that process is a *host*. A
+//! *quiescent* group is idle and sends no heartbeats; *host heartbeats* replace them.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -29,6 +32,7 @@ pub struct Cluster<E: Engine> {
     /// The longest election timeout.
     pub(super) timeout: Duration,
     pub(super) leaderships: BTreeMap<GroupId, Leadership>,
+    /// The state of each group at the checkers' last poll.
     views: BTreeMap<GroupId, View>,
     /// The latest replacement in each group.
     pub(super) replacements: BTreeMap<GroupId, Replacement>,
@@ -222,6 +226,7 @@ impl<E: Engine> Cluster<E> {
         }
     }
 
+    /// Returns the current state of `group`, and starts its replicas that are due.
     fn view(
         &mut self,
         group: GroupId,
@@ -241,7 +246,7 @@ impl<E: Engine> Cluster<E> {
             not_bootstrapped.retain(|node| {
                 before
                     .and_then(|all| all.get(node))
-                    .is_none_or(|it| it.commit == Index::ZERO)
+                    .is_none_or(|status| status.commit == Index::ZERO)
             });
             (
                 placements.clone(),
@@ -410,7 +415,7 @@ impl<E: Engine> Scenario for Cluster<E> {
         }
         self.replacements
             .values_mut()
-            .for_each(|it| it.proceed(&mut self.simulation, &self.state));
+            .for_each(|replacement| replacement.proceed(&mut self.simulation, &self.state));
         self.fail_on_violation();
     }
 }

@@ -1,4 +1,6 @@
 //! [`Simulation`]: the machines, the network and the event loop.
+//!
+//! The *journal* is the text log of a run.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
@@ -41,6 +43,7 @@ pub struct Simulation<A> {
     pub(super) machines: BTreeMap<NodeId, Machine<A>>,
     /// The stream for random faults.
     pub(super) rng: Random,
+    /// The stream for the delays before a woken process is polled.
     poll_rng: Random,
 }
 
@@ -151,8 +154,8 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         self.sockets.lock().traffic()
     }
 
-    /// Sets the extra delay of each frame between 2 machines, in both directions. The delay models
-    /// distance, so it outlasts the faults.
+    /// Sets the extra delay of each frame between two machines, in both directions. The delay
+    /// models distance, so it outlasts the faults.
     pub fn set_link_delay(
         &mut self,
         one: impl Into<NodeId>,
@@ -441,7 +444,7 @@ impl<A: Clone + Send + 'static> Simulation<A> {
             if !machine.is_poll_scheduled
                 && machine
                     .unpaused(now)
-                    .is_some_and(|it| it.executor.has_work())
+                    .is_some_and(|running| running.executor.has_work())
             {
                 machine.is_poll_scheduled = true;
                 let delay = Resolution::Nanos.uniform(&mut self.poll_rng, &self.setup.turn_delay);

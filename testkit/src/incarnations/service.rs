@@ -1,4 +1,7 @@
 //! The program of every process: a host that executes the operator's jobs.
+//!
+//! An *incarnation* is one lifetime of the group, from its bootstrap to its deletion. A *job* is a
+//! deletion, a backup or a restore of the host's log.
 
 use std::time::Duration;
 
@@ -69,6 +72,7 @@ pub(super) async fn boot<E: Engine, S: GroupStorage>(
     Err("the tool has done its job".into())
 }
 
+/// The program of one process, which runs a host and executes the operator's jobs.
 struct Service<E> {
     host: Host<(), E>,
     process: Process,

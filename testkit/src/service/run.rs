@@ -1,5 +1,8 @@
 //! One run of a [`Service`]: the faults with the rolling upgrade, the recovery, a power loss of all
 //! members, and the replay.
+//!
+//! The *replay* applies all recorded commands to a fresh state machine. The *earlier program* is
+//! the release that the upgrade starts from.
 
 use std::collections::BTreeSet;
 use std::future::ready;
@@ -250,7 +253,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Applies all commands to a fresh state machine, 1 entry at a time. Its probe compares the
+    /// Applies all commands to a fresh state machine, one entry at a time. Its probe compares the
     /// responses and the states.
     fn replay<S: StateMachine>(&self, program: &Program<S>, rng: Random) -> Result<(), Failure> {
         let replica = Replica {

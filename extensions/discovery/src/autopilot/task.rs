@@ -1,4 +1,6 @@
 //! [`Task`]: runs the [`Autopilot`] alongside a node, and executes its steps.
+//!
+//! The *autopilot* chooses the leader's membership changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -39,6 +41,7 @@ pub(crate) struct Task<S: StateMachine> {
     presence: PresenceTracker,
     /// The number of warning thresholds that each suspected member has passed.
     warnings: BTreeMap<NodeId, usize>,
+    /// Holds back each fault until the fault has lasted for some seconds.
     debounce: Debounce,
     /// The lasting faults, for the node's health checks.
     conditions: watch::Sender<Vec<Condition>>,
@@ -95,7 +98,7 @@ impl<S: StateMachine> Task<S> {
         }
     }
 
-    /// Handles join requests and periodic polls, with at most 1 membership change in flight.
+    /// Handles join requests and periodic polls, with at most one membership change in flight.
     async fn run_loop(mut self, mut requests: mpsc::Receiver<(SocketAddr, JoinRequest)>) {
         let _check = report_conditions(&self.node, self.conditions.subscribe());
         let mut poll = interval(POLL_INTERVAL);

@@ -69,7 +69,7 @@ impl Program {
         }))
     }
 
-    /// Returns the approximate number of writes between 2 snapshots, with the program's default
+    /// Returns the approximate number of writes between two snapshots, with the program's default
     /// settings.
     pub const fn writes_per_snapshot(&self, value_bytes: usize) -> usize {
         match self.kind {
@@ -79,6 +79,7 @@ impl Program {
     }
 }
 
+/// Returns the standard output of `program` when run with `flag`.
 fn output(program: &Path, flag: &str) -> Result<String, Failure> {
     let output = Command::new(program).arg(flag).output();
     let output = output.map_err(|error| format!("cannot run {}: {error}", program.display()))?;

@@ -16,10 +16,10 @@ use super::tls::{ClientTlsSettings, PeerTlsSettings, TlsFlags};
 use super::url::{address, list};
 
 /// Interval at which the members compare state digests. The store updates its digest incrementally,
-/// so a comparison costs 1 entry per member.
+/// so a comparison costs one entry per member.
 const COMPARED_EVERY_ENTRIES: u64 = 10_000;
-/// Amount of log between snapshots: 4 times the default, because each snapshot writes all keys and
-/// their history.
+/// Amount of log between snapshots: four times the default, because each snapshot writes all keys
+/// and their history.
 const SNAPSHOT_EVERY_BYTES: u64 = 256 << 20;
 const SNAPSHOT_EVERY_ENTRIES: u64 = 400_000;
 
@@ -152,7 +152,7 @@ impl Settings {
         })
     }
 
-    /// Returns the settings of 3 members on this machine, with the ports of etcd's own example.
+    /// Returns the settings of three members on this machine, with the ports of etcd's own example.
     ///
     /// # Errors
     /// A message that names the flag and the remedy.
@@ -183,7 +183,7 @@ impl Settings {
                     .with_value("data-dir", format!("{data}/{name}"))
                     .with_value("wal-dir", wal),
             )?;
-            // The members share the memory of 1 process.
+            // The members share the memory of one process.
             settings
                 .server
                 .quota_bytes
@@ -297,6 +297,7 @@ fn with_placement(mut config: NodeConfig, flags: &Flags) -> Result<NodeConfig, S
     Ok(config)
 }
 
+/// Returns the server's options from the flags for tokens, passwords, the quota and the gateway.
 fn server(flags: &Flags, node_config: &NodeConfig) -> Result<ServerConfig, String> {
     let (flag, lifetime) = token_lifetime(flags);
     let cost = flags.value("bcrypt-cost");
@@ -340,6 +341,7 @@ fn token_lifetime(flags: &Flags) -> (&'static str, &str) {
     }
 }
 
+/// Returns the history that automatic compaction keeps, or `None` if compaction is off.
 fn retention(flags: &Flags, warnings: &mut Vec<String>) -> Result<Option<Retention>, String> {
     let mode = flags.value("auto-compaction-mode");
     let amount = flags.value("auto-compaction-retention");

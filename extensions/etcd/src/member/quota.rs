@@ -1,5 +1,8 @@
 //! This member's part in the quota: its own limit, the check before a write is proposed, and the
 //! condition in the health model.
+//!
+//! The *quota* limits the size of the state. Each member publishes its own quota in the log, and
+//! the lowest applies.
 
 use std::time::Duration;
 
@@ -39,7 +42,7 @@ impl ServerConfig {
     }
 }
 
-/// Returns the largest quota that is safe with `memory_bytes`. A member holds 2 states while it
+/// Returns the largest quota that is safe with `memory_bytes`. A member holds two states while it
 /// installs a snapshot, or while it writes a snapshot of history that is being compacted. The last
 /// third is for deletes, responses and the allocator's fragmentation.
 pub(crate) fn quota_within(memory_bytes: u64) -> u64 {

@@ -1,5 +1,8 @@
 //! [`State`]: the replicated state machine, with the store, the accounts, the alarms and the
 //! members' names and URLs.
+//!
+//! The *store* holds the keys, their history and the leases. The *accounts* are the users, roles
+//! and permissions. *Log time* is the timestamp of a log entry, which is equal on all members.
 
 pub(crate) mod quotas;
 pub(crate) mod tokens;
@@ -31,7 +34,7 @@ const MAGIC: &[u8; 8] = b"QRETCD01";
 /// previous version can read all other snapshots.
 const MAGIC_WITH_ACCOUNTS: &[u8; 8] = b"QRETCD02";
 /// Magic of a snapshot with alarms. It is followed by the length-prefixed alarms, and then by
-/// either of the other 2 formats.
+/// either of the other two formats.
 const MAGIC_WITH_ALARMS: &[u8; 8] = b"QRETCD03";
 /// Magic of a snapshot with quotas or extended tokens. It is followed by a length-prefixed
 /// [`LimitsPart`], and then by any other format.

@@ -42,6 +42,7 @@ pub(crate) struct Connection<'a, R, W> {
     pipeline: Pipeline,
     parser: Parser,
     input: BytesMut,
+    /// The name and the arguments of the command that was just parsed. The buffer is reused.
     words: Vec<Bytes>,
     /// A command that must wait for earlier commands.
     held_back: Option<Request>,
@@ -142,7 +143,7 @@ impl<'a, R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<'a, R, W> {
         self.held_back.is_some() || !self.has_capacity() && !self.input.is_empty()
     }
 
-    /// Returns whether another command may start. An unauthenticated client has at most 1 command
+    /// Returns whether another command may start. An unauthenticated client has at most one command
     /// in flight.
     fn has_capacity(&self) -> bool {
         let is_unauthenticated = self.session.permission.is_none();

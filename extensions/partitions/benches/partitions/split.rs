@@ -1,4 +1,4 @@
-//! The pause of a split: 3 hosts in this process, with log files and TCP, split a range in the
+//! The pause of a split: three hosts in this process, with log files and TCP, split a range in the
 //! middle while a client writes to each half.
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -108,6 +108,7 @@ async fn split<S: Store>(builders: Vec<PartitionsBuilder<S, (), Raft>>, mib: u64
     Ok(())
 }
 
+/// Writes `row` repeatedly until `is_over` is set, and returns the highest latency.
 async fn longest_write<S: Store>(
     client: &Partitions<S>,
     row: u64,

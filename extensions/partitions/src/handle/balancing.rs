@@ -1,4 +1,7 @@
 //! The report of the cluster, rebalancing plans and leadership transfers, from any host.
+//!
+//! The *map* is the replicated record of each partition's keys and hosts. A *quiescent* group is
+//! idle, and sends no heartbeats.
 
 use consensus_api::{GroupId, NodeId};
 
@@ -59,7 +62,7 @@ impl<S: Partition> Partitions<S> {
     }
 
     /// Transfers the leadership of a group to the voter on the host `to`. The group's writes wait
-    /// meanwhile, for at most 1 election timeout. With
+    /// meanwhile, for at most one election timeout. With
     /// [`balance_leaders`](crate::PlannerConfig#structfield.balance_leaders), the planner reverts
     /// an imbalance that this call causes.
     ///

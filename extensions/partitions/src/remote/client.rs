@@ -1,4 +1,7 @@
 //! [`RemotePartitions`]: the public handle of a remote client, with its commands and queries.
+//!
+//! The *map* is the replicated record of each partition's keys and hosts. A *span* is a partition's
+//! key range or hash slot.
 
 use std::fmt;
 use std::future::ready;
@@ -55,7 +58,7 @@ struct Shared {
 }
 
 impl<S: Partition> RemotePartitions<S> {
-    /// Connects through `connector`. No 2 clients may have the same `client_id`.
+    /// Connects through `connector`. No two clients may have the same `client_id`.
     pub(crate) async fn connect(
         connector: Connector,
         seeds: &[String],

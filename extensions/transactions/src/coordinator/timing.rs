@@ -3,8 +3,12 @@
 //!
 //! A wall clock is ahead of log time either because it is wrong, or because all clocks were stepped
 //! forward and log time is catching up. Log time lags in this way only for steps of less than a
-//! day. The coordinator need not tell the 2 cases apart: it uses log time, and so advances no other
-//! clock.
+//! day. The coordinator need not tell the two cases apart: it uses log time, and so advances no
+//! other clock.
+//!
+//! A *coordinator* runs the transactions and reads of one host or remote client. *Log time* is the
+//! timestamp of a log entry, which is equal on all replicas. The optional *clock-bound wait* delays
+//! a response until its timestamp is certainly in the past.
 
 use std::time::Duration;
 

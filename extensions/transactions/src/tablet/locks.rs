@@ -1,4 +1,6 @@
 //! [`Locks`]: the locks that prepared attempts hold until they are finished.
+//!
+//! An *attempt* is one try to commit a transaction.
 
 use std::ops::Bound;
 
@@ -27,6 +29,7 @@ pub(super) struct Locks {
     by_holder: OrdMap<Attempt, Keys>,
 }
 
+/// One attempt's read lock or write lock on a key.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 struct Lock {
     holder: Attempt,

@@ -1,5 +1,8 @@
 //! [`Versions`]: multi-version storage of values. *Patterns of Distributed Systems*, "Versioned
 //! Value".
+//!
+//! The *history* consists of the replaced versions of values. A *hold* is a lease that keeps a
+//! timestamp readable. *Log time* is the timestamp of a log entry, which is equal on all replicas.
 
 use bytes::Bytes;
 use imbl::OrdMap;
@@ -166,7 +169,7 @@ impl Versions {
     }
 
     /// Returns the key that divides the newest versions into halves of equal size, or `None` if
-    /// there are fewer than 2 keys.
+    /// there are fewer than two keys.
     pub(super) fn middle_key(&self) -> Option<&Bytes> {
         self.values.key_after(self.data_bytes() / 2)
     }

@@ -1,4 +1,6 @@
 //! [`AdminRequest`]: an operator's request to change a cluster, and its encoding between nodes.
+//!
+//! A *store* is a node's disk, identified by a random ID.
 
 use bytes::{Bytes, BytesMut};
 use consensus_api::internal::mutation::mutated;
@@ -35,7 +37,7 @@ pub enum AdminRequest {
         /// The new address.
         address: String,
     },
-    /// Readmits a member that lost its data, in 2 steps. The first request demotes a voter to a
+    /// Readmits a member that lost its data, in two steps. The first request demotes a voter to a
     /// learner, and keeps its old store ID. Once that is committed, the same request replaces the
     /// old store ID with the new store ID.
     Readmit {

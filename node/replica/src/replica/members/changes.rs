@@ -1,5 +1,8 @@
 //! The methods of [`Replica`] for membership changes, version agreements, address upkeep and
 //! leadership transfers.
+//!
+//! A *ticket* stands for a pending request, and is returned with its result. A *generation* is a
+//! term or a ballot. The members are *steady* while their upkeep has no work and no timer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -313,7 +316,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Starts a leadership transfer if this node is the leader. Call it before a graceful stop.
-    /// [`is_quiet`](Self::is_quiet) returns `false` during the transfer, for at most 1 election
+    /// [`is_quiet`](Self::is_quiet) returns `false` during the transfer, for at most one election
     /// timeout.
     pub fn hand_over(&mut self, now: Time) {
         self.cx.now = now;

@@ -1,13 +1,16 @@
 //! [`StateBeforeLog`]: ensures that a replica applies entry 1 only to the cluster's initial state.
 //!
 //! A cluster with an initial state has no entry 1, because its log begins after a snapshot. Entry 1
-//! exists in 2 cases:
+//! exists in two cases:
 //!
 //! * The initial state was blank, or the storage keeps no snapshots. The origin has the digest of
 //!   the state, and each replica compares its own digest with it.
 //! * The cluster was bootstrapped with a member of a version before 0.1.2, and may have an initial
 //!   state. A member sends entry 1 only to initial members. When another member needs that entry,
 //!   the sender takes a snapshot and compacts the entry away.
+//!
+//! The *origin* is the cluster ID, with the digest of the cluster's initial state. A *store* is a
+//! node's disk, identified by a random ID.
 
 use consensus_api::internal::mutation::mutated;
 use consensus_api::{Index, LogSummary, Membership, NodeId, SnapshotMark};
