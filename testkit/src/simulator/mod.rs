@@ -252,7 +252,10 @@ enum NodeEvent {
     ReadChunk(ChunkRead),
     WriteChunk(ChunkWrite),
     /// A snapshot that the node has taken reaches its disk.
-    SnapshotKept { mark: SnapshotMark, bytes: Bytes },
+    SnapshotKept {
+        mark: SnapshotMark,
+        bytes: Bytes,
+    },
 }
 
 const CLIENTS: u64 = 4;

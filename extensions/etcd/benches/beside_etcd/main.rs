@@ -98,7 +98,9 @@ fn run(options: &Options) -> Result<(), Failure> {
     match Network::new(1) {
         Ok(network) if network.is_real_time() => {}
         Ok(_) => {
-            println!("The network has no real-time priority, so busy processors add to its delays.");
+            println!(
+                "The network has no real-time priority, so busy processors add to its delays."
+            );
         }
         Err(error) if options.short && error.kind() == ErrorKind::Unsupported => {
             println!("The benchmark is skipped: {error}");
