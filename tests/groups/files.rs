@@ -79,11 +79,11 @@ impl Disk for Files {
             }
             DiskFault::FailedRead => {
                 self.plan
-                    .fail(Operation::Read, 1 + soon, Failure::Error(other));;
+                    .fail(Operation::Read, 1 + soon, Failure::Error(other));
             }
             DiskFault::ShortWrite => {
-               self.plan
-                    .fail(Operation::Write, 1 + soon, Failure::ShortWrite(other)););
+                self.plan
+                    .fail(Operation::Write, 1 + soon, Failure::ShortWrite(other));
             }
             DiskFault::StaysFull => {
                 self.plan

@@ -70,13 +70,9 @@ pub(super) enum Import {
         chunks: Vec<Bytes>,
     },
     /// The shard has the whole image of the backup `id`, and is still fenced.
-    Loaded {
-        id: u64,
-    },
+    Loaded { id: u64 },
     /// The shard serves the image of the backup `id`.
-    Opened {
-        id: u64,
-    },
+    Opened { id: u64 },
 }
 
 impl Import {
