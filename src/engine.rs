@@ -1,5 +1,7 @@
 //! For authors of an engine: the [`Engine`] trait, its events and effects, and the parts that
 //! leaders of several engines share.
+//!
+//! An *engine* is a consensus protocol, such as Raft or Paxos, implemented without I/O.
 
 #[doc(hidden)]
 #[allow(deprecated, reason = "released paths")]

@@ -1,5 +1,10 @@
 //! An operator's view of the locks of a table: [`LockList`], and [`LockPlan`], the dry run of their
 //! resolution.
+//!
+//! A *table* is a transactional key-value store on the partitions. A transaction's *primary*
+//! partition records whether it has committed. The *resolution* of a lock applies or discards the
+//! holder's writes, and releases the lock. A *survivor* is a remaining replica of a partition that
+//! has lost its quorum.
 
 use std::fmt;
 use std::time::Duration;
@@ -31,11 +36,12 @@ pub struct LockInfo {
     /// True if the locks' partition has no quorum, so that a single replica has listed the locks.
     /// The partition may have released them.
     pub is_stale: bool,
-    /// The [`Attempt::number`] of the holder.
+    /// The [`Attempt::number`] of the holder, which distinguishes its attempts to commit.
     pub(crate) attempt: u64,
 }
 
 impl LockInfo {
+    /// Returns `key` and the attempt that holds the locks.
     pub(crate) fn held_key(&self) -> HeldKey {
         HeldKey {
             key: self.key.0.clone(),

@@ -4,6 +4,8 @@
 //! [`format`](mod@format) has the encoding, which `docs/log-format.md` specifies.
 //! [`Node::backup`](crate::Node::backup) writes a backup, and
 //! [`restore_backup`](crate::restore_backup) restores it.
+//!
+//! The *cluster version* is the version that all members support, agreed through the log.
 
 pub(crate) mod format;
 #[cfg(test)]

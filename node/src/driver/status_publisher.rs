@@ -2,7 +2,7 @@
 //! leader.
 //!
 //! A *generation* is a term or a ballot. A *host* is a process that runs replicas of many consensus
-//! *groups*.
+//! *groups*. The *cluster version* is the version that all members support, agreed through the log.
 
 use std::time::Duration;
 

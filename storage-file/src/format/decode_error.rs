@@ -1,4 +1,7 @@
 //! [`DecodeError`]: why the bytes of a batch or of an operation do not decode.
+//!
+//! A *batch* is a sequence of operations under one header in a log file. An *operation* is one
+//! change, such as appended entries or a truncation.
 
 use std::fmt;
 
@@ -24,7 +27,8 @@ pub(crate) enum DecodeError {
 }
 
 impl DecodeError {
-    /// Returns what this error means for a log, if the bytes were acknowledged.
+    /// Returns whether the data is lost or another version may read it. This applies only to bytes
+    /// that were reported durable.
     pub(crate) const fn damage_kind(&self) -> DamageKind {
         match self {
             // The checksum of the operation covers these fields, and is verified first. So a newer

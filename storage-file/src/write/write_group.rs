@@ -4,6 +4,10 @@
 //! thread, which is usually in a sync at that time, only adds the header with the batch's position.
 //! If the log has rotated to another segment in between, the writer also recomputes the operation
 //! checksums ([`WriteGroup::write_header`]).
+//!
+//! A *segment* is one file of the log. A segment's *seed* is the initial value of its checksums,
+//! derived from its random salt. A *part* is one operation, or consecutive entries that the index
+//! records together.
 
 use consensus_api::{Batch, WriteSeq};
 
@@ -37,6 +41,7 @@ pub(crate) struct EncodedBatch {
     end_of_parts: usize,
     /// The seed with which the checksums of the operations were computed.
     seed: Seed,
+    /// The count and the checksum of the operations, for the batch header.
     body: Body,
 }
 
@@ -47,8 +52,9 @@ impl EncodedBatch {
 }
 
 impl WriteGroup {
-    /// Appends `batch`, preceded by `log_op`, with checksums for a segment with `seed`. The batch
-    /// header stays zeroed until `write_header`.
+    /// Appends `batch`, with checksums for a segment with `seed`. `log_op`, which selects or
+    /// removes the log of a consensus group, precedes the batch's operations. The batch header
+    /// stays zeroed until `write_header`.
     pub(crate) fn push(&mut self, seq: WriteSeq, log_op: Option<LogOp>, batch: &Batch, seed: Seed) {
         let start = self.bytes.len();
         let first_part = self.parts.len();
@@ -107,6 +113,7 @@ impl WriteGroup {
         batch::encode(&[], zeros, position, &mut self.bytes)
     }
 
+    /// Appends zeros that belong to no batch, to extend the write to the end of a page.
     pub(crate) fn push_zeros(&mut self, zeros: usize) {
         self.bytes.resize(self.bytes.len() + zeros, 0);
     }
@@ -133,6 +140,7 @@ impl WriteGroup {
         self.written = count;
     }
 
+    /// Returns whether all batches are written.
     pub(crate) fn is_done(&self) -> bool {
         self.written == self.batches.len()
     }

@@ -11,9 +11,11 @@ use super::memberships::Memberships;
 use super::{Checked, require};
 use crate::cluster::{Member, Violation};
 
+/// The name that selects this checker, as listed in the public `CHECKERS`.
 pub(super) const NAME: &str = "speech";
 
-/// Checks the member at position `at`, if it is a leader. Returns the number of checks.
+/// Checks the member at position `at` after a step of its engine, if it is a leader. Returns the
+/// number of checks.
 pub(super) fn stepped<E: Engine>(
     memberships: &Memberships,
     members: &[Member<E>],

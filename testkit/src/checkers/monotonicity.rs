@@ -8,6 +8,7 @@ use consensus_api::{Engine, Index};
 use super::{Checked, require};
 use crate::cluster::Member;
 
+/// The name that selects this checker, as listed in the public `CHECKERS`.
 pub(super) const NAME: &str = "monotony";
 
 /// The checker that compares each node's progress with its earlier progress.

@@ -11,6 +11,7 @@ use consensus_api::{Engine, NodeId, Role};
 use super::{Checked, require};
 use crate::cluster::Member;
 
+/// The name that selects this checker, as listed in the public `CHECKERS`.
 pub(super) const NAME: &str = "outsiders";
 
 /// Tracks which wiped members have been added again.

@@ -354,7 +354,7 @@ async fn send_between_all<T: Transport>(trio: &mut Trio<T>) -> Result<(), Broken
     })
 }
 
-// Released names.
+// Aliases that keep the names of published releases valid.
 #[doc(hidden)]
 pub use self::{
     foreign_peers_are_refused as strangers_are_refused, refusals_are_reported as refusals_are_told,

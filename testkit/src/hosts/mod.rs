@@ -1,6 +1,9 @@
 //! A deterministic simulator of processes, each with many replicas on one disk. It runs the real
 //! host, and any async code on top of it.
 //!
+//! A *host* runs replicas of many consensus groups in one process. A *machine* is a disk, a wall
+//! clock, and at most one running process.
+//!
 //! Each process has its own tokio runtime, without tokio's time and I/O drivers. It gets a
 //! [clock](SimulatedClock), a [transport](SimulatedTransport), and a [storage](SlowStorage) on your
 //! [`Disk`]. The [`Simulation`] pops events from one queue in virtual time, and runs each woken
@@ -54,7 +57,7 @@ pub use simulation::{Simulation, Task};
 
 pub use crate::kernel::disk::DiskFault;
 
-// Released names.
+// Aliases that keep the names of published releases valid.
 #[doc(hidden)]
 pub use self::{
     Faulty as Hindered, FaultyLog as HinderedLog, NetworkFaults as Weather,

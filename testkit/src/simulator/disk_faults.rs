@@ -4,6 +4,8 @@
 //!
 //! A parameter `at` is a node's position in `members`. The *bootstrap* is the first start of a
 //! cluster, in which the initial members record each other's disks.
+//!
+//! A *coverage mark* is a named counter of one kind of event.
 
 use std::time::Duration;
 
@@ -19,6 +21,7 @@ impl<E: Engine> Simulation<E> {
     /// Returns whether every initial member with an intact disk has recorded the disks of all other
     /// initial members. The bootstrap needs all initial members, so no disk may be lost earlier.
     pub(super) fn is_bootstrapped(&self) -> bool {
+        // The bootstrap ends with a snapshot that records the disks.
         let has_bootstrapped = |member: &super::Member<E>| {
             has_disk_fault(member) || member.disk.outline().snapshot.is_some()
         };
@@ -113,6 +116,7 @@ impl<E: Engine> Simulation<E> {
             down,
         );
         let can_change_members = E::CAPABILITIES.membership_change;
+        // A node with a substitute disk rejoins without an operator.
         self.members[at].disk.is_substitute =
             can_change_members && down.as_micros().is_multiple_of(2);
         if can_change_members && !self.members[at].disk.is_substitute {
@@ -151,6 +155,7 @@ impl<E: Engine> Simulation<E> {
     }
 }
 
+/// Returns whether the member is permanently down, or its disk was damaged or wiped.
 fn has_disk_fault<E: Engine>(member: &super::Member<E>) -> bool {
     member.lost || member.disk.damaged.is_some() || member.wiped
 }

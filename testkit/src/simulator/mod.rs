@@ -47,7 +47,7 @@ pub use run::{Run, run};
 pub use shrink::{Shrunk, shrink};
 pub use workload::{RunningNode, Turn, Workload};
 
-// Released names.
+// Aliases that keep the names of published releases valid.
 #[doc(hidden)]
 pub use self::{
     AdminRequestRecord as Asked, SessionRequest as NumberedRequest, SessionRequests as Numbered,

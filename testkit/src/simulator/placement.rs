@@ -3,6 +3,8 @@
 //!
 //! *Leader placement* moves leadership to a preferred member: by *rank*, which is the zone and then
 //! the priority, or by latency.
+//!
+//! A *coverage mark* is a named counter of one kind of event.
 
 use std::time::Duration;
 

@@ -1,5 +1,7 @@
 //! The checks that precede a call: the host whitelist, the client certificate, and cross-origin
 //! resource sharing (CORS).
+//!
+//! The *gateway* serves etcd's gRPC API as HTTP requests with JSON bodies.
 
 use hyper::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN, HOST,
@@ -13,7 +15,7 @@ use crate::config::ServerConfig;
 use crate::gateway::response;
 use crate::member::MemberHandle;
 
-/// etcd's text, followed by the remedy.
+/// The error for a client certificate with a common name: etcd's text, followed by the remedy.
 const COMMON_NAME: &str = "CommonName of client sending a request against gateway will be ignored and not used as expected\n\
     Use a client certificate without a common name, and log in with /v3/auth/authenticate.\n";
 

@@ -1,7 +1,9 @@
 //! [`Directory`]: what a remote client knows about the cluster, and the choice of the host for each
 //! attempt. It does no I/O.
 //!
-//! The *map* records each partition's keys and hosts, and its *epoch* rises with each change.
+//! The *map* records each partition's keys and hosts, and its *epoch* rises with each change. A
+//! *host* is a process that runs replicas of partitions. A *probe* asks a host for its
+//! `Description`: its ID, its limits and its map.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -45,13 +47,17 @@ pub(crate) struct Directory {
     pub(crate) map: Arc<Map>,
     /// The ID of the cluster that the client has connected to. Requests carry this ID.
     pub(crate) cluster: Option<ClusterId>,
+    /// The permission that a host has granted to this client most recently.
     pub(crate) permission: Permission,
+    /// Maximum size in bytes of a command or a query, as a host has reported it most recently.
     pub(crate) payload_bytes_max: usize,
-    /// The `ClientPolicy::settings` that a host has sent most recently.
+    /// The service's own bytes for its clients (`ClientPolicy::settings`), as a host has sent them
+    /// most recently.
     pub(crate) settings: Bytes,
 }
 
 impl Directory {
+    /// Creates a directory that knows only `seeds`, the addresses that the user has configured.
     pub(crate) fn new(connector: Connector, seeds: &[String]) -> Self {
         let mut directory = Self {
             connector,

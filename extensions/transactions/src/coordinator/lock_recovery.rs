@@ -2,7 +2,8 @@
 //! rebuilt.
 //!
 //! A transaction's *primary* partition records its decision, the *verdict*. A partition accepts no
-//! new write at or before its *closed* timestamp.
+//! new write at or before its *closed* timestamp. The *resolution* of a lock applies or discards
+//! the holder's writes, and releases the lock.
 
 use consensus_api::{GroupId, Time};
 use futures::future::{join, join_all};

@@ -7,7 +7,8 @@
 //! key. A field named `moment` is a read timestamp.
 //!
 //! An *attempt* is one try to commit a transaction. A *coordinator* runs the transactions and reads
-//! of one host or remote client.
+//! of one host or remote client. A *resolution* releases a transaction's locks, or tells its
+//! deciding partition that all are released.
 
 mod version_1;
 

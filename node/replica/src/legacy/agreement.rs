@@ -10,6 +10,9 @@
 //!  u32, u32  the version
 //!  16 bytes  the cluster ID, if the version has cluster IDs
 //! ```
+//!
+//! The *cluster version* is the version that all members support, agreed through the log. A
+//! `Sessions` entry otherwise holds client commands, each prefixed with a `SessionOp`.
 
 use bytes::{Bytes, BytesMut};
 use consensus_api::{ClusterId, Entry, EntryKind, Wire};

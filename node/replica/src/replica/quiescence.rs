@@ -3,7 +3,8 @@
 //!
 //! A *host* is a process that runs replicas of many consensus *groups*. A *quiescent* group is
 //! idle, and sends no heartbeats. *Host heartbeats* between the hosts replace the heartbeats of
-//! such groups.
+//! such groups. The *cluster version* is the version that all members support, agreed through the
+//! log.
 
 use bytes::Bytes;
 use consensus_api::{Effects, Engine, Frame, NodeId, Time};

@@ -6,7 +6,8 @@
 //! not accumulate files.
 //!
 //! A segment's *checkpoint* is its first batch, which repeats all state except entries. A *seal*
-//! marks the end of a finished segment, so that recovery detects a missing next segment.
+//! marks the end of a finished segment, so that recovery detects a missing next segment. A
+//! segment's *seed* is the initial value of its checksums, derived from its random salt.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};

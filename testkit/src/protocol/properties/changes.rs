@@ -141,7 +141,7 @@ pub fn invalid_change_is_refused_with_reason<S: Subject>() {
     }
 }
 
-// Released names.
+// Aliases that keep the names of published releases valid.
 #[doc(hidden)]
 pub use self::{
     invalid_change_is_refused_with_reason as what_cannot_be_changed_is_refused_in_its_own_words,

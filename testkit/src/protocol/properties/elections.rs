@@ -57,7 +57,7 @@ pub fn cluster_after_full_restart_elects_without_timeout<S: Subject>() {
     assert!(cluster.leader().is_some());
 }
 
-// Released names.
+// Aliases that keep the names of published releases valid.
 #[doc(hidden)]
 pub use self::{
     cluster_after_full_restart_elects_without_timeout as members_that_all_start_elect_a_leader_at_once,

@@ -91,7 +91,7 @@ pub fn lease_of_leader_reported_down_delays_election<S: Subject>() {
     assert_eq!([cluster.role(2), cluster.role(3)], [Role::Follower; 2]);
 }
 
-// Released names.
+// Aliases that keep the names of published releases valid.
 #[doc(hidden)]
 pub use self::{
     lease_after_late_response_is_not_extended as a_late_answer_does_not_prolong_a_lease,

@@ -79,7 +79,7 @@ pub fn chain_topology_has_stable_leader<S: Subject>() {
     }
 }
 
-// Released names.
+// Aliases that keep the names of published releases valid.
 #[doc(hidden)]
 pub use self::{
     chain_topology_has_stable_leader as in_a_chain_somebody_leads_and_leadership_does_not_bounce,

@@ -94,7 +94,7 @@ pub fn read_on_partitioned_leader_is_refused<S: Subject>() {
     assert_eq!(cluster.answer(1, 1), Some(Err(Refusal::NotLeader)));
 }
 
-// Released names.
+// Aliases that keep the names of published releases valid.
 #[doc(hidden)]
 pub use self::{
     lease_read_without_leases_asks_a_quorum as without_a_lease_a_lease_read_is_a_read,

@@ -383,6 +383,6 @@ pub fn check_all_properties<E: Engine>(odds: Odds, draw_options: impl Fn(Plan) -
     );
 }
 
-// Released names.
+// Aliases that keep the names of published releases valid.
 #[doc(hidden)]
 pub use self::check_all_properties as keep_every_law;

@@ -163,7 +163,7 @@ pub fn transfer_without_target_picks_longest_log<S: Subject>() {
     assert!(cluster.is_completed(1, transfer));
 }
 
-// Released names.
+// Aliases that keep the names of published releases valid.
 #[doc(hidden)]
 pub use self::{
     invalid_transfer_is_refused_with_reason as what_cannot_be_handed_over_is_refused_in_its_own_words,

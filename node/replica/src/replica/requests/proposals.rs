@@ -5,7 +5,8 @@
 //! node's entry may end up at that index.
 //!
 //! An *incarnation* is one run of a node. A *time tick* is an entry that only advances log time,
-//! the timestamp that all nodes share.
+//! the timestamp that all nodes share. The *cluster version* is the version that all members
+//! support, agreed through the log.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
