@@ -4,8 +4,11 @@ use std::collections::VecDeque;
 
 use consensus_api::{Entry, Index};
 
-/// Recent entries by index, within a budget in bytes. An entry that is not durable yet is never
-/// evicted, because the cache has its only copy.
+/// Recent entries by index, within a budget in bytes. The budget evicts no entry that is not
+/// durable yet, because the cache has its only copy.
+///
+/// Only a hole longer than [`HOLE_MAX`] drops such an entry. It is then applied once it is durable.
+/// A read for a peer may find an older entry meanwhile, which the peer rejects by its ballot.
 #[derive(Debug)]
 pub(crate) struct Cache {
     /// The entry at `base + i` is `slots[i]`; `None` is a hole.
