@@ -100,15 +100,17 @@ pub(crate) fn check(
     ))
 }
 
-const COPY_REMEDY: &str = "it was copied or moved, or brought back from a copy: use the original, or, if this is the newest state \
-                    there is and the original will never be used again, run `quorate log accept-moved` on it";
-const SNAPSHOT_REMEDY: &str = "it was moved there, or a snapshot of its file system was brought back, which lacks what the node has \
-                        promised since: use the original, or, if this is the newest state there is and the original will \
-                        never be used again, run `quorate log accept-moved` on it";
-const RENUMBERED_REMEDY: &str = "this kind of file system may give its files other numbers at any time, so it is \
-                          unknown whether the log was brought back from a copy: keep it on another file system (SMB: mount it with \
-                          `serverino`), or run `quorate log accept-moved` on it before each start, and make sure \
-                          that no older copy is ever used";
+const COPY_REMEDY: &str = "because it was copied or moved, or brought back from a copy, use the \
+    original, or, if this is the newest state there is and the original will never be used again, \
+    run `quorate log accept-moved` on it";
+const SNAPSHOT_REMEDY: &str = "because it was moved there, or a snapshot of its file system was \
+    brought back, which lacks what the node has promised since, use the original, or, if this is \
+    the newest state there is and the original will never be used again, run \
+    `quorate log accept-moved` on it";
+const RENUMBERED_REMEDY: &str = "because this kind of file system may give its files other numbers \
+    at any time, so that it is unknown whether the log was brought back from a copy, keep it on \
+    another file system (SMB: mount it with `serverino`), or run `quorate log accept-moved` on it \
+    before each start, and make sure that no older copy is ever used";
 
 /// Returns whether two [file numbers](Folder::file_number) belong to the same file. A system
 /// upgrade may add birth times, so an unknown birth time matches any other.

@@ -74,7 +74,7 @@ impl World {
             let is_over = task.is_over();
             let map = self.newest_map();
             self.on(host, async |actor| {
-                actor.partitions.context().latest.offer(map)
+                actor.partitions.context().latest.offer(map);
             });
             self.sim.run_for(SECOND / 20);
             if is_over {

@@ -367,7 +367,7 @@ pub(super) fn returning_hosts(engine: TestEngine) -> Violations {
     (1..=2).for_each(|host| {
         world
             .sim
-            .set_link_delay(host, 3, Duration::ZERO..=Duration::ZERO)
+            .set_link_delay(host, 3, Duration::ZERO..=Duration::ZERO);
     });
     world.sim.run_for(10 * SECOND);
     world.write_all(1);

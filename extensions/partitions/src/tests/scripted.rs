@@ -357,7 +357,7 @@ pub(super) fn late_map() -> Violations {
             .partitions
             .context()
             .latest
-            .offer_as_own(map_without_host_4)
+            .offer_as_own(map_without_host_4);
     });
     world.sim.run_for(SECOND);
     world.sim.heal();

@@ -276,7 +276,7 @@ impl Model {
                     group,
                     from: member,
                     to: NodeId(host),
-                }))
+                }));
             }
             _ => _ = self.sizes.insert(group, prng.below(200 * MIB)),
         }

@@ -132,7 +132,7 @@ impl<S: Storage> Actor<S> {
             (WriteOutcome::Acknowledged { position, .. }, _)
                 if result == Ok(OnceOutcome::Applied(position)) => {}
             (first, _) => {
-                history.record_violation(ONCE, format!("{first:?}, and then {outcome:?}"))
+                history.record_violation(ONCE, format!("{first:?}, and then {outcome:?}"));
             }
         }
         result
@@ -194,7 +194,7 @@ impl<S: Storage> Actor<S> {
                     _ = self
                         .process
                         .timeout(SECOND, self.partitions.split(key))
-                        .await
+                        .await;
                 }
                 (1, _, Some(from)) => {
                     self.process
