@@ -14,8 +14,8 @@ pub enum RetrySafety {
     AtMostOnce,
 }
 
-/// The way in which an attempt has failed. Later variants are more informative: they come from a
-/// target that got further with the request.
+/// The way in which an attempt has failed. Later variants tell the user more about why the
+/// request has failed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum FailureKind {
     /// Nothing accepted the connection.
@@ -23,12 +23,13 @@ pub enum FailureKind {
     /// The request was sent, and its outcome is unknown. After any other kind of failure, the
     /// attempt had no effect.
     NoResponse,
-    /// A process accepted the connection, but did not admit the client.
-    HandshakeFailed,
     /// The target has stopped.
     Stopped,
     /// The target was removed from the cluster.
     Removed,
+    /// A process accepted the connection, but did not admit the client. The user may have to
+    /// correct the client's credentials, so a target that is out of service must not hide this.
+    HandshakeFailed,
     /// A running target cannot serve the request now, for example because it has no leader.
     Unavailable,
     /// The target has a leader, but its state machine is behind.

@@ -40,11 +40,11 @@ fn temporary_errors() -> [Error; 7] {
     [
         unreachable(),
         UNKNOWN,
-        Error::handshake_failed("a:1", "wrong secret"),
         Error::Stopped {
             cause: "the disk failed".into(),
         },
         REMOVED,
+        Error::handshake_failed("a:1", "wrong secret"),
         NO_LEADER,
         Error::Lagging {
             waited: Duration::ZERO,

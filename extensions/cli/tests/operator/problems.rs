@@ -246,16 +246,16 @@ async fn hung_disk_is_reported_as_slow_sync() {
 #[tokio::test]
 async fn failed_snapshot_is_a_problem_until_a_snapshot_succeeds() {
     let ([first, _second, third], _links) = cluster().await;
-    third.node.warn(
-        "a snapshot could not be taken, so the log keeps growing until one succeeds: no room"
-            .to_owned(),
-    );
+    third.node.propose(Vec::new()).await.unwrap();
+    third.faults.snapshot.0.store(true, Relaxed);
+    third.node.take_snapshot().await.unwrap_err();
     first
         .assert_shows(
             ProblemKind::SnapshotFailed,
-            "Node 3 cannot take a snapshot, so its log keeps growing: no room.",
+            "Node 3 cannot take a snapshot, so its log keeps growing: ",
         )
         .await;
+    third.faults.snapshot.0.store(false, Relaxed);
     third.node.propose(Vec::new()).await.unwrap();
     third.node.take_snapshot().await.unwrap();
     first.assert_clears(ProblemKind::SnapshotFailed).await;

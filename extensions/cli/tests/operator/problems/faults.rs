@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 
 use quorate::{ApplyContext, Queryable, StateMachine};
-use serde::{Deserialize, Serialize};
+use serde::ser::Error as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use tests::faulty_log::DiskFaults;
 use tests::skewed_clock::SkewedClock;
 use tests::wait::eventually_blocking;
@@ -16,12 +17,33 @@ pub(super) struct Faults {
     pub(super) clock: SkewedClock,
     pub(super) is_apply_blocked: Arc<AtomicBool>,
     pub(super) machine_version: Arc<AtomicU32>,
+    pub(super) snapshot: SnapshotFault,
+}
+
+/// A part of the state that cannot be serialized while its switch is set.
+#[derive(Clone, Default)]
+pub(super) struct SnapshotFault(pub(super) Arc<AtomicBool>);
+
+impl Serialize for SnapshotFault {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if self.0.load(Relaxed) {
+            return Err(S::Error::custom("no room"));
+        }
+        serializer.serialize_unit()
+    }
+}
+
+impl<'de> Deserialize<'de> for SnapshotFault {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        <()>::deserialize(deserializer).map(|()| Self::default())
+    }
 }
 
 /// A state machine that counts its commands.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Machine {
     commands: u64,
+    snapshot_fault: SnapshotFault,
     #[serde(skip)]
     faults: Faults,
 }
@@ -30,6 +52,7 @@ impl Machine {
     pub(super) fn new(faults: &Faults) -> Self {
         Self {
             commands: 0,
+            snapshot_fault: faults.snapshot.clone(),
             faults: faults.clone(),
         }
     }
