@@ -13,9 +13,9 @@ use quorate::{Index, NodeId};
 use quorate_partitions::internal::is_log_of_recovered_map;
 use serde_json::{Value, json};
 
+use crate::cluster_state::{ClusterState, without_outcome};
 use crate::console::print;
 use crate::options::Options;
-use crate::survey::{ClusterState, without_outcome};
 use crate::text::{number, printable};
 
 /// The advice that follows a divergence.

@@ -9,9 +9,9 @@ use quorate::admin::GroupStatus;
 use quorate::host::GroupId;
 use serde_json::{Value, json};
 
+use crate::cluster_state::endpoint_error;
 use crate::console::print;
 use crate::options::Options;
-use crate::survey::endpoint_error;
 use crate::text::{number, printable, table};
 
 /// An endpoint, and the groups that it reported.

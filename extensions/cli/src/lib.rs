@@ -9,18 +9,19 @@
 //!
 //! | modules | purpose |
 //! |---|---|
-//! | `command_line`, `options`, `run` | parse the arguments, and dispatch to a command |
-//! | `target`, `credentials` | connect to the cluster that the operator has named |
-//! | `survey`, `status`, `compare`, `groups`, `wait` | inspect a running cluster |
-//! | `members`, `new_member`, `change` | change the members and the leader |
-//! | `backup`, `restore`, `recover` | back up, restore, and recover from a lost majority |
+//! | `command_line`, `options`, `credentials`, `run` | parse the arguments, and run a command |
+//! | `cluster_state`, `status`, `compare`, `groups`, `wait` | inspect a running cluster |
+//! | `members`, `change` | change the members and the leader |
+//! | `backup`, `target`, `paced` | write a backup |
+//! | `restore`, `recover`, `new_member` | create a cluster from a backup or a survivor |
 //! | `partitions` | the commands for a cluster with partitions |
-//! | `bench`, `paced` | measure a cluster |
+//! | `bench` | measure a cluster |
 //! | `console`, `text`, `failure`, `exit_code` | print results and errors |
 
 mod backup;
 mod bench;
 mod change;
+mod cluster_state;
 mod command_line;
 mod compare;
 mod console;
@@ -39,7 +40,6 @@ mod recover;
 mod restore;
 mod run;
 mod status;
-mod survey;
 mod target;
 mod text;
 mod wait;

@@ -8,11 +8,11 @@ use std::time::Duration;
 use clap::CommandFactory;
 use serde_json::json;
 
+use crate::cluster_state::ClusterState;
 use crate::command_line::{Command, CommandLine};
 use crate::console::print;
 use crate::failure::Failure;
 use crate::options::Options;
-use crate::survey::ClusterState;
 use crate::{
     backup, bench, change, compare, exit_code, groups, members, partitions, recover, restore,
     status, wait,

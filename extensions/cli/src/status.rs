@@ -12,9 +12,9 @@ use quorate::machine::LogTime;
 use quorate::runtime::Role;
 use status_page::{Member, Problem, Remedy, Report, StatusPageConfig};
 
+use crate::cluster_state::{ClusterState, NodeState};
 use crate::console::print;
 use crate::options::Options;
-use crate::survey::{ClusterState, NodeState};
 use crate::text::{number, printable, table};
 
 /// Maximum number of warnings shown.

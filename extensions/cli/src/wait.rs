@@ -12,9 +12,9 @@ use serde_json::json;
 use status_page::Problem;
 use tokio::time::sleep;
 
+use crate::cluster_state::ClusterState;
 use crate::console::print;
 use crate::options::{Options, node_id};
-use crate::survey::ClusterState;
 use crate::text::printable;
 
 /// Interval between health checks.
