@@ -97,6 +97,14 @@ problem_kinds! {
     WritesRefused = "writes_refused",
     /// No backup of a table can begin.
     BackupBlocked = "backup_blocked",
+    /// A member's disk has no room for a copy of the state, such as a snapshot or an export.
+    NoRoomForCopy = "no_room_for_copy",
+    /// A member cannot read or export the snapshot that another member needs.
+    SnapshotUnavailable = "snapshot_unavailable",
+    /// A member's transport cannot send an entry of its log.
+    EntryTooLarge = "entry_too_large",
+    /// The leader's commit index stands still behind the end of its log.
+    CommitStalled = "commit_stalled",
 }
 
 impl ProblemKind {
