@@ -43,7 +43,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 /// A decoding error. The connection is closed after such an error.
 pub(crate) use consensus_api::MessageError as WireError;
-use consensus_api::internal::{Encoding, Optional, Rest, Variants};
+use consensus_api::internal::{Encoding, Optional, Rest};
 use consensus_api::{Error, GroupId, Index, NodeId, SessionId, SessionOp, Wire, wire};
 use node::{ReadLevel, SessionAnswer};
 

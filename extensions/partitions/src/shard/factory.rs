@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use consensus_api::{Failure, GroupId, OptionError, StateMachine};
+use consensus_api::{Failure, GroupId, OptionError};
 use node::internal::AnyNode;
 
 use crate::partition::Partition;
