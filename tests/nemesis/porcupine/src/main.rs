@@ -68,13 +68,13 @@ fn parse(history: &str) -> Result<BTreeMap<&str, Vec<Operation<Register>>>, Stri
         let [process, kind, function, key, value] = fields(line).ok_or_else(invalid)?;
         match (kind, function, pending.remove(process)) {
             (":invoke", ":put" | ":get", None) => {
-                drop(pending.insert(process, (time, function, key, value)))
+                pending.insert(process, (time, function, key, value));
             }
             (":ok", ":put", Some((invoked, ":put", ..))) => {
-                add(key, invoked, time, Call::Put(value.into()))
+                add(key, invoked, time, Call::Put(value.into()));
             }
             (":ok", ":get", Some((invoked, ":get", ..))) => {
-                add(key, invoked, time, Call::Get(value.into()))
+                add(key, invoked, time, Call::Get(value.into()));
             }
             _ => return Err(invalid()),
         }
