@@ -3,6 +3,8 @@
 //! A *generation* is a term together with its leader. A *store* is a node's disk, identified by a
 //! random ID.
 
+use std::cmp::Reverse;
+
 use consensus_api::internal::mutation::mutated;
 use consensus_api::{
     Effects, Entry, EntryKind, Generation, Index, LogTime, Membership, NodeId, ProposalId,
@@ -175,7 +177,7 @@ impl Raft {
     }
 
     /// Returns the best target for a leadership transfer among the voters that responded recently,
-    /// by priority and then by match index.
+    /// by impairment, then by priority, and then by match index.
     pub(crate) fn transfer_target(&self) -> Option<NodeId> {
         let State::Leader(leading) = &self.state else {
             return None;
@@ -186,9 +188,14 @@ impl Raft {
             .iter()
             .filter(|peer| self.membership.voters().contains(&peer.id));
         // Among equal voters, the lowest node ID wins.
-        let best = voters
-            .filter(alive)
-            .max_by_key(|peer| (peer.priority, peer.matched, u64::MAX - peer.id.0));
+        let best = voters.filter(alive).max_by_key(|peer| {
+            (
+                Reverse(peer.impairment),
+                peer.priority,
+                peer.matched,
+                Reverse(peer.id),
+            )
+        });
         best.map(|peer| peer.id)
     }
 }

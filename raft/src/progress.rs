@@ -43,6 +43,8 @@ pub(crate) struct Peer {
     pub(crate) last_response: UnhashedTime,
     /// The leadership priority that the peer reported.
     pub(crate) priority: u8,
+    /// How poor a leader the peer would be, as the node has reported it. 0 for no known reason.
+    pub(crate) impairment: u8,
     /// The time at which the peer was removed from the membership. The peer receives messages until
     /// it learns of its removal.
     pub(crate) removed_at: Option<UnhashedTime>,
@@ -79,6 +81,7 @@ impl Peer {
             contact: UnhashedTime(now),
             last_response: UnhashedTime(now),
             priority: 0,
+            impairment: 0,
             removed_at: None,
         }
     }

@@ -301,6 +301,12 @@ impl Engine for Raft {
         self.change.record_applied(member, applied);
     }
 
+    fn record_impairment(&mut self, member: NodeId, severity: u8) {
+        if let Some(peer) = self.peer_mut(member) {
+            peer.impairment = severity;
+        }
+    }
+
     /// Campaigns early if `is_first` and there is no leader. Otherwise cancels an early election.
     fn hasten_election(&mut self, now: Time, is_first: bool) {
         let has_no_leader = matches!(self.state, State::Follower { following: false });

@@ -124,7 +124,9 @@ impl Raft {
         }
         let own_priority = self.options.priority;
         let last = self.log.last();
-        let is_preferred = |peer: &Peer| peer.priority > own_priority && peer.matched == last;
+        let is_preferred = |peer: &Peer| {
+            peer.priority > own_priority && peer.matched == last && peer.impairment == 0
+        };
         if let Some(target) = self.transfer_target()
             && leading.peer(target).is_some_and(is_preferred)
         {

@@ -210,6 +210,14 @@ pub trait Engine: Clone + Hash + Debug + Send + 'static {
         let _ = (member, applied);
     }
 
+    /// Reports to a leader how poor a leader the voter `member` would be, for example because its
+    /// state machine is behind. A `severity` of 0 stands for no known reason. If the engine chooses
+    /// the target of a transfer, it prefers the lowest severity to all its own criteria. The
+    /// default ignores the report.
+    fn record_impairment(&mut self, member: NodeId, severity: u8) {
+        let _ = (member, severity);
+    }
+
     /// Decides whether this member campaigns early after its start. If `is_first`, the member
     /// campaigns almost immediately; otherwise it waits for a full election timeout. A host uses
     /// this method to spread the leaders of its groups.

@@ -334,6 +334,14 @@ impl Engine for MultiPaxos {
         self.change.record_applied(member, applied);
     }
 
+    fn record_impairment(&mut self, member: NodeId, severity: u8) {
+        if let State::Proposing(leading) = &mut self.state
+            && let Some(peer) = leading.peers.iter_mut().find(|peer| peer.id == member)
+        {
+            peer.impairment = severity;
+        }
+    }
+
     /// Campaigns early if `is_first` and there is no leader. Otherwise cancels an early campaign.
     fn hasten_election(&mut self, now: Time, is_first: bool) {
         let has_no_leader =

@@ -51,6 +51,8 @@ pub(super) struct Peer {
     pub(super) contact: UnhashedTime,
     /// Arrival time of the peer's last message.
     pub(super) last_response: UnhashedTime,
+    /// How poor a leader the peer would be, as the node has reported it. 0 for no known reason.
+    pub(super) impairment: u8,
     /// Set for a removed member, which stays a peer until it has learnt of its removal.
     pub(super) leaving: Option<Removal>,
 }
@@ -95,6 +97,7 @@ impl Peer {
             durable_commit: Index::ZERO,
             contact: UnhashedTime(now),
             last_response: UnhashedTime(now),
+            impairment: 0,
             leaving: None,
         }
     }

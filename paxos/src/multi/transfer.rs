@@ -9,6 +9,8 @@
 //! The *barrier* is a new leader's no-op after all recovered values. A leader is *serving* once it
 //! has proposed its barrier.
 
+use std::cmp::Reverse;
+
 use consensus_api::{After, Effects, Generation, NodeId, ProposalId, Refusal, TransferRequest};
 
 use super::{Body, Message, MultiPaxos, State};
@@ -47,8 +49,8 @@ impl MultiPaxos {
         request.transfer_target(|node| newest.is_voter(node), || self.transfer_target())
     }
 
-    /// Returns the best transfer target: the voter with the highest match index among those that
-    /// responded recently.
+    /// Returns the best transfer target among the voters that responded recently, by impairment and
+    /// then by match index.
     pub(super) fn transfer_target(&self) -> Option<NodeId> {
         let State::Proposing(leading) = &self.state else {
             return None;
@@ -60,7 +62,13 @@ impl MultiPaxos {
         let voters = active.filter(|peer| self.configurations.newest().is_voter(peer.id));
         // Among equal match indices, the lowest node id wins.
         voters
-            .max_by_key(|peer| (peer.matched(self.commit), u64::MAX - peer.id.0))
+            .max_by_key(|peer| {
+                (
+                    Reverse(peer.impairment),
+                    peer.matched(self.commit),
+                    Reverse(peer.id),
+                )
+            })
             .map(|peer| peer.id)
     }
 
