@@ -5,6 +5,7 @@ pub(crate) mod attachment;
 pub(crate) mod description;
 pub(crate) mod digest;
 pub(crate) mod hello;
+pub(crate) mod impairment;
 pub(crate) mod peer_message;
 pub(crate) mod placement;
 pub(crate) mod state_checksum;

@@ -17,6 +17,7 @@ use consensus_api::{
 
 use crate::cluster_version::ClusterVersion;
 use crate::message::admin_request::{AdminOutcome, AdminRequest};
+use crate::message::impairment::Impairment;
 pub(crate) use crate::message::peer_message::clocks::{ClockMessage, ClockReading};
 pub(crate) use crate::message::peer_message::verdict::StoreVerdict;
 use crate::message::placement::PlacementMessage;
@@ -98,13 +99,15 @@ pub(crate) enum PeerMessage<M> {
     /// The sender's version. `asks` requests the receiver's version. `schema` is the digest of the
     /// sender's command schema, or 0 if that is unknown. `supports_placement` says whether the
     /// sender can decode a [`Placement`](Self::Placement), and `supports_health` whether it
-    /// responds to a [`HealthQuery`](Self::HealthQuery). Release 0.1.0 drops this message.
+    /// responds to a [`HealthQuery`](Self::HealthQuery). `supports_impairment` says whether it can
+    /// decode an [`Impaired`](Self::Impaired). Release 0.1.0 drops this message.
     Version {
         version: ClusterVersion,
         asks: bool,
         schema: u32,
         supports_placement: bool,
         supports_health: bool,
+        supports_impairment: bool,
     },
     /// The checksum of the sender's initial state. Release 0.1.0 drops this message.
     StateChecksum(StateChecksum),
@@ -128,6 +131,8 @@ pub(crate) enum PeerMessage<M> {
     HealthQuery { check_id: u64 },
     /// The response to a `HealthQuery`. The attachment is a [`MemberReport`](crate::MemberReport).
     HealthReport { check_id: u64 },
+    /// The reason why the sender would be a poor leader.
+    Impaired(Impairment),
 }
 
 /// A peer message that does not come from the engine.
@@ -196,6 +201,7 @@ impl<M: Message> PeerMessage<M> {
             | Self::MembersWanted
             | Self::Applied(_)
             | Self::Placement(_)
+            | Self::Impaired(_)
             | Self::HealthQuery { .. }
             | Self::HealthReport { .. }
             | Self::Members(_)

@@ -76,6 +76,7 @@ fn golden() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
                 schema: 4,
                 supports_placement: false,
                 supports_health: false,
+                supports_impairment: false,
             },
             "0b 76657273696f6e206f66206e6f64653a 02 01000000 02000000 00000000 04000000",
         ),
@@ -86,6 +87,7 @@ fn golden() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
                 schema: 0,
                 supports_placement: true,
                 supports_health: true,
+                supports_impairment: false,
             },
             "0b 76657273696f6e206f66206e6f64653a 02 01000000 02000000 01010100 00000000",
         ),
@@ -119,9 +121,36 @@ fn golden() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
         .chain(clock_messages)
         .chain(member_messages)
         .chain(to_reserved_stores)
+        .chain(impairment_messages())
         .chain(placement_messages())
         .chain(placement_reasons())
         .collect()
+}
+
+fn impairment_messages() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
+    let version = PeerMessage::Version {
+        version: ClusterVersion::default(),
+        asks: false,
+        schema: 0,
+        supports_placement: false,
+        supports_health: false,
+        supports_impairment: true,
+    };
+    let reports = [
+        (Impairment::ClockSkew, "1b 01"),
+        (Impairment::SlowDisk, "1b 02"),
+        (Impairment::SnapshotUnavailable, "1b 03"),
+        (Impairment::ApplyLag, "1b 04"),
+        (Impairment::Restoring, "1b 05"),
+        (Impairment::LogLag, "1b 06"),
+        (Impairment::DiskFull, "1b 07"),
+    ];
+    let mut messages = vec![(
+        version,
+        "0b 76657273696f6e206f66206e6f64653a 02 00000000 00000000 00000001 00000000",
+    )];
+    messages.extend(reports.map(|(impairment, bytes)| (PeerMessage::Impaired(impairment), bytes)));
+    messages
 }
 
 fn placement_messages() -> [(PeerMessage<TestMessage>, &'static str); 3] {
