@@ -185,8 +185,9 @@ pub enum Error {
         cause: Arc<str>,
     },
     /// This node's state machine did not reach the committed entries before the deadline, because
-    /// it applies slowly or the node is catching up. **The request had no effect.** Retry the
-    /// request, preferably at another member.
+    /// it applies slowly or the node is catching up. During a long restore of a snapshot, the
+    /// request fails at once. **The request had no effect.** Retry the request, preferably at
+    /// another member.
     Lagging {
         /// The time that the request waited.
         waited: Duration,
@@ -237,6 +238,10 @@ impl Explain for Error {
             // committed command. So the message does not say that something did not happen.
             Self::Stopped { cause } => Explanation::new(format!("the node has stopped: {cause}"))
                 .with_outcome("the requests that it refuses have no effect"),
+            Self::Lagging { waited } if waited.is_zero() => {
+                no_effect("this node's state machine is behind the log")
+                    .with_remedy("try again or ask another member")
+            }
             Self::Lagging { waited } => {
                 let cause = format!(
                     "this node's state machine did not catch up with the log within {} ms, because it \

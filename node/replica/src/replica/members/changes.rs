@@ -335,13 +335,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Transfers leadership to `to`, or to a member that the engine chooses.
+    /// Transfers leadership to `to`, or to the least impaired voter.
     pub(crate) fn transfer_leadership_to(&mut self, to: Option<NodeId>) {
         self.transfer_leadership(self.cx.proposal(AdminSequence::OwnTransfer.encode()), to);
     }
 
     fn transfer_leadership(&mut self, proposal: ProposalId, to: Option<NodeId>) {
         self.members.admin.transfer_deadline = self.cx.now + self.cx.config.election_timeout_max;
+        self.order_successors();
         self.step(Event::TransferLeadership { proposal, to });
     }
 }

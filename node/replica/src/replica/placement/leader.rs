@@ -12,12 +12,9 @@ use crate::placement_status::{LeaderMove, MoveReason, PlacementReason, Placement
 use crate::replica::Replica;
 use crate::replica::context::Context;
 use crate::replica::placement::decision::{self, Candidate};
-use crate::replica::placement::{
-    LeadershipBackoff, PlacementState, Transfer, log, rounds, timeouts,
-};
+use crate::replica::placement::{PlacementState, Transfer};
+use crate::replica::succession::{LeadershipBackoff, REPORT_ROUNDS, log, rounds, timeouts};
 
-/// Number of rounds for which a report counts.
-const REPORT_ROUNDS: u32 = 3;
 /// Time after a move in which latency causes no further move, in multiples of
 /// `election_timeout_min`.
 const HOLD_OFF_TIMEOUTS: u32 = 30;
@@ -140,21 +137,6 @@ impl PlacementState {
         });
     }
 
-    /// Returns whether `node` is a voter whose log has caught up, in a cluster without a membership
-    /// change.
-    fn has_caught_up(&self, node: NodeId, engine: &impl Engine) -> bool {
-        let members = engine.membership();
-        let mut progress = Vec::new();
-        engine.progress(&mut progress);
-        let peer = progress.iter().find(|peer| peer.peer == node);
-        members.is_voter(node)
-            && !members.is_joint()
-            && engine.hears(node) != Some(false)
-            && peer.is_some_and(|peer| {
-                !peer.needs_snapshot && peer.matched >= self.previous_round_commit
-            })
-    }
-
     /// Records the report of `from`, and counts it towards the reports that a move needs.
     fn record_report(
         &mut self,
@@ -165,7 +147,7 @@ impl PlacementState {
         cx: &Context,
     ) {
         let is_eligible =
-            report.can_lead && !self.is_suspended(cx) && self.has_caught_up(from, engine);
+            report.can_lead && !self.is_suspended(cx) && !engine.membership().is_joint();
         let reporter = self.reporters.entry(from).or_default();
         if cx.now >= reporter.expires_at {
             reporter.expire();
@@ -249,6 +231,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         last_move: Option<LeaderMove>,
     ) {
         let rank = self.rank();
+        report.can_lead &= self.is_ready_successor(from);
         let Self {
             placement,
             engine,
@@ -288,17 +271,13 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Begins a leadership transfer to `to`, and announces it unless the engine refuses it.
     fn move_leadership(&mut self, to: NodeId, reason: MoveReason) {
-        self.members.admin.is_transferring = true;
-        self.transfer_leadership_to(Some(to));
-        // An engine that refuses the transfer does so at once, which clears the flag. The next
-        // report causes another attempt.
-        if let Self {
-            placement: Some(placement),
-            members,
-            cx,
-            ..
-        } = self
-            && members.admin.is_transferring
+        // After a refusal, the next report causes another attempt.
+        if self.try_transfer(Some(to))
+            && let Self {
+                placement: Some(placement),
+                cx,
+                ..
+            } = self
         {
             log(
                 cx,

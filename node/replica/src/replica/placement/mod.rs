@@ -12,8 +12,8 @@
 //!
 //! * All leaders see the same order of ranks, and the engine's own priority is the first part of a
 //!   rank.
-//! * A member that would transfer leadership away, because of its disk, its clock or a shutdown,
-//!   reports that it cannot lead.
+//! * A member that would transfer leadership away, because of an impairment or a shutdown, reports
+//!   that it cannot lead.
 //! * A member that loses leadership for any other cause than placement or an operator reports that
 //!   it cannot lead, for a growing backoff.
 //!
@@ -25,13 +25,10 @@ mod leader;
 mod measurements;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use consensus_api::internal::Backoff;
-use consensus_api::{Engine, Entry, Generation, Index, NodeId, Time, WriteSeq};
+use consensus_api::{Engine, Entry, Generation, NodeId, Time};
 
 use crate::config::{LeaderPlacement, NodeConfig};
-use crate::log_field::log_field;
 use crate::message::peer_message::{ClockMessage, PeerMessage};
 use crate::message::placement::{PlacementMessage, PlacementReport, Rank};
 use crate::placement_status::{LeaderMove, MoveReason, PlacementStatus};
@@ -40,11 +37,7 @@ use crate::replica::context::Context;
 use crate::replica::placement::leader::Reporter;
 use crate::replica::placement::measurements::Measurements;
 use crate::replica::quiescence::Activity;
-
-/// Backoff after a failed transfer or a lost leadership, in multiples of `election_timeout_min`.
-const BACKOFF: Backoff<u32> = Backoff::new(10, 640);
-/// Length of a leadership that resets the backoff, in multiples of `election_timeout_min`.
-const STABLE_TIMEOUTS: u32 = 60;
+use crate::replica::succession::{LeadershipBackoff, STABLE_TIMEOUTS, log, rounds, timeouts};
 
 /// The state of leader placement. It exists on a member with placement options, and on a leader
 /// that has received a report.
@@ -59,13 +52,6 @@ pub(crate) struct PlacementState {
     transfer: Option<Transfer>,
     /// The time of the next round.
     round_at: Time,
-    /// The commit index at the start of the previous round. A member that has reached it has caught
-    /// up.
-    previous_round_commit: Index,
-    /// The commit index at the start of the current round.
-    round_commit: Index,
-    /// This member's newest log write at the start of the current round.
-    newest_write: WriteSeq,
     /// The backoff after this member lost leadership.
     backoff: LeadershipBackoff,
     /// Whether this node is shutting down, and so reports that it cannot lead.
@@ -99,31 +85,6 @@ struct Transfer {
     reason: MoveReason,
     /// The time after which a new leader is no longer attributed to this transfer.
     deadline: Time,
-}
-
-/// The period in which placement does not choose a member as the leader.
-#[derive(Clone, Copy, Default, Debug)]
-struct LeadershipBackoff {
-    until: Time,
-    /// The length of the latest period in multiples of `election_timeout_min`, or zero.
-    timeouts: u32,
-}
-
-impl LeadershipBackoff {
-    fn start(&mut self, cx: &Context) {
-        self.timeouts = BACKOFF.after(self.timeouts);
-        self.until = cx.now + timeouts(self.timeouts, cx);
-    }
-}
-
-/// Returns `count` times `election_timeout_min`.
-fn timeouts(count: u32, cx: &Context) -> Duration {
-    cx.config.election_timeout_min.saturating_mul(count)
-}
-
-/// Returns the length of `count` rounds.
-fn rounds(count: u32, cx: &Context) -> Duration {
-    timeouts(count, cx) / 2
 }
 
 impl PlacementState {
@@ -236,13 +197,6 @@ impl PlacementState {
                 reason: None,
                 ..self.status
             });
-            // The commit index of a new leader may be far behind its log.
-            self.round_commit = if cx.leads() {
-                cx.engine_status.last
-            } else {
-                cx.engine_status.commit
-            };
-            self.previous_round_commit = self.round_commit;
             self.round_at = Time::ZERO;
             self.awake_until = Time::ZERO;
         }
@@ -263,17 +217,6 @@ impl PlacementState {
                 cx,
             );
         }
-    }
-}
-
-/// Logs an event of placement. Groups log at debug level, because thousands of them may move at
-/// once.
-fn log(cx: &Context, message: std::fmt::Arguments<'_>) {
-    let node = log_field(cx.identity.node);
-    if cx.is_hosted {
-        tracing::debug!(node, "{message}");
-    } else {
-        tracing::info!(node, "{message}");
     }
 }
 
@@ -342,9 +285,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let members = engine.membership();
         let me = cx.identity.node;
         placement.round_at = cx.now + rounds(1, cx);
-        placement.previous_round_commit = placement.round_commit;
-        placement.round_commit = placement.round_commit.max(cx.engine_status.commit);
-        placement.newest_write = self.effects.newest_write();
         placement
             .reporters
             .retain(|node, _| members.contains(*node));
@@ -465,29 +405,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Returns whether this member would keep leadership, and its disk and its state machine have
-    /// completed the work of the last round.
+    /// Returns whether this member would keep leadership.
     fn can_lead(&self) -> bool {
-        let Self {
-            placement: Some(placement),
-            log,
-            cx,
-            ..
-        } = self
-        else {
-            return false;
+        let is_willing = |placement: &PlacementState| {
+            !placement.is_stopping && self.cx.now >= placement.backoff.until
         };
-        // A match index does not prove that the disk works: in Multi-Paxos it includes the chosen
-        // entries that a member holds in memory.
-        let is_disk_stalled =
-            log.writes.is_writing() && cx.now.since(log.last_disk_progress) >= rounds(1, cx) / 2;
-        !placement.is_stopping
-            && cx.now >= placement.backoff.until
-            && !self.log_clock.is_skewed()
-            && !log.disk_space.is_full()
-            && !is_disk_stalled
-            && log.writes.is_durable(placement.newest_write)
-            && self.apply.queue.applied() >= placement.round_commit
+        self.placement.as_deref().is_some_and(is_willing) && !self.is_impaired()
     }
 
     /// Returns this member's rank.

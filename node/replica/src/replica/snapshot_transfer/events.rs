@@ -89,6 +89,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 self.cx.warn(format!(
                     "node {to} needs a snapshot, which cannot be read: {cause}"
                 ));
+                self.succession
+                    .snapshot_failures
+                    .record(to, cause, &self.cx);
                 self.end_transfer(to, None);
             }
         }
@@ -114,6 +117,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Handles a peer's acknowledgement of a snapshot chunk.
     pub(crate) fn chunk_acknowledged(&mut self, from: NodeId, index: Index, offset: u64) {
         if self.transfers.handle_ack(from, index, offset, &mut self.cx) {
+            self.succession.snapshot_failures.clear();
             self.end_transfer(from, Some(index));
         }
     }
