@@ -29,6 +29,7 @@ mod rollback;
 mod scheduled;
 pub(crate) mod snapshot_transfer;
 pub(crate) mod stored_origin;
+mod succession;
 mod timers;
 mod transport_events;
 pub(crate) mod warnings;
@@ -63,6 +64,7 @@ use crate::replica::requests::queue::QueuedCommand;
 use crate::replica::rollback::RollbackGuard;
 use crate::replica::scheduled::Scheduled;
 use crate::replica::snapshot_transfer::SnapshotTransfers;
+use crate::replica::succession::{RESTORING, Succession};
 
 /// Buffers that are reused between steps.
 #[derive(Debug)]
@@ -106,6 +108,8 @@ pub struct Replica<E: Engine, P, R> {
     scheduled: Option<Box<Scheduled>>,
     /// Set if this node has options of leader placement, or leads a member that has them.
     placement: Option<Box<PlacementState>>,
+    /// Decides which voter may succeed the leader, and when a leader hands over.
+    succession: Succession,
     /// Set once this node has taken part in a health check.
     health: Option<Box<HealthChecks>>,
     log_clock: LogClock,
@@ -164,6 +168,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Queues a read at `level`.
     pub fn read_at(&mut self, now: Time, level: ReadLevel, ticket: R) {
         match level {
+            _ if self.is_in_long_restore(now) => self.out.failed_reads.push((ticket, RESTORING)),
             // This read is ready at once, so it does not wake a quiescent group.
             ReadLevel::AtLeast(index) if index <= self.apply.queue.applied() => {
                 self.out.reads.push(ticket);
@@ -192,7 +197,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Reports the log's free space. Unless it is ample, proposals that are not in the log yet fail
     /// with [`Error::StorageFull`], and do not take effect.
     pub fn set_room(&mut self, room: DiskSpace) {
-        self.log.disk_space.set_disk_space(room, &mut self.cx);
+        if self.log.disk_space.set_disk_space(room, &mut self.cx) {
+            self.succession.check_now();
+        }
     }
 
     /// Does all pending work: timers, queued proposals and reads, the next log write, and the
@@ -247,7 +254,13 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     #[inline]
     fn advance_as_member(&mut self, now: Time) {
         if self.log.disk_space.is_full() {
-            self.handle_full_disk();
+            self.requests.proposals.fail_queued(&Error::StorageFull);
+        }
+        if self.succession.is_check_due(&self.cx) {
+            self.check_succession();
+        }
+        if self.is_in_long_restore(now) {
+            self.requests.proposals.fail_unproposed(&RESTORING);
         }
         self.maintain_members(Self::check_removal);
         if self.requests.proposals.has_expired(now) {

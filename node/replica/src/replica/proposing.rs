@@ -170,18 +170,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             }
         }
     }
-
-    /// Fails the queued proposals while the disk is full, and periodically tries to transfer
-    /// leadership.
-    #[cold]
-    pub(crate) fn handle_full_disk(&mut self) {
-        self.requests.proposals.fail_queued(&Error::StorageFull);
-        if self.log.disk_space.is_transfer_due(&self.cx) {
-            // No proposal has sequence number 0, so no request waits for the outcome.
-            let proposal = self.cx.proposal(0);
-            self.step(Event::TransferLeadership { proposal, to: None });
-        }
-    }
 }
 
 /// Returns the event that requests a read index. With `lease`, the leader may use its lease.

@@ -25,6 +25,7 @@ use crate::replica::requests::Requests;
 use crate::replica::rollback::{RollbackGuard, rollback_error};
 use crate::replica::snapshot_transfer::SnapshotTransfers;
 use crate::replica::stored_origin::{StoredOrigin, is_rolled_back};
+use crate::replica::succession::Succession;
 use crate::replica::{Buffers, Replica};
 
 /// The inputs to [`Replica::new`] besides the recovered log. `O` is the type of the engine's
@@ -122,6 +123,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             requests: Requests::new(&identity, &config),
             scheduled: None,
             placement: PlacementState::of(&config, E::CAPABILITIES.leadership_transfer),
+            succession: Succession::default(),
             health: None,
             log_clock: LogClock::default(),
             transfers: SnapshotTransfers::new(config.election_timeout_min),

@@ -33,8 +33,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// arrives earlier.
     pub fn deadline(&self) -> Time {
         let Self {
-            cx,
-            log,
             requests,
             transfers,
             members,
@@ -56,8 +54,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             } else {
                 requests.reads.next_deadline()
             },
-            // A leader whose disk is full tries to transfer leadership again.
-            log.disk_space.next_transfer(cx),
             // The timer of the state machine is due, or the labels are proposed again.
             self.scheduled_at(),
             if transfers.is_empty() {

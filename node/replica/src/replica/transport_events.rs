@@ -62,6 +62,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 self.members.versions.peer_unreachable(now, peer);
                 self.members.peers.records.peer_unreachable(peer);
                 self.forget_health_peer(peer);
+                self.succession.reports.set_supported(peer, None);
                 self.step(Event::Unreachable(peer));
             }
             TransportEvent::Down(peer) => self.record_down(now, peer),
@@ -301,6 +302,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             | PeerMessage::PayloadSchema(_)
             | PeerMessage::Version { .. } => self.handle_discovery_message(from, message),
             PeerMessage::Placement(message) => self.placement_received(from, message),
+            PeerMessage::Impaired(impairment) => self.succession.reports.record(from, impairment),
             PeerMessage::HealthQuery { check_id } => self.health_query_received(from, check_id),
             PeerMessage::HealthReport { check_id } => {
                 self.health_report_received(from, check_id, &attachment.into_bytes());
@@ -373,6 +375,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 schema,
                 supports_placement,
                 supports_health,
+                supports_impairment,
             } => {
                 if let Some(placement) = &mut self.placement {
                     placement.version_received(from, supports_placement);
@@ -380,6 +383,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 self.members
                     .version_received(from, version, schema, asks, cx);
                 self.set_supports_health(from, supports_health);
+                self.succession
+                    .reports
+                    .set_supported(from, Some(supports_impairment));
             }
             _ => {}
         }

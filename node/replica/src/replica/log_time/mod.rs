@@ -306,8 +306,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if let Some(placement) = &mut self.placement {
             placement.clock_message_received(from, message, &self.cx);
         }
-        let can_transfer =
-            E::CAPABILITIES.leadership_transfer && !self.members.admin.is_transferring;
+        let can_transfer = E::CAPABILITIES.leadership_transfer
+            && !self.members.admin.is_transferring
+            && self.is_ready_successor(from);
         let members = self.engine.membership();
         if self
             .log_clock

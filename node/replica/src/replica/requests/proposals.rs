@@ -419,6 +419,12 @@ impl<P> Proposals<P> {
 
     /// Fails all commands that are not in flight with `error`. None of them took effect.
     pub(crate) fn fail_queued(&mut self, error: &Error) {
+        self.fail_unproposed(error);
+        self.internal.clear();
+    }
+
+    /// Like [`fail_queued`](Self::fail_queued), but keeps the queued internal proposals.
+    pub(crate) fn fail_unproposed(&mut self, error: &Error) {
         let retries = self
             .retries
             .take_all()
@@ -428,7 +434,6 @@ impl<P> Proposals<P> {
                 .chain(self.queue.take_all())
                 .map(|ticket| (ticket, error.clone())),
         );
-        self.internal.clear();
     }
 
     /// Fails the commands that `is_refused` selects, and the rest of their atomic batches. Commands
