@@ -17,6 +17,7 @@ mod sessions;
 mod slow_snapshots;
 mod snapshots;
 mod stepped;
+mod succession;
 mod trio;
 mod wiped;
 
@@ -70,6 +71,22 @@ tests::on_every_engine! { tests::mount:
         leadership_transfer_delays_writes_by_few_round_trips needs LeadershipTransfer,
         leader_stepping_down_reports_disk_or_quorum needs Leader,
         suspended_leader_reports_higher_term needs Leader,
+    }
+    succession {
+        stopping_leader_skips_impaired_voter needs LeadershipTransfer,
+        transfer_without_target_skips_impaired_voter needs LeadershipTransfer,
+        removed_leader_skips_impaired_voter needs MembershipChange,
+        leader_with_full_disk_skips_impaired_voter needs LeadershipTransfer,
+        stopping_leader_without_ready_voter_picks_least_impaired needs LeadershipTransfer,
+        leader_with_stuck_apply_hands_over_once needs LeadershipTransfer,
+        equally_slow_members_keep_their_leader needs LeadershipTransfer,
+        members_with_full_disks_keep_their_leader needs LeadershipTransfer,
+        slowness_that_follows_leadership_does_not_move_it_back needs LeadershipTransfer,
+        preferred_member_with_stuck_apply_leads_only_after_recovery needs LeadershipTransfer,
+        members_of_earlier_version_get_no_report_and_can_succeed needs LeadershipTransfer,
+        leader_with_unreadable_snapshot_hands_over_and_reports_it needs LeadershipTransfer,
+        unreadable_snapshots_on_all_members_move_leadership_once needs LeadershipTransfer,
+        restoring_member_answers_lagging_at_once,
     }
     placement {
         preferred_member_with_full_disk_is_not_chosen needs LeadershipTransfer,

@@ -66,6 +66,12 @@ pub(crate) struct SteppedReplica<E: Engine> {
     pub(crate) state: Vec<u8>,
     /// The number of snapshots installed from peers.
     pub(crate) restored: usize,
+    /// Whether the state machine executes no work.
+    pub(crate) is_apply_stuck: bool,
+    /// The work that waits for the state machine.
+    pub(crate) backlog: Vec<ApplyWork<u8>>,
+    /// Whether each read of a snapshot for a peer fails.
+    pub(crate) is_snapshot_unreadable: bool,
     /// The snapshots that are being sent, by receiver.
     sending: BTreeMap<NodeId, Snapshot>,
     receiving: BTreeMap<NodeId, Vec<u8>>,
@@ -117,6 +123,9 @@ impl<E: Engine> SteppedReplica<E> {
             store,
             state,
             restored: 0,
+            is_apply_stuck: false,
+            backlog: Vec::new(),
+            is_snapshot_unreadable: false,
             sending: BTreeMap::new(),
             receiving: BTreeMap::new(),
         }
@@ -186,6 +195,10 @@ impl<E: Engine> SteppedReplica<E> {
     }
 
     pub(crate) fn read_chunk(&mut self, now: Time, read: &ChunkRead) {
+        if self.is_snapshot_unreadable {
+            let cause = "permission denied".to_owned();
+            return self.replica.chunk_read(now, read.to, Err(cause));
+        }
         // A transfer keeps the snapshot with which it started, even if a newer snapshot is taken.
         if read.index.is_none() {
             let newest = self

@@ -46,6 +46,8 @@ pub(crate) struct Trio<E: Engine> {
     delayed: Vec<(Time, u64, u64, Frame)>,
     /// The configuration of the nodes that start from now on.
     pub(crate) config: NodeConfig,
+    /// The engine options of the nodes that start from now on.
+    pub(crate) engine: E::Options,
     /// The tickets of the acknowledged commands.
     answered: BTreeSet<u8>,
     /// The tickets of the reads that became ready to execute.
@@ -124,6 +126,7 @@ impl<E: Engine> Trio<E> {
             chunk_delay: Duration::ZERO,
             delayed: Vec::new(),
             config,
+            engine: E::Options::default(),
             answered: BTreeSet::new(),
             reads: Vec::new(),
             failed_reads: Vec::new(),
@@ -184,7 +187,7 @@ impl<E: Engine> Trio<E> {
     fn start_with_members(&mut self, id: u64, disk: Store, initial_members: Membership) {
         let now = self.now;
         let config = self.config.clone();
-        let engine = E::Options::default();
+        let engine = self.engine.clone();
         let started = SteppedReplica::start(
             id,
             Incarnation(now.0),
@@ -478,9 +481,12 @@ impl<E: Engine> Trio<E> {
             member.stopped()
         );
         if !self.applies_by_hand {
-            out.apply
-                .into_iter()
-                .for_each(|work| member.apply(now, work, &mut self.answered));
+            member.backlog.extend(out.apply);
+            if !member.is_apply_stuck {
+                for work in std::mem::take(&mut member.backlog) {
+                    member.apply(now, work, &mut self.answered);
+                }
+            }
         } else if id == 1 {
             self.applying.extend(out.apply);
         }
