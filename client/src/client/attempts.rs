@@ -35,8 +35,10 @@ impl Attempts {
         }
     }
 
-    /// Returns the position of the next member to try, modulo the number of members.
-    pub(crate) const fn position(&self) -> usize {
+    /// Returns the position of the next member to try, modulo the number of members. The positions
+    /// that `is_avoided` selects are tried after the other positions.
+    pub(crate) fn position(&mut self, is_avoided: impl Fn(usize) -> bool) -> usize {
+        self.retry.skip_avoided(is_avoided);
         self.retry.target()
     }
 

@@ -1,10 +1,12 @@
-//! [`Members`]: a client's member list, and the member that the client tries first.
+//! [`Members`]: a client's member list, the member that the client tries first, and the members
+//! that it avoids.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, RwLock};
+use std::sync::{Arc, Mutex, RwLock};
 
-use consensus_api::NodeId;
-use consensus_api::internal::ignore_poison;
+use consensus_api::internal::{FailureKind, SlowTargets, ignore_poison, lock};
+use consensus_api::{Error, NodeId, Time};
+use tokio::time::Instant;
 
 use crate::client::endpoint::Endpoint;
 
@@ -15,6 +17,9 @@ pub(crate) struct Members {
     known: RwLock<Vec<MemberEndpoint>>,
     /// The position of the member to which the next command goes first.
     preferred: AtomicUsize,
+    slow: Mutex<SlowTargets<NodeId>>,
+    /// The time zero of `slow`.
+    created: Instant,
 }
 
 impl Members {
@@ -22,6 +27,8 @@ impl Members {
         Self {
             known: RwLock::new(members.into_iter().collect()),
             preferred: AtomicUsize::new(0),
+            slow: Mutex::default(),
+            created: Instant::now(),
         }
     }
 
@@ -40,13 +47,40 @@ impl Members {
         self.with_list(|known| known.get(position % known.len().max(1)).cloned())
     }
 
+    /// Returns the current time, for [`record_attempt`](Self::record_attempt).
+    pub(crate) fn now(&self) -> Time {
+        Time::ZERO + self.created.elapsed()
+    }
+
+    /// Returns whether the member at `position` has recently timed out or lagged.
+    pub(crate) fn is_avoided_at(&self, position: usize) -> bool {
+        self.at(position)
+            .is_some_and(|(member, _)| self.is_avoided(member))
+    }
+
+    fn is_avoided(&self, member: NodeId) -> bool {
+        lock(&self.slow).is_avoided(&member, self.now())
+    }
+
+    /// Records the end of an attempt at `member` that started at `began`.
+    pub(crate) fn record_attempt(&self, member: NodeId, began: Time, error: Option<&Error>) {
+        let mut slow = lock(&self.slow);
+        match error {
+            Some(error) => {
+                slow.record_failure(member, FailureKind::of(error), began, self.now());
+            }
+            None => slow.record_success(&member),
+        }
+    }
+
     /// Records that `member` accepted a command. The next command goes first to the leader that
-    /// `member` reported, or else to `member`.
+    /// `member` reported. It goes to `member` if that leader is unknown or avoided.
     pub(crate) fn record_accepted(&self, (member, endpoint): &MemberEndpoint) {
         let position = self.with_list(|known| {
             let position_of = |id: NodeId| known.iter().position(|(member, _)| *member == id);
             endpoint
                 .leader()
+                .filter(|leader| !self.is_avoided(*leader))
                 .and_then(position_of)
                 .or_else(|| position_of(*member))
         });

@@ -48,7 +48,9 @@ use crate::protocol::message::{Reply, Request, encode};
 /// [`Error::may_have_happened`]. Dropping the future abandons the command, which is then applied at
 /// most once. Concurrent commands may be applied in any order.
 ///
-/// Reads are distributed over the members round-robin.
+/// Reads are distributed over the members round-robin. After a member has timed out or reported
+/// [`Error::Lagging`], commands and reads try the other members first, for 10 times as long as the
+/// failed attempt took, and for at least 1 s.
 ///
 /// ```no_run
 /// # use consensus_api::Queryable;
@@ -397,16 +399,20 @@ impl Shared {
             return Err(attempts.timeout_error());
         }
         let is_write = matches!(request, Request::Session { .. });
-        let Some(member) = self.members.at(attempts.position()) else {
+        let position = attempts.position(|position| self.members.is_avoided_at(position));
+        let Some(member) = self.members.at(position) else {
             return Err(Error::Refused {
                 reason: "the client knows no member; configure at least 1 address".to_owned(),
             });
         };
-        let (_, endpoint) = &member;
+        let (id, endpoint) = &member;
+        let began = self.members.now();
         let result = timeout(left.min(self.config.attempt_max), endpoint.ask(request)).await;
         let reply = result.unwrap_or(Err(Error::OutcomeUnknown {
             reason: NO_RESPONSE,
         }));
+        self.members
+            .record_attempt(*id, began, reply.as_ref().err());
         if reply.is_ok() && is_write {
             self.members.record_accepted(&member);
         }

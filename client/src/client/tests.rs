@@ -1,5 +1,7 @@
 //! Tests of `Client` against mock endpoints.
 
+mod slow_members;
+
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::time::Duration;

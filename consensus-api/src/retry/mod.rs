@@ -6,6 +6,7 @@
 //! | `Backoff` | the next delay | anything that waits longer after each failure |
 //! | `Failures` | whether another attempt is allowed, and the error | trying each target once |
 //! | `Retry` | all of the above, and the next target | trying until a deadline |
+//! | `SlowTargets` | which targets later requests try last | clients with several targets |
 //!
 //! # Invariants
 //!
@@ -15,5 +16,6 @@
 pub(crate) mod backoff;
 pub(crate) mod failures;
 pub(crate) mod policy;
+pub(crate) mod slow_targets;
 #[cfg(test)]
 mod tests;

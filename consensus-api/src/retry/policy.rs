@@ -20,6 +20,8 @@ pub struct Retry<E> {
     is_next_retry_immediate: bool,
     /// The position of the next target, modulo the number of targets.
     target: usize,
+    /// The position of the first target.
+    first_target: usize,
     target_count: usize,
     /// Number of consecutive attempts since the last delay whose target was down.
     down_count: usize,
@@ -35,6 +37,7 @@ impl<E: RetryError> Retry<E> {
             last_delay: Duration::ZERO,
             is_next_retry_immediate: false,
             target: 0,
+            first_target: 0,
             target_count: 1,
             down_count: 0,
         }
@@ -45,6 +48,7 @@ impl<E: RetryError> Retry<E> {
     #[must_use]
     pub fn round_robin(mut self, first: usize, count: usize) -> Self {
         self.target = first;
+        self.first_target = first;
         self.target_count = count;
         self
     }
@@ -61,6 +65,17 @@ impl<E: RetryError> Retry<E> {
     /// number of targets, which may change during the request.
     pub const fn target(&self) -> usize {
         self.target
+    }
+
+    /// Advances past the targets whose position `is_avoided` selects. Only the first pass over the
+    /// targets skips any, so an avoided target is still tried if no other target serves the
+    /// request.
+    pub fn skip_avoided(&mut self, is_avoided: impl Fn(usize) -> bool) {
+        while self.target.wrapping_sub(self.first_target) < self.target_count
+            && is_avoided(self.target)
+        {
+            self.target = self.target.wrapping_add(1);
+        }
     }
 
     /// Returns the time at which the request times out.
