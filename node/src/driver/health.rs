@@ -82,6 +82,9 @@ impl<E: Engine> Driver<E> {
                 let (_status, report) = self.own_report(now, self.wall);
                 drop(response.send(report));
             }
+            HealthRequest::IsImpaired(response) => {
+                let _ = response.send(self.replica.is_impaired());
+            }
             HealthRequest::AddCheck(check) => {
                 self.health
                     .service_checks

@@ -53,6 +53,18 @@ impl<S: StateMachine, D> Node<S, D> {
             .await
     }
 
+    /// Returns whether this node knows a reason why it would be a poor leader, such as a slow state
+    /// machine or a full disk.
+    ///
+    /// # Errors
+    /// [`Error::Stopped`] if the node has stopped.
+    #[doc(hidden)]
+    pub async fn is_impaired(&self) -> Result<bool, Error> {
+        self.shared
+            .call(|response| Request::Health(HealthRequest::IsImpaired(response)))
+            .await
+    }
+
     /// Adds the service's own conditions to every health check, until the result is dropped. All
     /// members then report the conditions.
     ///

@@ -80,6 +80,8 @@ pub(crate) enum HealthRequest {
     Cluster(oneshot::Sender<Health>),
     /// Returns the report of this node alone.
     Own(oneshot::Sender<MemberReport>),
+    /// Returns whether this node would be a poor leader.
+    IsImpaired(oneshot::Sender<bool>),
     /// Adds a check of the service, which runs until the service drops it.
     AddCheck(Weak<HealthCheckFn>),
 }
