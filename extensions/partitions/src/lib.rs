@@ -75,6 +75,7 @@ mod rpc;
 mod scan;
 mod server;
 mod shard;
+mod slow_replicas;
 mod span;
 mod statistics;
 #[cfg(test)]

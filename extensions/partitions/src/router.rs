@@ -29,6 +29,7 @@ use crate::rpc::message::Kind;
 use crate::shard::once::RequestId;
 use crate::shard::request::{Reply, once_bytes, step_bytes};
 use crate::shard::transfer::{Progress, ShardStep};
+use crate::slow_replicas::{SlowReplicas, Target};
 use crate::timer::{sleep, unless};
 
 /// The first backoff between two attempts. It doubles, up to a quarter of `probe_timeout`.
@@ -42,6 +43,7 @@ pub(crate) struct Router {
     pub(crate) context: Arc<HostContext>,
     /// Leader hints from other hosts, for groups without a local replica.
     leaders: Mutex<BTreeMap<GroupId, NodeId>>,
+    slow: SlowReplicas,
     /// Locked while a map is fetched, so that concurrent requests cause one fetch. The value counts
     /// the fetches.
     fetching: tokio::sync::Mutex<usize>,
@@ -52,6 +54,7 @@ impl Router {
         Self {
             context,
             leaders: Mutex::default(),
+            slow: SlowReplicas::default(),
             fetching: tokio::sync::Mutex::default(),
         }
     }
@@ -190,18 +193,33 @@ impl Router {
             Ok(reply) => is_stale && matches!(reply, Reply::NotServed),
             Err(error) => matches!(error, Error::Unavailable { .. }),
         };
+        let target = move |host| Target {
+            group,
+            host,
+            needs_leader: !is_stale,
+        };
         let mut outcome = Ok(Reply::NotServed);
-        if placement.is_settled_on(context.id) {
+        let began = context.clock.now();
+        let is_local_first =
+            placement.is_settled_on(context.id) && !self.slow.is_avoided(target(context.id), began);
+        if is_local_first {
             outcome = context.execute(group, request).await;
+            self.record_attempt(target(context.id), began, outcome.as_ref().err());
             if !should_try_next(&outcome) {
                 return outcome;
             }
         }
-        for host in self.candidate_hosts(group, placement) {
-            if context.clock.now() >= deadline {
+        let is_avoided = |host| self.slow.is_avoided(target(host), began);
+        for host in self.candidate_hosts(group, placement, is_avoided) {
+            if is_local_first && host == context.id {
+                continue;
+            }
+            let began = context.clock.now();
+            if began >= deadline {
                 break;
             }
             outcome = Box::pin(self.send_to_host::<R>(host, group, bytes, deadline)).await;
+            self.record_attempt(target(host), began, outcome.as_ref().err());
             if !should_try_next(&outcome) {
                 break;
             }
@@ -209,27 +227,37 @@ impl Router {
         outcome
     }
 
-    /// Returns the hosts to try, best first. Includes this host only while its replica is joining
-    /// or leaving.
-    fn candidate_hosts(&self, group: GroupId, placement: &Placement) -> Vec<NodeId> {
+    /// Records the end of an attempt that started at `began`.
+    fn record_attempt(&self, target: Target, began: Time, error: Option<&Error>) {
+        if let Some(error) = error {
+            self.slow
+                .record_failure(target, error, began, self.context.clock.now());
+        }
+    }
+
+    /// Returns the hosts to try, best first.
+    fn candidate_hosts(
+        &self,
+        group: GroupId,
+        placement: &Placement,
+        is_avoided: impl Fn(NodeId) -> bool,
+    ) -> Vec<NodeId> {
         let context = &*self.context;
         let leader = context
             .leader_of(group)
             .or_else(|| self.leaders().get(&group).copied());
-        let others = placement
-            .replicas()
-            .filter(|host| *host != context.id || !placement.is_settled_on(*host));
-        let mut others: Vec<NodeId> = others.collect();
-        others.sort_by_cached_key(|host| {
+        let mut hosts: Vec<NodeId> = placement.replicas().collect();
+        hosts.sort_by_cached_key(|host| {
             let is_joining = placement.joining().contains(host);
             (
                 context.rpc.is_suspected(*host),
+                is_avoided(*host),
                 is_joining,
                 !placement.is_settled_on(*host),
                 Some(*host) != leader,
             )
         });
-        others
+        hosts
     }
 
     async fn send_to_host<R: Request>(

@@ -23,7 +23,7 @@ use crate::export::{BeginExport, EndExport, ReadExport};
 use crate::import::Inspect;
 use crate::map::Map;
 use crate::mutation::mutated;
-use crate::planner::procedures::{ChooseSplitKey, TakeLeadership};
+use crate::planner::procedures::{ChooseSplitKey, IsImpaired, TakeLeadership};
 use crate::reconciler::readmission::LostLogs;
 use crate::recovery::procedures::{BootstrapMap, CopyKeys, DescribeReplicas, FindResponding};
 use crate::report::sample::{Sample, SampleWithImpediments};
@@ -187,6 +187,7 @@ impl Server {
             Sample::ID => self.start::<Sample>(call, body),
             SampleWithImpediments::ID => self.start::<SampleWithImpediments>(call, body),
             TakeLeadership::ID => self.start::<TakeLeadership>(call, body),
+            IsImpaired::ID => self.start::<IsImpaired>(call, body),
             ChooseSplitKey::ID => self.start::<ChooseSplitKey>(call, body),
             BeginExport::ID => self.start::<BeginExport>(call, body),
             ReadExport::ID => self.start::<ReadExport>(call, body),

@@ -22,7 +22,7 @@ use crate::map::change::Change;
 use crate::planner::decide;
 use crate::planner::decision::{Action, Decisions};
 use crate::planner::history::{History, Subject};
-use crate::planner::procedures::{ChooseSplitKey, transfer_leader};
+use crate::planner::procedures::{ChooseSplitKey, balance_leader};
 use crate::report::{Report, collect};
 use crate::router::Router;
 use crate::statistics::PlannerReport;
@@ -172,7 +172,7 @@ async fn execute(router: &Router, map: &Map, report: &Report, action: Action) ->
     match action {
         Action::ReplaceHost(host) => context.change(Change::Drain(host)).await,
         Action::Move(step) => context.change(Change::Move(vec![step])).await,
-        Action::Transfer(transfer) => transfer_leader(router, transfer.group, transfer.to).await,
+        Action::Transfer(transfer) => balance_leader(router, transfer.group, transfer.to).await,
         Action::Split(group) => {
             let leader = report
                 .groups()

@@ -56,6 +56,44 @@ pub(crate) async fn transfer_leader(
     }
 }
 
+/// Asks whether the receiving host's replica would be a poor leader of the group. Hosts of release
+/// 0.1.2 refuse it.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct IsImpaired(GroupId);
+
+impl Procedure for IsImpaired {
+    const ID: u16 = 44;
+
+    type Output = bool;
+
+    async fn serve(self, router: &Router) -> Result<bool, Error> {
+        let context = &*router.context;
+        let Self(group) = self;
+        let replica = context
+            .replica(group)
+            .ok_or_else(|| no_replica(context.id, group))?;
+        Ok(replica.is_impaired().await?)
+    }
+}
+
+/// Transfers the leadership of `group` to the host `to`, unless that host's replica is impaired.
+/// The group would otherwise undo the transfer.
+pub(crate) async fn balance_leader(
+    router: &Router,
+    group: GroupId,
+    to: NodeId,
+) -> Result<(), Error> {
+    let context = &*router.context;
+    let deadline = context.after(context.config.request_deadline);
+    match router.call(to, IsImpaired(group), deadline).await {
+        Ok(true) => Err(Error::unavailable(format!(
+            "the replica on host {to} is impaired; check the health of group {group}"
+        ))),
+        Ok(false) | Err(Error::Refused { .. }) => transfer_leader(router, group, to).await,
+        Err(error) => Err(error),
+    }
+}
+
 /// Requests the key at which the receiving host's replica would split the group's range.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct ChooseSplitKey(pub(super) GroupId);

@@ -23,6 +23,7 @@ mod reports;
 mod restarts;
 mod retries;
 mod scripted;
+mod slow_replicas;
 mod sockets;
 mod storages;
 pub(crate) mod table;
