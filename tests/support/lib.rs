@@ -24,6 +24,7 @@ pub mod proxy;
 #[cfg(feature = "__engine")]
 pub mod selected;
 pub mod skewed_clock;
+pub mod small_disk;
 #[cfg(target_os = "linux")]
 pub mod strace;
 pub mod sum;

@@ -3,7 +3,6 @@
 
 use std::io::ErrorKind;
 use std::path::Path;
-use std::process::Command;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -13,6 +12,7 @@ use quorate_storage_file::internal::simulated::SimulatedDisk;
 use quorate_storage_file::{FileLog, FileLogConfig};
 
 use crate::harness::*;
+use crate::small_disk::SmallDisk;
 use crate::wait::eventually_blocking;
 
 fn one_entry_batch(index: u64) -> Batch {
@@ -302,32 +302,6 @@ fn oversized_batch_is_written_when_space_returns() {
     }
 }
 
-/// A mounted tmpfs of 2 MiB. Mounting needs privileges.
-struct SmallDisk(tempfile::TempDir);
-
-impl SmallDisk {
-    fn mount() -> Option<Self> {
-        let directory = tempfile::tempdir().unwrap();
-        let mut mount = Command::new("mount");
-        mount
-            .args(["-t", "tmpfs", "-o", "size=2m", "quorate-test"])
-            .arg(directory.path());
-        match mount.output() {
-            Ok(output) if output.status.success() => Some(Self(directory)),
-            refused => {
-                println!("skipped: a small file system cannot be mounted here: {refused:?}");
-                None
-            }
-        }
-    }
-}
-
-impl Drop for SmallDisk {
-    fn drop(&mut self) {
-        drop(Command::new("umount").arg(self.0.path()).output());
-    }
-}
-
 /// Waits until the submitted batch is durable. Returns `false` if the batch is waiting for disk
 /// space.
 fn durable_or_full(log: &mut FileLog) -> bool {
@@ -345,13 +319,14 @@ fn durable_or_full(log: &mut FileLog) -> bool {
 
 #[test]
 fn full_tmpfs_delays_writes_until_space_returns() {
-    let Some(disk) = SmallDisk::mount() else {
+    let root = tempfile::tempdir().unwrap();
+    let Some(disk) = SmallDisk::mount(root.path(), 2 << 20) else {
         return;
     };
-    let directory = disk.0.path().join("log");
+    let directory = root.path().join("log");
     let config = FileLogConfig::default().segment_bytes(64 << 10);
     let (mut log, _) = open_at(&directory, config).unwrap();
-    let ballast = disk.0.path().join("ballast");
+    let ballast = disk.ballast();
     std::fs::write(&ballast, vec![1; 1 << 20]).unwrap();
     let mut last = 0;
     let mut is_waiting = false;

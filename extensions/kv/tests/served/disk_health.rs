@@ -4,10 +4,10 @@ use std::fs;
 use std::io::Write;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use tests::process::{RERUN, output_of};
 use tests::programs::operator_tool;
+use tests::small_disk::SmallDisk;
 use tests::wait::eventually_blocking;
 
 use crate::health::OBSERVED;
@@ -256,34 +256,13 @@ fn damaged_snapshot_of_only_member_prevents_start() {
     );
 }
 
-/// A tmpfs with space for three segments. Mounting needs privileges.
-struct Mounted(PathBuf);
-
-impl Mounted {
-    fn at(path: PathBuf) -> Option<Self> {
-        fs::create_dir(&path).unwrap();
-        let mounted = Command::new("mount")
-            .args(["-t", "tmpfs", "-o", "size=200m", "kv"])
-            .arg(&path)
-            .output();
-        mounted
-            .is_ok_and(|output| output.status.success())
-            .then(|| Self(path))
-    }
-}
-
-impl Drop for Mounted {
-    fn drop(&mut self) {
-        drop(Command::new("umount").arg("--lazy").arg(&self.0).output());
-    }
-}
-
 #[test]
 fn low_and_full_disk_are_problems_until_space_returns() {
     const MIB: i64 = 1 << 20;
     let mut cluster = unstarted(&[]);
-    let Some(disk) = Mounted::at(cluster.data(1)) else {
-        return println!("skipped: a small file system cannot be mounted here");
+    // The disk has space for three segments.
+    let Some(disk) = SmallDisk::mount(&cluster.data(1), 200 << 20) else {
+        return;
     };
     cluster.start_with_keys();
     let bytes = |name| cluster.metric(1, name, "").unwrap();
@@ -292,7 +271,7 @@ fn low_and_full_disk_are_problems_until_space_returns() {
     });
     assert_eq!(bytes("quorate_disk_capacity_bytes"), 200 * MIB);
 
-    let path = disk.0.join("ballast");
+    let path = disk.ballast();
     let chunk = vec![1; MIB as usize];
     let mut ballast = fs::File::create(&path).unwrap();
     (0..120).for_each(|_| ballast.write_all(&chunk).unwrap());
