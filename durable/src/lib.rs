@@ -33,7 +33,11 @@
 //! ```
 
 mod error;
+#[doc(hidden)]
+pub mod internal;
 mod names;
+mod reserve;
+mod space;
 #[cfg(all(test, target_os = "linux"))]
 #[allow(unreachable_pub, reason = "shared with other crates")]
 #[path = "../../tests/support/strace.rs"]
