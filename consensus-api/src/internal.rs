@@ -3,13 +3,14 @@
 pub use crate::dedup::recent_requests::{RecentRequests, RequestState};
 pub use crate::dedup::table::DedupTable;
 pub use crate::encoding::payload_schema::{PayloadSchema, Reads};
-pub use crate::encoding::serde_snapshot::StateFormat;
+pub use crate::encoding::serde_snapshot::{StateFormat, WithoutDefault};
 pub use crate::engine::field_encoding::{
     Encoding, Flag, List, Map, Optional, Padded, Plain, Rest, Text, Unused, WithLength, ZeroIsNone,
     Zeros,
 };
 pub use crate::engine::wire::Variants;
 pub use crate::explanation::{Explain, Explanation};
+pub use crate::health::DirectoryUsage;
 pub use crate::legacy::{Corruption, CorruptionRemedy, LostResponse};
 pub use crate::mutation;
 pub use crate::options::{Amount, check_amount};

@@ -131,6 +131,8 @@ pub use encoding::json::Json;
 pub use encoding::payload::{Payload, PayloadError, Raw};
 #[cfg(feature = "protobuf")]
 pub use encoding::protobuf::Protobuf;
+#[doc(hidden)] // for `snapshot_with_serde!`
+pub use encoding::serde_snapshot::OldState;
 pub use encoding::serde_snapshot::{SerdeForm, SerdeSnapshot};
 pub use engine::durable_state::DurableState;
 pub use engine::event::{After, Effects, EntryRange, Event, Outcome, Outgoing, ReadId, Sent};

@@ -119,6 +119,9 @@ pub trait StateMachine: Send + 'static {
 
     /// Replaces the state with the snapshot read from `from`.
     ///
+    /// Free the old state before reading, so that the node never holds two states. The node does
+    /// not use a state whose restore has failed.
+    ///
     /// # Errors
     /// Returns a [`Failure`] if the bytes are not a valid snapshot. The node then stops.
     fn restore(&mut self, from: &mut dyn Read) -> Result<(), Failure>;

@@ -2,6 +2,7 @@
 //! [`snapshot_with_serde!`](crate::snapshot_with_serde).
 
 mod checked;
+mod old_state;
 
 use std::cell::{Cell, OnceCell};
 use std::fmt;
@@ -15,6 +16,7 @@ use serde::de::DeserializeOwned;
 pub use self::checked::StateFormat;
 #[cfg(any(test, feature = "json"))]
 pub(crate) use self::checked::write_checked;
+pub use self::old_state::{OldState, WithoutDefault};
 use crate::{Failure, Snapshot};
 
 /// A snapshot that holds a clone of a serde state machine, and writes it with postcard. See
@@ -220,7 +222,8 @@ impl Drop for BorrowedBuffers {
 /// and serializing the clone.
 ///
 /// Use the macro inside `impl StateMachine`, for a type that is `Clone`, `Serialize` and
-/// `Deserialize`.
+/// `Deserialize`. If the type is also `Default`, a restore frees the old state before it reads the
+/// new state. Otherwise both states are in memory until the restore ends.
 ///
 /// | invocation | effect |
 /// |---|---|
@@ -325,6 +328,7 @@ macro_rules! snapshot_with_serde {
             from: &mut dyn ::std::io::Read,
         ) -> ::core::result::Result<(), $crate::Failure> {
             let read = $crate::snapshot_with_serde!(@select read, version, $first $(, $since => $form)*);
+            $crate::OldState(&mut *self).free();
             *self = read(from)?;
             Ok(())
         }
@@ -355,6 +359,7 @@ macro_rules! snapshot_with_serde {
         }
 
         fn restore(&mut self, from: &mut dyn ::std::io::Read) -> ::core::result::Result<(), $crate::Failure> {
+            $crate::OldState(&mut *self).free();
             *self = $crate::SerdeSnapshot::<Self>::read_from(from)?;
             Ok(())
         }

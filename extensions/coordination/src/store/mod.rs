@@ -85,9 +85,14 @@ impl StateMachine for Store {
 
     fn restore(&mut self, from: &mut dyn Read) -> Result<(), Failure> {
         let watches = self.watches.clone();
+        let next_serial = self.leases.next_serial;
+        // Free the old keys and their history first, so that the node never holds two states.
+        watches.suspend();
+        self.contents = Contents::default();
+        self.leases = Leases::default();
         *self = Self {
             watches,
-            ..snapshot::read(from, self.leases.next_serial)?
+            ..snapshot::read(from, next_serial)?
         };
         self.watches.reset(&self.contents);
         Ok(())

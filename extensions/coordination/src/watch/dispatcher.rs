@@ -51,6 +51,8 @@ pub(super) struct State {
     pub(super) compacted: Revision,
     /// A copy of the store's history.
     pub(super) changes: History,
+    /// Whether `changes` is empty because a snapshot is being restored.
+    pub(super) is_suspended: bool,
     index: WatchIndex,
     inboxes: HashMap<WatchId, Arc<Inbox>, BuildHasherDefault<IdHasher>>,
     last_id: WatchId,
@@ -115,11 +117,19 @@ impl Dispatcher {
         state.changes.catch_up_to(contents.history());
     }
 
+    /// Frees the history. Watches that are behind wait until [`reset`](Self::reset).
+    pub(crate) fn suspend(&self) {
+        let mut state = self.state();
+        state.is_suspended = true;
+        state.changes = History::default();
+    }
+
     /// Switches to the history of a restored snapshot. Each watch catches up from its current
     /// position.
     pub(crate) fn reset(&self, contents: &Contents) {
         let mut state = self.state();
         let next = state.revision.next();
+        state.is_suspended = false;
         state.changes = contents.history().clone();
         state.revision = contents.revision();
         state.compacted = contents.compacted();

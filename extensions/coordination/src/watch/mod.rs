@@ -9,7 +9,7 @@ mod tests;
 
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use consensus_api::internal::lock;
 
@@ -87,6 +87,11 @@ impl Watches {
         self.0.dispatch(contents);
     }
 
+    /// Frees the history before a snapshot is restored.
+    pub(crate) fn suspend(&self) {
+        self.0.suspend();
+    }
+
     /// Switches to the history of a restored snapshot.
     pub(crate) fn reset(&self, contents: &Contents) {
         self.0.reset(contents);
@@ -136,7 +141,7 @@ impl Watch {
                     None => pending.queue.drain(..).collect(),
                     Some(first) => {
                         drop(pending);
-                        self.read_history(first)?
+                        ready!(self.read_history(first))?
                     }
                 }
             };
@@ -187,10 +192,14 @@ impl Watch {
     }
 
     /// Reads a batch of matching revisions from the history. Once the watch has caught up, the
-    /// dispatcher queues further revisions for it.
-    fn read_history(&self, first: Revision) -> Result<Vec<RevisionEvents>, Refusal> {
+    /// dispatcher queues further revisions for it. Is pending during a restore, whose end wakes
+    /// every watch.
+    fn read_history(&self, first: Revision) -> Poll<Result<Vec<RevisionEvents>, Refusal>> {
         let first = first.max(self.first);
         let state = self.dispatcher.state();
+        if state.is_suspended {
+            return Poll::Pending;
+        }
         let changes = state.changes.clone();
         let newest = state.revision;
         let compacted = state.compacted;
@@ -201,10 +210,10 @@ impl Watch {
             is_gone = first <= compacted;
         }
         if is_gone {
-            return Err(Refusal::Compacted {
+            return Poll::Ready(Err(Refusal::Compacted {
                 asked: first,
                 compacted,
-            });
+            }));
         }
         let is_match = |events: &[Event]| {
             events
@@ -234,7 +243,7 @@ impl Watch {
         if mutated("watch/history-read-twice") {
             pending.behind_from = pending.behind_from.map(Revision::prev);
         }
-        Ok(found)
+        Poll::Ready(Ok(found))
     }
 }
 

@@ -1,5 +1,7 @@
 //! Tests of the watch guarantees under random interleavings of writes, snapshots and slow watchers.
 
+use std::io::{self, Read};
+
 use consensus_api::{ApplyContext, Index, LogTime, Snapshot, StateMachine};
 use futures::FutureExt;
 use proptest::collection::vec;
@@ -112,6 +114,36 @@ fn apply(store: &mut Store, index: u64, command: Command) {
         },
         command,
     );
+}
+
+/// An empty input that calls a function when it is read.
+struct OnRead<F>(F);
+
+impl<F: FnMut()> Read for OnRead<F> {
+    fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+        (self.0)();
+        Ok(0)
+    }
+}
+
+#[test]
+fn restore_frees_old_values_first_and_lagging_watch_misses_nothing() {
+    let mut store = Store::default();
+    let put = Transaction::new().then(Put::new("a", "1"));
+    apply(&mut store, 1, Command::Transaction(put));
+    let revision = store.contents().revision();
+    let old_value = Arc::downgrade(store.contents().get(b"a").unwrap());
+    let mut watch = store.watches().watch(KeyRange::all(), Some(revision));
+    let mut snapshot = Vec::new();
+    store.snapshot().write_to(&mut snapshot).unwrap();
+    let first_read = OnRead(|| {
+        assert_eq!(old_value.strong_count(), 0);
+        assert!(watch.next().now_or_never().is_none());
+        assert_eq!(watch.progress(), None);
+    });
+    store.restore(&mut first_read.chain(&snapshot[..])).unwrap();
+    let changes = watch.next().now_or_never().unwrap().unwrap();
+    assert_eq!((changes.revision, changes.events.len()), (revision, 1));
 }
 
 proptest! {

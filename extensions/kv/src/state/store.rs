@@ -94,6 +94,8 @@ impl StateMachine for Store {
     }
 
     fn restore(&mut self, from: &mut dyn std::io::Read) -> Result<(), Failure> {
+        // Free the old keys first, so that the node never holds two states.
+        *self = Self::default();
         *self = StoreSnapshot::read_from(from)?;
         Ok(())
     }

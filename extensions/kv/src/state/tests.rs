@@ -337,6 +337,15 @@ fn snapshot_after_later_writes_restores_original_store() {
 }
 
 #[test]
+fn restore_frees_old_keys_before_reading() {
+    let mut test_store = TestStore::default();
+    test_store.apply_at(0, "SET key value");
+    // The empty input ends the restore at its first read.
+    test_store.store.restore(&mut std::io::empty()).unwrap_err();
+    assert_eq!(test_store.store.keys.len(), 0);
+}
+
+#[test]
 fn append_over_limit_in_command_is_rejected() {
     let mut test_store = TestStore::default();
     test_store.apply_at(0, "SET k 12345678");

@@ -181,8 +181,11 @@ pub(super) fn restore<S: Partition>(
         return Err(read_only());
     };
     shard.usage.count_replacement();
-    (shard.metadata, memory.responses) = read_header(from)?;
+    // Free the old parts first. The user's `restore` frees the user's state.
+    shard.metadata = Metadata::default();
+    memory.responses = Responses::default();
     memory.half = None;
+    (shard.metadata, memory.responses) = read_header(from)?;
     if shard.metadata.outgoing.is_some() {
         let half = memory.half.insert((memory.empty)());
         read_part(from, |part| half.restore_at(version, part))?;

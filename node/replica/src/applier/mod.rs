@@ -564,6 +564,10 @@ impl AnyApplier {
             upto: mark.index,
         };
         let limits = &Limits::CURRENT;
+        if self.applied < mark.index {
+            // Free the old table first. Only a database that has the snapshot's entries keeps it.
+            self.sessions = Sessions::new(limits);
+        }
         let sessions = if header.has_sessions {
             Sessions::restore(limits, from)?
         } else {

@@ -263,6 +263,31 @@ fn session_retry_of_error_response_returns_cached_error() {
 }
 
 #[test]
+fn restore_frees_old_sessions_before_reading_new_sessions() {
+    let open = |index| in_session(index, 0, &[(SessionOp::Open { idle_max_ms: 100 }, 0)]);
+    let mut original = applier();
+    let mut lagging = applier();
+    replies(&mut lagging, &open(1));
+    replies(&mut original, &open(1));
+    replies(&mut original, &open(2));
+    let (mark, bytes) = write_snapshot(&original);
+    let encode = |sessions: &Sessions| {
+        let mut bytes = Vec::new();
+        let snapshot = sessions.snapshot();
+        snapshot.write_to(LogTime::ZERO, &mut bytes).unwrap();
+        bytes
+    };
+    // The input ends inside the session table.
+    let end = SnapshotHeader::len_with_sessions(&bytes).unwrap() as usize - 1;
+    let failure = lagging.restore(mark, &mut &bytes[..end]).unwrap_err();
+    assert_eq!(failure.0, "the sessions in the snapshot are damaged");
+    assert_eq!(
+        encode(&lagging.erased().sessions),
+        encode(&Sessions::new(&Limits::CURRENT))
+    );
+}
+
+#[test]
 fn restore_format_without_sessions_succeeds() {
     let mut bytes = [1_u64.to_le_bytes(), 77_u64.to_le_bytes()].concat();
     bytes.extend_from_slice(&[12, 0]);

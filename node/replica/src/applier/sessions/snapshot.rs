@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
-use bytes::{Buf, BufMut, Bytes, TryGetError};
+use bytes::{BufMut, Bytes};
 use consensus_api::{Failure, Index, LogTime, SessionId};
 
 use crate::applier::sessions::{CachedResponse, Limits, Session, Sessions};
@@ -33,24 +33,22 @@ impl Sessions {
         SessionsSnapshot(self.table.clone())
     }
 
-    /// Reads a table that [`SessionsSnapshot::write_to`] wrote.
+    /// Reads a table that [`SessionsSnapshot::write_to`] wrote, without buffering its encoding.
     ///
     /// # Errors
     /// [`Failure`] if the bytes are truncated or malformed.
     pub(crate) fn restore(limits: &'static Limits, from: &mut dyn Read) -> Result<Self, Failure> {
-        let mut len = [0; 8];
-        from.read_exact(&mut len)?;
-        let len = u64::from_le_bytes(len);
-        let mut bytes = Vec::new();
-        from.take(len).read_to_end(&mut bytes)?;
-        let damaged = || Failure("the sessions in the snapshot are damaged".to_owned());
-        if bytes.len() as u64 != len {
-            return Err(damaged());
-        }
-        let mut bytes = Bytes::from(bytes);
+        let len = read_u64(from)?;
+        let mut from = from.take(len);
+        let failure = |error: io::Error| match error.kind() {
+            io::ErrorKind::UnexpectedEof => {
+                Failure("the sessions in the snapshot are damaged".to_owned())
+            }
+            _ => error.into(),
+        };
         let mut sessions = Self::new(limits);
-        while bytes.has_remaining() {
-            let (id, session) = decode(&mut bytes).map_err(|_| damaged())?;
+        while from.limit() > 0 {
+            let (id, session) = decode(&mut from).map_err(failure)?;
             sessions.responses_bytes += session
                 .responses
                 .values()
@@ -120,31 +118,20 @@ fn encode(id: SessionId, session: &Session, out: &mut Vec<u8>) {
     }
 }
 
-fn decode(from: &mut Bytes) -> Result<(SessionId, Session), TryGetError> {
+fn decode(from: &mut dyn Read) -> io::Result<(SessionId, Session)> {
     let id = SessionId {
-        index: Index(from.try_get_u64_le()?),
-        offset: from.try_get_u32_le()?,
+        index: Index(read_u64(from)?),
+        offset: read_u32(from)?,
     };
-    let idle_max_ms = from.try_get_u64_le()?;
-    let expires_at = LogTime(from.try_get_u64_le()?);
-    let acknowledged = from.try_get_u64_le()?;
+    let idle_max_ms = read_u64(from)?;
+    let expires_at = LogTime(read_u64(from)?);
+    let acknowledged = read_u64(from)?;
     let mut responses = BTreeMap::new();
-    for _ in 0..from.try_get_u32_le()? {
-        let sequence = from.try_get_u64_le()?;
-        let cached = match from.try_get_u32_le()? {
+    for _ in 0..read_u32(from)? {
+        let sequence = read_u64(from)?;
+        let cached = match read_u32(from)? {
             TOO_LARGE => CachedResponse::TooLarge,
-            len => {
-                let requested = len as usize;
-                let available = from.remaining();
-                if requested > available {
-                    return Err(TryGetError {
-                        requested,
-                        available,
-                    });
-                }
-                // Copy, so that a small response does not keep the whole buffer alive.
-                CachedResponse::Response(Bytes::copy_from_slice(&from.split_to(requested)))
-            }
+            len => CachedResponse::Response(read_bytes(from, len)?),
         };
         responses.insert(sequence, cached);
     }
@@ -157,4 +144,25 @@ fn decode(from: &mut Bytes) -> Result<(SessionId, Session), TryGetError> {
             responses,
         },
     ))
+}
+
+fn read_u32(from: &mut dyn Read) -> io::Result<u32> {
+    let mut bytes = [0; 4];
+    from.read_exact(&mut bytes)?;
+    Ok(u32::from_le_bytes(bytes))
+}
+
+fn read_u64(from: &mut dyn Read) -> io::Result<u64> {
+    let mut bytes = [0; 8];
+    from.read_exact(&mut bytes)?;
+    Ok(u64::from_le_bytes(bytes))
+}
+
+/// Reads `len` bytes. Allocates only for the bytes that exist, whatever length the input states.
+fn read_bytes(from: &mut dyn Read, len: u32) -> io::Result<Bytes> {
+    let mut bytes = Vec::new();
+    if from.take(len.into()).read_to_end(&mut bytes)? < len as usize {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    Ok(bytes.into_boxed_slice().into())
 }
