@@ -4,6 +4,8 @@
 //! A finding is a current condition, not an event. The node collects all findings again for each
 //! health check, so a condition disappears when its source stops reporting it.
 
+use std::path::PathBuf;
+
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::LogTime;
@@ -201,6 +203,24 @@ pub struct DiskUsage {
     pub capacity_bytes: u64,
 }
 
+/// The space that a directory of a member takes, and the space that a copy of its state needs.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[doc(hidden)]
+pub struct DirectoryUsage {
+    /// The directory of a log or of a state on disk.
+    pub path: PathBuf,
+    /// The device number of the file system.
+    pub file_system: u64,
+    /// The size of the data in this directory, and the space of the file system.
+    pub disk: DiskUsage,
+    /// The space that copies leave free, in bytes.
+    pub reserve_bytes: u64,
+    /// The expected size of the next snapshot or export, in bytes.
+    pub copy_bytes: u64,
+    /// The size of the copies in progress, in bytes.
+    pub temporary_bytes: u64,
+}
+
 /// The validity period of a certificate that a member uses.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct CertificateValidity {
@@ -222,6 +242,9 @@ pub struct Findings {
     pub conditions: Vec<Condition>,
     /// The usage of the log's disk.
     pub disk: Option<DiskUsage>,
+    /// The usage of the directories that quorate's own parts write to.
+    #[doc(hidden)]
+    pub directories: Vec<DirectoryUsage>,
     /// The certificates in use, including the certificates of authorities.
     pub certificates: Vec<CertificateValidity>,
     /// The address of the member's client listener, as `host:port`. An unspecified host, such as

@@ -69,6 +69,11 @@ pub trait Database<S: StateMachine>: Send + Sync {
     /// Takes a consistent view of the database.
     fn export(&self) -> Result<ExportFn, Failure>;
 
+    /// Returns the disk space in bytes that the export of a database of `database_bytes` takes.
+    fn export_bytes(&self, database_bytes: u64) -> u64 {
+        database_bytes
+    }
+
     /// Takes a consistent view of the database, for a comparison of replicas.
     fn digest_view(&self) -> Result<DigestFn, Failure>;
 

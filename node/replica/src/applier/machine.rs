@@ -174,6 +174,8 @@ pub trait AnyDatabase: Send + Sync {
 
     fn export(&self) -> Result<ExportFn, Failure>;
 
+    fn export_bytes(&self, database_bytes: u64) -> u64;
+
     fn digest_view(&self) -> Result<DigestFn, Failure>;
 
     fn directory(&self) -> &Path;
@@ -227,6 +229,10 @@ impl<S: StateMachine> AnyDatabase for Arc<dyn Database<S>> {
 
     fn export(&self) -> Result<ExportFn, Failure> {
         (**self).export()
+    }
+
+    fn export_bytes(&self, database_bytes: u64) -> u64 {
+        (**self).export_bytes(database_bytes)
     }
 
     fn digest_view(&self) -> Result<DigestFn, Failure> {

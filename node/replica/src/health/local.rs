@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
-use consensus_api::health::{CertificateValidity, Condition, DiskUsage, Findings, ProblemKind};
+use consensus_api::health::{CertificateValidity, Condition, Findings, ProblemKind};
 use consensus_api::{LogTime, NodeId, Time};
 
 use crate::config::NodeConfig;
-use crate::health::text::{approximate, byte_size, truncate};
-use crate::health::{MemberReport, Problem};
+use crate::health::text::{approximate, truncate};
+use crate::health::{MemberReport, Problem, space};
 
 /// Maximum number of conditions and of certificates in a report. With the limit on their texts, a
 /// report fits into the smallest frame.
@@ -87,6 +87,7 @@ pub(crate) fn add_findings(report: &mut MemberReport, findings: Findings, config
     let Findings {
         mut conditions,
         disk,
+        directories,
         mut certificates,
         client_address,
         ..
@@ -95,7 +96,7 @@ pub(crate) fn add_findings(report: &mut MemberReport, findings: Findings, config
         .iter()
         .all(|condition| condition.kind != ProblemKind::DiskFull)
     {
-        conditions.extend(disk.and_then(|disk| disk_low(disk, config)));
+        conditions.extend(space::conditions(disk, directories, config));
     }
     for certificate in &mut certificates {
         truncate(&mut certificate.name);
@@ -129,25 +130,6 @@ fn own_problem(node: NodeId, mut condition: Condition, now: LogTime) -> Problem 
     truncate(&mut condition.remedy);
     truncate(&mut condition.subject);
     Problem::new(affected, condition, now)
-}
-
-/// Returns the condition of a disk that is nearly full. A snapshot needs about as much space as the
-/// data has. The share of the capacity keeps a small, empty volume from being a problem.
-fn disk_low(disk: DiskUsage, config: &NodeConfig) -> Option<Condition> {
-    let needed = config
-        .disk_free_bytes_min
-        .saturating_add(disk.data_bytes)
-        .min(disk.capacity_bytes / 5);
-    (disk.free_bytes < needed).then(|| {
-        let free = byte_size(disk.free_bytes);
-        let capacity = byte_size(disk.capacity_bytes);
-        let cause = format!("its disk has only {free} of {capacity} free");
-        Condition::warning(
-            ProblemKind::DiskLow,
-            cause,
-            "free space or enlarge the disk",
-        )
-    })
 }
 
 /// Returns the condition of a certificate that has expired or expires soon. The share of the

@@ -12,6 +12,7 @@ mod links;
 pub(crate) mod local;
 mod problem;
 mod report;
+mod space;
 pub(crate) mod survey;
 #[cfg(test)]
 mod tests;
