@@ -114,9 +114,11 @@ impl SnapshotTransfers {
         self.sending.needed().min(self.delegations.needed())
     }
 
-    /// Starts sending this node's newest snapshot to `to`.
+    /// Starts sending this node's newest snapshot to `to`, after the backoff of a failed read.
     pub(crate) fn send(&mut self, to: NodeId, cx: &mut Context) {
-        request_read(self.sending.begin(to), cx);
+        if let Some(first) = self.sending.begin(to) {
+            request_read(self.sending.after_backoff(cx.now, first), cx);
+        }
     }
 
     /// Asks the follower `by` to send a snapshot that reaches at least index `least` to `to`.
@@ -141,8 +143,10 @@ impl SnapshotTransfers {
         can_send: bool,
         cx: &mut Context,
     ) {
+        // Another member can send the snapshot before this node's backoff ends.
+        let can_read = self.sending.is_sending(to) || !self.sending.is_backing_off(cx.now);
         // The end of a transfer for this node's own engine is reported only to that engine.
-        if can_send && !self.sending.is_sending_itself(to) {
+        if can_send && can_read && !self.sending.is_sending_itself(to) {
             request_read(self.sending.begin_for(cx.now, to, leader), cx);
         } else {
             cx.send(
@@ -243,6 +247,7 @@ impl SnapshotTransfers {
     /// Reports a delegated transfer to its leader. Returns whether this node's own engine had
     /// requested the transfer.
     pub(crate) fn end(&mut self, to: NodeId, upto: Option<Index>, cx: &mut Context) -> bool {
+        self.sending.record_outcome(cx.now, to, upto.is_some());
         let Some(EndedTransfer { leader }) = self.sending.end(to, upto) else {
             return false;
         };
@@ -294,6 +299,25 @@ mod tests {
             cx.actions,
             [Action::WriteChunk(ChunkWrite { from, store, chunk })]
         );
+    }
+
+    #[test]
+    fn failed_reads_postpone_next_transfer_with_growing_backoff() {
+        let mut cx = context(1);
+        let to = NodeId(3);
+        let mut transfers = SnapshotTransfers::new(Duration::from_secs(2));
+        transfers.send(to, &mut cx);
+        let backoffs = [(); 8].map(|()| {
+            assert_eq!(std::mem::take(&mut cx.actions).len(), 1);
+            assert!(transfers.end(to, None, &mut cx));
+            transfers.send(to, &mut cx);
+            assert!(cx.actions.is_empty() && transfers.needed() > Index(1));
+            let backoff = transfers.sending.next_deadline().since(cx.now);
+            cx.now = cx.now + backoff;
+            assert_eq!(transfers.retry(&mut cx), None);
+            backoff.as_secs()
+        });
+        assert_eq!(backoffs, [1, 2, 4, 8, 16, 32, 64, 64]);
     }
 
     #[test]

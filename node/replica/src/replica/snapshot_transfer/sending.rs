@@ -5,6 +5,9 @@
 //! where to resume. The timeout adapts to the measured time per chunk, so a rate-limited lane
 //! causes no retransmissions.
 //!
+//! After a snapshot could not be read, the next transfer waits for a backoff, because reading the
+//! first chunk may copy a whole database.
+//!
 //! A transfer is *delegated* if this node makes it on behalf of the leader.
 
 use std::collections::BTreeMap;
@@ -23,6 +26,10 @@ pub(crate) struct OutgoingTransfers {
     /// The initial timeout for an acknowledgement.
     retry_after: Duration,
     sending: BTreeMap<NodeId, OutgoingTransfer>,
+    /// Number of transfers that have failed at a read since the last complete transfer.
+    failed_reads: u32,
+    /// The end of the backoff after the last failed read.
+    readable_at: Time,
 }
 
 /// The state of an outgoing transfer.
@@ -40,13 +47,20 @@ struct OutgoingTransfer {
     sent_at: Time,
     /// The current timeout for an acknowledgement.
     timeout: Duration,
-    /// The time at which to resend the chunk in flight. [`Time::MAX`] while the chunk is being
-    /// read.
+    /// The time at which to resend the chunk in flight, or to read the first chunk of a postponed
+    /// transfer. [`Time::MAX`] while the chunk is being read.
     retry_at: Time,
     /// The time since which the transport has reported the peer as unreachable.
     lost_since: Option<Time>,
     /// Set if a leader has delegated the transfer to this node.
     on_behalf_of: Option<OnBehalfOf>,
+}
+
+impl OutgoingTransfer {
+    /// Returns whether the transfer waits for the backoff after a failed read.
+    fn is_postponed(&self) -> bool {
+        self.index.is_none() && self.retry_at != Time::MAX
+    }
 }
 
 /// The leader that has delegated a transfer to this node.
@@ -67,7 +81,7 @@ pub(crate) struct EndedTransfer {
 /// The next step for a transfer that has timed out.
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) enum Overdue {
-    /// This chunk must be read and sent again.
+    /// This chunk must be read and sent, after a timeout or a backoff.
     Resend(ChunkRead),
     /// The transfer to this peer must fail, after too many attempts or too long without a
     /// connection.
@@ -85,12 +99,42 @@ const TIMEOUT_FACTOR_MAX: u32 = 16;
 /// timeout. This closes the snapshot. If the peer returns, the engine requests another transfer,
 /// and the peer reports where to resume.
 const ABSENCE_FACTOR_MAX: u32 = 8;
+/// Upper limit of the backoff after a failed read, as a multiple of the initial timeout.
+const READ_FACTOR_MAX: u32 = 16;
 
 impl OutgoingTransfers {
     pub(crate) fn new(retry_after: Duration) -> Self {
         Self {
             retry_after,
             sending: BTreeMap::new(),
+            failed_reads: 0,
+            readable_at: Time::ZERO,
+        }
+    }
+
+    /// Returns whether a new transfer would have to wait for the backoff after a failed read.
+    pub(crate) fn is_backing_off(&self, now: Time) -> bool {
+        now < self.readable_at
+    }
+
+    /// Postpones the `first` read of a transfer until the backoff ends, or returns it if it is due.
+    pub(crate) fn after_backoff(&mut self, now: Time, first: ChunkRead) -> Option<ChunkRead> {
+        if !self.is_backing_off(now) {
+            return Some(first);
+        }
+        self.sending.get_mut(&first.to)?.retry_at = self.readable_at;
+        None
+    }
+
+    /// Updates the backoff for the transfer to `to`, which is about to end.
+    pub(crate) fn record_outcome(&mut self, now: Time, to: NodeId, is_complete: bool) {
+        let is_reading = |sending: &OutgoingTransfer| sending.retry_at == Time::MAX;
+        if is_complete {
+            self.failed_reads = 0;
+        } else if self.sending.get(&to).is_some_and(is_reading) {
+            let backoff = Backoff::new(self.retry_after / 4, self.retry_after * READ_FACTOR_MAX);
+            self.readable_at = now + backoff.delay(self.failed_reads);
+            self.failed_reads = self.failed_reads.saturating_add(1);
         }
     }
 
@@ -258,11 +302,13 @@ impl OutgoingTransfers {
     }
 
     /// Returns the lowest index that a peer will need after its snapshot. A transfer whose first
-    /// chunk is not read yet needs index 1.
+    /// chunk is being read needs index 1. A postponed transfer needs no entry, because the disk may
+    /// be short of space.
     pub(crate) fn needed(&self) -> Index {
         let after = self
             .sending
             .values()
+            .filter(|sending| !sending.is_postponed())
             .map(|sending| sending.index.unwrap_or_default().next());
         after.min().unwrap_or(NO_INDEX)
     }
@@ -302,13 +348,15 @@ impl OutgoingTransfers {
             .sending
             .iter_mut()
             .find(|(_, sending)| sending.retry_at <= now)?;
-        sending.attempts += 1;
-        if sending.attempts > ATTEMPTS_MAX {
-            return Some(Overdue::Failed(*to));
+        if !sending.is_postponed() {
+            sending.attempts += 1;
+            if sending.attempts > ATTEMPTS_MAX {
+                return Some(Overdue::Failed(*to));
+            }
+            let backoff = Backoff::new(self.retry_after, self.retry_after * TIMEOUT_FACTOR_MAX);
+            sending.timeout = backoff.after(sending.timeout);
         }
         sending.retry_at = Time::MAX;
-        let backoff = Backoff::new(self.retry_after, self.retry_after * TIMEOUT_FACTOR_MAX);
-        sending.timeout = backoff.after(sending.timeout);
         Some(Overdue::Resend(ChunkRead {
             to: *to,
             index: sending.index,
