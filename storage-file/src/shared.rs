@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 
-use consensus_api::health::{DiskUsage, Findings};
-use consensus_api::internal::lock;
+use consensus_api::health::Findings;
+use consensus_api::internal::{DirectoryUsage, lock};
 use consensus_api::{DiskSpace, GroupId, StorageError, WriteSeq};
 
 use crate::damage::Damage;
@@ -25,7 +25,7 @@ pub(crate) struct Shared {
     /// Checksum seed of the current segment.
     seed: AtomicU32,
     pub(crate) damage: Damage,
-    disk_usage: Mutex<Option<DiskUsage>>,
+    disk_usage: Mutex<Option<DirectoryUsage>>,
     /// Segment number and offset up to which the log is durable.
     synced_position: Mutex<SegmentPosition>,
     /// Number of the oldest segment that is not being removed.
@@ -117,7 +117,7 @@ impl Shared {
             .fetch_max(segment, Ordering::SeqCst);
     }
 
-    pub(crate) fn set_disk_usage(&self, usage: Option<DiskUsage>) {
+    pub(crate) fn set_disk_usage(&self, usage: Option<DirectoryUsage>) {
         *lock(&self.disk_usage) = usage;
     }
 
@@ -138,7 +138,9 @@ impl Shared {
 
     /// Adds the last measured disk usage, and the damage that concerns `log`.
     pub(crate) fn check_health(&self, log: LogId, findings: &mut Findings) {
-        findings.disk = *lock(&self.disk_usage);
+        let usage = lock(&self.disk_usage).clone();
+        findings.disk = usage.as_ref().map(|usage| usage.disk);
+        findings.directories.extend(usage);
         findings.conditions.extend(self.damage.conditions(log));
     }
 

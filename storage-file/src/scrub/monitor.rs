@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 
 use consensus_api::internal::lock;
 
+use super::Target;
 use super::stop::Stop;
-use super::{Target, usage};
+use super::usage::Files;
 use crate::damage::Subject;
 use crate::format::identity;
 
@@ -20,8 +21,8 @@ const LISTING_DIVISOR: u32 = 100;
 pub(super) struct Monitor {
     target: Target,
     stop: Arc<Stop>,
-    /// Total length of the log's files when they were last summed up.
-    data_bytes: u64,
+    /// The lengths of the log's files when they were last summed up.
+    files: Files,
     /// The earliest time at which the files are summed up again.
     list_at: Instant,
 }
@@ -31,7 +32,7 @@ impl Monitor {
         Self {
             target,
             stop,
-            data_bytes: 0,
+            files: Files::default(),
             list_at: Instant::now(),
         }
     }
@@ -52,14 +53,12 @@ impl Monitor {
         let directory = self.target.directory.path();
         let started = Instant::now();
         if started >= self.list_at {
-            self.data_bytes = usage::data_bytes(directory);
+            self.files = Files::of(directory);
             self.list_at = started + started.elapsed() * LISTING_DIVISOR;
         }
-        // Some network file systems report a size of 0.
-        let usage = usage::of_file_system(directory, self.data_bytes).ok();
         self.target
             .shared
-            .set_disk_usage(usage.filter(|usage| usage.capacity_bytes > 0));
+            .set_disk_usage(self.files.usage(directory));
     }
 
     /// Forgets the damage that is gone, and updates the work that removes the remaining damage.

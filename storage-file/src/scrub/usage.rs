@@ -1,52 +1,81 @@
-//! Measures the size of a log's files, and the space on its file system.
+//! [`Files`]: measures the size of a log's files, and the space on its file system.
 
 use std::fs;
-use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use consensus_api::health::DiskUsage;
+use consensus_api::internal::DirectoryUsage;
+use durable::internal::{Claim, Space};
 
 use crate::format::segment::{self, UNFINISHED};
 use crate::snapshots;
 
-/// Returns the usage of the file system of `directory`. The free space excludes the blocks that are
-/// reserved for root.
-pub(super) fn of_file_system(directory: &Path, data_bytes: u64) -> io::Result<DiskUsage> {
-    let found = rustix::fs::statvfs(directory)?;
-    let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
-    Ok(DiskUsage {
-        data_bytes,
-        free_bytes: bytes(found.f_bavail),
-        capacity_bytes: bytes(found.f_blocks),
-    })
+/// The lengths of a log's files, in bytes.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Files {
+    /// The segments, the spare, the recycled files and the snapshots.
+    total: u64,
+    /// The largest finished snapshot of any group.
+    largest_snapshot: u64,
+    /// The snapshots that are being written or received.
+    unfinished_snapshots: u64,
 }
 
-/// Returns the total length of the segments, the spare, the recycled files and the snapshots in the
-/// data directory `directory`.
-pub(super) fn data_bytes(directory: &Path) -> u64 {
-    let is_part_of_log = |name: &str| {
-        name == snapshots::DIRECTORY
-            || name.ends_with(UNFINISHED)
-            || segment::seq_of(name).is_some()
-    };
-    let entries =
-        entries(directory).filter(|entry| entry.file_name().to_str().is_some_and(is_part_of_log));
-    // The snapshots of a group are two levels down.
-    entries.map(|entry| bytes_of(&entry.path(), 2)).sum()
-}
+impl Files {
+    /// Lists the data directory `directory`. A file that is removed meanwhile counts as 0.
+    pub(super) fn of(directory: &Path) -> Self {
+        let mut files = Self::default();
+        for (name, path) in entries(directory) {
+            if name == snapshots::DIRECTORY {
+                // The snapshots of a group are in a subdirectory.
+                files.add_snapshots(&path, 1);
+            } else if name.ends_with(UNFINISHED) || segment::seq_of(&name).is_some() {
+                files.total += fs::metadata(path).map_or(0, |found| found.len());
+            }
+        }
+        files
+    }
 
-/// Returns the length of a file, or of the files up to `depth` levels below a directory. A file
-/// that was removed meanwhile counts as 0.
-fn bytes_of(path: &Path, depth: u32) -> u64 {
-    match fs::metadata(path) {
-        Ok(found) if found.is_file() => found.len(),
-        Ok(_) if depth > 0 => entries(path)
-            .map(|entry| bytes_of(&entry.path(), depth - 1))
-            .sum(),
-        _ => 0,
+    /// Adds the files in `directory`, and in up to `depth` levels of subdirectories.
+    fn add_snapshots(&mut self, directory: &Path, depth: u32) {
+        for (name, path) in entries(directory) {
+            match fs::metadata(&path) {
+                Ok(found) if found.is_file() => self.add_snapshot(&name, found.len()),
+                Ok(_) if depth > 0 => self.add_snapshots(&path, depth - 1),
+                _ => {}
+            }
+        }
+    }
+
+    fn add_snapshot(&mut self, name: &str, bytes: u64) {
+        self.total += bytes;
+        if snapshots::index_of(name).is_some() {
+            self.largest_snapshot = self.largest_snapshot.max(bytes);
+        } else if name.ends_with(UNFINISHED) || name.ends_with(snapshots::PARTIAL) {
+            self.unfinished_snapshots += bytes;
+        }
+    }
+
+    /// Returns the usage of `directory`, which has these files, if its file system has a size.
+    pub(super) fn usage(self, directory: &Path) -> Option<DirectoryUsage> {
+        let space = Space::of(directory)?;
+        Some(DirectoryUsage {
+            path: directory.to_owned(),
+            file_system: space.file_system,
+            disk: DiskUsage {
+                data_bytes: self.total,
+                free_bytes: space.free_bytes,
+                capacity_bytes: space.capacity_bytes,
+            },
+            reserve_bytes: space.reserve_bytes(),
+            copy_bytes: self.largest_snapshot.max(Claim::refused_bytes(&space)),
+            temporary_bytes: self.unfinished_snapshots,
+        })
     }
 }
 
-fn entries(directory: &Path) -> impl Iterator<Item = fs::DirEntry> {
-    fs::read_dir(directory).into_iter().flatten().flatten()
+/// Returns the name and the path of each entry of `directory`.
+fn entries(directory: &Path) -> impl Iterator<Item = (String, PathBuf)> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    entries.filter_map(|entry| Some((entry.file_name().into_string().ok()?, entry.path())))
 }

@@ -16,6 +16,7 @@ use consensus_api::internal::{Corruption, CorruptionRemedy};
 use consensus_api::{Generation, Index, Membership, SnapshotMark, StorageError};
 
 use crate::disk::{File, Folder, is_full};
+use crate::snapshots::room::Room;
 use crate::write::recycled::Recycled;
 
 const MAGIC: [u8; 8] = *b"QRMSNAP\n";
@@ -51,6 +52,8 @@ pub(crate) struct UnfinishedFile {
     file: Arc<dyn File>,
     /// Recycled segment files, which are deleted if the snapshot needs their space.
     recycled: Arc<Recycled>,
+    /// The disk space for the blocks. `None` until it is claimed.
+    pub(super) room: Option<Room>,
     salt: u64,
     /// Buffered bytes that do not fill a block yet.
     buffered: Vec<u8>,
@@ -92,6 +95,7 @@ impl UnfinishedFile {
         Ok(Self {
             file,
             recycled,
+            room: None,
             salt,
             buffered: Vec::new(),
             blocks: 0,
@@ -144,6 +148,7 @@ impl UnfinishedFile {
         Ok(Some(Self {
             file,
             recycled: recycled.clone(),
+            room: None,
             salt,
             buffered,
             blocks,
@@ -173,6 +178,9 @@ impl UnfinishedFile {
         block.put_u32_le(self.buffered.len() as u32);
         block.put_u32_le(checksum(self.salt, self.blocks, &self.buffered));
         block.append(&mut self.buffered);
+        if let Some(room) = &mut self.room {
+            room.spend(block.len() as u64)?;
+        }
         self.recycled
             .retry_when_full(|| self.file.write_at(&block, self.end))?;
         self.end += block.len() as u64;

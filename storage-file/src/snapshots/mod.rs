@@ -11,7 +11,8 @@
 //! partly received snapshot survives a crash. The transfer resumes after the last complete block,
 //! and each block is verified.
 //!
-//! On a full disk, recycled segment files are deleted to make space for a snapshot, because the log
+//! A snapshot that does not fit is refused or abandoned before it fills the disk, unless the log is
+//! full already. Recycled segment files are deleted to make space for a snapshot, because the log
 //! can only be compacted after a snapshot.
 //!
 //! A snapshot's *mark* is the index, term and membership of the last entry that it covers. A
@@ -20,6 +21,7 @@
 mod block_guard;
 mod directory;
 mod file;
+mod room;
 
 use std::fmt;
 use std::io;
@@ -49,10 +51,11 @@ use crate::snapshots::directory::open_group_0_directory;
 pub(crate) use crate::snapshots::directory::{DIRECTORY, SnapshotDirectory, directory_name};
 pub(crate) use crate::snapshots::file::FinishedFile;
 use crate::snapshots::file::UnfinishedFile;
+use crate::snapshots::room::Room;
 use crate::write::recycled::Recycled;
 
 /// File name suffix of a snapshot that is being received from another node.
-const PARTIAL: &str = ".part";
+pub(crate) const PARTIAL: &str = ".part";
 
 /// The [`SnapshotStorage`] of a [`FileLog`](crate::FileLog).
 pub struct FileSnapshots {
@@ -68,13 +71,16 @@ pub struct FileSnapshots {
 
 impl FileSnapshots {
     /// Runs `make` on the I/O thread to create or resume a file, and returns a writer for that
-    /// file.
+    /// file. `total` is the length of the snapshot, or 0 if it is unknown.
     async fn write(
         &self,
+        total: u64,
         make: impl FnOnce(Arc<dyn Folder>) -> Result<UnfinishedSnapshot, StorageError> + Send + 'static,
     ) -> Result<Box<dyn SnapshotWriter>, StorageError> {
         let directory = self.directory.clone();
-        let unfinished = self.io_thread.run(move || make(directory.open()?)).await?;
+        let room = Room::new(self.shared.clone(), self.recycled.clone());
+        let begin = move || make(directory.open()?)?.with_room(room, total);
+        let unfinished = self.io_thread.run(begin).await?;
         let len = unfinished.file.as_ref().map_or(0, UnfinishedFile::len);
         let unfinished = DropOnIoThread::new(Mutex::new(unfinished), &self.io_thread);
         Ok(Box::new(FileSnapshotWriter {
@@ -235,7 +241,7 @@ impl SnapshotStorage for FileSnapshots {
         let temporary_name = format!("{:016x}.{number}{UNFINISHED}", mark.index.0);
         let mark = mark.clone();
         let recycled = self.recycled.clone();
-        self.write(move |directory| {
+        self.write(0, move |directory| {
             let file = UnfinishedFile::create(&*directory, &temporary_name, &mark, &recycled);
             UnfinishedSnapshot::new(file, directory, recycled, temporary_name, mark)
         })
@@ -249,7 +255,7 @@ impl SnapshotStorage for FileSnapshots {
         let temporary_name = partial_name(incoming);
         let incoming = incoming.clone();
         let recycled = self.recycled.clone();
-        self.write(move |directory| {
+        self.write(incoming.len, move |directory| {
             let sender_tag = format!(".{:032x}.", incoming.store.0);
             let mark = incoming.mark;
             let len = incoming.len;
@@ -327,6 +333,16 @@ impl UnfinishedSnapshot {
             file,
             is_resumable: false,
         })
+    }
+
+    /// Claims the space that the file needs to reach `total` bytes. Removes the file if that fails.
+    fn with_room(mut self, mut room: Room, total: u64) -> Result<Self, StorageError> {
+        let mut file = self.file.take().ok_or(StorageError::Poisoned)?;
+        room.claim(&*self.directory, total.saturating_sub(file.len()))
+            .map_err(StorageError::io("cannot write", &self.path))?;
+        file.room = Some(room);
+        self.file = Some(file);
+        Ok(self)
     }
 
     fn append(&mut self, chunk: &[u8]) -> Result<(), StorageError> {

@@ -33,7 +33,11 @@ mod removal;
 mod restarts;
 mod reuse;
 mod scrub;
+#[allow(dead_code, unreachable_pub, reason = "shared with other crates")]
+#[path = "../../../tests/support/small_disk.rs"]
+mod small_disk;
 mod smb;
+mod snapshot_room;
 mod snapshots;
 mod submit_and_wait;
 mod validation;
