@@ -7,6 +7,7 @@ pub use replica::internal::{
 
 pub use crate::backup::Utc;
 pub use crate::backup::format::CheckedReader;
+pub use crate::disk::usage::{StateFiles, UsageMonitor};
 pub use crate::handle::erased::{AnyNode, Erased};
 pub use crate::handle::log_position::LogPosition;
 pub use crate::host::group_transport::RegistrationError;

@@ -24,6 +24,7 @@ use std::thread::{self, JoinHandle};
 use bytes::{Buf, BufMut, Bytes};
 pub(super) use consensus_api::internal::database::CHECKPOINT_MAGIC;
 use consensus_api::{SNAPSHOT_CHUNK_BYTES_MAX, Snapshot};
+use durable::internal::{Claim, Purpose};
 
 use crate::disk::directory::{OwnedDirectory, io_error, names_in};
 
@@ -215,9 +216,11 @@ fn list(directory: &Path, parent: &str, items: &mut Vec<Item>) -> io::Result<()>
 }
 
 /// Writes the files of an archive to a temporary directory, durably. It takes the bytes that follow
-/// the magic.
+/// the magic, and fails if the files do not fit beside the disk's reserve.
 #[derive(Debug)]
 pub(super) struct Unpacker {
+    /// The space for the files. `None` until the manifest is complete.
+    claim: Option<Box<Claim>>,
     file: Option<PartialFile>,
     /// The sync of `file` that runs beside the next writes.
     sync: Option<JoinHandle<io::Result<()>>>,
@@ -244,6 +247,7 @@ impl Unpacker {
         let directory = OwnedDirectory::temporary(root)?;
         let directories = vec![directory.path().to_owned()];
         Ok(Self {
+            claim: None,
             file: None,
             sync: None,
             manifest: Some(Vec::new()),
@@ -286,6 +290,10 @@ impl Unpacker {
                 decode_item(&mut rest).ok_or_else(|| invalid("its manifest is malformed"))?,
             );
         }
+        let files = self.items.iter().filter(|item| item.len != DIRECTORY);
+        let total = files.fold(0, |total, item| item.len.saturating_add(total));
+        let claim = Claim::new(self.directory.path(), total, Purpose::Copy)?;
+        self.claim = Some(Box::new(claim));
         Ok(taken)
     }
 
@@ -300,6 +308,9 @@ impl Unpacker {
             checksum,
         } = partial;
         let bytes = &bytes[..(item.len - *written).min(bytes.len() as u64) as usize];
+        if let Some(claim) = &mut self.claim {
+            claim.spend(bytes.len() as u64)?;
+        }
         let before = std::mem::replace(written, *written + bytes.len() as u64);
         *checksum = crc32c::crc32c_append(*checksum, bytes);
         let is_sync_due = *written / SYNC_BYTES > before / SYNC_BYTES;

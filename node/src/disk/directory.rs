@@ -24,10 +24,10 @@ use consensus_api::Index;
 use durable::Access;
 
 const LOCK: &str = "LOCK";
-const DATABASE: &str = "db-";
-const RECEIVED: &str = "received-";
+pub(super) const DATABASE: &str = "db-";
+pub(super) const RECEIVED: &str = "received-";
 const SET_ASIDE: &str = "set-aside-";
-const SCRATCH: &str = "tmp-";
+pub(super) const SCRATCH: &str = "tmp-";
 
 /// Adds the operation and the path to an error.
 pub(super) fn io_error<'a>(

@@ -13,6 +13,7 @@ pub(crate) mod directory;
 mod on_disk;
 pub(crate) mod snapshots;
 pub(crate) mod store;
+pub(crate) mod usage;
 
 use std::error::Error;
 use std::fmt;
@@ -87,6 +88,16 @@ pub trait DiskStateMachine: Send + Sync + Sized + 'static {
     /// # Errors
     /// An error of the database. The transfer or the backup fails, and the node keeps running.
     fn export(&self) -> Result<Export, DiskError>;
+
+    /// Returns the disk space in bytes that an [`export`](Self::export) takes at most, if the files
+    /// of the database take `database_bytes`. The default is `database_bytes`. Return less if the
+    /// export creates hard links.
+    ///
+    /// The node cannot interrupt a copy. So it starts a copy only if this much space is free beside
+    /// the disk's reserve, and reports a health problem otherwise.
+    fn export_bytes(database_bytes: u64) -> u64 {
+        database_bytes
+    }
 
     /// Takes a consistent view of the database like [`export`](Self::export), and returns the
     /// function that reads its rows. Implement this method so that `quorate compare` can compare

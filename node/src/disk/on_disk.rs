@@ -17,6 +17,7 @@ use consensus_api::internal::lock;
 use consensus_api::{
     ApplyContext, Failure, Index, LogTime, Member, Queryable, Snapshot, StateMachine,
 };
+use durable::internal::{Claim, Purpose, allocated_bytes};
 
 use crate::disk::archive::Archive;
 use crate::disk::directory::{self, OwnedDirectory};
@@ -263,10 +264,18 @@ impl<D: DiskStateMachine> Database<OnDisk<D>> for Handle<D> {
         let export = self.call(D::export)?;
         let view = self.view();
         Ok(Box::new(move |directory| {
+            // The user's function does not report its writes, so the whole claim lasts until the
+            // copy is complete.
+            let bytes = D::export_bytes(allocated_bytes(view.current.directory.path()));
+            let _claim = Claim::new(&view.store.files.root, bytes, Purpose::Copy)?;
             export
                 .copy_to(directory)
                 .map_err(|error| view.store.fail(error))
         }))
+    }
+
+    fn export_bytes(&self, database_bytes: u64) -> u64 {
+        D::export_bytes(database_bytes)
     }
 
     fn digest_view(&self) -> Result<DigestFn, Failure> {

@@ -4,6 +4,9 @@
 //! exported from the database on demand, and is deleted after its last reader. The files of a
 //! received snapshot are written next to the database, and a checkpoint then refers to them.
 //!
+//! No copy may use the disk's reserve. An export is also abandoned while it is read, once other
+//! data has taken the space beside that reserve.
+//!
 //! A *state on disk* is a state machine that keeps its state in a database. A *checkpoint* is a
 //! snapshot that refers to that database, and holds no copy of it. A snapshot's *mark* names the
 //! last entry that it covers, and the membership as of that entry.
@@ -17,9 +20,10 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use consensus_api::internal::database::ExportFn;
 use consensus_api::{
-    SNAPSHOT_CHUNK_BYTES_MAX, SnapshotMark, SnapshotReader, SnapshotStorage, SnapshotWriter,
-    StorageError,
+    IncomingSnapshot, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotMark, SnapshotReader, SnapshotStorage,
+    SnapshotWriter, StorageError,
 };
+use durable::internal::{Claim, Purpose, check_reserve};
 use futures::future::BoxFuture;
 use replica::internal::SnapshotHeader;
 
@@ -149,6 +153,20 @@ impl SnapshotStorage for DiskSnapshots {
         }))
     }
 
+    async fn receive(
+        &self,
+        incoming: &IncomingSnapshot,
+    ) -> Result<Box<dyn SnapshotWriter>, StorageError> {
+        // Refuse before any chunk is acknowledged, so that the sender backs off. The files claim
+        // their space when their manifest arrives.
+        let Context { root, pool, .. } = &self.context;
+        let owned_root = root.clone();
+        let len = incoming.len;
+        let check = move || Claim::new(&owned_root, len, Purpose::Copy).map(drop);
+        run(pool, root, check).await?;
+        self.begin(&incoming.mark).await
+    }
+
     async fn latest(&self) -> Result<Option<Box<dyn SnapshotReader>>, StorageError> {
         let mut shared = self.export.lock().await;
         // The log may lack the entries between an older export and the checkpoint.
@@ -194,6 +212,7 @@ impl SnapshotReader for ExportReader {
     async fn read_at(&self, offset: u64, bytes_max: usize) -> Result<Bytes, StorageError> {
         let export = self.0.clone();
         run(&self.0.pool, self.0.directory.path(), move || {
+            check_reserve(export.directory.path())?;
             export.archive.read_at(offset, bytes_max)
         })
         .await

@@ -222,10 +222,11 @@ impl SnapshotIo {
                 "its members take {members} bytes, and a frame has no space left for data"
             ));
         }
-        let bytes = reader
-            .read_at(offset, capacity)
-            .await
-            .map_err(|error| error.to_string())?;
+        let bytes = reader.read_at(offset, capacity).await.map_err(|error| {
+            // Free the space of an export at once, because the next transfer may be postponed.
+            self.sending.remove(&to);
+            error.to_string()
+        })?;
         Ok(Chunk {
             mark,
             total,
