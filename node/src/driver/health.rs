@@ -118,6 +118,9 @@ impl<E: Engine> Driver<E> {
     fn own_report(&mut self, now: Time, wall: LogTime) -> (Status, MemberReport) {
         let mut findings = Findings::default();
         self.log.check_health(&mut findings);
+        if let Some(disk) = &self.disk_reads {
+            disk.check_health(&mut findings);
+        }
         self.replica.check_state(&mut findings);
         self.transport.check_health(&mut findings);
         for check in self.health.service_checks.iter().filter_map(Weak::upgrade) {

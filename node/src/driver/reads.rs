@@ -8,11 +8,13 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use consensus_api::health::Findings;
 use consensus_api::{Engine, Failure, SnapshotStorage, Time};
 use replica::internal::{AnyApplier, AnyDatabase, catch_panic};
 use tokio::sync::mpsc;
 
 use crate::disk::snapshots::{CopyPools, DiskSnapshots, TakeView, View};
+use crate::disk::usage::{StateFiles, UsageMonitor};
 use crate::driver::Driver;
 use crate::handle::request::Request;
 use crate::handle::ticket::ReadFn;
@@ -22,6 +24,7 @@ use crate::pool::Pool;
 pub(crate) struct DiskReads {
     database: Arc<dyn AnyDatabase>,
     pool: Arc<Pool>,
+    usage: UsageMonitor,
     /// Each read and each export holds a clone of this sender.
     running: mpsc::Sender<()>,
     /// Closes once all clones of `running` are dropped. Nothing is ever sent.
@@ -32,11 +35,18 @@ impl DiskReads {
     pub(crate) fn new(database: Arc<dyn AnyDatabase>, pool: Arc<Pool>) -> Self {
         let (running, finished) = mpsc::channel(1);
         Self {
+            usage: UsageMonitor::new(database.directory().into(), |root| StateFiles::of([root])),
             database,
             pool,
             running,
             finished,
         }
+    }
+
+    /// Adds the disk space of the database to `findings`.
+    pub(super) fn check_health(&self, findings: &mut Findings) {
+        self.usage
+            .check_health(findings, |bytes| self.database.export_bytes(bytes));
     }
 
     /// Returns the snapshots for transfers and backups. They take their views through `requests`,
