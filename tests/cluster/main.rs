@@ -22,7 +22,7 @@ use failures::{failover, faults, full_disk, restarts, rollbacks, termination};
 use members::{addresses, joining, leadership, membership};
 use recovery::{backups, identity, initial_states, scrub, snapshot_transfer, unsafe_recovery};
 use requests::{batching, distance, encodings, reads, sessions, writes};
-use services::{disk, disk_recovery, events, slow_apply};
+use services::{disk, disk_recovery, disk_reserve, events, slow_apply};
 use state_machines::{machines, placement};
 
 fn run(test: impl AsyncFnOnce()) {
@@ -216,6 +216,12 @@ tests::on_every_engine! { tests::mount:
         initial_database_reaches_a_new_member needs MembershipChange,
         initial_files_changed_after_first_command_are_ignored,
         initial_databases_that_differ_prevent_the_bootstrap,
+    }
+    disk_reserve {
+        export_without_room_is_refused_with_backoff_until_room_returns,
+        receiver_without_room_refuses_copy_and_reports_it,
+        export_is_abandoned_once_only_reserve_is_left,
+        failed_restore_stops_node_and_serves_no_freed_state,
     }
     disk_recovery {
         backup_restores_data_and_sessions,

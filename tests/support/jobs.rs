@@ -178,6 +178,8 @@ pub struct Probe {
     pub commits: AtomicUsize,
     pub commands: AtomicUsize,
     pub exports: AtomicUsize,
+    /// Number of exports whose copy has begun.
+    pub copies: AtomicUsize,
     /// The version of each batch, in order and without repetitions.
     pub batch_versions: Mutex<Vec<u32>>,
     /// While set, each command waits.
@@ -347,7 +349,9 @@ impl<const WANTS_MEMBERS: bool> DiskStateMachine for DiskJobs<WANTS_MEMBERS> {
         } else {
             3 << 20
         };
+        let probe = self.probe.clone();
         Ok(Export::new(move |directory| {
+            probe.copies.fetch_add(1, SeqCst);
             fs::write(directory.join("padding"), vec![number as u8; padding_bytes])?;
             Self::write(
                 &directory.join(FILE),

@@ -187,7 +187,7 @@ pub(crate) async fn database_error_stops_node_and_keeps_its_type<E: Engine>() {
 
 /// Starts 3 nodes, and compacts the logs of nodes 1 and 2 while node 3 is stopped. Returns the 2
 /// running nodes.
-async fn without_node_3<E: Engine>(site: &mut Site) -> Vec<DiskNode> {
+pub(crate) async fn without_node_3<E: Engine>(site: &mut Site) -> Vec<DiskNode> {
     site.setup.config.keep_bytes_max = 0;
     let mut nodes = site.start_all::<E>().await;
     add_all(&nodes[2], 0..5).await;

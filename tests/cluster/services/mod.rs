@@ -2,6 +2,7 @@
 
 pub(crate) mod disk;
 pub(crate) mod disk_recovery;
+pub(crate) mod disk_reserve;
 pub(crate) mod events;
 #[cfg(feature = "raft")]
 mod formats;
