@@ -198,7 +198,7 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
             zones,
             statistics,
             partition_type: partition_type::<S>(),
-            is_on_disk: factory.is_on_disk(),
+            disk: factory.host_disk(),
             start_map: start_map(host.clone(), configure_map),
             shards: Box::new(TypedShards {
                 host,

@@ -20,6 +20,7 @@ use node::Node;
 use crate::config::PartitionsConfig;
 use crate::erased::{PartitionType, ShardHandle};
 use crate::error::Error;
+use crate::host_disk::HostDisk;
 use crate::image::Exports;
 use crate::map::Map;
 use crate::map::change::Change;
@@ -54,8 +55,8 @@ pub(crate) struct HostContext {
     /// True once this host has asked the other hosts for their maps, and may serve requests.
     pub(crate) is_admitted: AtomicBool,
     pub(crate) is_stopped: AtomicBool,
-    /// True if the partitions keep their states on disk.
-    pub(crate) is_on_disk: bool,
+    /// The directory of the partitions, if they keep their states on disk.
+    pub(crate) disk: Option<HostDisk>,
     /// The states of partitions that this host keeps for backups in progress.
     pub(crate) exports: Exports,
 }

@@ -26,17 +26,13 @@ use node::{DiskError, Host, OnDisk};
 use crate::builder::PartitionsBuilder;
 use crate::disk_partition::{DiskPartition, Page};
 use crate::handle::Partitions;
+use crate::host_disk::{GROUP, HostDisk, SCRATCH};
 use crate::image::Spool;
 use crate::key::KeyRange;
 use crate::shard::backend::{Disk, EncodedPage, PageError};
 use crate::shard::database;
 use crate::shard::factory::Factory;
 use crate::shard::request::encode_with_header;
-
-/// The prefix of the name of a replica's directory.
-const GROUP: &str = "group-";
-/// The name of the directory for exports in progress.
-const SCRATCH: &str = "tmp";
 
 /// The user's function that opens or creates the database in a directory.
 type OpenFn<D> = dyn Fn(&Path) -> Result<D, DiskError> + Send + Sync;
@@ -73,7 +69,7 @@ impl<D: DiskPartition> Partitions<OnDisk<D>> {
 
 /// The directory with a host's databases, and the user's function that opens a database.
 pub(crate) struct Directories<D> {
-    root: PathBuf,
+    disk: HostDisk,
     open: Arc<OpenFn<D>>,
     /// The groups that have a directory.
     groups: Mutex<BTreeSet<GroupId>>,
@@ -104,7 +100,10 @@ impl<D: DiskPartition> Directories<D> {
             }
         }
         Ok(Self {
-            root,
+            disk: HostDisk {
+                root,
+                export_bytes: D::export_bytes,
+            },
             open,
             groups: Mutex::new(groups),
             exports: AtomicU64::new(0),
@@ -112,19 +111,15 @@ impl<D: DiskPartition> Directories<D> {
         })
     }
 
-    fn path_of(&self, group: GroupId) -> PathBuf {
-        self.root.join(format!("{GROUP}{}", group.0))
-    }
-
     fn open_state(&self, group: GroupId) -> Result<OnDisk<D>, Failure> {
         let open = self.open.clone();
-        OnDisk::open(self.path_of(group), move |directory| open(directory)).map_err(failure)
+        OnDisk::open(self.disk.path_of(group), move |directory| open(directory)).map_err(failure)
     }
 
     /// Renames the directory of `group`, if it exists. Data is not deleted: with wrong log files,
     /// it may be the only copy.
     fn set_aside(&self, group: GroupId) -> io::Result<()> {
-        let path = self.path_of(group);
+        let path = self.disk.path_of(group);
         if !path.try_exists()? {
             return Ok(());
         }
@@ -136,8 +131,8 @@ impl<D: DiskPartition> Directories<D> {
         {
             return remove_directory(&path);
         }
-        let mut names =
-            (1..=u32::MAX).map(|number| self.root.join(format!("orphan-{}-{number}", group.0)));
+        let mut names = (1..=u32::MAX)
+            .map(|number| self.disk.root.join(format!("orphan-{}-{number}", group.0)));
         let orphan = names
             .find(|name| !name.exists())
             .ok_or(io::ErrorKind::AlreadyExists)?;
@@ -155,6 +150,10 @@ impl<D: DiskPartition> Directories<D> {
 }
 
 impl<D: DiskPartition> Disk<OnDisk<D>> for Directories<D> {
+    fn host_disk(&self) -> &HostDisk {
+        &self.disk
+    }
+
     fn open(&self, group: GroupId, has_log: bool) -> Result<OnDisk<D>, Failure> {
         if !has_log {
             self.set_aside(group)?;
@@ -168,7 +167,7 @@ impl<D: DiskPartition> Disk<OnDisk<D>> for Directories<D> {
     }
 
     fn remove(&self, group: GroupId) -> Result<(), Failure> {
-        let path = self.path_of(group);
+        let path = self.disk.path_of(group);
         remove_directory(&path)
             .map_err(|error| Failure(format!("cannot remove {}: {error}", path.display())))?;
         self.known_groups().remove(&group);
@@ -199,12 +198,15 @@ impl<D: DiskPartition> Disk<OnDisk<D>> for Directories<D> {
 
     fn spool(
         &self,
+        state: &Path,
         export: ExportFn,
         range: KeyRange,
         bytes_max: usize,
     ) -> Result<(Spool, u32), Failure> {
+        // Claim the space of the pages first, so that no export is made in vain.
+        let mut claim = self.disk.claim_copy_of(state)?;
         let number = self.exports.fetch_add(1, Ordering::Relaxed);
-        let scratch = Scratch(self.root.join(SCRATCH).join(number.to_string()));
+        let scratch = Scratch(self.disk.root.join(SCRATCH).join(number.to_string()));
         let directory = scratch.0.join("copy");
         create_private(&directory)?;
         export(&directory)?;
@@ -216,13 +218,14 @@ impl<D: DiskPartition> Disk<OnDisk<D>> for Directories<D> {
             let page = page_of(&copy, &range, bytes_max)
                 .map_err(Failure::from)
                 .transpose()?;
-            Some(page.map(|page| {
+            Some(page.and_then(|page| {
+                claim.spend(page.command.len() as u64)?;
                 rest = page.next.map(|start| KeyRange {
                     start,
                     end: range.end,
                 });
                 version = page.version.max(version);
-                page.command
+                Ok(page.command)
             }))
         });
         // The open file outlives its name, so that nothing is left behind.

@@ -18,6 +18,7 @@ use crate::error::Error;
 use crate::image::Image;
 use crate::map::Map;
 use crate::map::placement::Stage;
+use crate::room::CheckRoom;
 use crate::router::Router;
 use crate::rpc::procedure::Procedure;
 pub(crate) use crate::shard::import::ImportStage;
@@ -40,6 +41,7 @@ pub(crate) async fn begin(router: &Router, id: u64, span: &Span) -> Result<Impor
 }
 
 /// Delivers the chunk `number` of `image`. The partition must have received all earlier chunks.
+/// Is refused if a host of the partition has no disk space for the chunk.
 pub(crate) async fn write(
     router: &Router,
     id: u64,
@@ -48,7 +50,7 @@ pub(crate) async fn write(
     chunk: Bytes,
 ) -> Result<(), Error> {
     // A page that does not decode would stop all replicas.
-    match (image.is_on_disk, router.context.is_on_disk) {
+    match (image.is_on_disk, router.context.disk.is_some()) {
         (true, true) => {
             let checked = router.context.partition_type.check_command(chunk.clone());
             checked.map_err(|error| unusable(&image.span, error))?;
@@ -56,6 +58,10 @@ pub(crate) async fn write(
         (false, false) => {}
         (true, false) => return Err(unusable(&image.span, "it comes from a partition on disk")),
         (false, true) => return Err(unusable(&image.span, "it comes from a partition in memory")),
+    }
+    if let Ok(group) = group_of(&router.context.latest.get(), &image.span) {
+        let room = CheckRoom::Bytes(chunk.len() as u64);
+        room.on_hosts_of(router, group).await?;
     }
     let step = ImportStep::Chunk {
         number,

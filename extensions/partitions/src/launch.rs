@@ -16,6 +16,7 @@ use crate::context::HostContext;
 use crate::erased::PartitionType;
 use crate::gossip::Gossip;
 use crate::handle::{AnyPartitions, Partitions, listener_factory};
+use crate::host_disk::HostDisk;
 use crate::image::Exports;
 use crate::map::Map;
 use crate::map::layout::Layout;
@@ -49,7 +50,7 @@ pub(crate) struct Launch {
     pub(crate) zones: Option<Zones>,
     pub(crate) statistics: Statistics,
     pub(crate) partition_type: &'static dyn PartitionType,
-    pub(crate) is_on_disk: bool,
+    pub(crate) disk: Option<HostDisk>,
     pub(crate) start_map: StartMap,
     pub(crate) shards: Box<dyn Shards>,
 }
@@ -64,7 +65,7 @@ impl Launch {
             zones,
             statistics,
             partition_type,
-            is_on_disk,
+            disk,
             start_map,
             shards,
         } = self;
@@ -103,7 +104,7 @@ impl Launch {
             partition_type,
             clock,
             config,
-            map_replica: RwLock::new(MapReplica::new(map_replica)),
+            map_replica: RwLock::new(MapReplica::new(map_replica, disk.as_ref())),
             latest,
             rpc,
             statistics,
@@ -112,7 +113,7 @@ impl Launch {
             signals: Mutex::default(),
             is_admitted: AtomicBool::new(false),
             is_stopped: AtomicBool::new(false),
-            is_on_disk,
+            disk,
             exports: Exports::default(),
         });
         let router = Arc::new(Router::new(context.clone()));

@@ -10,6 +10,7 @@ use consensus_api::ClusterId;
 use consensus_api::health::Findings;
 use node::{HealthCheckGuard, Node};
 
+use crate::host_disk::HostDisk;
 use crate::map::machine::MapMachine;
 
 /// A function that adds its findings to a health check.
@@ -20,18 +21,27 @@ pub(crate) struct MapReplica {
     node: Node<MapMachine>,
     /// The added health checks, each with its registration on `node`.
     health_checks: Vec<(Weak<HealthCheck>, HealthCheckGuard)>,
+    /// Keeps the health check of the partitions on disk registered.
+    _disk_check: Option<Arc<HealthCheck>>,
     /// The cluster IDs of the replicas that this process has replaced. There is at most 1 for each
     /// generation of the map.
     former_cluster_ids: Vec<ClusterId>,
 }
 
 impl MapReplica {
-    pub(crate) const fn new(node: Node<MapMachine>) -> Self {
-        Self {
+    /// Wraps `node`, whose health checks then also report the space on `disk`.
+    pub(crate) fn new(node: Node<MapMachine>, disk: Option<&HostDisk>) -> Self {
+        let disk_check = disk.map(|disk| Arc::new(disk.health_check()) as Arc<HealthCheck>);
+        let mut replica = Self {
             node,
             health_checks: Vec::new(),
+            _disk_check: disk_check.clone(),
             former_cluster_ids: Vec::new(),
+        };
+        if let Some(check) = &disk_check {
+            replica.add_health_check(check);
         }
+        replica
     }
 
     pub(crate) const fn node(&self) -> &Node<MapMachine> {

@@ -27,6 +27,7 @@ use crate::planner::procedures::{ChooseSplitKey, TakeLeadership};
 use crate::reconciler::readmission::LostLogs;
 use crate::recovery::procedures::{BootstrapMap, CopyKeys, DescribeReplicas, FindResponding};
 use crate::report::sample::{Sample, SampleWithImpediments};
+use crate::room::CheckRoom;
 use crate::router::Router;
 use crate::rpc::Response;
 use crate::rpc::dedup::ReceivedCommands;
@@ -191,6 +192,7 @@ impl Server {
             BeginExport::ID => self.start::<BeginExport>(call, body),
             ReadExport::ID => self.start::<ReadExport>(call, body),
             EndExport::ID => self.start::<EndExport>(call, body),
+            CheckRoom::ID => self.start::<CheckRoom>(call, body),
             Inspect::ID => self.start::<Inspect>(call, body),
             _ => {
                 let reason = format!(

@@ -65,8 +65,8 @@ impl<S: Partition> Partitions<S> {
     ///
     /// # Errors
     /// [`Error::Refused`] for hash partitions, and if the split was abandoned because a key on disk
-    /// is too large. [`Error::Unavailable`] while the range is being split at another key, or if
-    /// any of its hosts does not respond within
+    /// is too large or a host lacks disk space. [`Error::Unavailable`] while the range is being
+    /// split at another key, or if any of its hosts does not respond within
     /// [`request_deadline`](crate::PartitionsConfig#structfield.request_deadline): the upper half
     /// would have fewer voters than before. Other errors as for [`run`](Self::run).
     pub async fn split(&self, at: impl Into<Key>) -> Result<(), Error> {
@@ -92,7 +92,7 @@ impl<S: Partition> Partitions<S> {
             return Ok(());
         }
         Err(Error::refused(format!(
-            "the split at {at} was abandoned, and the range serves as before; shrink or delete the key that the log of the range's leader names"
+            "the split at {at} was abandoned, and the range serves as before; the log of the range's leader names the key to shrink or delete, or the host that needs more disk space"
         )))
     }
 

@@ -24,6 +24,7 @@ use crate::planner::decision::{Action, Decisions};
 use crate::planner::history::{History, Subject};
 use crate::planner::procedures::{ChooseSplitKey, transfer_leader};
 use crate::report::{Report, collect};
+use crate::room::CheckRoom;
 use crate::router::Router;
 use crate::statistics::PlannerReport;
 use crate::timer::sleep_until;
@@ -179,6 +180,8 @@ async fn execute(router: &Router, map: &Map, report: &Report, action: Action) ->
                 .find(|reported| reported.id == group)
                 .and_then(|group| group.leader);
             let leader = leader.ok_or_else(|| Error::unavailable("the group has no leader"))?;
+            // The reconciler would abandon the split, which starts no backoff.
+            CheckRoom::CopyOf(group).on_hosts_of(router, group).await?;
             let deadline = context.after(context.config.request_deadline);
             let at = router.call(leader, ChooseSplitKey(group), deadline).await?;
             let no_key = || Error::refused("the state machine names no split key inside the range");

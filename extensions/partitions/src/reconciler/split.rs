@@ -4,16 +4,20 @@
 //! stops serving those keys, and keeps their state. To *release* it, the old group drops that state
 //! once the new group has it. The upper half is in a group's log at all times.
 //!
-//! A split on disk is *abandoned* if a page cannot be encoded: the new group declines the upper
-//! half, the old group unseals it, and the map drops the new group. Routers also try the new group,
-//! so the old group must not unseal while the new group may still open.
+//! A split on disk is *abandoned* if a page cannot be encoded, or if a host has no disk space for
+//! the upper half: the new group declines the upper half, the old group unseals it, and the map
+//! drops the new group. Routers also try the new group, so the old group must not unseal while the
+//! new group may still open.
 //!
 //! The *map* is the replicated record of each partition's keys and hosts. A *page* is a command
 //! that inserts some consecutive keys into a database. The *responses* are the records by which a
 //! shard detects retried commands.
 
+use std::pin::pin;
+
 use bytes::Bytes;
 use consensus_api::{Failure, GroupId, Index};
+use futures::future::{Either, select};
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt, stream};
 use node::ReadLevel;
@@ -27,6 +31,7 @@ use crate::map::placement::Stage;
 use crate::map::{MapEntry, Split};
 use crate::mutation::mutated;
 use crate::reconciler::take_step;
+use crate::room::{self, CheckRoom};
 use crate::router::Router;
 use crate::shard::backend::PageError;
 use crate::shard::contents::{AnyShard, Contents, Source};
@@ -83,6 +88,15 @@ pub(super) async fn run(router: &Router, group: GroupId) -> Result<(), Error> {
             .send_step(new_group, &ShardStep::Require(version))
             .await?;
     }
+    // Only a sealed half can be abandoned, so a refusal takes effect after the seal. A transfer
+    // that has begun has part of its space already.
+    let room = if is_sealed {
+        Ok(())
+    } else {
+        CheckRoom::CopyOf(group)
+            .on_hosts_of(router, new_group)
+            .await
+    };
     let has_opened = match take_step(context, group, ShardStep::Seal { at, to: new_group }).await? {
         Progress::Sealed => {
             let transfer = Transfer {
@@ -92,7 +106,7 @@ pub(super) async fn run(router: &Router, group: GroupId) -> Result<(), Error> {
                 span: &upper,
                 new_group,
             };
-            match transfer.run().await {
+            match transfer.run_within(room).await {
                 Ok(()) => {
                     take_step(context, group, ShardStep::Release(new_group)).await?;
                     true
@@ -167,7 +181,7 @@ pub(crate) async fn copy_to(
 enum TransferError {
     /// A later attempt may succeed.
     Interrupted(Error),
-    /// Every attempt fails.
+    /// Every attempt fails, until the keys change or the operator frees disk space.
     Impossible(Error),
 }
 
@@ -204,6 +218,21 @@ struct Transfer<'a> {
 type Delivery = (ShardStep, Progress);
 
 impl Transfer<'_> {
+    /// Runs the transfer if the hosts have `room` for it, and until a host has only its reserve
+    /// left. A split that cannot be abandoned always runs, because its keys are unavailable.
+    async fn run_within(&self, room: Result<(), Error>) -> Result<(), TransferError> {
+        let context = &*self.router.context;
+        if context.disk.is_none() || !context.latest.has_lineages() {
+            return self.run().await;
+        }
+        room.map_err(TransferError::Impossible)?;
+        let exhausted = room::until_exhausted(self.router, self.new_group);
+        match select(pin!(self.run()), pin!(exhausted)).await {
+            Either::Left((outcome, _)) => outcome,
+            Either::Right((cause, _)) => Err(TransferError::Impossible(cause)),
+        }
+    }
+
     /// Sends the responses, and then the keys. Returns `Ok` only once the new group has opened.
     async fn run(&self) -> Result<(), TransferError> {
         let source = self.source;

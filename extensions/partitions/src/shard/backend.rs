@@ -4,12 +4,14 @@
 //! A *shard* is the state machine of a partition, which wraps the user's state machine. A *page* is
 //! a command that inserts some consecutive keys into a database.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use consensus_api::internal::database::{ExportFn, Records};
 use consensus_api::{Failure, GroupId, StateMachine};
 
+use crate::host_disk::HostDisk;
 use crate::image::Spool;
 use crate::key::{Key, KeyRange};
 
@@ -19,6 +21,9 @@ pub(crate) type Empty<S> = Arc<dyn Fn() -> S + Send + Sync>;
 /// The directories of a host's states on disk, and the operations that a shard needs on such a
 /// state. All methods may block.
 pub(crate) trait Disk<S: StateMachine>: Send + Sync {
+    /// Returns the directory of all states. Does not block.
+    fn host_disk(&self) -> &HostDisk;
+
     /// Opens the state of `group`. Without a log, the state is new.
     fn open(&self, group: GroupId, has_log: bool) -> Result<S, Failure>;
 
@@ -44,9 +49,10 @@ pub(crate) trait Disk<S: StateMachine>: Send + Sync {
     fn export_with(&self, state: &S, version: u32, records: Records) -> Result<ExportFn, Failure>;
 
     /// Runs `export`, and writes the pages of `range` in the copy to a temporary file. Also returns
-    /// the highest version that a page needs.
+    /// the highest version that a page needs. `state` is the directory of the exported state.
     fn spool(
         &self,
+        state: &Path,
         export: ExportFn,
         range: KeyRange,
         bytes_max: usize,

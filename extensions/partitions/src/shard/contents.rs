@@ -266,8 +266,9 @@ impl<S: Partition> AnyShard for Shard<S> {
             let version = own.version;
             let export = user.export()?;
             let disk = view.shared_disk();
+            let state = user.directory().to_owned();
             let write = Deferred::of(move || {
-                let (spool, needed) = disk.spool(export, span.bounds(), chunk_bytes)?;
+                let (spool, needed) = disk.spool(&state, export, span.bounds(), chunk_bytes)?;
                 Ok((spool.image(span, version.max(needed)), spool))
             });
             Ok(Some(write))

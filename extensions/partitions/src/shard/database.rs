@@ -343,6 +343,10 @@ impl<S: Partition> Database<Shard<S>> for Handle<S> {
         })
     }
 
+    fn export_bytes(&self, database_bytes: u64) -> u64 {
+        self.0.user.export_bytes(database_bytes)
+    }
+
     fn digest_view(&self) -> Result<DigestFn, Failure> {
         self.call(|_, user| user.digest_view())
     }

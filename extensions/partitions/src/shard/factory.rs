@@ -7,6 +7,7 @@ use std::sync::Arc;
 use consensus_api::{Failure, GroupId, OptionError, StateMachine};
 use node::internal::AnyNode;
 
+use crate::host_disk::HostDisk;
 use crate::partition::Partition;
 use crate::shard::backend::{Disk, Empty};
 use crate::shard::{Shard, database};
@@ -31,8 +32,12 @@ impl<S: Partition> Factory<S> {
         Err(OptionError::new("state machine", problem))
     }
 
-    pub(crate) const fn is_on_disk(&self) -> bool {
-        matches!(self, Self::Disk(_))
+    /// Returns the directory of the states, if they are on disk.
+    pub(crate) fn host_disk(&self) -> Option<HostDisk> {
+        match self {
+            Self::Memory(_) => None,
+            Self::Disk(disk) => Some(disk.host_disk().clone()),
+        }
     }
 
     /// Returns the shard with which the replica of `group` starts. Blocking work runs on the

@@ -226,7 +226,16 @@ pub(crate) struct Cluster<S: Storage> {
 
 impl<S: Storage> Cluster<S> {
     pub(crate) fn new(seed: u64, hosts: u64, has_clients: bool) -> Self {
-        let directory = tempfile::tempdir().unwrap();
+        Self::in_directory(tempfile::tempdir().unwrap(), seed, hosts, has_clients)
+    }
+
+    /// Returns a cluster that keeps the databases of all hosts in `directory`.
+    pub(crate) fn in_directory(
+        directory: TempDir,
+        seed: u64,
+        hosts: u64,
+        has_clients: bool,
+    ) -> Self {
         let root = directory.path().to_owned();
         let requests = Arc::<Mutex<Vec<Request>>>::default();
         let world = World::with_program(seed, hosts, move |boot, history, fault_state| {
@@ -320,7 +329,7 @@ impl<S: Storage> Cluster<S> {
                 names.filter(|name| name.starts_with("group-")).collect();
             let expected = assigned
                 .iter()
-                .filter(|_| context.is_on_disk)
+                .filter(|_| context.disk.is_some())
                 .map(|group| format!("group-{group}"));
             let has_converged = map.is_settled()
                 && actor.partitions.map() == map

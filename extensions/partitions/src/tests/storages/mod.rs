@@ -4,6 +4,7 @@
 mod abandoned_splits;
 mod cluster;
 mod database;
+mod disk_reserve;
 pub(crate) mod disk_table;
 
 use std::ops::Range;
@@ -333,7 +334,8 @@ pub(super) fn split_with_lost_chunks<S: Storage>() -> Violations {
         .unwrap()
         .partitions
         .context()
-        .is_on_disk
+        .disk
+        .is_some()
     {
         let manifest = Manifest::of(Span::Range(KeyRange::starting_at("i")), 0, &[]);
         let last = ShardStep::TakePage {

@@ -1,0 +1,58 @@
+//! [`HostDisk`]: the disk space of a host's partitions on disk.
+//!
+//! A *host* is a process that runs replicas of many consensus groups.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use consensus_api::GroupId;
+use consensus_api::health::Findings;
+use durable::internal::{Claim, Purpose, allocated_bytes};
+use node::internal::{StateFiles, UsageMonitor};
+
+/// The prefix of the name of a replica's directory.
+pub(crate) const GROUP: &str = "group-";
+/// The name of the directory for exports in progress.
+pub(crate) const SCRATCH: &str = "tmp";
+
+/// The directory with a host's databases.
+#[derive(Clone)]
+pub(crate) struct HostDisk {
+    pub(crate) root: PathBuf,
+    /// The user's [`export_bytes`](node::DiskStateMachine::export_bytes).
+    pub(crate) export_bytes: fn(u64) -> u64,
+}
+
+impl HostDisk {
+    /// Returns the state directory of `group`.
+    pub(crate) fn path_of(&self, group: GroupId) -> PathBuf {
+        self.root.join(format!("{GROUP}{}", group.0))
+    }
+
+    /// Claims space for the keys of the state directory `state`, in any encoding. Blocks.
+    pub(crate) fn claim_copy_of(&self, state: &Path) -> io::Result<Claim> {
+        self.claim(StateFiles::of([state]).database_bytes)
+    }
+
+    /// Claims `bytes` beside the databases. Blocks.
+    pub(crate) fn claim(&self, bytes: u64) -> io::Result<Claim> {
+        Claim::new(&self.root, bytes, Purpose::Copy)
+    }
+
+    /// Returns the health check that reports the space of all databases.
+    pub(crate) fn health_check(&self) -> impl Fn(&mut Findings) + Send + Sync + use<> {
+        let monitor = UsageMonitor::new(self.root.clone(), list);
+        let export_bytes = self.export_bytes;
+        move |findings| monitor.check_health(findings, export_bytes)
+    }
+}
+
+/// Sums up the files of all replicas in `root`.
+fn list(root: &Path) -> StateFiles {
+    let entries = fs::read_dir(root).into_iter().flatten().flatten();
+    let groups = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(GROUP));
+    let mut files = StateFiles::of(groups.map(|entry| entry.path()));
+    files.temporary_bytes += allocated_bytes(&root.join(SCRATCH));
+    files
+}
