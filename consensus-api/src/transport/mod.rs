@@ -46,6 +46,10 @@ pub struct Frame {
 }
 
 impl Frame {
+    /// Size in bytes above which a frame is large. Such a frame takes the default election timeout
+    /// on a link of 2 Mbit/s.
+    const SMALL_BYTES_MAX: usize = 256 << 10;
+
     /// Returns the total size of both parts, in bytes.
     pub fn len(&self) -> usize {
         self.head.len() + self.body.len()
@@ -54,6 +58,12 @@ impl Frame {
     /// Returns whether both parts are empty.
     pub fn is_empty(&self) -> bool {
         self.head.is_empty() && self.body.is_empty()
+    }
+
+    /// Returns whether the frame has more than 256 KiB, so that other frames should not wait behind
+    /// it. See [`Transport::send_large`].
+    pub fn is_large(&self) -> bool {
+        self.len() > Self::SMALL_BYTES_MAX
     }
 }
 
@@ -115,7 +125,7 @@ pub enum SendError {
     /// The peer is known to be unreachable.
     #[error("the peer is unreachable")]
     Unreachable,
-    /// The frame is larger than [`Transport::frame_bytes_max`].
+    /// The frame is larger than [`Transport::send_bytes_max`], or than the peer accepts.
     #[error("the frame is larger than the transport carries")]
     TooLarge,
 }
@@ -238,11 +248,33 @@ pub trait Transport: Send + 'static {
     /// be lost.
     fn send(&mut self, to: NodeId, lane: Lane, frame: Frame) -> Result<(), SendError>;
 
+    /// Queues a frame of [`Lane::Data`] on the *path for large frames*, such as a connection of its
+    /// own, on which the frame delays no frame of [`send`](Self::send).
+    ///
+    /// The node uses this path for [large](Frame::is_large) frames, and for the small frames that
+    /// must follow them. A transport should keep the order within the path, but needs no order
+    /// between the path and the lanes. The default calls `send`.
+    ///
+    /// # Errors
+    /// As [`send`](Self::send).
+    fn send_large(&mut self, to: NodeId, frame: Frame) -> Result<(), SendError> {
+        self.send(to, Lane::Data, frame)
+    }
+
     /// Polls for the next received frame or connection event.
     fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<TransportEvent>;
 
-    /// Returns the maximum size of a frame, in bytes.
+    /// Returns the maximum size of a frame, in bytes. The node's own commands must fit into it.
     fn frame_bytes_max(&self) -> usize;
+
+    /// Returns the size in bytes of the largest frame that [`send`](Self::send) accepts. A leader
+    /// refuses a forwarded command that needs a larger frame.
+    ///
+    /// A value above [`frame_bytes_max`](Self::frame_bytes_max), which is the default, lets this
+    /// node replicate the commands of members that have higher limits.
+    fn send_bytes_max(&self) -> usize {
+        self.frame_bytes_max()
+    }
 
     /// Sets the address of a new or moved peer, and closes a connection to the peer at any other
     /// address. A transport may fall back to its configured addresses if the peer does not respond
