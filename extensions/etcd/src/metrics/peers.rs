@@ -147,6 +147,17 @@ impl<T: Transport> Transport for MeteredTransport<T> {
         sent
     }
 
+    fn send_large(&mut self, to: NodeId, frame: Frame) -> Result<(), SendError> {
+        let bytes = frame.len() as u64;
+        let sent = self.transport.send_large(to, frame);
+        let mut peers = lock(&self.peers);
+        match sent {
+            Ok(()) => peers.peer(to).sent_bytes += bytes,
+            Err(_) => peers.peer(to).send_failures += 1,
+        }
+        sent
+    }
+
     fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<TransportEvent> {
         let event = ready!(self.transport.poll_arrival(cx));
         if let TransportEvent::Frame { from, frame } = &event {
@@ -188,6 +199,10 @@ impl<T: Transport> Transport for MeteredTransport<T> {
 
     fn frame_bytes_max(&self) -> usize {
         self.transport.frame_bytes_max()
+    }
+
+    fn send_bytes_max(&self) -> usize {
+        self.transport.send_bytes_max()
     }
 
     fn set_address(&self, node: NodeId, address: &str) {
