@@ -1,6 +1,6 @@
 //! [`Acceptor`]: the task that accepts connections of peers.
 //!
-//! A connection's *purpose* is either consensus messages or bulk data, such as snapshots. An
+//! A connection's *purpose* is consensus messages, large frames, or bulk data such as snapshots. An
 //! *incarnation* is one run of a node's process.
 
 use std::collections::HashMap;

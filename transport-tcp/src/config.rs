@@ -21,7 +21,8 @@ options! {
         /// Capacity in bytes of the control lane's queue per peer. A single frame is always
         /// accepted, and so are 64 KiB.
         control_queue_bytes_max: usize = [4 MiB] in [0 ..],
-        /// Capacity in bytes of the data lane's queue per peer. A single frame is always accepted.
+        /// Capacity in bytes of the data lane's queue per peer, and of the queue for large frames.
+        /// A single frame is always accepted.
         data_queue_bytes_max: usize = [64 MiB] in [0 ..],
         /// Capacity in bytes of the bulk lane's queue per peer. A single frame is always accepted.
         bulk_queue_bytes_max: usize = [64 MiB] in [0 ..],
@@ -29,7 +30,7 @@ options! {
         /// lanes. Unlimited if not set.
         bulk_bytes_per_second_max: Option<u64> = [None] in [64 KiB ..],
         /// Maximum number of received bytes that this node has not processed yet, for each of a
-        /// peer's 2 connections, across reconnects. At the limit the node stops reading from the
+        /// peer's 3 connections, across reconnects. At the limit the node stops reading from the
         /// socket. A single frame may exceed the limit.
         inbox_bytes_max: usize = [32 MiB] in [1 ..],
         /// Maximum number of bytes per write, which bounds the wait of a control frame. A single

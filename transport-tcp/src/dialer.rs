@@ -1,7 +1,7 @@
 //! [`Dialer`]: the task that maintains an outbound connection to a peer and writes the queued
 //! frames.
 //!
-//! A connection's *purpose* is either consensus messages or bulk data, such as snapshots. An
+//! A connection's *purpose* is consensus messages, large frames, or bulk data such as snapshots. An
 //! *incarnation* is one run of a node's process.
 
 use std::sync::Arc;
@@ -44,6 +44,9 @@ pub(crate) struct Dialer {
     pub(crate) purpose: Purpose,
     /// The frames to send on this connection.
     pub(crate) outbox: Arc<Outbox>,
+    /// The peer's outbox for large frames. The consensus connection opens and closes it, because
+    /// that connection shows whether the peer is reachable and accepts a connection for them.
+    pub(crate) large_outbox: Arc<Outbox>,
     /// Whether the next attempt uses the secret's alternative key, if any. Toggled whenever the
     /// proof of the secret fails.
     pub(crate) secret_refused: AtomicBool,
@@ -112,7 +115,7 @@ impl Dialer {
         address_timeout: Duration,
         was_connected: &mut bool,
     ) -> Duration {
-        if self.purpose == Purpose::Bulk {
+        if self.purpose != Purpose::Consensus {
             self.outbox.wait_until_nonempty().await; // dialled only when there are frames to send
         }
         match self.dial_candidates(sources, address_timeout).await {
@@ -315,8 +318,14 @@ impl Dialer {
     /// Opens the outbox, and reports a new consensus connection to the node.
     fn on_connected(&self, handshake: &Handshake) {
         self.registry.clear_refusal(self.peer);
-        self.outbox.open(handshake.agreement.frame_bytes_max);
+        let frame_bytes_max = handshake.agreement.frame_bytes_max;
+        if self.purpose != Purpose::Large {
+            self.outbox.open(frame_bytes_max);
+        }
         if self.purpose == Purpose::Consensus {
+            if handshake.agreement.has_large_path {
+                self.large_outbox.open(frame_bytes_max);
+            }
             let peer = self.peer;
             let address = printable(&self.addresses.address());
             if let Some(away) = self.addresses.end_outage() {
@@ -344,11 +353,13 @@ impl Dialer {
             _ => {}
         }
         let address = printable(&self.addresses.all());
-        if self.purpose == Purpose::Bulk {
-            // The peer itself may be up. Its engine will request the lost frames again.
-            debug!(%peer, address, reason = %close_reason, "bulk connection lost");
+        if self.purpose != Purpose::Consensus {
+            // The peer itself may be up. The engines send the lost frames again.
+            let purpose = self.purpose;
+            debug!(%peer, address, ?purpose, reason = %close_reason, "connection lost");
             return self.outbox.clear();
         }
+        self.large_outbox.close();
         if self.outbox.close() {
             info!(%peer, address, reason = %close_reason, "unreachable");
             self.registry
@@ -422,7 +433,7 @@ impl Dialer {
             ..
         } = handshake;
         let mut rate = match self.purpose {
-            Purpose::Consensus => None,
+            Purpose::Consensus | Purpose::Large => None,
             Purpose::Bulk => self
                 .registry
                 .config

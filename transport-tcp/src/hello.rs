@@ -44,6 +44,8 @@ pub(crate) mod feature {
     pub(crate) const GROUPS: u32 = 1;
     /// The sender proves a shared secret in the handshake, and requires the same of the receiver.
     pub(crate) const SECRET: u32 = 2;
+    /// The sender accepts connections with the purpose [`Large`](super::Purpose::Large).
+    pub(crate) const LARGE: u32 = 4;
 }
 
 /// The lanes that a connection carries. A node dials each peer once per purpose.
@@ -54,6 +56,9 @@ pub(crate) enum Purpose {
     /// The connection carries the bulk lane, which is separate so that it does not delay the other
     /// lanes.
     Bulk = 1,
+    /// The connection is the path for large frames. On a shared connection, other frames would wait
+    /// behind the socket buffers even if large frames were split.
+    Large = 2,
 }
 
 /// The handshake message: the sender's identity and capabilities, the intended receiver, and the
@@ -86,6 +91,8 @@ pub(crate) struct Agreement {
     pub(crate) frame_bytes_max: usize,
     /// Both sides must prove that they know the shared secret.
     pub(crate) proofs: bool,
+    /// Both sides accept a connection for large frames.
+    pub(crate) has_large_path: bool,
 }
 
 impl Hello {
@@ -155,6 +162,7 @@ impl Hello {
         let purpose = match bytes.get_u8() {
             0 => Purpose::Consensus,
             1 => Purpose::Bulk,
+            2 => Purpose::Large,
             _ => return Err(FrameError::Reserved { field: "purpose" }),
         };
         if bytes.get_u8() != 0 {
@@ -259,6 +267,7 @@ impl Hello {
             version,
             frame_bytes_max,
             proofs,
+            has_large_path: self.offers & local_hello.offers & feature::LARGE != 0,
         })
     }
 

@@ -1,6 +1,6 @@
 //! [`Inbox`]: the received frames that the node has not taken yet.
 //!
-//! A connection's *purpose* is either consensus messages or bulk data, such as snapshots.
+//! A connection's *purpose* is consensus messages, large frames, or bulk data such as snapshots.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};

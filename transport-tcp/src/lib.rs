@@ -29,7 +29,8 @@
 //! **Connections.** Each node dials every other node and sends on the connection that it dialled.
 //! Only the handshake response and pongs come back on that connection. So there is one connection
 //! per direction for the control and data lanes, with priority for control. A second connection,
-//! dialled on demand, carries the bulk lane, so that snapshots do not delay the other lanes.
+//! dialled on demand, carries the bulk lane, so that snapshots do not delay the other lanes. A
+//! third connection does the same for [large frames](consensus_api::Transport::send_large).
 //!
 //! ```text
 //!             ┌───────────── node 1 ─────────────┐                 ┌──── node 2 ────┐
@@ -52,10 +53,10 @@
 //! **Loss.** When a connection breaks, its queued and unacknowledged frames are lost, and the node
 //! gets [`TransportEvent::Unreachable`](consensus_api::TransportEvent::Unreachable). Until
 //! [`TransportEvent::Connected`](consensus_api::TransportEvent::Connected), frames to that peer are
-//! refused, because they would be stale when delivered. The loss of a bulk connection is not
-//! reported: the node requests the lost data again. A new connection delivers nothing before its
-//! predecessor is revoked. A connection whose pings get no response is closed. If the peer's
-//! machine then refuses a new connection, the node also gets
+//! refused, because they would be stale when delivered. The loss of a connection for bulk data or
+//! large frames is not reported: the node requests the lost data again. A new connection delivers
+//! nothing before its predecessor is revoked. A connection whose pings get no response is closed.
+//! If the peer's machine then refuses a new connection, the node also gets
 //! [`TransportEvent::Down`](consensus_api::TransportEvent::Down).
 //!
 //! **Bounds.** Each outbox is bounded in bytes per lane; a full outbox refuses frames. The inbox is

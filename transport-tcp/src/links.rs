@@ -1,5 +1,5 @@
-//! [`Links`]: the peers that this node dials, with two connections each. Every connection has its
-//! own outbox (send queue).
+//! [`Links`]: the peers that this node dials, with up to three connections each. Every connection
+//! has its own outbox (send queue).
 //!
 //! A *lane* is the priority class of a frame: control, data or bulk.
 
@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use consensus_api::{
-    Frame, Lane, NodeId, PeerConnection, PeerRefusal, PeerRefusalKind, SendError, StoreId,
+    ConnectionState, Frame, Lane, NodeId, PeerConnection, PeerRefusal, PeerRefusalKind, SendError,
+    StoreId,
 };
 use credentials::SharedDialer;
 use tokio::runtime::Handle;
@@ -46,7 +47,10 @@ struct Link {
     /// The outbox for the bulk lane, whose separate connection keeps large transfers from delaying
     /// consensus messages.
     bulk: Arc<Outbox>,
-    dialers: [AbortHandle; 2],
+    /// The outbox for large frames. It is open while the consensus connection is, if the peer
+    /// accepts a connection for large frames.
+    large: Arc<Outbox>,
+    dialers: [AbortHandle; 3],
 }
 
 impl Links {
@@ -108,6 +112,7 @@ impl Links {
         let addresses = Arc::new(addresses);
         let consensus = Arc::new(Outbox::new(&self.registry.config));
         let bulk = Arc::new(Outbox::new(&self.registry.config));
+        let large = Arc::new(Outbox::new(&self.registry.config));
         let mut dial = |purpose, outbox: &Arc<Outbox>| {
             let dialer = Dialer {
                 registry: Arc::clone(&self.registry),
@@ -116,6 +121,7 @@ impl Links {
                 streams: self.dialer.clone(),
                 purpose,
                 outbox: Arc::clone(outbox),
+                large_outbox: Arc::clone(&large),
                 secret_refused: AtomicBool::new(false),
                 has_recorded_refusal: AtomicBool::new(false),
             };
@@ -125,6 +131,7 @@ impl Links {
         let dialers = [
             dial(Purpose::Consensus, &consensus),
             dial(Purpose::Bulk, &bulk),
+            dial(Purpose::Large, &large),
         ];
         self.by_peer.insert(
             peer,
@@ -132,6 +139,7 @@ impl Links {
                 addresses,
                 consensus,
                 bulk,
+                large,
                 dialers,
             },
         );
@@ -164,6 +172,16 @@ impl Links {
         match lane {
             Lane::Control | Lane::Data => link.consensus.try_push(lane, frame),
             Lane::Bulk => link.bulk.try_push(lane, frame),
+        }
+    }
+
+    /// Queues a frame for the connection of large frames, or else in the data lane.
+    pub(crate) fn send_large(&self, to: NodeId, frame: Frame) -> Result<(), SendError> {
+        let link = self.by_peer.get(&to).ok_or(SendError::UnknownPeer)?;
+        if link.large.connection_state() == ConnectionState::Open {
+            link.large.try_push(Lane::Data, frame)
+        } else {
+            link.consensus.try_push(Lane::Data, frame)
         }
     }
 

@@ -22,7 +22,7 @@ use crate::caller::Caller;
 use crate::config::TcpConfig;
 use crate::dialled_process::DialledProcess;
 use crate::frame::MESSAGE_BYTES_MAX;
-use crate::hello::{Hello, Purpose};
+use crate::hello::{Hello, Purpose, feature};
 use crate::inbox::Inbox;
 use crate::peer_processes::{PeerProcess, PeerProcesses};
 use crate::refusal::{Refusal, kind_of};
@@ -114,10 +114,9 @@ impl Registry {
 
     /// Builds this node's hello for a connection with `to`.
     pub(crate) fn hello(&self, to: NodeId, purpose: Purpose) -> io::Result<Hello> {
-        let hello = Hello {
-            port: self.port,
-            ..Hello::new(&self.identity, to, purpose, MESSAGE_BYTES_MAX)
-        };
+        let mut hello = Hello::new(&self.identity, to, purpose, MESSAGE_BYTES_MAX);
+        hello.port = self.port;
+        hello.offers |= feature::LARGE;
         Ok(match self.security.nonce()? {
             Some(nonce) => hello.with_proof(nonce),
             None => hello,

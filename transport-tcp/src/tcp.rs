@@ -21,6 +21,7 @@ use tokio::sync::mpsc;
 
 use crate::acceptor::Acceptor;
 use crate::config::TcpConfig;
+use crate::frame::MESSAGE_BYTES_MAX;
 use crate::inbox::{Inbox, Item};
 use crate::links::Links;
 use crate::peers::Peers;
@@ -292,6 +293,13 @@ impl Transport for Tcp {
         }
     }
 
+    fn send_large(&mut self, to: NodeId, frame: Frame) -> Result<(), SendError> {
+        match ignore_poison(self.stage.get_mut()) {
+            Stage::Attached(links) => links.send_large(to, frame),
+            Stage::Bound(_) => Err(SendError::UnknownPeer),
+        }
+    }
+
     fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<TransportEvent> {
         if self.pending_events.is_empty() {
             self.inbox.take(&mut self.pending_events, cx);
@@ -304,6 +312,10 @@ impl Transport for Tcp {
 
     fn frame_bytes_max(&self) -> usize {
         self.config.frame_bytes_max
+    }
+
+    fn send_bytes_max(&self) -> usize {
+        MESSAGE_BYTES_MAX
     }
 
     fn set_address(&self, node: NodeId, address: &str) {

@@ -187,6 +187,7 @@ fn negotiation_is_symmetric() {
         version: 4,
         frame_bytes_max: 60,
         proofs: false,
+        has_large_path: false,
     };
     assert_eq!(peer_hello.agree(&local_hello), Ok(agreement));
     assert_eq!(local_hello.agree(&peer_hello), Ok(agreement));

@@ -10,7 +10,7 @@ use consensus_api::{
 use tokio::net::TcpListener;
 
 use crate::member::{Member, config, frame, identity, listen};
-use crate::raw_peer::{HELLO, REFUSAL, RawFrame, RawPeer, hello};
+use crate::raw_peer::{HELLO, REFUSAL, RawFrame, RawPeer, hello, offering_large};
 
 /// Long enough for several further attempts, which must not be reported.
 const QUIET_PERIOD: Duration = Duration::from_millis(300);
@@ -333,7 +333,7 @@ async fn outbound_incompatible_version_is_refused() {
     let port = a.tcp.local_addr().port().to_le_bytes();
     assert_eq!(
         raw_peer.read_frame().await.unwrap().head,
-        [&hello([1, 1], &me, 2)[..], &port].concat()
+        [&offering_large(hello([1, 1], &me, 2))[..], &port].concat()
     );
     raw_peer
         .write(&RawFrame::hello(&hello([7, 9], &identity(2), 1)).bytes())

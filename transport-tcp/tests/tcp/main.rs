@@ -12,6 +12,7 @@ mod delivery;
 mod floods;
 mod handshake;
 mod invalid_input;
+mod large_frames;
 mod member;
 mod moved;
 mod mutated_traffic;

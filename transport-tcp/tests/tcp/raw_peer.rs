@@ -94,6 +94,13 @@ pub(crate) fn hello(versions: [u8; 2], me: &Identity, to: u64) -> Vec<u8> {
     out
 }
 
+/// Adds the offer of a connection for large frames to the payload of a hello.
+pub(crate) fn offering_large(mut hello: Vec<u8>) -> Vec<u8> {
+    let offers_at = hello.len() - (4 + 4 + 32);
+    hello[offers_at] |= 4;
+    hello
+}
+
 /// A TCP connection on which a test sends and receives raw frames.
 pub(crate) struct RawPeer {
     pub(crate) stream: TcpStream,
