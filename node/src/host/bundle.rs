@@ -84,6 +84,17 @@ pub(crate) fn put_last_frame(group: GroupId, head: &Bytes, out: &mut BytesMut) {
     head.put(out);
 }
 
+/// Returns a bundle that holds only `frame`, without a copy of the frame's body.
+pub(crate) fn of_frame(group: GroupId, frame: Frame) -> Frame {
+    let mut head = BytesMut::with_capacity(OVERHEAD_BYTES + frame.head.len());
+    KIND.put(&mut head);
+    put_last_frame(group, &frame.head, &mut head);
+    Frame {
+        head: head.freeze(),
+        body: frame.body,
+    }
+}
+
 /// Appends a signal.
 pub(crate) fn put_signal(signal: &Signal, out: &mut BytesMut) {
     signal.put(out);

@@ -54,12 +54,24 @@ impl Transport for HostChannel {
         transport.send(to, lane, frame)
     }
 
+    fn send_large(&mut self, to: NodeId, frame: Frame) -> Result<(), SendError> {
+        let transport = &mut self.0.transport;
+        if to == transport.shared.settings.node {
+            return Err(SendError::UnknownPeer);
+        }
+        transport.send_large(to, frame)
+    }
+
     fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<TransportEvent> {
         self.0.transport.poll_arrival(cx)
     }
 
     fn frame_bytes_max(&self) -> usize {
         self.0.transport.frame_bytes_max()
+    }
+
+    fn send_bytes_max(&self) -> usize {
+        self.0.transport.send_bytes_max()
     }
 
     fn check_address(&self, address: &str) -> Result<String, TransportError> {

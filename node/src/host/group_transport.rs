@@ -17,7 +17,7 @@ use consensus_api::{
 };
 use replica::internal::StopCause;
 
-use crate::host::bundle::OVERHEAD_BYTES;
+use crate::host::bundle::{self, OVERHEAD_BYTES};
 use crate::host::link::GROUPS_MAX;
 use crate::host::mailbox::Mailbox;
 use crate::host::shared::HostShared;
@@ -105,6 +105,35 @@ impl GroupTransport {
         }
         self.shared.with_transport(call).unwrap_or_default()
     }
+
+    /// Passes a frame straight to the host's transport, so that the group gets the transport's
+    /// result. The frame of a group other than 0 gets a bundle of its own.
+    fn send_alone(
+        &self,
+        frame: Frame,
+        send: impl FnOnce(&mut dyn Transport, Frame) -> Result<(), SendError>,
+    ) -> Result<(), SendError> {
+        if self.is_detached {
+            return Err(SendError::Unreachable);
+        }
+        let frame = if self.group == GroupId::ZERO {
+            frame
+        } else {
+            bundle::of_frame(self.group, frame)
+        };
+        self.shared
+            .with_transport(|transport| send(transport, frame))
+            .unwrap_or(Err(SendError::Unreachable))
+    }
+
+    /// Returns the size of the group's largest frame within a frame of `bytes_max` bytes.
+    fn without_overhead(&self, bytes_max: usize) -> usize {
+        if self.group == GroupId::ZERO {
+            bytes_max
+        } else {
+            bytes_max.saturating_sub(OVERHEAD_BYTES)
+        }
+    }
 }
 
 impl Transport for GroupTransport {
@@ -116,16 +145,16 @@ impl Transport for GroupTransport {
         if self.is_detached {
             return Err(SendError::Unreachable);
         }
-        if self.group == GroupId::ZERO {
-            return self
-                .shared
-                .with_transport(|transport| transport.send(to, lane, frame))
-                .unwrap_or(Err(SendError::Unreachable));
-        }
-        if frame.len() > self.frame_bytes_max() {
-            return Err(SendError::TooLarge);
+        // The log may hold entries of members with higher limits. The transport decides whether it
+        // carries them.
+        if self.group == GroupId::ZERO || frame.len() > self.frame_bytes_max() {
+            return self.send_alone(frame, |transport, frame| transport.send(to, lane, frame));
         }
         self.shared.send(self.group, to, lane, frame)
+    }
+
+    fn send_large(&mut self, to: NodeId, frame: Frame) -> Result<(), SendError> {
+        self.send_alone(frame, |transport, frame| transport.send_large(to, frame))
     }
 
     fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<TransportEvent> {
@@ -138,15 +167,14 @@ impl Transport for GroupTransport {
     }
 
     fn frame_bytes_max(&self) -> usize {
-        let overhead = if self.group == GroupId::ZERO {
-            0
-        } else {
-            OVERHEAD_BYTES
-        };
-        self.shared
-            .settings
-            .frame_bytes_max
-            .saturating_sub(overhead)
+        self.without_overhead(self.shared.settings.frame_bytes_max)
+    }
+
+    fn send_bytes_max(&self) -> usize {
+        let bytes_max = self
+            .shared
+            .with_transport(|transport| transport.send_bytes_max());
+        self.without_overhead(bytes_max.unwrap_or(self.shared.settings.frame_bytes_max))
     }
 
     /// Sets a peer's address. An address from a group other than 0 may be stale, so it is only a
