@@ -155,6 +155,7 @@ impl<E: Engine> Driver<E> {
             // their order.
             let sent = match blocked {
                 Some(error) if frame.forwards.is_some() => Err(error),
+                _ if frame.uses_large_path => self.transport.send_large(frame.to, frame.frame),
                 _ => self.transport.send(frame.to, frame.lane, frame.frame),
             };
             if let Err(error) = sent {
@@ -164,7 +165,11 @@ impl<E: Engine> Driver<E> {
                     blocked = Some(error);
                 }
                 self.metrics.dropped();
-                self.replica.not_sent(now, frame.to, frame.forwards, error);
+                if error == SendError::TooLarge && frame.forwards.is_none() {
+                    self.replica.frame_too_large(now, frame.to, bytes);
+                } else {
+                    self.replica.not_sent(now, frame.to, frame.forwards, error);
+                }
             } else {
                 self.metrics.sent(lane, bytes);
             }

@@ -98,13 +98,16 @@ pub(crate) enum PeerMessage<M> {
     /// The sender's version. `asks` requests the receiver's version. `schema` is the digest of the
     /// sender's command schema, or 0 if that is unknown. `supports_placement` says whether the
     /// sender can decode a [`Placement`](Self::Placement), and `supports_health` whether it
-    /// responds to a [`HealthQuery`](Self::HealthQuery). Release 0.1.0 drops this message.
+    /// responds to a [`HealthQuery`](Self::HealthQuery). `supports_large` says whether the sender
+    /// can decode a [`Probe`](Self::Probe) and [`ForwardRefusal::TooLarge`]. Release 0.1.0 drops
+    /// this message.
     Version {
         version: ClusterVersion,
         asks: bool,
         schema: u32,
         supports_placement: bool,
         supports_health: bool,
+        supports_large: bool,
     },
     /// The checksum of the sender's initial state. Release 0.1.0 drops this message.
     StateChecksum(StateChecksum),
@@ -128,6 +131,20 @@ pub(crate) enum PeerMessage<M> {
     HealthQuery { check_id: u64 },
     /// The response to a `HealthQuery`. The attachment is a [`MemberReport`](crate::MemberReport).
     HealthReport { check_id: u64 },
+    /// Follows frames with entries on their path, and requests a `ProbeAck`.
+    Probe(ProbeId),
+    /// The response to a `Probe`: the frames before the probe are lost, or have been handled and
+    /// their writes are durable.
+    ProbeAck(ProbeId),
+}
+
+/// The ID of a [`PeerMessage::Probe`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct ProbeId {
+    /// The incarnation of the node that sent the probe.
+    pub(crate) incarnation: Incarnation,
+    /// A number that increases with each probe of that incarnation.
+    pub(crate) number: u64,
 }
 
 /// A peer message that does not come from the engine.
@@ -172,13 +189,16 @@ pub(crate) enum ForwardRefusal {
     ClockAhead,
     /// The leader's disk is full.
     StorageFull,
+    /// The entry needs frames of `bytes` bytes, and the leader's transport sends at most
+    /// `bytes_max` bytes.
+    TooLarge { bytes: u64, bytes_max: u64 },
 }
 
 impl<M: Message> PeerMessage<M> {
     pub(crate) fn lane(&self) -> Lane {
         match self {
             Self::Engine(message) => message.lane(),
-            Self::Forward { .. } => Lane::Data,
+            Self::Forward { .. } | Self::Probe(_) => Lane::Data,
             Self::Chunk { .. } => Lane::Bulk,
             Self::ForwardRefused { .. }
             | Self::AdminRequest { .. }
@@ -198,6 +218,7 @@ impl<M: Message> PeerMessage<M> {
             | Self::Placement(_)
             | Self::HealthQuery { .. }
             | Self::HealthReport { .. }
+            | Self::ProbeAck(_)
             | Self::Members(_)
             | Self::PayloadSchema(_)
             | Self::StateChecksum(_)

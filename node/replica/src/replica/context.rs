@@ -9,13 +9,14 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use consensus_api::{
-    Capabilities, EngineStatus, Generation, Identity, LogTime, Membership, Message, NodeId,
+    Capabilities, EngineStatus, Generation, Identity, Lane, LogTime, Membership, Message, NodeId,
     Outgoing, ProposalId, Role, Time,
 };
 
 use crate::config::NodeConfig;
 use crate::message::attachment::Attachment;
 use crate::message::peer_message::{NodeMessage, PeerMessage};
+use crate::replica::large_frames::paths::LargePaths;
 use crate::replica::outputs::{Action, OutgoingFrame};
 use crate::replica::quiescence::Activity;
 use crate::replica::stored_origin::StoredOrigin;
@@ -48,6 +49,8 @@ pub(crate) struct Context {
     pub(crate) warnings: Warnings,
     /// The frames that the driver has not collected yet.
     pub(crate) frames: Vec<OutgoingFrame>,
+    /// Chooses the path of each frame of the data lane.
+    pub(crate) large_paths: LargePaths,
     /// The actions that the driver has not collected yet.
     pub(crate) actions: Vec<Action>,
     /// The buffer that frame heads are split from, so that a head needs no allocation of its own.
@@ -82,6 +85,7 @@ impl Context {
             led: None,
             warnings: Warnings::default(),
             frames: Vec::new(),
+            large_paths: LargePaths::default(),
             actions: Vec::new(),
             scratch: BytesMut::new(),
         }
@@ -150,16 +154,35 @@ impl Context {
         attachment: Attachment,
         forwards: Option<u64>,
     ) {
+        let frame = self.encode(to, message, attachment, forwards);
+        if frame.lane == Lane::Data && self.large_paths.is_needed_for(&frame.frame) {
+            self.large_paths
+                .route(self.now, &self.config, frame, &mut self.frames);
+        } else {
+            self.frames.push(frame);
+        }
+    }
+
+    /// Returns the frame of a message, for the message's lane.
+    #[inline]
+    pub(crate) fn encode<M: Message>(
+        &mut self,
+        to: NodeId,
+        message: &PeerMessage<M>,
+        attachment: Attachment,
+        forwards: Option<u64>,
+    ) -> OutgoingFrame {
         if self.scratch.capacity() < HEAD_BYTES {
             self.scratch.reserve(HEADS_BYTES);
         }
         let frame = message.to_frame(self.identity.store, attachment, &mut self.scratch);
-        self.frames.push(OutgoingFrame {
+        OutgoingFrame {
             to,
             lane: message.lane(),
             frame,
             forwards,
-        });
+            uses_large_path: false,
+        }
     }
 
     /// Logs a warning for the operator, and keeps it for the node's status.

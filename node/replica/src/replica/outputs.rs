@@ -82,6 +82,9 @@ pub struct OutgoingFrame {
     /// The sequence number of the proposal that the frame forwards, if any.
     #[doc(hidden)]
     pub forwards: Option<u64>,
+    /// Whether to pass the frame to [`send_large`](consensus_api::Transport::send_large).
+    #[doc(hidden)]
+    pub uses_large_path: bool,
 }
 
 /// Work for the state machine.

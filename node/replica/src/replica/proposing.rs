@@ -108,6 +108,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             versions.send_schema_digest(from, &mut self.cx);
             return refuse(proposal, ForwardRefusal::NotLeader, &mut self.cx);
         }
+        if let Some(reason) = self.refusal_of_size(&entry) {
+            return refuse(proposal, reason, &mut self.cx);
+        }
         if self.log.disk_space.is_full() {
             return refuse(proposal, ForwardRefusal::StorageFull, &mut self.cx);
         }
@@ -136,7 +139,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             }
             (None, SendError::TooLarge) => {
                 self.cx.warn(format!(
-                    "a frame was dropped: it is larger than node {to} accepts"
+                    "a frame for node {to} was dropped: the transport refused it as too large"
                 ));
             }
             (None, SendError::Full) => self.step(Event::Unreachable(to)),

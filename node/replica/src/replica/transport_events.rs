@@ -62,6 +62,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 self.members.versions.peer_unreachable(now, peer);
                 self.members.peers.records.peer_unreachable(peer);
                 self.forget_health_peer(peer);
+                self.cx
+                    .large_paths
+                    .peer_unreachable(peer, &mut self.cx.frames);
                 self.step(Event::Unreachable(peer));
             }
             TransportEvent::Down(peer) => self.record_down(now, peer),
@@ -239,7 +242,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 reason,
             } => {
                 if incarnation == own_incarnation {
-                    self.requests.forward_refused(sequence, reason, cx);
+                    self.requests.forward_refused(from, sequence, reason, cx);
                 }
             }
             PeerMessage::Read {
@@ -305,6 +308,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             PeerMessage::HealthReport { check_id } => {
                 self.health_report_received(from, check_id, &attachment.into_bytes());
             }
+            PeerMessage::Probe(id) => self.probe_received(from, id),
+            PeerMessage::ProbeAck(id) => self.probe_acknowledged(from, id),
             PeerMessage::StoreQuery
             | PeerMessage::Hello
             | PeerMessage::StoreVerdict { .. }
@@ -373,7 +378,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 schema,
                 supports_placement,
                 supports_health,
+                supports_large,
             } => {
+                cx.large_paths
+                    .version_received(cx.now, from, supports_large, &mut cx.frames);
                 if let Some(placement) = &mut self.placement {
                     placement.version_received(from, supports_placement);
                 }

@@ -14,7 +14,7 @@ use crate::legacy::clock_query::{ReadOrQuery, time_of_query};
 use crate::legacy::reserved_stores::Subject;
 use crate::message::attachment::Attachment;
 use crate::message::peer_message::{
-    ClockMessage, ClockReading, ForwardRefusal, PeerMessage, TransferProgress,
+    ClockMessage, ClockReading, ForwardRefusal, PeerMessage, ProbeId, TransferProgress,
 };
 use crate::message::placement::{self, PlacementMessage};
 
@@ -47,6 +47,8 @@ wire!(enum PeerMessage<M: Message> {
     20 => Applied { 0: index },
     23 => HealthQuery { check_id },
     24 => HealthReport { check_id },
+    25 => Probe { 0: id },
+    26 => ProbeAck { 0: id },
 } put(out) {
     Self::Read { incarnation, id, lease } => {
         put_read(*incarnation, ReadOrQuery::Read { id: *id, lease: *lease }, out)
@@ -70,8 +72,8 @@ wire!(enum PeerMessage<M: Message> {
     Self::Hello => put_verdict(Subject::Hello, &[0_u8; 16], out),
     Self::StateChecksum(checksum) => put_verdict(Subject::StateChecksum, checksum, out),
     Self::DurableStates { of } => put_verdict(Subject::DurableStates, of, out),
-    Self::Version { version, asks, schema, supports_placement, supports_health } => {
-        let flags = [*asks, *supports_placement, *supports_health, false].map(u8::from);
+    Self::Version { version, asks, schema, supports_placement, supports_health, supports_large } => {
+        let flags = [*asks, *supports_placement, *supports_health, *supports_large].map(u8::from);
         put_verdict(Subject::Version, &VersionFields { version: *version, flags, schema: *schema }, out)
     }
     Self::Placement(message) => message.put_fields(out),
@@ -93,6 +95,12 @@ wire!(enum ForwardRefusal {
     1 => NotLeader {},
     2 => ClockAhead {},
     3 => StorageFull {},
+    4 => TooLarge { bytes, bytes_max },
+});
+
+wire!(ProbeId {
+    incarnation,
+    number
 });
 
 wire!(enum TransferProgress {
@@ -111,8 +119,8 @@ wire!(MarkFields for SnapshotMark { index, generation, membership as Rest });
 /// The fields of a [`PeerMessage::Version`] in their encoded form.
 struct VersionFields {
     version: ClusterVersion,
-    /// `asks`, `supports_placement` and `supports_health`, each in the lowest bit of a byte, and an
-    /// unused byte.
+    /// `asks`, `supports_placement`, `supports_health` and `supports_large`, each in the lowest bit
+    /// of a byte.
     flags: [u8; 4],
     schema: u32,
 }
@@ -260,13 +268,15 @@ fn take_verdict<M>(from: &mut Bytes) -> Result<PeerMessage<M>, MessageError> {
                 flags,
                 schema,
             } = Wire::take(from)?;
-            let [asks, supports_placement, supports_health, _] = flags.map(|byte| byte & 1 != 0);
+            let [asks, supports_placement, supports_health, supports_large] =
+                flags.map(|byte| byte & 1 != 0);
             PeerMessage::Version {
                 version,
                 asks,
                 schema,
                 supports_placement,
                 supports_health,
+                supports_large,
             }
         }
     })

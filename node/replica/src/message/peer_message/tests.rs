@@ -76,6 +76,7 @@ fn golden() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
                 schema: 4,
                 supports_placement: false,
                 supports_health: false,
+                supports_large: false,
             },
             "0b 76657273696f6e206f66206e6f64653a 02 01000000 02000000 00000000 04000000",
         ),
@@ -86,6 +87,7 @@ fn golden() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
                 schema: 0,
                 supports_placement: true,
                 supports_health: true,
+                supports_large: false,
             },
             "0b 76657273696f6e206f66206e6f64653a 02 01000000 02000000 01010100 00000000",
         ),
@@ -119,9 +121,55 @@ fn golden() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
         .chain(clock_messages)
         .chain(member_messages)
         .chain(to_reserved_stores)
+        .chain(large_frame_messages())
         .chain(placement_messages())
         .chain(placement_reasons())
         .collect()
+}
+
+fn large_frame_messages() -> [(PeerMessage<TestMessage>, &'static str); 4] {
+    let incarnation = Incarnation(8);
+    let id = ProbeId {
+        incarnation,
+        number: 3,
+    };
+    let version = PeerMessage::Version {
+        version: ClusterVersion {
+            core: 1,
+            machine: 2,
+        },
+        asks: false,
+        schema: 0,
+        supports_placement: false,
+        supports_health: false,
+        supports_large: true,
+    };
+    let refusal = PeerMessage::ForwardRefused {
+        incarnation,
+        sequence: 4,
+        reason: ForwardRefusal::TooLarge {
+            bytes: 6,
+            bytes_max: 5,
+        },
+    };
+    [
+        (
+            PeerMessage::Probe(id),
+            "19 0800000000000000 0300000000000000",
+        ),
+        (
+            PeerMessage::ProbeAck(id),
+            "1a 0800000000000000 0300000000000000",
+        ),
+        (
+            version,
+            "0b 76657273696f6e206f66206e6f64653a 02 01000000 02000000 00000001 00000000",
+        ),
+        (
+            refusal,
+            "03 0800000000000000 0400000000000000 04 0600000000000000 0500000000000000",
+        ),
+    ]
 }
 
 fn placement_messages() -> [(PeerMessage<TestMessage>, &'static str); 3] {
@@ -493,7 +541,7 @@ fn unusual_flags_and_unused_fields_are_accepted() {
         ),
         (
             format!("{version} 030201ff 00000000"),
-            format!("{version} 01000100 00000000"),
+            format!("{version} 01000101 00000000"),
         ),
         (
             format!("{ADMIN} 06 0500000000000000"),

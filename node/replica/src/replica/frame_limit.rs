@@ -1,0 +1,144 @@
+//! [`FrameLimit`]: keeps entries that the transport cannot send out of the log, and reports such
+//! entries that are in the log already.
+//!
+//! The options guarantee that a node can send its own entries. The members' limits differ during a
+//! rolling change, so a node may be unable to send the entries of another member.
+
+use consensus_api::health::{Condition, ProblemKind};
+use consensus_api::{Engine, Entry, Error, NodeId, Time};
+
+use crate::config::{FRAME_OVERHEAD_BYTES, NodeConfig};
+use crate::message::peer_message::ForwardRefusal;
+use crate::replica::Replica;
+
+/// Maximum bytes that a frame adds to the body of an entry. The other half of the overhead is for
+/// what the body adds to a command, so the entries of a member with equal limits always fit.
+const HEAD_BYTES_MAX: usize = FRAME_OVERHEAD_BYTES / 2;
+
+/// The transport's limit on the size of a frame, and the frames that it has refused.
+#[derive(Debug)]
+pub(crate) struct FrameLimit {
+    /// The size in bytes of the largest frame that the transport sends.
+    bytes_max: usize,
+    /// The last refused frame for each peer.
+    refused: Vec<RefusedFrame>,
+}
+
+/// A frame that the transport has refused as too large.
+#[derive(Clone, Copy, Debug)]
+struct RefusedFrame {
+    to: NodeId,
+    bytes: usize,
+    at: Time,
+}
+
+impl RefusedFrame {
+    /// Returns whether the peer still needs the frame. An engine sends the frame again within a few
+    /// heartbeats for as long as that is so.
+    fn is_current(&self, now: Time, config: &NodeConfig) -> bool {
+        now.since(self.at) < config.request_deadline
+    }
+}
+
+impl Default for FrameLimit {
+    fn default() -> Self {
+        Self {
+            bytes_max: usize::MAX,
+            refused: Vec::new(),
+        }
+    }
+}
+
+impl FrameLimit {
+    /// Returns a condition for each peer that needs an entry which this node cannot send to it.
+    pub(crate) fn conditions(&self, now: Time, config: &NodeConfig) -> Vec<Condition> {
+        self.refused
+            .iter()
+            .filter(|frame| frame.is_current(now, config))
+            .map(|frame| self.condition(frame))
+            .collect()
+    }
+
+    /// Describes a refused frame, and names the node whose limit is too low.
+    fn condition(&self, &RefusedFrame { to, bytes, .. }: &RefusedFrame) -> Condition {
+        let bytes_max = self.bytes_max;
+        let (limit, owner) = if bytes > bytes_max {
+            let limit = format!("its own transport sends at most {bytes_max}");
+            (limit, "this node".to_owned())
+        } else {
+            (format!("node {to} accepts less"), format!("node {to}"))
+        };
+        let cause = format!(
+            "it cannot send an entry to node {to}: the frame has {bytes} bytes, and {limit}"
+        );
+        let remedy = format!("restart {owner} with a transport that carries larger frames");
+        Condition::warning(ProblemKind::EntryTooLarge, cause, remedy).subject(format!("node {to}"))
+    }
+}
+
+/// Returns the error of a forwarded proposal that needs larger frames than `leader` sends.
+pub(crate) fn too_large_for_leader(leader: NodeId, bytes: u64, bytes_max: u64) -> Error {
+    let reason = format!(
+        "the request needs a frame of {bytes} bytes, and the transport of the leader, node \
+         {leader}, sends at most {bytes_max}: raise the frame limit of all members, or send less"
+    );
+    Error::Refused { reason }
+}
+
+#[doc(hidden)]
+impl<E: Engine, P, R> Replica<E, P, R> {
+    /// Sets the size in bytes of the largest frame that the transport sends.
+    pub const fn set_send_bytes_max(&mut self, bytes_max: usize) {
+        self.frame_limit.bytes_max = bytes_max;
+    }
+
+    /// Reports that the transport refused a frame of `bytes` bytes as too large. The frame forwards
+    /// no proposal.
+    pub fn frame_too_large(&mut self, now: Time, to: NodeId, bytes: usize) {
+        self.cx.now = now;
+        let frame = RefusedFrame { to, bytes, at: now };
+        let refused = &mut self.frame_limit.refused;
+        refused.retain(|earlier| earlier.is_current(now, &self.cx.config));
+        if let Some(earlier) = refused.iter_mut().find(|earlier| earlier.to == to) {
+            *earlier = frame;
+            return;
+        }
+        refused.push(frame);
+        let Condition { cause, remedy, .. } = self.frame_limit.condition(&frame);
+        let me = self.cx.identity.node;
+        self.cx.warn(format!("node {me}: {cause}; {remedy}"));
+    }
+}
+
+impl<E: Engine, P, R> Replica<E, P, R> {
+    /// Returns the response to a forwarded entry that this leader could not replicate. Returns
+    /// `None` if the entry fits into a frame.
+    pub(super) fn refusal_of_size(&mut self, entry: &Entry) -> Option<ForwardRefusal> {
+        let bytes = entry.body.len() + HEAD_BYTES_MAX;
+        let bytes_max = self.frame_limit.bytes_max;
+        if bytes <= bytes_max {
+            return None;
+        }
+        let from = entry.proposal.node;
+        Some(match self.cx.large_paths.is_supported_by(from) {
+            Some(true) => ForwardRefusal::TooLarge {
+                bytes: bytes as u64,
+                bytes_max: bytes_max as u64,
+            },
+            // Earlier releases know no other refusal that ends a request.
+            Some(false) => {
+                self.cx.warn(format!(
+                    "a request of node {from} was refused, which that node reports as a full disk: \
+                     this node's transport sends frames of at most {bytes_max} bytes; raise its \
+                     frame limit"
+                ));
+                ForwardRefusal::StorageFull
+            }
+            // The sender reports its version before it retries.
+            None => {
+                self.members.versions.send_version(from, true, &mut self.cx);
+                ForwardRefusal::NotLeader
+            }
+        })
+    }
+}

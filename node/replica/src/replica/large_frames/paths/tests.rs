@@ -1,0 +1,165 @@
+//! Tests of the stages of a path, with lost and late probes.
+
+use consensus_api::Lane;
+
+use super::*;
+
+const PEER: NodeId = NodeId(2);
+const LARGE: usize = 300 << 10;
+
+/// The paths of a sender, with its clock.
+#[derive(Default)]
+struct Sender {
+    paths: LargePaths,
+    config: NodeConfig,
+    now: Time,
+    out: Vec<OutgoingFrame>,
+}
+
+impl Sender {
+    /// Returns a sender whose path is open, with the large entry 1 and probe 2 in transit.
+    fn with_open_path() -> Self {
+        let mut sender = Self::default();
+        sender.report_version(true);
+        sender.send(1, LARGE);
+        assert_eq!(sender.tick(), Some(probe(1, false)));
+        sender.acknowledge(1);
+        assert_eq!(sender.tick(), Some(probe(2, true)));
+        assert_eq!(sender.sent(), [(1, true)]);
+        sender
+    }
+
+    /// Sends a frame of `bytes` bytes with the entry `index`.
+    fn send(&mut self, index: u8, bytes: usize) {
+        let frame = OutgoingFrame {
+            to: PEER,
+            lane: Lane::Data,
+            frame: Frame {
+                head: vec![index].into(),
+                body: vec![0; bytes].into(),
+            },
+            forwards: None,
+            uses_large_path: false,
+        };
+        self.paths
+            .route(self.now, &self.config, frame, &mut self.out);
+        let index = Index(index.into());
+        self.paths.record_entries(PEER, index, index);
+    }
+
+    /// Advances the clock to the deadline, and returns the query that is then due.
+    fn tick(&mut self) -> Option<Query> {
+        self.now = self.paths.deadline();
+        self.paths.tick(self.now, &self.config, PEER, &mut self.out)
+    }
+
+    fn acknowledge(&mut self, number: u64) {
+        self.paths
+            .acknowledged(self.now, &self.config, PEER, number, &mut self.out);
+    }
+
+    fn report_version(&mut self, is_supported: bool) {
+        self.paths
+            .version_received(self.now, PEER, is_supported, &mut self.out);
+    }
+
+    /// Takes the entry of each sent frame, and whether the frame uses the path for large frames.
+    fn sent(&mut self) -> Vec<(u8, bool)> {
+        let frames = self.out.drain(..);
+        frames
+            .map(|frame| (frame.frame.head[0], frame.uses_large_path))
+            .collect()
+    }
+}
+
+const fn probe(number: u64, uses_large_path: bool) -> Query {
+    Query::Probe {
+        number,
+        uses_large_path,
+    }
+}
+
+#[test]
+fn frames_change_path_only_after_previous_path_is_empty() {
+    let mut sender = Sender::default();
+    sender.send(1, 10);
+    sender.send(2, LARGE);
+    sender.send(3, 10);
+    assert_eq!(sender.tick(), Some(Query::Version));
+    sender.report_version(true);
+    assert_eq!(sender.tick(), Some(probe(1, false)));
+    assert_eq!(sender.sent(), [(1, false)]);
+    sender.acknowledge(1);
+    assert_eq!(sender.tick(), Some(probe(2, true)));
+    sender.acknowledge(2);
+    sender.send(4, 10);
+    assert_eq!(sender.tick(), Some(probe(3, true)));
+    sender.send(5, 10);
+    sender.acknowledge(2);
+    assert_eq!(sender.sent(), [(2, true), (3, true), (4, true)]);
+    sender.acknowledge(3);
+    assert_eq!(sender.sent(), [(5, false)]);
+    assert_eq!(sender.paths.deadline(), Time::MAX);
+}
+
+#[test]
+fn entry_is_in_transit_until_a_later_probe_is_acknowledged() {
+    let mut sender = Sender::with_open_path();
+    for number in 3..100 {
+        assert_eq!(sender.tick(), Some(probe(number, true)));
+    }
+    sender.send(2, 10);
+    sender.acknowledge(1);
+    assert!(sender.paths.is_in_transit(PEER, Index(1)));
+    sender.acknowledge(99);
+    assert!(!sender.paths.is_in_transit(PEER, Index(1)));
+    assert!(sender.paths.is_in_transit(PEER, Index(2)));
+}
+
+#[test]
+fn large_frame_on_closing_path_opens_it_again() {
+    let mut sender = Sender::with_open_path();
+    sender.acknowledge(2);
+    assert_eq!(sender.tick(), Some(probe(3, true)));
+    sender.send(2, 10);
+    sender.send(3, LARGE);
+    sender.acknowledge(3);
+    sender.send(4, 10);
+    assert_eq!(sender.sent(), [(2, true), (3, true), (4, true)]);
+    assert!(sender.paths.is_in_transit(PEER, Index(3)));
+}
+
+#[test]
+fn held_frames_without_response_are_sent_after_timeout() {
+    for is_supported in [false, true] {
+        let mut sender = Sender::default();
+        if is_supported {
+            sender.report_version(true);
+        }
+        sender.send(1, LARGE);
+        while sender.out.is_empty() {
+            let query = sender.tick();
+            assert!(is_supported || !matches!(query, Some(Query::Probe { .. })));
+        }
+        assert_eq!(sender.now, Time::ZERO + sender.config.election_timeout_min);
+        assert_eq!(sender.sent(), [(1, is_supported)]);
+    }
+}
+
+#[test]
+fn peer_of_earlier_release_gets_frames_on_data_lane() {
+    let mut sender = Sender::default();
+    sender.send(1, LARGE);
+    sender.report_version(false);
+    sender.send(2, LARGE);
+    assert_eq!(sender.sent(), [(1, false), (2, false)]);
+    assert_eq!(sender.paths.deadline(), Time::MAX);
+}
+
+#[test]
+fn unreachable_peer_has_nothing_in_transit_and_no_version() {
+    let mut sender = Sender::with_open_path();
+    sender.paths.peer_unreachable(PEER, &mut sender.out);
+    assert!(!sender.paths.is_in_transit(PEER, Index(1)));
+    assert_eq!(sender.paths.is_supported_by(PEER), None);
+}
