@@ -153,6 +153,7 @@ impl<E: Engine> Driver<E> {
         let batcher = Batcher::new(replica.config().batch_delay_max);
         let now = clock.now();
         replica.enable_health_checks(now);
+        replica.set_send_bytes_max(transport.send_bytes_max());
         Self {
             health: HealthMonitor::new(next_periodic_check(&replica, now)),
             replica,

@@ -112,6 +112,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             log.slow_syncs.condition(now, in_flight, &cx.config)
         };
         findings.conditions.extend(disk);
+        findings
+            .conditions
+            .extend(self.frame_limit.conditions(now, &cx.config));
+        findings
+            .conditions
+            .extend(self.commit_watch.condition(now, cx));
         local::add_findings(&mut report, findings, &cx.config);
         self.health
             .get_or_insert_default()

@@ -12,9 +12,12 @@
 mod accessors;
 pub(crate) mod apply;
 mod attach;
+mod commit_watch;
 pub(crate) mod context;
 mod effects;
+mod frame_limit;
 mod health_checks;
+mod large_frames;
 pub(crate) mod log;
 mod log_time;
 pub(crate) mod members;
@@ -49,8 +52,11 @@ pub use recovery::ReplicaSetup;
 use crate::message::digest;
 use crate::read_level::ReadLevel;
 use crate::replica::apply::Apply;
+use crate::replica::commit_watch::CommitWatch;
 use crate::replica::context::{Context, move_all};
+use crate::replica::frame_limit::FrameLimit;
 use crate::replica::health_checks::HealthChecks;
+use crate::replica::large_frames::PendingProbe;
 use crate::replica::log::LogState;
 use crate::replica::log_time::LogClock;
 use crate::replica::members::steady::WatchedMembers;
@@ -114,6 +120,10 @@ pub struct Replica<E: Engine, P, R> {
     members: WatchedMembers<E::Options>,
     /// Detects a member that runs on an older state of its disk.
     rollback: RollbackGuard,
+    /// The probes of peers whose acknowledgements wait for a write, oldest first.
+    pending_probes: Vec<PendingProbe>,
+    frame_limit: FrameLimit,
+    commit_watch: CommitWatch,
     /// The earliest time at which this node, as a learner, reports its applied index again.
     report_applied_at: Time,
     /// Whether an unsent commit index waits for the next entries.
@@ -215,6 +225,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             let known = self.apply.queue.applied().min(self.cx.engine_status.commit);
             self.step(Event::Applied(known));
             self.step(Event::Tick);
+            self.commit_watch.observe(&self.cx);
         }
         self.requests.forwarding.backoff.clear_if_over(now);
         if self.cx.activity == Activity::Awake {
@@ -240,6 +251,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             self.release_held();
         }
         self.maintain_members(Self::review_members);
+        self.advance_large_frames();
         self.log.shrink_cache(self.apply.queue.is_restoring());
     }
 

@@ -33,7 +33,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Sets the level of background work.
-    pub const fn set_activity(&mut self, activity: Activity) {
+    pub fn set_activity(&mut self, activity: Activity) {
+        // A quiescent replica gets no connection events, so it misses the restarts of its peers.
+        if (self.cx.activity == Activity::Quiescent) != (activity == Activity::Quiescent) {
+            self.cx.large_paths.forget_versions();
+        }
         self.cx.activity = activity;
     }
 

@@ -13,7 +13,9 @@ use consensus_api::{
 
 use crate::config::NodeConfig;
 use crate::replica::apply::Apply;
+use crate::replica::commit_watch::CommitWatch;
 use crate::replica::context::Context;
+use crate::replica::frame_limit::FrameLimit;
 use crate::replica::log::LogState;
 use crate::replica::log_time::LogClock;
 use crate::replica::members::Members;
@@ -127,6 +129,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             transfers: SnapshotTransfers::new(config.election_timeout_min),
             members: WatchedMembers::new(members),
             rollback: RollbackGuard::new(&engine, identity.store, restored),
+            pending_probes: Vec::new(),
+            frame_limit: FrameLimit::default(),
+            commit_watch: CommitWatch::default(),
             report_applied_at: Time::ZERO,
             defers_commit_notice: false,
             stopped: None,

@@ -58,6 +58,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             },
             // A leader whose disk is full tries to transfer leadership again.
             log.disk_space.next_transfer(cx),
+            // A path for large frames is probed.
+            cx.large_paths.deadline(),
             // The timer of the state machine is due, or the labels are proposed again.
             self.scheduled_at(),
             if transfers.is_empty() {

@@ -266,6 +266,7 @@ impl Versions {
                 schema,
                 supports_placement: true,
                 supports_health,
+                supports_large: true,
             },
         );
     }

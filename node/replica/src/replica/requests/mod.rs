@@ -12,7 +12,9 @@ pub(crate) mod reads;
 pub(crate) mod waiting_list;
 
 use consensus_api::internal::mutation::mutated;
-use consensus_api::{Effects, Error, Generation, Identity, Index, Outcome, ReadId, Refusal};
+use consensus_api::{
+    Effects, Error, Generation, Identity, Index, NodeId, Outcome, ReadId, Refusal,
+};
 
 use self::forwarding::Forwarding;
 use self::proposals::{Proposals, TIMED_OUT};
@@ -20,6 +22,7 @@ use self::reads::Reads;
 use crate::config::NodeConfig;
 use crate::message::peer_message::{ForwardRefusal, PeerMessage};
 use crate::replica::context::Context;
+use crate::replica::frame_limit::too_large_for_leader;
 
 /// The pending requests of this node's clients, and the state for requests that other members
 /// forward.
@@ -166,10 +169,20 @@ impl<P, R> Requests<P, R> {
     }
 
     /// Handles the leader's final rejection of a forwarded proposal.
-    pub(crate) fn forward_refused(&mut self, sequence: u64, reason: ForwardRefusal, cx: &Context) {
+    pub(crate) fn forward_refused(
+        &mut self,
+        leader: NodeId,
+        sequence: u64,
+        reason: ForwardRefusal,
+        cx: &Context,
+    ) {
         match reason {
             ForwardRefusal::NotLeader => self.retry_later(sequence, cx),
             ForwardRefusal::StorageFull => self.proposals.end(sequence, &Error::StorageFull),
+            ForwardRefusal::TooLarge { bytes, bytes_max } => {
+                let error = too_large_for_leader(leader, bytes, bytes_max);
+                self.proposals.end(sequence, &error);
+            }
             ForwardRefusal::ClockAhead => {
                 self.forwarding.omit_time(cx);
                 self.proposals.retry_rejected(sequence);
