@@ -9,6 +9,8 @@
 mod chaos;
 mod clocks;
 mod events;
+#[cfg(feature = "tcp")]
+mod large_entries;
 #[cfg(feature = "metrics")]
 mod metrics;
 mod topologies;

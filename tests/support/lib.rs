@@ -31,6 +31,8 @@ pub mod sum;
 mod tcp_network;
 #[cfg(feature = "__engine")]
 mod test_cluster;
+#[cfg(feature = "tcp")]
+pub mod thin_network;
 pub mod virtual_clock;
 pub mod wait;
 pub mod watched;
