@@ -99,15 +99,16 @@ pub(crate) enum PeerMessage<M> {
     /// The sender's version. `asks` requests the receiver's version. `schema` is the digest of the
     /// sender's command schema, or 0 if that is unknown. `supports_placement` says whether the
     /// sender can decode a [`Placement`](Self::Placement), and `supports_health` whether it
-    /// responds to a [`HealthQuery`](Self::HealthQuery). `supports_impairment` says whether it can
-    /// decode an [`Impaired`](Self::Impaired). Release 0.1.0 drops this message.
+    /// responds to a [`HealthQuery`](Self::HealthQuery). `supports_slow` says whether the sender
+    /// can decode the messages about slow members and slow links: [`Impaired`](Self::Impaired),
+    /// [`Probe`](Self::Probe) and [`ForwardRefusal::TooLarge`]. Release 0.1.0 drops this message.
     Version {
         version: ClusterVersion,
         asks: bool,
         schema: u32,
         supports_placement: bool,
         supports_health: bool,
-        supports_impairment: bool,
+        supports_slow: bool,
     },
     /// The checksum of the sender's initial state. Release 0.1.0 drops this message.
     StateChecksum(StateChecksum),
@@ -133,6 +134,20 @@ pub(crate) enum PeerMessage<M> {
     HealthReport { check_id: u64 },
     /// The reason why the sender would be a poor leader.
     Impaired(Impairment),
+    /// Follows frames with entries on their path, and requests a `ProbeAck`.
+    Probe(ProbeId),
+    /// The response to a `Probe`: the frames before the probe are lost, or have been handled and
+    /// their writes are durable.
+    ProbeAck(ProbeId),
+}
+
+/// The ID of a [`PeerMessage::Probe`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct ProbeId {
+    /// The incarnation of the node that sent the probe.
+    pub(crate) incarnation: Incarnation,
+    /// A number that increases with each probe of that incarnation.
+    pub(crate) number: u64,
 }
 
 /// A peer message that does not come from the engine.
@@ -177,13 +192,16 @@ pub(crate) enum ForwardRefusal {
     ClockAhead,
     /// The leader's disk is full.
     StorageFull,
+    /// The entry needs frames of `bytes` bytes, and the leader's transport sends at most
+    /// `bytes_max` bytes.
+    TooLarge { bytes: u64, bytes_max: u64 },
 }
 
 impl<M: Message> PeerMessage<M> {
     pub(crate) fn lane(&self) -> Lane {
         match self {
             Self::Engine(message) => message.lane(),
-            Self::Forward { .. } => Lane::Data,
+            Self::Forward { .. } | Self::Probe(_) => Lane::Data,
             Self::Chunk { .. } => Lane::Bulk,
             Self::ForwardRefused { .. }
             | Self::AdminRequest { .. }
@@ -204,6 +222,7 @@ impl<M: Message> PeerMessage<M> {
             | Self::Impaired(_)
             | Self::HealthQuery { .. }
             | Self::HealthReport { .. }
+            | Self::ProbeAck(_)
             | Self::Members(_)
             | Self::PayloadSchema(_)
             | Self::StateChecksum(_)

@@ -115,6 +115,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         findings
             .conditions
             .extend(self.succession.snapshot_failures.condition(now, cx));
+        findings
+            .conditions
+            .extend(self.frame_limit.conditions(now, &cx.config));
+        findings
+            .conditions
+            .extend(self.commit_watch.condition(now, cx));
         local::add_findings(&mut report, findings, &cx.config);
         self.health
             .get_or_insert_default()

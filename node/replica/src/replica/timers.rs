@@ -54,6 +54,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             } else {
                 requests.reads.next_deadline()
             },
+            // A path for large frames is probed.
+            self.cx.large_paths.deadline(),
             // The timer of the state machine is due, or the labels are proposed again.
             self.scheduled_at(),
             if transfers.is_empty() {
