@@ -146,6 +146,25 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             .push(now, QueuedCommand::InSession(Box::new(op), command), ticket);
     }
 
+    /// Queues a command of quorate's own work, with its session operation if it has one. Such
+    /// commands take turns with the commands of clients, instead of waiting behind them.
+    #[doc(hidden)]
+    pub fn propose_internal(
+        &mut self,
+        now: Time,
+        op: Option<SessionOp>,
+        command: Bytes,
+        ticket: P,
+    ) {
+        let command = match op {
+            Some(op) => QueuedCommand::InSession(Box::new(op), command),
+            None => QueuedCommand::Command(command),
+        };
+        self.requests
+            .proposals
+            .push_internal_command(now, command, ticket);
+    }
+
     /// Proposes the digest of this replica's state after entry `index`, so that the other replicas
     /// can compare it.
     pub fn report_digest(&mut self, now: Time, index: Index, digest: u64) {

@@ -4,6 +4,7 @@
 //! machine. `P` and `R` are the *tickets* of proposals and reads: values that are returned with the
 //! result.
 
+mod backlog;
 pub(crate) mod forwarding;
 pub(crate) mod freshness;
 pub(crate) mod proposals;

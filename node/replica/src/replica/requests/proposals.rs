@@ -4,18 +4,17 @@
 //! [`ProposalId`] that its node assigned. An index would not work as the key, because another
 //! node's entry may end up at that index.
 //!
-//! An *incarnation* is one run of a node. A *time tick* is an entry that only advances log time,
-//! the timestamp that all nodes share. The *cluster version* is the version that all members
-//! support, agreed through the log.
+//! An *incarnation* is one run of a node.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::internal::mutation::mutated;
-use consensus_api::{Entry, EntryKind, Error, Generation, Identity, LogTime, ProposalId, Time};
+use consensus_api::{Entry, Error, Generation, Identity, LogTime, ProposalId, Time};
 
 use crate::replica::outputs::Tickets;
+use crate::replica::requests::backlog::Backlog;
+pub(crate) use crate::replica::requests::backlog::InternalProposal;
 use crate::replica::requests::queue::{ProposalBatch, Queue, QueuedCommand};
 use crate::replica::requests::waiting_list::WaitingList;
 
@@ -30,10 +29,7 @@ pub(crate) struct Proposals<P> {
     entry_bytes_max: usize,
     /// The sequence number of the last entry. A retry of a batch gets a new number.
     sequence: u64,
-    queue: Queue<P>,
-    /// The deadline and the body of each queued internal proposal. A newer proposal replaces an
-    /// older proposal of the same kind.
-    internal: BTreeMap<InternalProposal, (Time, Bytes)>,
+    backlog: Backlog<P>,
     /// The order number of the last batch. Batches must take effect in this order.
     order: u64,
     /// The order number of the newest batch that took effect.
@@ -52,21 +48,6 @@ pub(crate) struct Proposals<P> {
     pub(crate) is_apply_behind: bool,
     /// Proposals that have failed without a response from the state machine.
     pub(crate) failed: Vec<(P, Error)>,
-}
-
-/// The kind of a proposal that no client waits for, in order of priority.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum InternalProposal {
-    /// The command of a timer.
-    Timer,
-    /// An announcement of this node's labels.
-    Labels,
-    /// An agreement on a cluster version.
-    Agreement,
-    /// A time tick, which advances log time.
-    TimeTick,
-    /// The digest of this replica's state, for comparison.
-    Digest,
 }
 
 /// A batch of commands that is in flight or waits for a retry.
@@ -101,8 +82,7 @@ impl<P> Proposals<P> {
             sequence: 0,
             order: 0,
             newest_applied: 0,
-            queue: Queue::new(),
-            internal: BTreeMap::new(),
+            backlog: Backlog::new(),
             retries: WaitingList::new(),
             in_flight: WaitingList::new(),
             oldest: Generation::ZERO,
@@ -116,37 +96,50 @@ impl<P> Proposals<P> {
     pub(crate) fn push(&mut self, now: Time, command: QueuedCommand, ticket: P) {
         let deadline = now + self.deadline;
         self.next_expiry = self.next_expiry.min(deadline);
-        self.queue.push(command, ticket, deadline);
+        self.backlog.client_commands.push(command, ticket, deadline);
+    }
+
+    /// Queues a command of quorate's own work, which does not wait behind the commands of clients.
+    pub(crate) fn push_internal_command(&mut self, now: Time, command: QueuedCommand, ticket: P) {
+        let deadline = now + self.deadline;
+        self.next_expiry = self.next_expiry.min(deadline);
+        self.backlog
+            .internal_commands
+            .push(command, ticket, deadline);
     }
 
     /// Queues an internal proposal, which no client waits for.
     pub(crate) fn push_internal(&mut self, now: Time, kind: InternalProposal, body: Bytes) {
-        self.internal.insert(kind, (now + self.deadline, body));
+        self.backlog
+            .proposals
+            .insert(kind, (now + self.deadline, body));
     }
 
     /// Drops an internal proposal that is still queued.
     pub(crate) fn cancel_internal(&mut self, kind: InternalProposal) {
-        self.internal.remove(&kind);
+        self.backlog.proposals.remove(&kind);
     }
 
     /// Returns whether an internal proposal of this kind is queued.
     pub(crate) fn has_internal(&self, kind: InternalProposal) -> bool {
-        self.internal.contains_key(&kind)
+        self.backlog.proposals.contains_key(&kind)
     }
 
-    /// Frees the unused capacity of the queue.
+    /// Frees the unused capacity of the queues.
     pub(crate) fn shrink(&mut self) {
-        self.queue.shrink_to_fit();
+        for queue in self.backlog.queues() {
+            queue.shrink_to_fit();
+        }
     }
 
     /// Returns whether there is nothing to propose.
     pub(crate) fn is_idle(&self) -> bool {
-        self.queue.is_empty() && self.retries.is_empty() && self.internal.is_empty()
+        self.backlog.is_empty() && self.retries.is_empty()
     }
 
     /// Returns whether no command is queued and no entry is in flight.
     pub(crate) fn is_empty(&self) -> bool {
-        self.queue.is_empty() && self.retries.is_empty() && self.in_flight.is_empty()
+        !self.backlog.has_commands() && self.retries.is_empty() && self.in_flight.is_empty()
     }
 
     /// Returns whether something can be proposed now. A retry waits while a later batch is in
@@ -204,38 +197,15 @@ impl<P> Proposals<P> {
         Some(entry)
     }
 
-    /// Takes the next batch of client commands. A timer, labels and an agreement precede them,
-    /// because an engine that takes one entry at a time may never empty the queue. Another internal
-    /// proposal is taken only if no client command is queued.
+    /// Takes the next batch of the backlog.
     fn next_batch(&mut self) -> Option<PendingBatch<P>> {
-        let urgent = [
-            InternalProposal::Timer,
-            InternalProposal::Labels,
-            InternalProposal::Agreement,
-        ];
-        let has_urgent = urgent.into_iter().any(|kind| self.has_internal(kind));
-        let commands = if has_urgent {
-            None
-        } else {
-            self.queue.next(self.entry_bytes_max)
-        };
-        let batch = commands.or_else(|| self.next_internal())?;
+        let batch = self.backlog.next(self.entry_bytes_max)?;
         self.order += 1;
         Some(PendingBatch {
             order: self.order,
             generation: Generation::ZERO,
             batch,
         })
-    }
-
-    /// Takes the queued internal proposal with the highest priority, as a batch without tickets.
-    fn next_internal(&mut self) -> Option<ProposalBatch<P>> {
-        let (batch, (deadline, body)) = self.internal.pop_first()?;
-        let (kind, count) = match batch {
-            InternalProposal::Digest => (EntryKind::Digest, 0),
-            _ => (EntryKind::Sessions, 1),
-        };
-        Some(ProposalBatch::new(kind, count, body, Vec::new(), deadline))
     }
 
     /// Returns whether this incarnation of this node created `proposal`.
@@ -385,7 +355,8 @@ impl<P> Proposals<P> {
             .values()
             .chain(self.retries.values())
             .map(|pending| pending.batch.deadline);
-        let deadlines = batches.chain(self.queue.deadline());
+        let queued = self.backlog.queues().map(|queue| queue.deadline());
+        let deadlines = batches.chain(queued.into_iter().flatten());
         self.next_expiry = deadlines.min().unwrap_or(Time::MAX);
     }
 
@@ -414,7 +385,9 @@ impl<P> Proposals<P> {
             self.failed
                 .extend(pending.batch.tickets.into_iter().map(fail));
         }
-        self.failed.extend(self.queue.take_expired(now).map(fail));
+        for queue in self.backlog.queues() {
+            self.failed.extend(queue.take_expired(now).map(fail));
+        }
     }
 
     /// Fails all commands that are not in flight with `error`. None of them took effect.
@@ -423,18 +396,19 @@ impl<P> Proposals<P> {
             .retries
             .take_all()
             .flat_map(|pending| pending.batch.tickets);
-        self.failed.extend(
-            retries
-                .chain(self.queue.take_all())
-                .map(|ticket| (ticket, error.clone())),
-        );
-        self.internal.clear();
+        let queued = self.backlog.queues().into_iter().flat_map(Queue::take_all);
+        self.failed
+            .extend(retries.chain(queued).map(|ticket| (ticket, error.clone())));
+        self.backlog.proposals.clear();
     }
 
     /// Fails the commands that `is_refused` selects, and the rest of their atomic batches. Commands
     /// in flight are not affected.
     pub(crate) fn refuse_where(&mut self, is_refused: impl Fn(&[u8]) -> bool, error: &Error) {
-        let mut refused = self.queue.take_where(&is_refused);
+        let mut refused = Vec::new();
+        for queue in self.backlog.queues() {
+            refused.extend(queue.take_where(&is_refused));
+        }
         for pending in self.retries.values_mut() {
             refused.extend(pending.batch.take_where(&is_refused));
         }
