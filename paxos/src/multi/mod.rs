@@ -224,7 +224,9 @@ impl Engine for MultiPaxos {
 
     fn takes_proposals(&self) -> bool {
         match &self.state {
-            State::Proposing(leading) if leading.barrier().is_some() => self.may_propose(leading),
+            State::Proposing(leading) if leading.barrier().is_some() => {
+                self.may_propose(leading) || self.may_join_queue(leading)
+            }
             _ => true, // the node forwards proposals to the leader
         }
     }

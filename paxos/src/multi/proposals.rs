@@ -61,6 +61,15 @@ impl MultiPaxos {
             && self.is_in_window(leading.next)
     }
 
+    /// Returns true if entries of other members wait for slots, and no entry of this member does.
+    /// Forwarded entries may keep the queue filled forever, so the leader's own entry must join it.
+    pub(super) fn may_join_queue(&self, leading: &Leadership) -> bool {
+        let is_own = |entry: &Entry| entry.proposal.node == self.node;
+        !leading.queue.is_empty()
+            && !self.transfer.is_in_progress()
+            && !leading.queue.iter().any(is_own)
+    }
+
     /// Returns true if `slot` is at most one window above the commit index, so that its voters are
     /// known.
     pub(super) fn is_in_window(&self, slot: Index) -> bool {
