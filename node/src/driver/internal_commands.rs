@@ -1,0 +1,27 @@
+//! Passes the commands of quorate's own work to the replica.
+//!
+//! The *driver* is the task that runs a node's replica and does its I/O.
+
+use consensus_api::{Engine, Time};
+
+use crate::driver::Driver;
+use crate::handle::internal_requests::InternalCommand;
+use crate::handle::ticket::ProposalTicket;
+
+impl<E: Engine> Driver<E> {
+    /// Queues an internal command. Its ticket holds no bytes of the request budget.
+    pub(super) fn propose_internal(&mut self, now: Time, internal: InternalCommand) {
+        let InternalCommand {
+            op,
+            command,
+            waiter,
+        } = internal;
+        let ticket = ProposalTicket {
+            waiter,
+            permit: self.inputs.issuer.permit(0),
+            deadline: now + self.replica.config().request_deadline,
+        };
+        self.metrics.proposed(1, command.len());
+        self.replica.propose_internal(now, op, command, ticket);
+    }
+}
