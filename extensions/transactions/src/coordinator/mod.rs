@@ -98,7 +98,7 @@ impl Coordinator {
         runtime: Handle,
     ) -> Self {
         let prng = Mutex::new(Prng(seed));
-        let timing = Mutex::new(Timing::new(clock.wall(), clock.now()));
+        let timing = Mutex::new(Timing::new(&*clock));
         Self {
             route,
             clock,

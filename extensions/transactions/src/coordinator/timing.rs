@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::internal::lock;
-use consensus_api::{LogTime, Time};
+use consensus_api::{Clock, LogTime, Time};
 
 use crate::coordinator::Coordinator;
 use crate::error::Error;
@@ -52,14 +52,23 @@ struct Anchor {
     read_at: Time,
 }
 
+impl Anchor {
+    /// Returns an anchor at the wall clock. Reads the monotonic clock first: in the other order, a
+    /// pause of the process between the readings would look like a step of the wall clock.
+    fn read(clock: &dyn Clock) -> Self {
+        let read_at = clock.now();
+        Self {
+            time: clock.wall(),
+            read_at,
+        }
+    }
+}
+
 impl Timing {
-    pub(super) fn new(wall: LogTime, now: Time) -> Self {
+    pub(super) fn new(clock: &dyn Clock) -> Self {
         Self {
             observed: HybridClock::default(),
-            anchor: Anchor {
-                time: wall,
-                read_at: now,
-            },
+            anchor: Anchor::read(clock),
         }
     }
 }
@@ -118,14 +127,10 @@ impl Coordinator {
     /// was stepped.
     pub(super) fn refresh_anchor(&self) -> bool {
         let mut timing = lock(&self.timing);
-        let wall = self.clock.wall();
-        let now = self.clock.now();
-        let is_stepped = self.substitute_for(wall, &timing).is_some();
+        let anchor = Anchor::read(&*self.clock);
+        let is_stepped = self.substitute_for(anchor.time, &timing).is_some();
         if !is_stepped {
-            timing.anchor = Anchor {
-                time: wall,
-                read_at: now,
-            };
+            timing.anchor = anchor;
         }
         is_stepped
     }
