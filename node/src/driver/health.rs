@@ -79,7 +79,7 @@ impl<E: Engine> Driver<E> {
             }
             // The caller may have stopped waiting.
             HealthRequest::Own(response) => {
-                let (_status, report) = self.own_report(now, self.wall);
+                let (_status, report) = self.own_report(now, self.wall.at(now));
                 drop(response.send(report));
             }
             HealthRequest::AddCheck(check) => {

@@ -17,18 +17,19 @@ mod execute;
 mod health;
 mod hosted;
 pub(crate) mod inputs;
+mod internal_commands;
 pub(crate) mod reads;
 mod requests;
 mod shutdown;
 pub(crate) mod snapshot_io;
 pub(crate) mod status_publisher;
+mod wall_clock;
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
-use std::time::Duration;
 
 use consensus_api::{
     Clock, DiskSpace, Engine, Error, Index, LogStorage, LogTime, SnapshotStorage, Time, Transport,
@@ -47,6 +48,7 @@ use crate::driver::inputs::{Inputs, RequestReceiver};
 use crate::driver::reads::DiskReads;
 use crate::driver::snapshot_io::{ChunkReport, SnapshotIoHandle};
 use crate::driver::status_publisher::StatusPublisher;
+use crate::driver::wall_clock::WallClock;
 use crate::handle::ticket::{ProposalTicket, ReadFn, ReadTicket};
 use crate::host::hosted_group::HostedGroup;
 use crate::metrics::{Gauges, Metrics};
@@ -84,10 +86,7 @@ pub(crate) struct Driver<E: Engine> {
     pub(crate) stopping: Option<Stopping>,
     /// Delays proposals under load, so that more of them share an entry.
     batcher: Batcher,
-    /// The cached wall-clock reading.
-    wall: LogTime,
-    /// The monotonic time at which `wall` is read again.
-    wall_expires_at: Time,
+    wall: WallClock,
     /// The waker that the event sources are registered with.
     task: Waker,
     /// Set for a group of a host.
@@ -129,8 +128,6 @@ pub(crate) struct Stopping {
 const ROUNDS_MAX: usize = 16;
 /// Maximum number of times that the replica advances per round.
 const ADVANCES_MAX: usize = 4;
-/// Minimum interval between wall-clock readings. Log time has a resolution of 1 ms.
-const WALL_READ_EVERY: Duration = Duration::from_micros(250);
 
 impl<E: Engine> Driver<E> {
     pub(crate) fn new(
@@ -173,8 +170,7 @@ impl<E: Engine> Driver<E> {
             last_request_id: 0,
             stopping: None,
             batcher,
-            wall: LogTime::ZERO,
-            wall_expires_at: Time::ZERO,
+            wall: WallClock::default(),
             task: Waker::noop().clone(),
             hosted,
         }
@@ -192,12 +188,12 @@ impl<E: Engine> Driver<E> {
             }
             // Read the clocks after collecting events. If the process was paused, an earlier time
             // could make an expired lease look valid.
-            let (mut now, wall) = self.read_clocks();
+            let (mut now, wall) = self.wall.read(&*self.clock);
             self.step(now, wall);
             if now >= self.health_deadline() {
                 self.check_health(now, wall);
             }
-            has_work = self.execute(&mut now, wall);
+            has_work = self.execute(&mut now);
             if self.publish(&mut now).is_break() {
                 return Poll::Ready(Exit::Stopped);
             }
@@ -247,12 +243,12 @@ impl<E: Engine> Driver<E> {
     }
 
     /// Advances the replica and executes its outputs. Returns whether another round is needed.
-    fn execute(&mut self, now: &mut Time, wall: LogTime) -> bool {
+    fn execute(&mut self, now: &mut Time) -> bool {
         // Some outputs complete at once, such as a write to a log in memory. The replica then
         // advances again.
         let mut has_work = false;
         for _ in 0..ADVANCES_MAX {
-            self.replica.advance(*now, wall);
+            self.replica.advance(*now, self.wall.at(*now));
             has_work = self.execute_outputs(now);
             if !has_work {
                 break;
@@ -312,16 +308,6 @@ impl<E: Engine> Driver<E> {
             return Poll::Ready(Exit::Quiesced);
         }
         Poll::Pending
-    }
-
-    /// Returns the monotonic time and the cached wall-clock time.
-    fn read_clocks(&mut self) -> (Time, LogTime) {
-        let now = self.clock.now();
-        if now >= self.wall_expires_at {
-            self.wall = self.clock.wall();
-            self.wall_expires_at = now + WALL_READ_EVERY;
-        }
-        (now, self.wall)
     }
 
     /// Yields once. Clients that just got a response often propose again at once, and their entry

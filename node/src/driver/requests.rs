@@ -83,6 +83,7 @@ impl<E: Engine> Driver<E> {
                     self.replica
                         .propose_in_session(now, *op, command, ticket(waiter, bytes));
                 }
+                Request::ProposeInternal(command) => self.propose_internal(now, *command),
                 Request::Read { level, read, bytes } => {
                     self.metrics.read();
                     self.replica.read_at(

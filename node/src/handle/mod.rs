@@ -13,6 +13,7 @@ mod comparison;
 pub(crate) mod erased;
 pub(crate) mod health;
 pub(crate) mod host_budget;
+pub(crate) mod internal_requests;
 pub(crate) mod log_position;
 mod metrics;
 mod observation;

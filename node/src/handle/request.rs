@@ -13,6 +13,7 @@ use futures::future::BoxFuture;
 use replica::{AdminRequest, Health, MemberReport, ReadLevel, SessionAnswer};
 use tokio::sync::oneshot;
 
+use crate::handle::internal_requests::InternalCommand;
 use crate::handle::log_position::LogPosition;
 use crate::handle::ticket::{ReadFn, SessionWaiter, Waiter, WriteResult};
 use crate::metrics::Counts;
@@ -37,6 +38,8 @@ pub(crate) enum Request {
         waiter: Waiter,
         bytes: usize,
     },
+    /// Proposes a command of quorate's own work, without budget.
+    ProposeInternal(Box<InternalCommand>),
     Read {
         level: ReadLevel,
         read: ReadFn,
@@ -166,6 +169,7 @@ impl Request {
             Self::Propose { waiter, .. }
             | Self::ProposeBatch { waiter, .. }
             | Self::ProposeInSession { waiter, .. } => waiter.fail(error),
+            Self::ProposeInternal(command) => command.waiter.fail(error),
             Self::Read { read, .. } | Self::OnApplier(read) => read.fail(error),
             Self::Administer { response, .. } => drop(response.send(Err(error))),
             Self::Snapshot(response) => drop(response.send(Err(error))),
