@@ -278,7 +278,7 @@ impl<S: StateMachine + Outbox<S::Command>, D> Node<S, D> {
 
     /// Commits the removal of the events up to `sequence`, and returns the index of that entry.
     async fn acknowledge(&self, sequence: u64) -> Result<Index, String> {
-        let written = self.propose_indexed(S::acknowledge(sequence)).await;
+        let written = self.propose_internal(S::acknowledge(sequence)).await;
         written
             .map(|(index, _)| index)
             .map_err(|error| error.to_string())
@@ -286,7 +286,7 @@ impl<S: StateMachine + Outbox<S::Command>, D> Node<S, D> {
 
     async fn pending(&self, count_max: usize) -> Result<Vec<(u64, S::Event)>, String> {
         let read = move |state: &S| state.pending(count_max).map_err(|error| error.to_string());
-        self.read_at(ReadLevel::AtLeast(Index::ZERO), read)
+        self.read_internal(ReadLevel::AtLeast(Index::ZERO), read)
             .await
             .map_err(|error| error.to_string())?
     }

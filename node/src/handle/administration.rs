@@ -6,8 +6,8 @@
 //! retried until its deadline. No other request is retried.
 
 use consensus_api::{Error, GroupId, Index, Membership, MembershipError, NodeId, StateMachine};
+use replica::AdminRequest;
 use replica::internal::NODE_STOPPED;
-use replica::{AdminRequest, ReadLevel};
 use tokio::sync::oneshot;
 
 use crate::handle::Node;
@@ -21,12 +21,12 @@ impl<S: StateMachine, D> Node<S, D> {
     }
 
     /// Returns the membership after a linearizable read. It includes every change that completed
-    /// before this call.
+    /// before this call. Like all admin methods, it does not wait for the request budget.
     ///
     /// # Errors
     /// As for [`read`](Self::read).
     pub async fn members(&self) -> Result<Membership, Error> {
-        self.read_barrier(ReadLevel::Linearizable).await?;
+        self.internal_read_barrier().await?;
         self.shared().call(Request::Members).await
     }
 

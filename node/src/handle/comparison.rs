@@ -7,12 +7,16 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use consensus_api::internal::lock;
 use consensus_api::{Error, Failure, Index, StateMachine};
 use futures::future::{Either, select};
-use replica::internal::{Marker, OnView};
+use replica::internal::{InternalRequest, Marker, OnView};
 use tokio::sync::mpsc;
 
 use crate::handle::Node;
+use crate::handle::internal_requests::InternalCommand;
+use crate::handle::ticket::{SessionWaiter, Waiter};
 
 /// Time in which the marked entry must be applied. It includes the time in which the operator's
 /// client prepares the other members.
@@ -37,6 +41,7 @@ impl<S: StateMachine, D> Node<S, D> {
         let weak = Arc::downgrade(&on_view);
         self.on_applier(move |applier| applier.expect_marker(marker, weak))
             .await?;
+        let expected = self.register_marker(marker);
         Ok(async move {
             let stopped = pin!(shared.wait_until_stopped());
             let timeout = pin!(shared.sleep(MARKER_TIMEOUT));
@@ -49,10 +54,44 @@ impl<S: StateMachine, D> Node<S, D> {
                     });
                 }
             };
-            drop(on_view);
+            drop((on_view, expected));
             let refused = |Failure(reason)| Error::Refused { reason };
             let (index, digest) = view.map_err(refused)?;
             Ok((index, self.run_blocking(digest).await?.map_err(refused)?))
         })
+    }
+
+    /// Proposes a [no-op write](Self::propose_noop). The write is an internal request if `padding`
+    /// is a marker that this node expects, so that clients do not starve a comparison.
+    ///
+    /// # Errors
+    /// As [`propose`](Self::propose).
+    #[doc(hidden)]
+    pub async fn propose_noop_or_marker(&self, padding: Bytes) -> Result<(), Error> {
+        if !self.expects_marker(&padding) {
+            return self.propose_noop(padding).await;
+        }
+        let (waiter, response) = SessionWaiter::new(drop);
+        let command = InternalCommand {
+            op: Some(InternalRequest::NoopWrite.encode()),
+            command: padding,
+            waiter: Waiter::Session(waiter),
+        };
+        self.submit_internal(command, response).await.map(drop)
+    }
+
+    /// Makes the handles expect `marker` until the result is dropped.
+    fn register_marker(&self, marker: Marker) -> Arc<Marker> {
+        let marker = Arc::new(marker);
+        let mut markers = lock(&self.shared().markers);
+        markers.retain(|marker| marker.strong_count() > 0);
+        markers.push(Arc::downgrade(&marker));
+        marker
+    }
+
+    fn expects_marker(&self, padding: &[u8]) -> bool {
+        lock(&self.shared().markers)
+            .iter()
+            .any(|marker| marker.upgrade().is_some_and(|marker| *marker == padding))
     }
 }

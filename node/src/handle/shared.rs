@@ -4,7 +4,7 @@
 
 use std::any::{TypeId, type_name};
 use std::future::poll_fn;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use consensus_api::{
     Clock, ClusterName, EngineName, Error, GroupId, Identity, LogTime, NodeId, Payload,
     PayloadError, SnapshotStorage, StateMachine, Time, Timing,
 };
-use replica::internal::{RUNTIME_GONE, SharedOrigin};
+use replica::internal::{Marker, RUNTIME_GONE, SharedOrigin};
 use replica::{NodeConfig, Status};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
@@ -49,6 +49,8 @@ pub(crate) struct NodeShared {
     pub(crate) service: ServiceType,
     /// Returns the last error of the database. Set if the state is on disk.
     pub(crate) database_error: Option<LastError>,
+    /// The markers of the comparisons that this node is prepared for.
+    pub(crate) markers: Mutex<Vec<Weak<Marker>>>,
 }
 
 /// The parts of a running node that its handles use directly.
@@ -129,6 +131,7 @@ impl NodeShared {
             pool,
             service,
             database_error,
+            markers: Mutex::default(),
         }
     }
 
