@@ -215,7 +215,7 @@ impl LogClock {
             ClockMessage::Reading { asked, reading, .. } => {
                 self.timekeeper.record_reading(from, asked, cx.now, reading);
                 let skews = self.timekeeper.skews(cx.now, cx.wall, members, from);
-                let is_peer_correct = self.check_own_skew(skews, cx);
+                let is_peer_correct = self.check_own_skew(skews, members, cx);
                 is_peer_correct && self.is_transfer_due(can_transfer, cx)
             }
         }
@@ -223,14 +223,19 @@ impl LogClock {
 
     /// Warns when this member's wall clock becomes skewed or correct again. Returns whether the
     /// peer's clock is correct.
-    fn check_own_skew(&mut self, skews: Option<Skews>, cx: &mut Context) -> bool {
+    fn check_own_skew(
+        &mut self,
+        skews: Option<Skews>,
+        members: &Membership,
+        cx: &mut Context,
+    ) -> bool {
         let Some(Skews { own_ms, peer_ms }) = skews else {
             return false;
         };
         let skew = Duration::from_millis(own_ms.unsigned_abs());
         let skew_max = cx.config.clock_ahead_max;
         match self.skew {
-            None if skew > skew_max => {
+            None if skew > skew_max && self.timekeeper.own_skew_min(cx.now, members) > skew_max => {
                 let seconds = skew.as_secs();
                 let direction = if own_ms > 0 { "ahead of" } else { "behind" };
                 cx.warn(format!(

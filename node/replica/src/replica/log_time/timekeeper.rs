@@ -93,8 +93,23 @@ fn micros(time: Time) -> i64 {
 struct ClockOffsets {
     wall: Option<Offset>,
     log: Option<Offset>,
-    /// Whether the round trip was short, so that the offsets are accurate.
-    is_accurate: bool,
+    /// The round trip of the query in milliseconds, which bounds the error of the offsets.
+    round_trip_ms: u32,
+}
+
+impl ClockOffsets {
+    /// Returns whether the round trip was short, so that the offsets are accurate.
+    fn is_accurate(&self) -> bool {
+        Duration::from_millis(self.round_trip_ms.into()) <= ROUND_TRIP_MAX
+    }
+
+    /// Returns the offset closest to `other` that the member's wall clock may have.
+    fn wall_closest_to(&self, other: Offset) -> Option<Offset> {
+        let wall = self.wall?;
+        let error = i64::from(self.round_trip_ms) * 1000;
+        let correction = other.ahead_of(wall).clamp(-error, error);
+        Some(Offset(wall.0.saturating_add(correction)))
+    }
 }
 
 /// The median of the clocks that the voters have reported.
@@ -191,7 +206,7 @@ impl Timekeeper {
             ClockOffsets {
                 wall,
                 log,
-                is_accurate: round_trip <= ROUND_TRIP_MAX,
+                round_trip_ms: u32::try_from(round_trip.as_millis()).unwrap_or(u32::MAX),
             },
         );
     }
@@ -304,7 +319,7 @@ impl Timekeeper {
         voters.all(|voter| {
             self.others
                 .get(&voter)
-                .is_some_and(|report| report.is_accurate)
+                .is_some_and(ClockOffsets::is_accurate)
         })
     }
 
@@ -338,6 +353,20 @@ impl Timekeeper {
         })
     }
 
+    /// Returns the smallest skew of this member's wall clock that the reports allow. A late report
+    /// does not show when the peer read its clock, because either process may have been paused.
+    pub(crate) fn own_skew_min(&self, now: Time, members: &Membership) -> Duration {
+        let closest = |voter| {
+            if voter == self.node {
+                Some(self.wall)
+            } else {
+                self.others.get(&voter)?.wall_closest_to(self.wall)
+            }
+        };
+        let median = self.median_of_walls(now, members, closest).offset;
+        Duration::from_micros(self.wall.ahead_of(median).unsigned_abs())
+    }
+
     fn wall_of(&self, node: NodeId) -> Option<Offset> {
         if node == self.node {
             Some(self.wall)
@@ -348,8 +377,19 @@ impl Timekeeper {
 
     /// Returns the median of the voters' wall clocks that have been set.
     fn median_wall(&self, now: Time, members: &Membership) -> Median {
+        self.median_of_walls(now, members, |voter| self.wall_of(voter))
+    }
+
+    /// Returns the median like [`median_wall`](Self::median_wall), of the clocks that `wall_of`
+    /// returns.
+    fn median_of_walls(
+        &self,
+        now: Time,
+        members: &Membership,
+        wall_of: impl Fn(NodeId) -> Option<Offset>,
+    ) -> Median {
         let is_set = |wall: &Offset| wall.time_at(now).0 >= EARLIEST_VALID_MS;
-        let offset_of = |voter| self.wall_of(voter).filter(is_set);
+        let offset_of = |voter| wall_of(voter).filter(is_set);
         // A time that a majority agrees on is correct, whichever voter is missing. As a last
         // resort, use the local clock.
         let is_missing = members

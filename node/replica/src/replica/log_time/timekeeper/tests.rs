@@ -306,6 +306,26 @@ fn skews_with_three_clocks_identify_wrong_clock() {
     );
 }
 
+#[test]
+fn own_skew_min_after_late_first_reports_excludes_the_pause() {
+    for (own_offset, expected_seconds) in [(0, 0), (HOUR, 3600), (-HOUR, 3576)] {
+        let mut cluster = Cluster::new(3, own_offset);
+        let asked = cluster.now;
+        let reading = ClockReading {
+            wall: Some(cluster.wall(0)),
+            log: None,
+        };
+        // The peers respond at once, and node 1 is paused before it receives the responses.
+        cluster.advance(12 * SECOND);
+        let timekeeper = &mut cluster.timekeeper;
+        for node in [2, 3] {
+            timekeeper.record_reading(NodeId(node), asked, cluster.now, reading);
+        }
+        let skew = timekeeper.own_skew_min(cluster.now, &cluster.members);
+        assert_eq!(skew, expected_seconds * SECOND);
+    }
+}
+
 proptest::proptest! {
     /// If wall clocks jump by less than a day, log time deviates from elapsed time by at most 10 %.
     #[test]
