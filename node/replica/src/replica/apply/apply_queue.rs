@@ -290,9 +290,10 @@ impl ApplyQueue {
         self.entries_since_snapshot = 0;
     }
 
-    /// Returns whether the options, a request, a new member or a compaction require a snapshot, and
-    /// no snapshot is in progress.
-    pub(crate) fn is_snapshot_due(&self) -> bool {
+    /// Returns whether `bytes` bytes in `entries` entries are at least a snapshot interval. Always
+    /// `false` without automatic snapshots.
+    #[inline]
+    pub(crate) fn fills_interval(&self, bytes: u64, entries: u64) -> bool {
         let snapshot_every_bytes = self
             .config
             .snapshot_every_bytes
@@ -301,10 +302,15 @@ impl ApplyQueue {
             .config
             .snapshot_every_entries
             .saturating_mul(self.interval_factor);
-        let by_entries =
-            snapshot_every_entries > 0 && self.entries_since_snapshot >= snapshot_every_entries;
-        let is_scheduled = snapshot_every_bytes > 0
-            && (self.bytes_since_snapshot >= snapshot_every_bytes || by_entries);
+        let by_entries = snapshot_every_entries > 0 && entries >= snapshot_every_entries;
+        snapshot_every_bytes > 0 && (bytes >= snapshot_every_bytes || by_entries)
+    }
+
+    /// Returns whether the options, a request, a new member or a compaction require a snapshot, and
+    /// no snapshot is in progress.
+    pub(crate) fn is_snapshot_due(&self) -> bool {
+        let is_scheduled =
+            self.fills_interval(self.bytes_since_snapshot, self.entries_since_snapshot);
         let is_needed =
             matches!(self.first_snapshot, FirstSnapshot::DueAfter(index) if self.next > index);
         !self.snapshotting

@@ -105,6 +105,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             && self.apply.queue.next() <= durable.next()
             && self.apply.queue.begin_snapshot_if_due()
         {
+            self.apply.snapshot_times.snapshot_start = Some(self.moment());
             self.out.apply.push(ApplyWork::Snapshot);
         }
     }
@@ -201,6 +202,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub fn snapshot_taken(&mut self, now: Time, mark: Result<SnapshotMark, String>) {
         self.cx.now = now;
         self.apply.queue.end_snapshot();
+        self.apply
+            .snapshot_times
+            .end_snapshot(now, mark.is_ok(), &self.cx.config);
         self.apply.repairs.end_snapshot(now, mark.is_err());
         self.cx.warnings.clear_snapshot_failure();
         if self.is_saving_initial_state() {

@@ -6,6 +6,7 @@ pub(crate) mod committed_entries;
 pub(crate) mod log_offsets;
 pub(crate) mod repair;
 pub(crate) mod retention;
+mod snapshot_stall;
 pub(crate) mod snapshots;
 
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use consensus_api::Index;
 use self::apply_queue::ApplyQueue;
 use self::repair::Repairs;
 use self::retention::LogRetention;
+use self::snapshot_stall::SnapshotTimes;
 use self::snapshots::SnapshotWaiters;
 use crate::config::NodeConfig;
 
@@ -24,6 +26,7 @@ pub(crate) struct Apply {
     pub(crate) queue: ApplyQueue,
     /// The last index of the newest snapshot.
     pub(crate) snapshot: Index,
+    pub(crate) snapshot_times: SnapshotTimes,
     /// The callers that wait for a snapshot.
     pub(crate) waiters: SnapshotWaiters,
     /// The snapshots that replace damaged data or follow a failed snapshot.
@@ -38,6 +41,7 @@ impl Apply {
         Self {
             queue: ApplyQueue::new(config, restored),
             snapshot: restored,
+            snapshot_times: SnapshotTimes::default(),
             waiters: SnapshotWaiters::default(),
             repairs: Repairs::default(),
             // On a slow link, a frame of entries may take as long as a snapshot chunk.

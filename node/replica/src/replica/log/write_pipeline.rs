@@ -29,6 +29,8 @@ pub struct WritePipeline<M> {
     queued_seq: WriteSeq,
     /// The bytes of the queued entries.
     queued_bytes: usize,
+    /// The bytes of all entries that were ever queued.
+    bytes_total: u64,
     /// Sequence number and entry bytes of each write in flight, oldest first.
     in_flight: VecDeque<(WriteSeq, usize)>,
     /// Total bytes of the entries in flight.
@@ -48,6 +50,7 @@ impl<M> Default for WritePipeline<M> {
             queued: Batch::new(),
             queued_seq: WriteSeq(0),
             queued_bytes: 0,
+            bytes_total: 0,
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
             durable: WriteSeq(0),
@@ -73,7 +76,9 @@ impl<M> WritePipeline<M> {
     /// Appends a batch to the queued write.
     pub fn queue(&mut self, seq: WriteSeq, batch: Batch) {
         assert!(seq > self.queued_seq, "write sequence numbers increase");
-        self.queued_bytes += batch.entry_bytes();
+        let bytes = batch.entry_bytes();
+        self.queued_bytes += bytes;
+        self.bytes_total += bytes as u64;
         self.queued.merge(batch);
         self.queued_seq = seq;
     }
@@ -132,6 +137,11 @@ impl<M> WritePipeline<M> {
         {
             self.undurable.pop_front();
         }
+    }
+
+    /// Returns the bytes of all entries that were ever queued.
+    pub(crate) const fn bytes_total(&self) -> u64 {
+        self.bytes_total
     }
 
     /// Returns the sequence number of the newest write.
