@@ -135,6 +135,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.log.commit = self.log.commit.max(mark.index);
         self.apply.snapshot = self.apply.snapshot.max(mark.index);
         self.apply.queue.skip_to(mark.index);
+        self.apply.snapshot_times.restore_start = Some(self.moment());
         self.out.apply.push(ApplyWork::Restore(mark));
     }
 

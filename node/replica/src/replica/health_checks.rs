@@ -112,6 +112,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             log.slow_syncs.condition(now, in_flight, &cx.config)
         };
         findings.conditions.extend(disk);
+        findings.conditions.extend(self.snapshot_stall(now));
         local::add_findings(&mut report, findings, &cx.config);
         self.health
             .get_or_insert_default()
