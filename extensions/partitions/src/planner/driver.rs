@@ -23,7 +23,7 @@ use crate::planner::decide;
 use crate::planner::decision::{Action, Decisions};
 use crate::planner::history::{History, Subject};
 use crate::planner::procedures::{ChooseSplitKey, transfer_leader};
-use crate::report::{Report, collect};
+use crate::report::{ApplyLag, Report, collect};
 use crate::router::Router;
 use crate::statistics::PlannerReport;
 use crate::timer::sleep_until;
@@ -32,10 +32,12 @@ use crate::timer::sleep_until;
 const ACTIONS_SHOWN_MAX: usize = 16;
 
 /// Runs a round in each interval in which this host leads the map, and at the end of a recovery.
+/// In every interval, also checks whether this host's state machines keep up.
 pub(crate) async fn run(router: Arc<Router>) {
     let context = &*router.context;
     let config = &router.context.config.planner;
     let mut driver = None;
+    let mut apply_lag = ApplyLag::default();
     let mut round_at = context.after(config.interval);
     loop {
         if has_recovery_ended(context, round_at).await {
@@ -45,6 +47,7 @@ pub(crate) async fn run(router: Arc<Router>) {
             sleep_until(&*context.clock, round_at).await;
         }
         round_at = context.after(config.interval);
+        apply_lag.check(context);
         if context.leads(GroupId::ZERO) {
             let new = || Driver {
                 history: History::default(),

@@ -2,6 +2,7 @@
 //!
 //! The *map* records each partition's keys and hosts, and its *epoch* rises with each change.
 
+mod apply_lag;
 mod assemble;
 mod collect;
 mod problems;
@@ -14,6 +15,7 @@ use std::fmt;
 use consensus_api::{GroupId, Index, NodeId};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::apply_lag::ApplyLag;
 pub(crate) use self::collect::collect;
 use crate::impediment::Impediment;
 use crate::key::Key;
