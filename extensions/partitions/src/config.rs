@@ -38,7 +38,8 @@ options! {
         /// the bandwidth times 2 round trips.
         inflight_pieces_max: usize = [32] in [1 ..= 1024],
         /// Maximum bytes of other hosts' requests in flight on this host. Further requests are
-        /// rejected, and their routers retry them.
+        /// rejected, and their routers retry them. The hosts' own work has a reserve of the
+        /// same size.
         served_bytes_max: usize = [64 MiB] in [1 ..],
         /// The options of the planner, which balances, splits and repairs the partitions.
         planner: PlannerConfig = [PlannerConfig::default()] in [any],

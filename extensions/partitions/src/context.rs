@@ -15,7 +15,7 @@ use consensus_api::internal::{Backoff, Retry, RetrySafety};
 use consensus_api::internal::{ignore_poison, lock};
 use consensus_api::{Clock, ClusterId, GroupId, Index, NodeId, Time};
 use futures::future::join_all;
-use node::Node;
+use node::{Node, ReadLevel};
 
 use crate::config::PartitionsConfig;
 use crate::erased::{PartitionType, ShardHandle};
@@ -329,13 +329,16 @@ impl HostContext {
 
     /// Returns a map that includes every change made before this call.
     pub(crate) async fn current_map(&self) -> Result<Arc<Map>, Error> {
-        self.map_replica().read(|_| ()).await?;
+        self.map_replica()
+            .read_internal(ReadLevel::Linearizable, |_| ())
+            .await?;
         Ok(self.latest.get())
     }
 
     /// Proposes a change of the map, and waits until it is applied.
     pub(crate) async fn change(&self, change: Change) -> Result<(), Error> {
-        self.map_replica().propose(change).await?
+        let (_, outcome) = self.map_replica().propose_internal(change).await?;
+        outcome
     }
 
     /// Waits until the latest map satisfies `holds`. The map may be empty or stale. Returns `None`

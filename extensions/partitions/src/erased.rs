@@ -51,6 +51,9 @@ pub(crate) trait PartitionType: Send + Sync {
     /// Fails if `bytes` is not a command of the user's state machine.
     fn check_command(&self, bytes: Bytes) -> Result<(), PayloadError>;
 
+    /// Returns true if `command` encodes a step, or background work of the state machine.
+    fn is_internal(&self, command: Bytes) -> bool;
+
     /// Routes a request, and encodes its output.
     fn route<'a>(&self, router: &'a Router, kind: RequestKind, request: Bytes)
     -> EncodedResult<'a>;
@@ -97,6 +100,10 @@ impl<S: Partition> PartitionType for Typed<S> {
 
     fn check_command(&self, bytes: Bytes) -> Result<(), PayloadError> {
         S::Command::decode(bytes).map(drop)
+    }
+
+    fn is_internal(&self, command: Bytes) -> bool {
+        Command::<S>::decode(command).is_ok_and(|command| command.is_internal())
     }
 
     fn route<'a>(
@@ -190,7 +197,7 @@ impl ShardHandle {
         self.read_at(ReadLevel::Linearizable, read).await
     }
 
-    /// Reads the shard like [`Node::read_at`].
+    /// Reads the shard like [`Node::read_at`], for the host's own work. The read takes no budget.
     pub(crate) async fn read_at<A: Send + 'static>(
         &self,
         level: ReadLevel,
@@ -198,7 +205,7 @@ impl ShardHandle {
     ) -> Result<A, consensus_api::Error> {
         let partition_type = self.partition_type;
         self.node
-            .read_erased(level, move |state| read(partition_type.shard(state)))
+            .read_erased_internal(level, move |state| read(partition_type.shard(state)))
             .await
     }
 

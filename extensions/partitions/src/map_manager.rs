@@ -184,7 +184,7 @@ impl MapManager {
             sleep(&*context.clock, context.config.request_deadline).await;
             // The first snapshot of a generation has a map of that generation.
             match replica
-                .read_at(ReadLevel::AtLeast(Index::ZERO), MapMachine::epoch)
+                .read_internal(ReadLevel::AtLeast(Index::ZERO), MapMachine::epoch)
                 .await
             {
                 Ok(epoch) if epoch >= Map::first_epoch_of(self.generation) => {
@@ -282,14 +282,14 @@ impl MapManager {
                 (Some(layout), Some(zones)) => Change::StartedInZones { layout, zones },
                 (layout, _) => Change::Started(layout),
             };
-            match replica.propose_indexed(change).await {
+            match replica.propose_internal(change).await {
                 Ok((entry, outcome)) => break outcome.map(|()| entry)?,
                 Err(consensus_api::Error::Stopped { .. }) => return Err(Error::Stopped),
                 Err(_) => sleep(&*context.clock, context.config.probe_timeout / 4).await,
             }
         };
         if replica
-            .read_at(ReadLevel::AtLeast(entry), MapMachine::epoch)
+            .read_internal(ReadLevel::AtLeast(entry), MapMachine::epoch)
             .await
             == Ok(0)
         {

@@ -64,6 +64,13 @@ pub trait Partition: Queryable + Sized {
         Vec::new()
     }
 
+    /// Returns true if `command` is background work of quorate, which clients must not starve. Such
+    /// a command takes no request budget, and may overtake other commands.
+    #[doc(hidden)]
+    fn is_internal(_command: &Self::Command) -> bool {
+        false
+    }
+
     /// Removes and returns the state of the keys at or above `at`, with a copy of any state that
     /// both halves need. The result is sent to its new group as a snapshot, and restored there.
     /// Never called for hash partitions.

@@ -43,6 +43,13 @@ pub(crate) trait Request: Sized + Send {
 /// A command that is executed at most once.
 pub(crate) struct Command<S: Partition>(ShardCommand<S::Command>);
 
+impl<S: Partition> Command<S> {
+    /// Returns true for a step, and for background work of the state machine.
+    pub(crate) fn is_internal(&self) -> bool {
+        self.0.user_command().is_none_or(S::is_internal)
+    }
+}
+
 impl<S: Partition> Request for Command<S> {
     type Output = S::Response;
 
@@ -67,7 +74,13 @@ impl<S: Partition> Request for Command<S> {
     }
 
     async fn execute(self, replica: ShardHandle) -> Result<Reply<S::Response>, Error> {
-        Ok(replica.typed::<S>().propose(self.0).await?)
+        let replica = replica.typed::<S>();
+        if self.is_internal() {
+            // The box keeps the future of a client's command small.
+            let (_, reply) = Box::pin(replica.propose_internal(self.0)).await?;
+            return Ok(reply);
+        }
+        Ok(replica.propose(self.0).await?)
     }
 }
 

@@ -2,7 +2,7 @@
 //! executes the calls of other hosts.
 //!
 //! An *incarnation* is one run of a host's partitions. A *procedure* is an idempotent RPC between
-//! hosts.
+//! hosts. *Internal calls* are procedures and the commands of quorate's own work.
 
 use std::collections::BTreeSet;
 use std::future::poll_fn;
@@ -47,10 +47,21 @@ struct Call {
     incarnation: Incarnation,
 }
 
+/// A budget of `served_bytes_max` bytes for running calls.
+#[derive(Clone, Copy)]
+enum Budget {
+    /// The budget of all calls.
+    Common,
+    /// The budget of internal calls that do not fit into the common budget. Without it, clients
+    /// could starve those calls.
+    Reserve,
+}
+
 /// A call whose response is ready.
 struct CompletedCall {
     call: Call,
-    /// The call's share of `served_bytes_max`.
+    budget: Budget,
+    /// The call's share of `budget`.
     bytes: usize,
     outcome: Result<Bytes, Error>,
 }
@@ -63,8 +74,8 @@ pub(crate) struct Server {
     /// The procedure calls in flight. A resent call does not start a second execution meanwhile.
     procedures: BTreeSet<(NodeId, CallId)>,
     running: FuturesUnordered<BoxFuture<'static, CompletedCall>>,
-    /// The sum that the `running` calls count towards `served_bytes_max`.
-    running_bytes: usize,
+    /// The sum that the `running` calls count towards each [`Budget`].
+    running_bytes: [usize; 2],
 }
 
 impl Server {
@@ -76,7 +87,7 @@ impl Server {
             dedup,
             procedures: BTreeSet::new(),
             running: FuturesUnordered::new(),
-            running_bytes: 0,
+            running_bytes: [0; 2],
         }
     }
 
@@ -85,7 +96,7 @@ impl Server {
             poll_fn(|cx| {
                 while let Poll::Ready(Some(completed)) = self.running.poll_next_unpin(cx) {
                     let call = completed.call;
-                    self.running_bytes -= completed.bytes;
+                    self.running_bytes[completed.budget as usize] -= completed.bytes;
                     self.procedures.remove(&(call.from, call.id));
                     self.respond(call, completed.outcome);
                 }
@@ -213,7 +224,7 @@ impl Server {
             let request = P::decode(body).map_err(Error::unreadable)?;
             encoded(&request.serve(&router).await?, false)
         };
-        if self.admit(call, body_bytes, outcome) {
+        if self.admit(call, body_bytes, || true, outcome) {
             self.procedures.insert((call.from, call.id));
         }
     }
@@ -224,27 +235,37 @@ impl Server {
         }
         let context = self.context.clone();
         let body_bytes = body.len();
+        let partition_type = context.partition_type;
+        let command = matches!(kind, RequestKind::Command).then(|| body.clone());
+        let is_internal = || command.is_some_and(|command| partition_type.is_internal(command));
         let outcome = async move {
             context
                 .partition_type
                 .execute(&context, group, kind, body)
                 .await
         };
-        self.admit(call, body_bytes, outcome);
+        self.admit(call, body_bytes, is_internal, outcome);
     }
 
     /// Runs `outcome`, or rejects the call if it exceeds `served_bytes_max`. Returns true if the
-    /// call runs.
+    /// call runs. `is_internal` is called only if the common budget is exhausted.
     fn admit(
         &mut self,
         call: Call,
         body_bytes: usize,
+        is_internal: impl FnOnce() -> bool,
         outcome: impl Future<Output = Result<Bytes, Error>> + Send + 'static,
     ) -> bool {
         let bytes = CALL_BYTES + body_bytes;
-        if self.running_bytes > 0
-            && self.running_bytes + bytes > self.context.config.served_bytes_max
-        {
+        let fits = |budget: Budget| {
+            let running = self.running_bytes[budget as usize];
+            running == 0 || running + bytes <= self.context.config.served_bytes_max
+        };
+        let budget = if fits(Budget::Common) {
+            Budget::Common
+        } else if fits(Budget::Reserve) && is_internal() {
+            Budget::Reserve
+        } else {
             self.respond(
                 call,
                 Err(Error::unavailable(format!(
@@ -253,12 +274,13 @@ impl Server {
                 ))),
             );
             return false;
-        }
-        self.running_bytes += bytes;
+        };
+        self.running_bytes[budget as usize] += bytes;
         self.running.push(
             outcome
                 .map(move |outcome| CompletedCall {
                     call,
+                    budget,
                     bytes,
                     outcome,
                 })

@@ -179,7 +179,7 @@ async fn describe_map(
 ) -> Result<ReplicaState, consensus_api::Error> {
     let state = describe_log(replica).await?;
     let epoch = replica
-        .read_at(ReadLevel::AtLeast(state.committed), MapMachine::epoch)
+        .read_internal(ReadLevel::AtLeast(state.committed), MapMachine::epoch)
         .await?;
     Ok(ReplicaState {
         is_current: epoch > 0 && Map::generation_of(epoch) == map.generation(),

@@ -14,6 +14,7 @@ mod files;
 mod hosts;
 mod nemesis;
 mod old_disks;
+mod overload;
 pub(crate) mod properties;
 mod recovery;
 mod redundancy;

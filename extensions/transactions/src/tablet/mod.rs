@@ -488,6 +488,18 @@ impl Partition for Tablet {
         query.keys()
     }
 
+    /// Returns true for the steps of background tasks. An abort is not among them, because it must
+    /// not overtake the commit that it competes with.
+    fn is_internal(command: &Command) -> bool {
+        matches!(
+            command.step,
+            Step::Collect(_)
+                | Step::ExpireTickets { .. }
+                | Step::Alarm { .. }
+                | Step::EvictHolds(_)
+        )
+    }
+
     /// Returns the size of the current keys and values. History and outcomes are excluded: they
     /// expire, and a split does not reduce those of a hot key.
     fn size_bytes(&self) -> Option<u64> {
