@@ -11,4 +11,7 @@ mod clocks;
 mod events;
 #[cfg(feature = "metrics")]
 mod metrics;
+mod pauses;
+mod stalls;
+mod starvation;
 mod topologies;

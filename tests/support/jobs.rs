@@ -184,6 +184,8 @@ pub struct Probe {
     pub blocks: AtomicBool,
     /// Set once a command waits.
     pub is_blocked: AtomicBool,
+    /// While set, each flush waits.
+    pub blocks_flushes: AtomicBool,
     /// The file is written after this many commits, and when the database is closed. With 0, only a
     /// flush writes the file, so a restart acts as a power failure.
     pub commits_per_write: AtomicUsize,
@@ -330,6 +332,9 @@ impl<const WANTS_MEMBERS: bool> DiskStateMachine for DiskJobs<WANTS_MEMBERS> {
     }
 
     fn flush(&self) -> Result<(), DiskError> {
+        while self.probe.blocks_flushes.load(SeqCst) {
+            thread::sleep(Duration::from_millis(2));
+        }
         if self.has(Flaw::NoFlush) {
             Ok(())
         } else {
