@@ -99,6 +99,7 @@ tests:
     interval: 1m
     input_series:
       - { series: 'quorate_failures_tolerated{cluster="kv",node="1"}', values: 1x90 }
+      - { series: 'quorate_term{cluster="kv",node="1",job="kv",instance="a"}', values: 0x90 }
       - { series: 'quorate_term{cluster="kv",node="2",job="kv",instance="b"}', values: 0 stale }
       - { series: 'up{job="kv",instance="b"}', values: 1 0x30 }
       - { series: 'up{job="web",instance="c"}', values: 1 0x30 }
@@ -107,6 +108,50 @@ tests:
         expr: *firing
         exp_samples:
           - { labels: '{alertname="QuorateMemberDown",instance="b"}', value: 1 }
+
+  # The targets of `kv` are down for 25 hours. The targets of `gone` vanish.
+  - name: clusters wholly down beside a healthy cluster
+    interval: 1m
+    input_series:
+      - { series: 'quorate_failures_tolerated{cluster="other",node="1"}', values: 1x1510 }
+      - { series: 'quorate_term{cluster="other",node="1",job="other",instance="z"}', values: 1x1510 }
+      - { series: 'quorate_term{cluster="kv",node="1",job="kv",instance="a"}', values: 1 stale _x1500 1x10 }
+      - { series: 'quorate_term{cluster="kv",node="2",job="kv",instance="b"}', values: 1 stale _x1500 1x10 }
+      - { series: 'up{job="kv",instance="a"}', values: 1 0x1500 1x10 }
+      - { series: 'up{job="kv",instance="b"}', values: 1 0x1500 1x10 }
+      - { series: 'quorate_term{cluster="gone",node="1",job="gone",instance="c"}', values: 1 stale }
+      - { series: 'up{job="gone",instance="c"}', values: 1 stale }
+    promql_expr_test:
+      - eval_time: 3m
+        expr: &firing_by_cluster count by (alertname, cluster, severity) (ALERTS{alertstate="firing"})
+        exp_samples: &both_down
+          - { labels: '{alertname="QuorateClusterDown",cluster="kv",severity="critical"}', value: 1 }
+          - { labels: '{alertname="QuorateClusterDown",cluster="gone",severity="critical"}', value: 1 }
+          - { labels: '{alertname="QuorateMemberDown",severity="warning"}', value: 2 }
+      - eval_time: 23h
+        expr: *firing_by_cluster
+        exp_samples: *both_down
+      - eval_time: 25h
+        expr: *firing_by_cluster
+        exp_samples:
+          - { labels: '{alertname="QuorateClusterDown",cluster="kv",severity="critical"}', value: 1 }
+          - { labels: '{alertname="QuorateMemberDown",severity="warning"}', value: 2 }
+      - eval_time: 25h5m
+        expr: *firing_by_cluster
+        exp_samples: []
+
+  - name: member that moves to another target is not down
+    interval: 1m
+    input_series:
+      - { series: 'quorate_failures_tolerated{cluster="kv",node="1"}', values: 0x30 }
+      - { series: 'quorate_term{cluster="kv",node="1",job="kv",instance="a"}', values: 1 stale }
+      - { series: 'up{job="kv",instance="a"}', values: 1 stale }
+      - { series: 'quorate_term{cluster="kv",node="1",job="kv",instance="b"}', values: _ _ 1x30 }
+      - { series: 'up{job="kv",instance="b"}', values: _ _ 1x30 }
+    promql_expr_test:
+      - eval_time: 10m
+        expr: *firing
+        exp_samples: []
 
   - name: nothing scraped
     interval: 1m

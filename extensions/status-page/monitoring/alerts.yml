@@ -3,6 +3,19 @@
 groups:
   - name: quorate-availability
     rules:
+      # The targets that are or were members, so that the job may have any name. A target that serves no metrics of quorate
+      # stays recorded for as long as Prometheus tries to scrape it. The window of a day bridges a restart of Prometheus.
+      - record: instance:quorate_member:known
+        expr: >-
+          group by (cluster, job, instance) (quorate_term)
+          or (last_over_time(instance:quorate_member:known[1d]) and on (job, instance) up unless on (job, instance) quorate_term)
+      # Fires while the targets are down, and for a day after they have left the service discovery.
+      - alert: QuorateClusterDown
+        expr: group by (cluster) (last_over_time(instance:quorate_member:known[1d])) unless on (cluster) quorate_term
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "No member of cluster {{ $labels.cluster }} can be scraped. Check its processes, and the targets of Prometheus."
       # `quorate_is_leader` would not do: leaderless Paxos has no leader.
       - alert: QuorateNoQuorum
         expr: max by (cluster) (quorate_failures_tolerated) < 0
@@ -29,9 +42,8 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Node {{ $labels.node }} of {{ $labels.cluster }} has stopped. Its /health names the cause."
-      # Selects the targets that have been members, so that the job may have any name.
       - alert: QuorateMemberDown
-        expr: up == 0 and on (job, instance) last_over_time(quorate_term[1d])
+        expr: up == 0 and on (job, instance) instance:quorate_member:known
         for: 1m
         labels: { severity: warning }
         annotations:

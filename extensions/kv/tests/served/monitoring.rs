@@ -270,7 +270,11 @@ fn fields<'a>(value: &'a Value, name: &str) -> Vec<&'a str> {
 
 /// Returns each metric of quorate in a PromQL expression, with its label matchers.
 fn selectors(query: &str) -> impl Iterator<Item = &str> {
-    query.match_indices("quorate_").map(|(start, _)| {
+    // The name of a recorded series has a colon before the metric's name.
+    let starts = query
+        .match_indices("quorate_")
+        .filter(|(start, _)| !query[..*start].ends_with(':'));
+    starts.map(|(start, _)| {
         let rest = query[start..]
             .trim_start_matches(|sign: char| sign.is_ascii_lowercase() || sign == '_');
         let rest = rest
@@ -293,11 +297,13 @@ fn alerts_and_dashboard_work_on_a_real_prometheus() {
     let prometheus = Prometheus::start(&cluster, &files);
     // The disk of this machine may really be slow or nearly full.
     let is_quiet = "count(quorate_failures_tolerated == 1) == 3 unless on () \
-                    ALERTS{alertname=~\"Quorate(No.*|Member.*|Error)\"}";
+                    ALERTS{alertname=~\"Quorate(No.*|Member.*|Cluster.*|Error)\"}";
     prometheus.wait_for_series(is_quiet);
     let rules = eventually_blocking("the rules", || prometheus.get("rules"));
     let queries = fields(&rules, "query");
-    assert_eq!(queries.len(), documented("Alerts").len());
+    let types = fields(&rules, "type");
+    let alerts = types.iter().filter(|kind| **kind == "alerting");
+    assert_eq!(alerts.count(), documented("Alerts").len());
     let series = queries.into_iter().flat_map(selectors);
     series
         .filter(|series| !is_unavailable(series))
@@ -336,6 +342,8 @@ fn alerts_and_dashboard_work_on_a_real_prometheus() {
     cluster.kill(3);
     prometheus.wait_for_series("ALERTS{alertname=\"QuorateNoQuorum\"}");
     prometheus.wait_for_series("count(ALERTS{alertname=\"QuorateMemberDown\"}) == 2");
+    cluster.kill(1);
+    prometheus.wait_for_series("ALERTS{alertname=\"QuorateClusterDown\",cluster=\"kv\"}");
     let rules = eventually_blocking("the rules", || prometheus.get("rules"));
     assert!(
         fields(&rules, "health")
