@@ -13,4 +13,7 @@ mod events;
 mod large_entries;
 #[cfg(feature = "metrics")]
 mod metrics;
+mod pauses;
+mod stalls;
+mod starvation;
 mod topologies;

@@ -114,13 +114,13 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         findings.conditions.extend(disk);
         findings
             .conditions
-            .extend(self.succession.snapshot_failures.condition(now, cx));
-        findings
-            .conditions
             .extend(self.frame_limit.conditions(now, &cx.config));
-        findings
-            .conditions
-            .extend(self.commit_watch.condition(now, cx));
+        let lasting = [
+            self.snapshot_stall(now),
+            self.succession.snapshot_failures.condition(now, cx),
+            self.commit_watch.condition(now, cx),
+        ];
+        findings.conditions.extend(lasting.into_iter().flatten());
         local::add_findings(&mut report, findings, &cx.config);
         self.health
             .get_or_insert_default()
