@@ -16,6 +16,14 @@ const USER_TIME_FIELD: usize = 14;
 const KERNEL_TIME_FIELD: usize = 15;
 /// The field of `/proc/self/stat` with the time from the boot to the start of the process.
 const START_TIME_FIELD: usize = 22;
+/// The files of a control group of version 1 that hold a memory limit, each with the label of the
+/// limit. A container cannot see its group's ancestors, so only `memory.stat` shows their limits.
+const VERSION_1_FILES: [(&str, &str); 2] = [
+    ("memory.limit_in_bytes", ""),
+    ("memory.stat", "hierarchical_memory_limit "),
+];
+/// The files of a control group of version 2 that hold a memory limit. They have no labels.
+const VERSION_2_FILES: [(&str, &str); 2] = [("memory.max", ""), ("memory.high", "")];
 
 /// Returns the memory that this process may use, in bytes: the lowest of the physical memory, the
 /// limits of its control group and of the group's ancestors (version 1 or 2), `RLIMIT_DATA` and
@@ -104,21 +112,19 @@ fn system_limit(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
         .flatten();
     // An unlimited group has the value "max", or a number far above the physical memory.
     files
-        .filter_map(|file| read(&file)?.trim().parse().ok())
+        .filter_map(|(file, label)| number_after(&read(&file)?, label))
         .chain(physical)
         .min()
 }
 
 /// Returns the files below a `mount` of `/proc/self/mountinfo` that may limit the memory of a
-/// process in `groups`.
-fn limit_files(mount: &str, groups: &str) -> Option<Vec<PathBuf>> {
+/// process in `groups`, each with the label that precedes the limit in the file.
+fn limit_files(mount: &str, groups: &str) -> Option<Vec<(PathBuf, &'static str)>> {
     let (place, file_system) = mount.split_once(" - ")?;
     let has_memory = |list: &str| list.split(',').any(|controller| controller == "memory");
     let (is_version_2, names) = match file_system.split(' ').collect::<Vec<_>>()[..] {
-        ["cgroup2", ..] => (true, &["memory.max", "memory.high"][..]),
-        ["cgroup", _, options, ..] if has_memory(options) => {
-            (false, &["memory.limit_in_bytes"][..])
-        }
+        ["cgroup2", ..] => (true, VERSION_2_FILES),
+        ["cgroup", _, options, ..] if has_memory(options) => (false, VERSION_1_FILES),
         _ => return None,
     };
     let group = groups.lines().find_map(|line| {
@@ -143,7 +149,7 @@ fn limit_files(mount: &str, groups: &str) -> Option<Vec<PathBuf>> {
         .take_while(|directory| directory.starts_with(mount_point));
     Some(
         directories
-            .flat_map(|directory| names.iter().map(|name| directory.join(name)))
+            .flat_map(|directory| names.map(|(name, label)| (directory.join(name), label)))
             .collect(),
     )
 }
@@ -201,6 +207,21 @@ mod tests {
             Some(8192)
         );
         assert_eq!(system_limit(&|_| None), None);
+    }
+
+    #[test]
+    fn memory_limit_in_container_of_version_1_includes_hidden_parent() {
+        let files = [
+            (
+                "/sys/fs/cgroup/memory/memory.limit_in_bytes",
+                "9223372036854771712\n",
+            ),
+            (
+                "/sys/fs/cgroup/memory/memory.stat",
+                "cache 5\nhierarchical_memory_limit 1000\nhierarchical_memsw_limit 2000\n",
+            ),
+        ];
+        assert_eq!(limit(VERSION_1, "4:memory:/pod\n", &files), Some(1000));
     }
 
     #[test]
