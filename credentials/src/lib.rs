@@ -32,6 +32,7 @@ mod audit;
 #[allow(dead_code, unreachable_pub, reason = "shared with other crates")]
 #[path = "../../tests/support/authority.rs"]
 mod authority;
+mod budget;
 mod byte_stream;
 #[cfg(test)]
 mod captured_log;

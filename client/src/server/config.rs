@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use consensus_api::options;
+use credentials::internal::MemoryShares;
 
 options! {
     /// Limits and timeouts of a [`ClientListener`](crate::ClientListener).
@@ -44,6 +45,20 @@ options! {
 }
 
 impl ClientListenerConfig {
+    /// Lowers the limits to what a process with `memory_bytes` can afford: 1 connection for each
+    /// 256 KiB, a third of the memory for requests, and an eighth for responses. `None` stands for
+    /// an unknown memory limit, and changes nothing.
+    #[must_use]
+    pub fn within_memory(mut self, memory_bytes: Option<u64>) -> Self {
+        if memory_bytes.is_some() {
+            let shares = MemoryShares::of(memory_bytes);
+            self.connections_max = self.connections_max.min(shares.connections);
+            self.bytes_max = self.bytes_max.min(shares.request_bytes);
+            self.answers_bytes_max = self.answers_bytes_max.min(shares.response_bytes);
+        }
+        self
+    }
+
     /// Sets [`idle_max`](Self#structfield.idle_max), the time after which a connection without
     /// requests is closed.
     #[must_use]
@@ -62,6 +77,18 @@ impl ClientListenerConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn within_memory_only_lowers_limits() {
+        let config = ClientListenerConfig::default;
+        assert_eq!(config().within_memory(Some(1 << 30)), config());
+        assert_eq!(config().within_memory(None), config());
+        let lowered = config()
+            .connections_max(384)
+            .bytes_max(32 << 20)
+            .answers_bytes_max(12 << 20);
+        assert_eq!(config().within_memory(Some(96 << 20)), lowered);
+    }
 
     #[test]
     fn alternative_setters_set_their_fields() {

@@ -12,6 +12,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::{Error, NodeId};
+use credentials::internal::{
+    RequestBudget, RequestPermit, ResponseBudget, ResponsePermit, SMALL_BYTES_MAX, STALL_TIMEOUT,
+};
 use credentials::{ByteStream, Reader, Socket, Writer};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -25,10 +28,7 @@ use crate::protocol::permission::Permission;
 use crate::protocol::stream::write_flushed;
 use crate::protocol::wire::{self, Call, CallResult, HEADER_BYTES};
 use crate::query::READ_PANICKED;
-use crate::server::budget::{
-    Outgoing, RequestBudget, RequestPermit, Reservation, ResponseBudget, ResponsePermit,
-    SMALL_BYTES_MAX,
-};
+use crate::server::budget::{Outgoing, Reservation};
 use crate::server::config::ClientListenerConfig;
 
 /// The configuration and the memory budgets of a listener, shared by its groups and extensions.
@@ -288,11 +288,8 @@ async fn next_frame(
     Some((contents.into(), permit))
 }
 
-/// Timeout of each 64 KiB of a large request. A client that stalls loses its connection, which
-/// frees its budget.
-const STALL_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Reads the remainder of a request until `contents` has `len` bytes.
+/// Reads the remainder of a request until `contents` has `len` bytes. A client that stalls loses
+/// its connection, which frees its budget.
 async fn read_rest(reader: &mut Reader, contents: &mut Vec<u8>, len: usize) -> io::Result<()> {
     contents.reserve_exact(len - contents.len());
     while contents.len() < len {

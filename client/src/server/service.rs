@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consensus_api::health::Findings;
 use consensus_api::{Error, Membership, Queryable, SessionOp};
+use credentials::internal::{ResponseBudget, ResponsePermit};
 use futures::future::BoxFuture;
 use node::internal::AnyNode;
 use node::{HealthCheckGuard, Node, ReadLevel, SessionAnswer, Status};
@@ -20,7 +21,6 @@ use crate::protocol::wire::{self, Call, OVERHEAD_BYTES};
 use crate::query::run_query;
 use crate::server::access::ClientAccess;
 use crate::server::admin::{AnyHost, execute_admin_call, no_leader_reason, send_backup};
-use crate::server::budget::{ResponseBudget, ResponsePermit};
 use crate::server::connection::{Caller, Handled, Handler, Limits, NOT_READ, UNCOUNTED_BYTES_MAX};
 
 /// The refusal of an extension's request, on a connection to a group.
