@@ -275,3 +275,13 @@ pub fn is_installed(program: &str, test: &str) -> bool {
     }
     is_installed
 }
+
+/// Returns a command that runs the program of `command` with its arguments, and with `RLIMIT_DATA`
+/// set to `bytes`.
+pub fn with_data_limit(command: &Command, bytes: usize) -> Command {
+    let mut limited = Command::new("sh");
+    let script = format!(r#"ulimit -d {} && exec "$0" "$@""#, bytes >> 10);
+    limited.args(["-c", &script]);
+    limited.arg(command.get_program()).args(command.get_args());
+    limited
+}
