@@ -31,8 +31,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     )?;
     let mut descriptors = compiler.file_descriptor_set();
     // Range, Put and Watch are implemented without tonic's generated servers, in `src/services`. A
-    // generated method would encode each response as a whole (Range, Watch), and wait for the end
-    // of the request stream (Put).
+    // generated method would encode each response as a whole (Range, Watch), and allocate large
+    // buffers for each call (Put).
     for file in &mut descriptors.file {
         // The structs were released without this field, and programs construct them.
         file.message_type.iter_mut().for_each(|message| {

@@ -16,7 +16,8 @@ options! {
         /// The bcrypt cost of password hashes. Each increment doubles the hashing time.
         bcrypt_cost: u32 = [10] in [4 ..= 31],
         /// The maximum number of connections per port. Further clients wait. Each connection uses a
-        /// file descriptor, and the log needs some too.
+        /// file descriptor, and the log needs some too. A port also accepts at most 1 connection
+        /// for each 256 KiB of [`memory_bytes`](Self#structfield.memory_bytes).
         connections_max: usize = [65_536] in [1 ..],
         /// The maximum size of a write request in bytes. The node's `command_bytes_max` must be
         /// somewhat higher.
@@ -28,6 +29,9 @@ options! {
         /// members applies. `None` selects [`default_quota_bytes`](Self::default_quota_bytes), and
         /// `u64::MAX` disables the quota.
         quota_bytes: Option<u64> = [None] in [1 ..],
+        /// The memory from which the budgets for requests, responses, watchers and connections are
+        /// derived. `None` selects the memory limit of the process.
+        memory_bytes: Option<u64> = [None] in [1 MiB ..],
         /// Whether client ports serve the JSON gateway under `/v3/`.
         grpc_gateway: bool = [true] in [any],
         /// The origins whose web pages may read the gateway's responses. An empty list, or the

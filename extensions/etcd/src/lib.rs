@@ -31,10 +31,10 @@
 //!                 └─► Watch ◄──────────────────────────── Watches ◄────────────────┘
 //! ```
 //!
-//! The module `server` accepts connections and routes requests to `services`. These share a
-//! `member`, which wraps the node, and the framing and errors in `grpc`. `state` and `accounts` are
-//! the state machine, and `snapshot` converts it to and from etcd's file format. `gateway`
-//! translates JSON requests into calls of the same services.
+//! The module `server` accepts connections and routes requests to `services`, through the memory
+//! budgets of `intake`. The services share a `member`, which wraps the node, and the framing and
+//! errors in `grpc`. `state` and `accounts` are the state machine, and `snapshot` converts it to
+//! and from etcd's file format. `gateway` translates JSON requests into calls of the same services.
 //!
 //! The store has etcd's semantics, so this crate only translates: messages into commands and
 //! queries, and errors into etcd's codes and texts, which clients compare exactly.
@@ -44,6 +44,7 @@ mod compat;
 mod config;
 mod gateway;
 mod grpc;
+mod intake;
 mod member;
 mod metrics;
 mod server;

@@ -22,6 +22,7 @@ use std::sync::mpsc;
 use std::thread;
 
 use flags::{Action, RestoreFlags, Settings};
+use program::resources::memory_limit_bytes;
 use program::{Explanation, LogFormat};
 use tokio::runtime::Runtime;
 
@@ -74,6 +75,7 @@ fn parse_and_run() -> Result<(), Explanation> {
         tracing::warn!("{warning}");
     }
     limit_connections(&mut members);
+    share_memory(&mut members);
     run_all(members)
 }
 
@@ -90,6 +92,14 @@ fn limit_connections(members: &mut [Settings]) {
         member.server.connections_max = files_per_port
             .max(CONNECTIONS_MIN)
             .min(member.server.connections_max);
+    }
+}
+
+/// Divides the memory limit among the members of this process.
+fn share_memory(members: &mut [Settings]) {
+    let share = memory_limit_bytes().and_then(|limit| limit.checked_div(members.len() as u64));
+    for member in members {
+        member.server.memory_bytes = share;
     }
 }
 

@@ -21,13 +21,14 @@ mod to_json;
 use std::time::Duration;
 
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName, HeaderValue};
-use hyper::{HeaderMap, Method, Request, Response, StatusCode};
+use hyper::{HeaderMap, Method, Request, Response, StatusCode, Version};
 use tokio::time::Instant;
 use tonic::Status;
 use tonic::body::Body;
 
 pub(crate) use crate::gateway::access::Client;
 use crate::gateway::responses::before;
+use crate::intake::ChargedBody;
 use crate::member::MemberHandle;
 
 /// The path prefixes of the gateway. Clients of etcd 3.3 use `/v3beta/`.
@@ -82,14 +83,19 @@ async fn call<F: Future<Output = Response<Body>>>(
     let deadline = deadline(&head.headers)?;
     // Base64 adds a third to the size of a message, and field names add some more.
     let json_bytes_max = 2 * member.config().message_bytes_max();
+    let mut body = ChargedBody::new(body, member.budgets());
     let messages = if method.is_client_streaming() {
         requests::stream(body, method.input(), json_bytes_max)
     } else {
-        before(
-            deadline,
-            requests::unary(body, method.input(), json_bytes_max),
-        )
-        .await??
+        let read = requests::unary(&mut body, method.input(), json_bytes_max);
+        let message = before(deadline, read).await?;
+        if message.is_err() && head.version < Version::HTTP_2 {
+            body.discard().await;
+        } else {
+            // The gRPC call has its own charge.
+            drop(body);
+        }
+        message?
     };
     let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
     let mut call = Request::post(path)

@@ -1,8 +1,8 @@
 //! Converts the body of an HTTP request to the body of a gRPC call.
 
 use bytes::{Buf, Bytes, BytesMut};
-use futures::{TryStreamExt, stream};
-use http_body_util::{BodyExt, Full, StreamBody};
+use futures::stream;
+use http_body_util::{Full, StreamBody};
 use hyper::body::Frame;
 use prost_reflect::MessageDescriptor;
 use tonic::Status;
@@ -10,21 +10,27 @@ use tonic::body::Body;
 
 use crate::gateway::from_json;
 use crate::grpc::framing;
+use crate::intake::{CALL_BYTES, ChargedBody};
 
 /// Reads a body with 1 JSON object of at most `bytes_max`. An empty body stands for an empty
 /// object.
 pub(super) async fn unary(
-    body: Body,
+    body: &mut ChargedBody,
     message: MessageDescriptor,
     bytes_max: usize,
 ) -> Result<Body, Status> {
-    let mut chunks = body.into_data_stream();
-    let mut json = Vec::new();
-    while let Some(chunk) = chunks.try_next().await? {
+    let announced_bytes = body.announced_bytes();
+    if announced_bytes > bytes_max {
+        return Err(too_large(bytes_max));
+    }
+    body.charge_more(CALL_BYTES)?;
+    let mut json = BytesMut::new();
+    body.reserve(&mut json, announced_bytes)?;
+    while let Some(chunk) = body.next_chunk().await? {
         if json.len() + chunk.len() > bytes_max {
             return Err(too_large(bytes_max));
         }
-        json.extend_from_slice(&chunk);
+        body.append(&mut json, &chunk)?;
     }
     let json: &[u8] = if json.trim_ascii().is_empty() {
         b"{}"
@@ -36,12 +42,8 @@ pub(super) async fn unary(
 
 /// Converts a body with a sequence of JSON objects, each of at most `bytes_max`. The body is read
 /// as the service asks for messages.
-pub(super) fn stream(body: Body, message: MessageDescriptor, bytes_max: usize) -> Body {
-    let state = (
-        body.into_data_stream(),
-        ObjectSplitter::new(bytes_max),
-        message,
-    );
+pub(super) fn stream(body: ChargedBody, message: MessageDescriptor, bytes_max: usize) -> Body {
+    let state = (body.for_stream(), ObjectSplitter::new(bytes_max), message);
     let frames = stream::try_unfold(state, |(mut chunks, mut objects, message)| async move {
         loop {
             if let Some(json) = objects.next_object()? {
@@ -50,8 +52,15 @@ pub(super) fn stream(body: Body, message: MessageDescriptor, bytes_max: usize) -
                     (chunks, objects, message),
                 )));
             }
-            match chunks.try_next().await? {
-                Some(chunk) => objects.push(&chunk),
+            if objects.is_empty() {
+                chunks.release();
+            }
+            match chunks.next_chunk().await? {
+                Some(chunk) => {
+                    // The buffer doubles when it is full.
+                    chunks.charge_buffer(2 * (objects.buffer.len() + chunk.len()))?;
+                    objects.push(&chunk);
+                }
                 None if objects.is_empty() => return Ok(None),
                 None => {
                     return Err(Status::invalid_argument(

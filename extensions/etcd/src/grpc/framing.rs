@@ -1,7 +1,7 @@
 //! gRPC message framing, for the methods that encode their responses in chunks. Generated methods
 //! encode each response as a whole.
 
-use bytes::{BufMut, Bytes};
+use bytes::{Buf, BufMut, Bytes};
 use hyper::body::Frame;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::{HeaderMap, Request, Response};
@@ -33,6 +33,25 @@ pub(crate) async fn first_message<Q>(messages: &mut Streaming<Q>) -> Result<Q, S
         .message()
         .await?
         .ok_or_else(|| Status::internal("Missing request message."))
+}
+
+/// Returns the size of the message at the start of `input`, with its prefix. Returns `None` if the
+/// prefix is incomplete.
+pub(crate) fn message_bytes(
+    mut input: impl Buf,
+    bytes_max: usize,
+) -> Result<Option<usize>, Status> {
+    if input.remaining() < PREFIX_BYTES {
+        return Ok(None);
+    }
+    input.advance(1); // the compression flag
+    let bytes = input.get_u32() as usize;
+    if bytes > bytes_max {
+        return Err(Status::out_of_range(format!(
+            "Error, decoded message length too large: found {bytes} bytes, the limit is: {bytes_max} bytes"
+        )));
+    }
+    Ok(Some(PREFIX_BYTES + bytes))
 }
 
 /// Returns a gRPC response with this body.

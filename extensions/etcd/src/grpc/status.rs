@@ -17,6 +17,7 @@ pub(crate) const AUTH_FAILED: &str =
     "etcdserver: authentication failed, invalid user ID or password";
 pub(crate) const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
+const TOO_MANY_REQUESTS: &str = "etcdserver: too many requests";
 const TOO_LARGE: &str = "etcdserver: request is too large";
 
 /// Converts the rejection of a command.
@@ -122,7 +123,13 @@ pub(crate) fn no_leader() -> Status {
 }
 
 pub(crate) fn too_many_requests() -> Status {
-    Status::resource_exhausted("etcdserver: too many requests")
+    Status::resource_exhausted(TOO_MANY_REQUESTS)
+}
+
+/// Returns "too many requests" for an open stream. Clients reopen a stream after `Unavailable`, and
+/// would give up its watchers after `ResourceExhausted`.
+pub(crate) fn stream_overloaded() -> Status {
+    Status::unavailable(TOO_MANY_REQUESTS)
 }
 
 pub(crate) fn stopped() -> Status {

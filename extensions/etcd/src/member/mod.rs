@@ -28,6 +28,7 @@ use crate::accounts::{Accounts, Caller};
 use crate::config::ServerConfig;
 use crate::grpc::metrics::GrpcMetrics;
 use crate::grpc::{status, to_i64};
+use crate::intake::Budgets;
 use crate::member::availability::Availability;
 use crate::member::blocking_pool::BlockingPool;
 use crate::member::contenders::{Contender, Contenders};
@@ -42,8 +43,6 @@ pub const VERSION: &str = "3.6.5";
 
 /// Maximum number of unsent keys in all large range responses. Each key takes 8 bytes.
 const UNSENT_KEYS_MAX: usize = 32_000_000;
-/// Maximum memory of all watchers, in bytes.
-const WATCHER_BYTES_MAX: usize = 1 << 30;
 
 /// A handle to a running node that executes requests on behalf of a single caller. All gRPC
 /// services are implemented on this type.
@@ -64,8 +63,7 @@ struct Shared {
     scan_pool: BlockingPool,
     /// The budget for the unsent keys of large responses, with a permit for each key.
     unsent_keys: Arc<Semaphore>,
-    /// The budget for the memory of watchers, with a permit for each byte.
-    watcher_bytes: Arc<Semaphore>,
+    budgets: Budgets,
     watch_scheduler: WatchScheduler,
     token_lifetime: Duration,
     /// The cluster ID that the cluster's name determines.
@@ -109,9 +107,7 @@ impl MemberHandle {
             grpc_metrics: GrpcMetrics::default(),
             scan_pool: BlockingPool::default(),
             unsent_keys: Arc::new(Semaphore::new(UNSENT_KEYS_MAX)),
-            watcher_bytes: Arc::new(Semaphore::new(
-                WATCHER_BYTES_MAX.min(Semaphore::MAX_PERMITS),
-            )),
+            budgets: Budgets::new(config),
             watch_scheduler,
             token_lifetime: config.token_lifetime,
             named_cluster_id,
@@ -186,13 +182,8 @@ impl MemberHandle {
             .ok()
     }
 
-    /// Reserves `bytes` of memory for a watcher. Returns `None` if the budget is exhausted.
-    pub(crate) fn reserve_watcher_bytes(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        self.shared
-            .watcher_bytes
-            .clone()
-            .try_acquire_many_owned(bytes.try_into().ok()?)
-            .ok()
+    pub(crate) fn budgets(&self) -> &Budgets {
+        &self.shared.budgets
     }
 
     pub(crate) fn watch_scheduler(&self) -> &WatchScheduler {

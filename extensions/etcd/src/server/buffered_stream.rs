@@ -2,7 +2,8 @@
 //! call.
 //!
 //! The HTTP/2 library flushes after each message of 256 bytes or more, even if further messages are
-//! queued.
+//! queued. It also reads all available input before the tasks of the calls can charge that input to
+//! a budget, so the stream limits the input of each poll.
 
 use std::future::poll_fn;
 use std::io;
@@ -18,6 +19,8 @@ use crate::server::authority::AuthorityFilter;
 
 /// Capacity of the write buffer. When it is full, the writer waits for the socket.
 const BUFFER_BYTES_MAX: usize = 64 << 10;
+/// Size of the input after which a connection yields to the tasks of its calls.
+const POLL_INPUT_BYTES_MAX: usize = 64 << 10;
 
 /// A stream that buffers writes and ignores flushes, and reads through an [`AuthorityFilter`].
 ///
@@ -32,6 +35,8 @@ struct Buffer<I> {
     bytes: Vec<u8>,
     /// Length of the prefix of `bytes` that is already written to `stream`.
     sent: usize,
+    /// Number of bytes read during the current poll of the connection.
+    received: usize,
 }
 
 impl<I> Clone for BufferedStream<I> {
@@ -47,6 +52,7 @@ impl<I> BufferedStream<I> {
             filter: AuthorityFilter::default(),
             bytes: Vec::new(),
             sent: 0,
+            received: 0,
         })))
     }
 
@@ -64,6 +70,7 @@ impl<I: AsyncWrite + Unpin> BufferedStream<I> {
         E: Into<StdError>,
     {
         poll_fn(|cx| {
+            self.buffer().received = 0;
             let ended = connection.as_mut().poll(cx).map_err(Into::into);
             match self.buffer().poll_send(cx) {
                 Poll::Ready(Err(error)) if ended.is_pending() => Poll::Ready(Err(error.into())),
@@ -95,8 +102,19 @@ impl<I: AsyncRead + Unpin> AsyncRead for BufferedStream<I> {
         cx: &mut Context<'_>,
         into: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let Buffer { stream, filter, .. } = &mut *self.buffer();
-        filter.poll_read(Pin::new(stream), cx, into)
+        let buffer = &mut *self.buffer();
+        if buffer.received >= POLL_INPUT_BYTES_MAX {
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        let before = into.filled().len();
+        ready!(
+            buffer
+                .filter
+                .poll_read(Pin::new(&mut buffer.stream), cx, into)
+        )?;
+        buffer.received += into.filled().len() - before;
+        Poll::Ready(Ok(()))
     }
 }
 

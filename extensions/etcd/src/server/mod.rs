@@ -24,12 +24,13 @@ use bytes::Bytes;
 use consensus_api::OptionError;
 use credentials::ByteStream;
 use credentials::internal::{AcceptLoop, ConnectionLimit};
-use futures::TryFutureExt;
+use futures::FutureExt;
+use futures::future::{BoxFuture, Either, Ready, ready};
 use http_body_util::Full;
-use hyper::body::Incoming;
+use hyper::body::{Body as _, Incoming};
 use hyper::header::{AUTHORIZATION, HeaderValue};
 use hyper::service::service_fn;
-use hyper::{Request, Response};
+use hyper::{Request, Response, Version};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use quorate::Node;
@@ -45,6 +46,7 @@ use crate::config::ServerConfig;
 use crate::gateway;
 use crate::grpc::metrics::code_of;
 use crate::grpc::status::{NEEDS_LEADER, no_leader};
+use crate::intake::{AdmittedCall, ChargedBody, ResponseLimiter, STREAM_WINDOW_BYTES};
 use crate::member::MemberHandle;
 use crate::member::availability::{has_leader, stopped};
 use crate::server::buffered_stream::BufferedStream;
@@ -74,6 +76,8 @@ const CANCELLED_CALLS_MAX: usize = 65_536;
 /// unread small message for each 512 bytes of this window, as when a client creates thousands of
 /// watchers at once.
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
+/// Maximum size of the buffers of an HTTP/1 connection, and so of the headers of a request.
+const HTTP1_BUFFER_BYTES_MAX: usize = 64 << 10;
 /// Idle time before an HTTP/2 keep-alive ping, and also the timeout for its acknowledgement.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
 /// Timeout of the TLS handshake.
@@ -211,7 +215,7 @@ impl Server {
                 .node()
                 .add_health_check(move |findings| tls.check_health(findings))
         });
-        let limit = ConnectionLimit::Total(self.member.config().connections_max);
+        let limit = ConnectionLimit::Total(self.member.budgets().connections_max);
         let mut port = AcceptLoop::new("the client port", incoming, limit);
         let serve = |stream, _| handle_connection(stream, self.clone(), protocols, tls.clone());
         tokio::select! {
@@ -279,15 +283,18 @@ async fn serve(
     user: Option<Arc<str>>,
 ) {
     let mut builder = Builder::new(TokioExecutor::new());
-    builder.http1().timer(TokioTimer::new());
+    builder
+        .http1()
+        .timer(TokioTimer::new())
+        .max_buf_size(HTTP1_BUFFER_BYTES_MAX);
     let mut http2 = builder.http2();
     http2
         .timer(TokioTimer::new())
         .keep_alive_interval(KEEP_ALIVE)
         .keep_alive_timeout(KEEP_ALIVE);
-    // A client may have a stream for each of its watchers.
-    http2.max_concurrent_streams(None);
     http2
+        .max_concurrent_streams(server.member.budgets().streams_max)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .max_pending_accept_reset_streams(CANCELLED_CALLS_MAX)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
     // This limit counts over the life of a connection, and late messages of cancelled calls count
@@ -295,7 +302,9 @@ async fn serve(
     http2.max_local_error_reset_streams(None);
     let stopped = stopped(server.member.availability());
     let stream = server.member.grpc_metrics().count_traffic(stream);
+    let limiter = ResponseLimiter::new(server.member.budgets());
     let service = service_fn(move |request| {
+        let limiter = limiter.clone();
         admit(
             server.clone(),
             protocols,
@@ -303,6 +312,7 @@ async fn serve(
             user.clone(),
             request,
         )
+        .map(|response| Ok::<_, Infallible>(response.map(|body| limiter.limit(body))))
     });
     let buffered = BufferedStream::new(stream);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(buffered.clone()), service));
@@ -318,76 +328,112 @@ async fn serve(
     }
 }
 
+/// The future of a response. A connection creates the tasks of all its new requests before any of
+/// them runs, so a refusal must not take the memory of a call.
+type Responding = Either<Ready<Response<Body>>, BoxFuture<'static, Response<Body>>>;
+
 /// Routes a request if the port serves its protocol, once the member has a state to serve.
-async fn admit(
+fn admit(
     Server { member, gate }: Server,
     protocols: Protocols,
     is_encrypted: bool,
     user: Option<Arc<str>>,
     request: Request<Incoming>,
-) -> Result<Response<Body>, Infallible> {
+) -> Responding {
     if let Some(refusal) = protocols.refusal(&request) {
-        return Ok(refusal);
+        return Either::Left(ready(refusal));
     }
     let is_held = gate.is_closed()
         && protocols != Protocols::Metrics
         && !protocols::is_about_process(&request);
-    // Boxed, so that the future of every other request stays small.
-    if is_held
-        && !Box::pin(gate.pass(&member)).await
-        && let Some(response) = protocols::unavailable(&request)
-    {
-        return Ok(response);
+    if protocols != Protocols::Metrics && protocols::is_grpc(&request) {
+        return serve_call(
+            member,
+            is_held.then_some(gate),
+            user,
+            request.map(Body::new),
+        );
     }
-    route(member, protocols.services(), is_encrypted, user, request).await
-}
-
-/// Passes the request to the gRPC services, the JSON gateway or an HTTP endpoint.
-async fn route(
-    member: MemberHandle,
-    services: PortServices,
-    is_encrypted: bool,
-    user: Option<Arc<str>>,
-    request: Request<Incoming>,
-) -> Result<Response<Body>, Infallible> {
-    let is_grpc = protocols::is_grpc(&request);
-    if services != PortServices::Metrics
-        && !is_grpc
-        && gateway::serves(&member, request.uri().path())
-    {
+    Either::Right(Box::pin(async move {
+        if is_held
+            && !pass_unread(&member, &gate, &request).await
+            && let Some(response) = protocols::unavailable(&request)
+        {
+            return response;
+        }
         let client = gateway::Client {
             is_encrypted,
             has_user: user.is_some(),
         };
-        let execute = |call| count_call(&member, None, call).unwrap_or_else(|never| match never {});
-        return Ok(Box::pin(gateway::handle(
-            &member,
-            client,
-            request.map(Body::new),
-            execute,
-        ))
-        .await);
-    }
-    if services == PortServices::Metrics || !is_grpc {
-        let (head, _) = request.into_parts();
-        let response = http::handle(&member, head.method, head.uri).await;
-        return Ok(response.map(|text| Body::new(Full::new(Bytes::from(text)))));
-    }
-    count_call(&member, user, request.map(Body::new)).await
+        route_http(&member, protocols.services(), client, request).await
+    }))
 }
 
-/// Passes a call to its gRPC service, and counts the call.
-async fn count_call(
+/// Waits at the gate with a request whose body is not read yet. Returns true if the gate is open.
+fn pass_unread<'a>(
+    member: &'a MemberHandle,
+    gate: &'a Gate,
+    request: &Request<Incoming>,
+) -> impl Future<Output = bool> + use<'a> {
+    let is_buffered = request.version() == Version::HTTP_2 && !request.body().is_end_stream();
+    async move {
+        let mut window = ChargedBody::new(Body::empty(), member.budgets());
+        if is_buffered && window.charge_more(STREAM_WINDOW_BYTES as usize).is_err() {
+            return false;
+        }
+        gate.pass(member).await
+    }
+}
+
+/// Passes a request that is not gRPC to the JSON gateway or an HTTP endpoint.
+async fn route_http(
     member: &MemberHandle,
+    services: PortServices,
+    client: gateway::Client,
+    request: Request<Incoming>,
+) -> Response<Body> {
+    if services != PortServices::Metrics && gateway::serves(member, request.uri().path()) {
+        let execute = |call| serve_call(member.clone(), None, None, call);
+        return gateway::handle(member, client, request.map(Body::new), execute).await;
+    }
+    let (head, body) = request.into_parts();
+    drop(body); // the HTTP/2 library would buffer it
+    let response = http::handle(member, head.method, head.uri).await;
+    response.map(|text| Body::new(Full::new(Bytes::from(text))))
+}
+
+/// Counts a gRPC call, receives it within the memory budgets, and passes it to its service once the
+/// `gate` is open.
+fn serve_call(
+    member: MemberHandle,
+    gate: Option<Gate>,
     user: Option<Arc<str>>,
     request: Request<Body>,
-) -> Result<Response<Body>, Infallible> {
-    let call = member.grpc_metrics().start(request.uri().path());
-    let response = route_grpc(member, user, request).await?;
-    Ok(match call {
-        Some(call) => call.finish_with(response),
+) -> Responding {
+    let counted = member.grpc_metrics().start(request.uri().path());
+    let finish = |response| match counted {
+        Some(counted) => counted.finish_with(response),
         None => response,
-    })
+    };
+    let call = match AdmittedCall::new(request, member.budgets()) {
+        Ok(call) => call,
+        Err(refusal) => return Either::Left(ready(finish(refusal.into_http()))),
+    };
+    Either::Right(Box::pin(async move {
+        let member = &member;
+        let service = |request| async move {
+            // Boxed, so that the future of every other call stays small.
+            if let Some(gate) = gate
+                && !Box::pin(gate.pass(member)).await
+            {
+                return no_leader().into_http();
+            }
+            let Ok(response) = route_grpc(member, user, request).await;
+            response
+        };
+        let response = call.serve(member.budgets(), member.config(), service).await;
+        finish(response.unwrap_or_else(Status::into_http))
+    }))
 }
 
 /// Identifies the caller, and passes the request to its gRPC service.

@@ -85,14 +85,11 @@ pub(super) fn is_about_process<B>(request: &Request<B>) -> bool {
     }
 }
 
-/// Returns the response of a member that has no state to serve, or `None` for a health probe, which
-/// reports that by itself.
+/// Returns the plain HTTP response of a member that has no state to serve, or `None` for a health
+/// probe, which reports that by itself.
 pub(super) fn unavailable<B>(request: &Request<B>) -> Option<Response<Body>> {
     let path = request.uri().path();
     let status = crate::grpc::status::no_leader();
-    if is_grpc(request) {
-        return Some(status.into_http());
-    }
     let is_probe = path.starts_with("/health") || path.starts_with("/readyz");
     if is_probe {
         return None;

@@ -5,6 +5,8 @@ mod deployments;
 mod joining;
 mod limits;
 mod logs;
+#[cfg(target_os = "linux")]
+mod memory;
 mod monitoring;
 mod processes;
 mod recovery;

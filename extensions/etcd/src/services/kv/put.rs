@@ -1,9 +1,7 @@
-//! The method `KV.Put`. A generated method would wait for the end of the request stream, which some
-//! clients send in a separate packet.
+//! The method `KV.Put`. A generated method would allocate large buffers for each call.
 
 use bytes::Bytes;
 use coordination::Transaction;
-use futures::future::join;
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use hyper::{Request, Response};
@@ -22,10 +20,9 @@ pub(crate) async fn handle(
 ) -> Result<Response<Body>, Status> {
     let mut messages = framing::requests(call, member.config().message_bytes_max());
     let request = framing::first_message(&mut messages).await?;
-    // Dropping the request stream before its end would reset the HTTP/2 stream.
-    let (done, _) = join(put(member, request), messages.trailers()).await;
+    let done = put(member, request).await?;
     let mut message = Vec::new();
-    framing::begin_message(&done?, 0, &mut message)?;
+    framing::begin_message(&done, 0, &mut message)?;
     let frames = [
         Ok(Frame::data(Bytes::from(message))),
         framing::trailers(&Status::ok("")),

@@ -36,8 +36,6 @@ pub(crate) async fn handle(
 ) -> Result<Response<Body>, Status> {
     let mut messages = framing::requests(call, member.config().message_bytes_max());
     let request = framing::first_message(&mut messages).await?;
-    // Dropping the request stream before its end would reset the HTTP/2 stream.
-    messages.trailers().await?;
     Ok(framing::response(Body::new(
         execute(member, request).await?,
     )))

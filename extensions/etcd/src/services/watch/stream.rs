@@ -15,9 +15,7 @@ use tokio::time::{Instant, Interval, interval_at};
 use tonic::{Status, Streaming};
 
 use crate::accounts::Accounts;
-use crate::grpc::status::{
-    COMPACTED, from_account_refusal, no_leader, stopped, to_cancel_reason, too_many_requests,
-};
+use crate::grpc::status::{COMPACTED, from_account_refusal, no_leader, stopped, to_cancel_reason};
 use crate::grpc::to_i64;
 use crate::member::MemberHandle;
 use crate::member::availability::Availability;
@@ -35,7 +33,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// The watcher ID in a response that concerns no watcher or all watchers.
 const NO_WATCHER: i64 = -1;
 /// Estimated memory of a watcher, without its keys.
-const WATCHER_BYTES: usize = 1 << 10;
+const WATCHER_BYTES: usize = 2 << 10;
 /// The start of the range of a watcher with an empty key.
 const SMALLEST_KEY: Bytes = Bytes::from_static(b"\0");
 
@@ -165,10 +163,9 @@ impl WatchStream {
         // Copy the keys: they are slices of the receive buffer, which would otherwise live as long
         // as the watcher.
         let [key, end] = [&request.key, &request.range_end].map(|key| Bytes::copy_from_slice(key));
-        let permit = self
-            .member
-            .reserve_watcher_bytes(WATCHER_BYTES + key.len() + end.len());
-        let permit = permit.ok_or_else(|| to_cancel_reason(&too_many_requests()))?;
+        let budget = &self.member.budgets().watchers;
+        let permit = budget.reserve(WATCHER_BYTES + key.len() + end.len());
+        let permit = permit.map_err(|status| to_cancel_reason(&status))?;
         let key = if key.is_empty() { SMALLEST_KEY } else { key };
         let range = key_range(key, end).ok().filter(|range| !range.is_empty());
         let range = range.ok_or("mvcc: watcher range is empty")?;
