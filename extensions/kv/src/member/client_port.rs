@@ -87,7 +87,9 @@ pub(crate) async fn open(
     limits: &Limits,
     access: ClientAccess,
 ) -> Result<ClientListener, Explanation> {
-    let config = ClientListenerConfig::default().connections_max(limits.connections_max);
+    let config = ClientListenerConfig::default()
+        .within_memory(limits.memory_bytes)
+        .connections_max(limits.connections_max);
     config
         .open_with_access(address, node, access)
         .await

@@ -2,15 +2,13 @@
 //! error, must wait or is disconnected.
 
 use clap::Args;
+use credentials::internal::MemoryShares;
+use program::resources::memory_limit_bytes;
 
 use crate::units::bytes;
 
 /// The limits of a member, as command-line options.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Args)]
-#[allow(
-    clippy::struct_field_names,
-    reason = "the field names are the names of the flags"
-)]
 pub(crate) struct Limits {
     /// Maximum size of a key, in bytes.
     #[arg(long, default_value_t = Self::default().key_bytes_max, value_name = "BYTES", value_parser = positive_bytes)]
@@ -23,7 +21,8 @@ pub(crate) struct Limits {
     /// value.
     #[arg(long, default_value_t = Self::default().request_bytes_max, value_name = "BYTES", value_parser = command_bytes)]
     pub request_bytes_max: usize,
-    /// Maximum number of connected clients. A further client gets an error and is disconnected.
+    /// Maximum number of connected clients. A further client gets an error and is disconnected. The
+    /// default is lowered to 1 client for each 256 KiB of the memory limit.
     #[arg(long, default_value_t = Self::default().connections_max, value_name = "COUNT", value_parser = count)]
     pub connections_max: usize,
     /// Maximum number of commands in flight per connection. Further commands wait in the socket.
@@ -31,9 +30,13 @@ pub(crate) struct Limits {
     pub pipeline_depth_max: usize,
     /// Maximum size of the unread replies of all clients together, in bytes; 16 KiB per client are
     /// not counted. At the limit, the server stops reading from clients with unread replies, and
-    /// disconnects a client that reads nothing for a minute.
+    /// disconnects a client that reads nothing for a minute. The default is lowered to an eighth of
+    /// the memory limit.
     #[arg(long, default_value_t = Self::default().answers_bytes_max, value_name = "BYTES", value_parser = positive_bytes)]
     pub answers_bytes_max: usize,
+    /// The memory limit of the process, if it is known.
+    #[arg(skip)]
+    pub memory_bytes: Option<u64>,
 }
 
 /// Lower bound of `--request-bytes-max`. A smaller limit would reject even the shortest commands.
@@ -80,13 +83,24 @@ const FEW_CONNECTIONS: usize = 1000;
 impl Limits {
     /// Returns the limits that this process can honour, and a warning with the remedy for each
     /// lowered limit. The exception is the default of `connections_max`, which is lowered silently
-    /// as long as at least `FEW_CONNECTIONS` remain.
+    /// as long as at least `FEW_CONNECTIONS` remain. Defaults also follow the memory limit
+    /// silently.
     ///
     /// Raises the limit of open files as far as the system allows. Each of the 2 client ports may
     /// use a quarter of the file descriptors. The rest is for the log, snapshots and peers.
     pub(crate) fn effective(self) -> (Self, Vec<String>) {
         // A system that reports no limit is treated as unlimited.
-        self.within(rlimit::increase_nofile_limit(u64::MAX).unwrap_or(u64::MAX))
+        let files = rlimit::increase_nofile_limit(u64::MAX).unwrap_or(u64::MAX);
+        let (mut limits, warnings) = self.within(files);
+        limits.memory_bytes = memory_limit_bytes();
+        let shares = MemoryShares::of(limits.memory_bytes);
+        if self.connections_max == Self::default().connections_max {
+            limits.connections_max = limits.connections_max.min(shares.connections);
+        }
+        if self.answers_bytes_max == Self::default().answers_bytes_max {
+            limits.answers_bytes_max = limits.answers_bytes_max.min(shares.response_bytes);
+        }
+        (limits, warnings)
     }
 
     /// Returns the size in bytes up to which a command is read to its end, so that the connection
@@ -147,6 +161,7 @@ impl Default for Limits {
             connections_max: 10_000,
             pipeline_depth_max: 1024,
             answers_bytes_max: 256 << 20,
+            memory_bytes: None,
         }
     }
 }

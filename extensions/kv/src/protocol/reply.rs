@@ -67,37 +67,63 @@ impl Reply {
     }
 
     /// Appends the encoded reply to `out`.
-    pub(crate) fn write(&self, protocol: Protocol, out: &mut BytesMut) {
+    pub(crate) fn write(self, protocol: Protocol, out: &mut BytesMut) {
+        let mut rest = vec![self];
+        while let Some(part) = rest.pop() {
+            part.write_start(protocol, out, usize::MAX, &mut rest);
+        }
+    }
+
+    /// Appends the start of the encoded reply to `out`, and pushes the remaining parts onto the
+    /// stack `rest`. Values are copied only until `out` has `bytes_max` bytes, so that the rest of
+    /// a large reply still shares its memory with the store.
+    pub(crate) fn write_start(
+        self,
+        protocol: Protocol,
+        out: &mut BytesMut,
+        bytes_max: usize,
+        rest: &mut Vec<Self>,
+    ) {
+        let room = bytes_max.saturating_sub(out.len());
+        let is_set = protocol == Protocol::Resp3 && matches!(self, Self::Set(_));
         match self {
             Self::Simple(text) => line(out, b'+', text.as_bytes()),
-            Self::Error(text) => error_line(out, text),
-            Self::Integer(integer) => header(out, b':', *integer),
-            Self::Bulk(bytes) => {
+            Self::Error(text) => error_line(out, &text),
+            Self::Integer(integer) => header(out, b':', integer),
+            Self::Bulk(bytes) if bytes.len() <= room => {
                 header(out, b'$', bytes.len());
                 out.reserve(bytes.len() + 2);
-                out.put_slice(bytes);
+                out.put_slice(&bytes);
                 out.put_slice(b"\r\n");
             }
-            Self::Encoded(bytes) => out.put_slice(bytes),
+            Self::Bulk(bytes) => {
+                header(out, b'$', bytes.len());
+                rest.extend([Bytes::from_static(b"\r\n"), bytes].map(Self::Encoded));
+            }
+            Self::Encoded(mut bytes) => {
+                out.put_slice(&bytes.split_to(room.min(bytes.len())));
+                if !bytes.is_empty() {
+                    rest.push(Self::Encoded(bytes));
+                }
+            }
             Self::Nil if protocol == Protocol::Resp2 => out.put_slice(b"$-1\r\n"),
             Self::NilArray if protocol == Protocol::Resp2 => out.put_slice(b"*-1\r\n"),
             Self::Nil | Self::NilArray => out.put_slice(b"_\r\n"),
             Self::Array(replies) | Self::Set(replies) => {
-                let is_set = protocol == Protocol::Resp3 && matches!(self, Self::Set(_));
                 header(out, if is_set { b'~' } else { b'*' }, replies.len());
-                for reply in replies {
-                    reply.write(protocol, out);
-                }
+                rest.extend(replies.into_iter().rev());
             }
             Self::Map(pairs) => {
                 match protocol {
                     Protocol::Resp2 => header(out, b'*', pairs.len() * 2),
                     Protocol::Resp3 => header(out, b'%', pairs.len()),
                 }
-                for (key, value) in pairs {
-                    key.write(protocol, out);
-                    value.write(protocol, out);
-                }
+                rest.extend(
+                    pairs
+                        .into_iter()
+                        .rev()
+                        .flat_map(|(key, value)| [value, key]),
+                );
             }
         }
     }
@@ -228,7 +254,7 @@ mod tests {
 
     fn written(reply: &Reply, protocol: Protocol) -> String {
         let mut out = BytesMut::new();
-        reply.write(protocol, &mut out);
+        reply.clone().write(protocol, &mut out);
         String::from_utf8(out.to_vec()).unwrap()
     }
 

@@ -63,6 +63,11 @@ fn error(text: &'static str) -> Request {
 }
 
 impl Transaction {
+    /// Returns the number of queued commands, or `None` outside of MULTI.
+    pub(crate) fn queued(&self) -> Option<usize> {
+        self.open.as_ref().map(|queue| queue.queued_replies.len())
+    }
+
     /// Passes a request of `bytes` bytes through the transaction state. Returns the request to
     /// execute now, which inside MULTI is usually the reply QUEUED.
     pub(crate) fn handle(&mut self, request: Request, bytes: usize, limits: &Limits) -> Request {

@@ -86,7 +86,7 @@ impl ReplyBuffer {
         self.bytes.is_empty() && !self.is_unflushed
     }
 
-    /// Returns the current size limit of the buffer, which the last reply may exceed.
+    /// Returns the current size limit of the buffer, which a short part of a reply may exceed.
     /// `is_blocked` means that received commands cannot start until replies leave the pipeline.
     pub(crate) fn bytes_max(&self, is_blocked: bool) -> usize {
         let bytes_max = UNCOUNTED_BYTES + self.charged_bytes + self.backlog.free_bytes();

@@ -13,6 +13,10 @@ pub(crate) enum CloseReason {
         "it read no replies for a minute; make it read while it sends, or raise --answers-bytes-max for long pipelines"
     )]
     Stalled,
+    #[error(
+        "it held memory for commands that was scarce, and transferred less than 64 KiB in 2 s; send smaller commands and transactions, or raise the memory limit"
+    )]
+    HoldsMemory,
     #[error("it did not complete the TLS handshake and authenticate within 10 s")]
     Unauthenticated,
     #[error(

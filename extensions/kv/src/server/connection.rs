@@ -3,10 +3,12 @@
 //! Each iteration reads the available input, starts every command in it, and writes all completed
 //! replies at once. A client that sends faster than it is served gets backpressure. A client that
 //! does not read is still served, because it may be sending a long pipeline. Its replies are
-//! buffered in the [`backlog`](super::backlog).
+//! buffered in the [`backlog`](super::backlog). The memory of its commands is
+//! [charged](super::input_charge) to a budget too.
 
 use std::future::poll_fn;
 use std::io;
+use std::mem::take;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
@@ -24,6 +26,7 @@ use crate::server::Server;
 use crate::server::backlog::{ReplyBuffer, UNCOUNTED_BYTES};
 use crate::server::close_reason::CloseReason;
 use crate::server::info::includes_keyspace;
+use crate::server::input_charge::{InputCharge, QueueChange};
 use crate::server::pipeline::Pipeline;
 use crate::server::session::Session;
 
@@ -42,6 +45,9 @@ pub(crate) struct Connection<'a, R, W> {
     pipeline: Pipeline,
     parser: Parser,
     input: BytesMut,
+    /// Whether the allocation of `input` has grown for a large command.
+    is_input_grown: bool,
+    charge: InputCharge,
     /// The name and the arguments of the command that was just parsed. The buffer is reused.
     words: Vec<Bytes>,
     /// A command that must wait for earlier commands.
@@ -74,6 +80,8 @@ impl<'a, R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<'a, R, W> {
             pipeline: Pipeline::new(server.node.clone()),
             parser: Parser::new(&server.limits),
             input: BytesMut::new(),
+            is_input_grown: false,
+            charge: InputCharge::new(server.requests.clone(), server.limits.input_bytes_max()),
             words: Vec::new(),
             held_back: None,
             replies: ReplyBuffer::new(server.backlog.clone()),
@@ -89,8 +97,7 @@ impl<'a, R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<'a, R, W> {
                 Poll::Ready(())
             })
             .await;
-            let is_done =
-                self.replies.is_empty() && self.pipeline.is_empty() && self.held_back.is_none();
+            let is_done = self.replies.is_empty() && self.pipeline.is_empty() && !self.is_blocked();
             match self.state {
                 State::Http => return Err(CloseReason::Http),
                 State::InputClosed | State::Closing if is_done => {
@@ -131,14 +138,39 @@ impl<'a, R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<'a, R, W> {
                 &mut self.replies.bytes,
                 bytes_max,
             );
-            if !is_blocked || self.pipeline.len() == in_flight {
+            if self.pipeline.len() == in_flight {
+                break;
+            }
+            self.update_charge();
+            if !is_blocked {
                 break;
             }
         }
         self.replies.update_backlog();
     }
 
-    /// Returns whether received commands cannot start until replies leave the pipeline.
+    /// Charges the memory that the connection holds now, and frees input that it no longer needs.
+    fn update_charge(&mut self) {
+        if self.state == State::Closing {
+            self.input.clear();
+        }
+        if InputCharge::is_large(self.input.len()) {
+            self.is_input_grown = true;
+        } else if take(&mut self.is_input_grown) {
+            self.input = BytesMut::from(&self.input[..]);
+        }
+        let commands = self.pipeline.len() + usize::from(self.held_back.is_some());
+        self.charge.keep_commands(commands);
+        // The parser limits the input of an unauthenticated client, who cannot use the shared
+        // budget.
+        if self.session.permission.is_some() {
+            let session_bytes = self.pipeline.watched_bytes() + self.session.name.len();
+            self.charge.update(self.input.len(), session_bytes);
+        }
+    }
+
+    /// Returns whether received commands cannot start until replies leave the pipeline, or until
+    /// the budget for commands has room.
     fn is_blocked(&self) -> bool {
         self.held_back.is_some() || !self.has_capacity() && !self.input.is_empty()
     }
@@ -153,6 +185,8 @@ impl<'a, R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<'a, R, W> {
             self.server.limits.pipeline_depth_max
         };
         self.pipeline.len() < depth_max
+            && self.charge.is_covered()
+            && (self.pipeline.is_empty() || !self.charge.is_share_used())
     }
 
     /// Returns the size at which replies are written before more are collected. An unauthenticated
@@ -166,7 +200,11 @@ impl<'a, R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<'a, R, W> {
     }
 
     fn start_commands(&mut self, cx: &mut Context<'_>) {
-        while self.has_capacity() {
+        loop {
+            self.update_charge();
+            if !self.has_capacity() {
+                break;
+            }
             let Some(request) = self.held_back.take().or_else(|| self.next_request()) else {
                 break;
             };
@@ -186,6 +224,7 @@ impl<'a, R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<'a, R, W> {
             };
             if let Err(request) = self.pipeline.try_start(cx, request) {
                 self.held_back = Some(request);
+                self.update_charge();
                 break;
             }
             if self.session.quits {
@@ -214,9 +253,17 @@ impl<'a, R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<'a, R, W> {
                         .admit(Request::parse(&self.words, &self.server.limits)),
                 };
                 let bytes = self.words.iter().map(Bytes::len).sum();
+                let queued = self.transaction.queued().unwrap_or(0);
+                let request = self.transaction.handle(request, bytes, &self.server.limits);
+                let change = match self.transaction.queued() {
+                    None => QueueChange::Closed,
+                    Some(now) if now > queued => QueueChange::Grown,
+                    Some(_) => QueueChange::Kept,
+                };
+                self.charge.add_command(&self.words, change);
                 // Releases the slices of the input buffer, so that the buffer can be reused.
                 self.words.clear();
-                Some(self.transaction.handle(request, bytes, &self.server.limits))
+                Some(request)
             }
             Ok(false) => None,
             Err(error) => {
@@ -226,8 +273,8 @@ impl<'a, R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<'a, R, W> {
         }
     }
 
-    /// Waits until the client accepts replies, a command completes, or input arrives for which
-    /// there is capacity.
+    /// Waits until the client accepts replies, a command completes, input arrives for which there
+    /// is capacity, or the budget for commands has room.
     async fn wait(&mut self) -> Result<(), CloseReason> {
         let writes = !self.replies.is_empty();
         let collects = self.replies.bytes.len() < self.reply_bytes_max();
@@ -239,15 +286,22 @@ impl<'a, R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<'a, R, W> {
         if reads && !is_reclaimed && self.input.capacity() - self.input.len() < READ_BYTES / 4 {
             self.input.reserve(READ_BYTES);
         }
+        let depends_on_client = self.pipeline.is_empty() || !collects;
+        let unwritten_bytes = self.replies.bytes.len();
         tokio::select! {
             biased;
-            written = self.replies.write_to(&mut self.to), if writes => written?,
+            written = self.replies.write_to(&mut self.to), if writes => {
+                written?;
+                self.charge.record_progress(unwritten_bytes - self.replies.bytes.len());
+            }
             () = poll_fn(|cx| self.pipeline.poll_first(cx)), if collects => {}
             read = self.from.read_buf(&mut self.input), if reads => {
-                if read? == 0 {
-                    self.state = State::InputClosed;
+                match read? {
+                    0 => self.state = State::InputClosed,
+                    bytes => self.charge.record_progress(bytes),
                 }
             }
+            waited = self.charge.wait(depends_on_client) => waited?,
         }
         Ok(())
     }

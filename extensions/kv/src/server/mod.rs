@@ -10,6 +10,7 @@ mod connection;
 pub(crate) mod handshake;
 mod info;
 mod info_keyspace;
+mod input_charge;
 pub(crate) mod passwords;
 mod pipeline;
 pub(crate) mod query;
@@ -23,7 +24,9 @@ use std::time::{Duration, Instant};
 use std::{fmt, io};
 
 use consensus_api::internal::lock;
-use credentials::internal::{Admission, ConnectionTasks, PortListener};
+use credentials::internal::{
+    Admission, ConnectionTasks, MemoryShares, PortListener, RequestBudget,
+};
 use credentials::{ByteStream, RefusalLog};
 use quorate::Node;
 use quorate::client::enable_keepalive;
@@ -69,6 +72,8 @@ pub(crate) struct Server {
     pub since: Instant,
     /// The memory budget for the replies that clients have not read yet.
     pub backlog: Arc<Backlog>,
+    /// The memory budget for the commands that are being received, queued or executed.
+    pub requests: RequestBudget,
     /// The lock that lets one TLS handshake at a time compute, so that the node's tasks run in
     /// between.
     handshakes: sync::Mutex<()>,
@@ -107,6 +112,7 @@ impl Server {
             port,
             since: Instant::now(),
             backlog: Arc::new(Backlog::new(limits.answers_bytes_max)),
+            requests: RequestBudget::new(MemoryShares::of(limits.memory_bytes).request_bytes),
             handshakes: sync::Mutex::default(),
             connections_received: AtomicU64::new(0),
             commands: AtomicU64::new(0),

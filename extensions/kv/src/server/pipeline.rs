@@ -42,6 +42,8 @@ use crate::state::store::{Store, Undecided};
 /// The in-flight commands of a connection.
 pub(crate) struct Pipeline {
     node: Node<Store>,
+    /// The stack of the parts that remain of a reply that is partly encoded. It precedes `slots`.
+    unencoded: Vec<Reply>,
     /// The commands in order, except for `batch`, which follows them.
     slots: VecDeque<Slot>,
     /// Number of `slots` that are pending proposals.
@@ -62,6 +64,8 @@ enum Conversion {
     Exec(Vec<QueuedReply>),
 }
 
+/// Capacity to which the stack of unencoded parts shrinks after a large reply.
+const PARTS_KEPT: usize = 64;
 /// Maximum number of watched keys per connection.
 const WATCHED_MAX: usize = 1024;
 
@@ -114,6 +118,7 @@ impl Pipeline {
     pub(crate) fn new(node: Node<Store>) -> Self {
         Self {
             node,
+            unencoded: Vec::new(),
             slots: VecDeque::new(),
             proposals: 0,
             batch: ReadBatch::Collecting(Vec::new()),
@@ -130,7 +135,12 @@ impl Pipeline {
             ReadBatch::Reading { count, .. } => *count,
             ReadBatch::Exclusive(_) => 1,
         };
-        self.slots.len() + batch
+        usize::from(!self.unencoded.is_empty()) + self.slots.len() + batch
+    }
+
+    /// Returns the total size of the watched keys.
+    pub(crate) fn watched_bytes(&self) -> usize {
+        self.watched.iter().map(|(key, _)| key.len()).sum()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -261,14 +271,22 @@ impl Pipeline {
         bytes_max: usize,
     ) {
         while out.len() < bytes_max && self.poll_first(cx).is_ready() {
-            if let Some(Slot::Ready(reply)) = self.slots.pop_front() {
-                reply.write(protocol, out);
+            if let Some(part) = self.unencoded.pop() {
+                part.write_start(protocol, out, bytes_max, &mut self.unencoded);
+            } else if let Some(Slot::Ready(reply)) = self.slots.pop_front() {
+                reply.write_start(protocol, out, bytes_max, &mut self.unencoded);
             }
+        }
+        if self.unencoded.is_empty() {
+            self.unencoded.shrink_to(PARTS_KEPT);
         }
     }
 
     /// Polls the oldest command. Returns `Ready` when its reply is available.
     pub(crate) fn poll_first(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if !self.unencoded.is_empty() {
+            return Poll::Ready(());
+        }
         if self.slots.is_empty() {
             ready!(self.poll_batch(cx));
         }
@@ -306,7 +324,8 @@ impl Pipeline {
                         // A key that is watched already keeps its older version.
                         for (key, version) in done.watched {
                             if self.watched.iter().all(|(watched, _)| *watched != key) {
-                                self.watched.push((key, version));
+                                // A slice would keep the whole input buffer in memory.
+                                self.watched.push((Bytes::copy_from_slice(&key), version));
                             }
                         }
                         done.reply

@@ -30,7 +30,8 @@ pub(crate) struct Session {
     /// Exempts the connection from eviction and from the timeout, once the client has
     /// authenticated.
     pub admission: Admission,
-    name: Bytes,
+    /// The client's name. It is a copy, because a slice would keep the input buffer in memory.
+    pub name: Bytes,
     pub protocol: Protocol,
     /// The read level of the client's queries.
     pub level: Level,
@@ -154,7 +155,7 @@ impl Session {
                     if !is_client_name(name) {
                         return BAD_CLIENT_NAME;
                     }
-                    self.name = name.clone();
+                    self.name = Bytes::copy_from_slice(name);
                     options = rest;
                 }
                 _ => {
@@ -191,7 +192,7 @@ impl Session {
             ("getname", []) if self.name.is_empty() => Reply::Nil,
             ("getname", []) => Reply::Bulk(self.name.clone()),
             ("setname", [name]) if is_client_name(name) => {
-                self.name = name.clone();
+                self.name = Bytes::copy_from_slice(name);
                 Reply::OK
             }
             ("setname", [_]) => BAD_CLIENT_NAME,

@@ -20,6 +20,8 @@ mod exactly_once;
 mod files;
 mod health;
 mod logs;
+#[cfg(target_os = "linux")]
+mod memory_limit;
 mod monitoring;
 mod named_engines;
 #[cfg(target_os = "linux")]
