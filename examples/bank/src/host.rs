@@ -4,6 +4,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use program::resources::memory_limit_bytes;
 use program::{address, duration, size};
 use quorate::client::{ClientAccess, Permission, Secret};
 use quorate::config::{ClientListenerConfig, NodeConfig};
@@ -189,6 +190,7 @@ async fn run_on<E: Engine>(options: Options) -> Result<(), Failure> {
 
     let socket = TcpListener::bind(options.client_listen).await?;
     let listener = ClientListenerConfig::default()
+        .within_memory(memory_limit_bytes())
         .advertised_address(options.advertise)
         .serve_host(socket, &host, access)?;
     table.serve(&listener)?;

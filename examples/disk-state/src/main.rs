@@ -27,6 +27,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use program::resources::memory_limit_bytes;
 use program::{LogFormat, Logging, address, print_error};
 use quorate::client::{ClientAccess, InProcess, Permission, Secret};
 use quorate::config::{ClientConfig, ClientListenerConfig};
@@ -185,7 +186,9 @@ async fn listen_for_operators(
         std::env::var_os("QUORATE_SECRET_FILE").ok_or("ADMIN also needs QUORATE_SECRET_FILE")?;
     let access = ClientAccess::default().secret(Permission::Administer, Secret::from_file(path)?);
     let socket = TcpListener::bind(address).await?;
-    let listener = ClientListenerConfig::default().serve(socket, node.clone(), access)?;
+    let listener = ClientListenerConfig::default()
+        .within_memory(memory_limit_bytes())
+        .serve(socket, node.clone(), access)?;
     Ok(Some(listener))
 }
 

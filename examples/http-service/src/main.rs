@@ -16,7 +16,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use axum::extract::rejection::JsonRejection;
-use axum::extract::{Path, State};
+use axum::extract::{DefaultBodyLimit, Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router, routing::get};
@@ -26,6 +26,9 @@ use quorate::{ApplyContext, Error, FileLog, Node, Raft, StateMachine, Tcp, snaps
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
+
+/// Maximum size of the body of a request.
+const BODY_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Settings(BTreeMap<String, Setting>);
@@ -188,7 +191,8 @@ async fn run() -> Result<(), Box<dyn std::error::Error>> {
     .start()?;
     let routes = Router::new()
         .route("/settings/{name}", get(read).put(write))
-        .route("/health", get(health));
+        .route("/health", get(health))
+        .layer(DefaultBodyLimit::max(BODY_BYTES_MAX));
     let listener = tokio::net::TcpListener::bind(http).await?;
     let mut status = node.watch();
     let mut terminate = signal(SignalKind::terminate())?;
@@ -199,9 +203,15 @@ async fn run() -> Result<(), Box<dyn std::error::Error>> {
             _ = status.wait_for(|status| status.stopped.is_some()) => {}
         }
     };
-    axum::serve(listener, routes.with_state(node.clone()))
-        .with_graceful_shutdown(stop)
-        .await?;
+    // A request is in memory as a body, as a command and as a response.
+    let connections_max = http_port::connections_max(3 * BODY_BYTES_MAX);
+    http_port::serve(
+        listener,
+        routes.with_state(node.clone()),
+        connections_max,
+        stop,
+    )
+    .await;
     let failed = node.status().stopped;
     node.shutdown().await;
     failed.map_or(Ok(()), |cause| Err(cause.as_ref().into()))

@@ -15,15 +15,14 @@
 mod upgrade;
 
 use std::error::Error;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use axum::extract::State;
 use axum::http::StatusCode;
-use axum::serve::ListenerExt;
 use axum::{Json, Router, routing::get};
 use clap::{Parser, Subcommand};
+use program::resources::memory_limit_bytes;
 use program::{LogOptions, address, command_line, print_error};
 use quorate::client::{ClientAccess, ClientCredentials, Permission, Remote};
 use quorate::config::{ClientConfig, ClientListenerConfig};
@@ -123,9 +122,7 @@ async fn serve(
     peers: Members,
     secret: Secret,
 ) -> Result<(), Box<dyn Error>> {
-    let listener = TcpListener::bind(listen)
-        .await?
-        .tap_io(|stream| drop(stream.set_nodelay(true)));
+    let listener = TcpListener::bind(listen).await?;
     let (members, from_members) = Incoming::channel();
     let (clients, from_clients) = Incoming::channel();
     let transport = Tcp::from_incoming(id, &peers, from_members)
@@ -142,8 +139,9 @@ async fn serve(
     .transport(transport)
     .start()?;
     let access = ClientAccess::default().secret(Permission::Write, secret);
-    let _client_listener =
-        ClientListenerConfig::default().serve(from_clients, node.clone(), access)?;
+    let _client_listener = ClientListenerConfig::default()
+        .within_memory(memory_limit_bytes())
+        .serve(from_clients, node.clone(), access)?;
     // The senders are cloned, so that the channels outlive the HTTP server while the node shuts
     // down.
     let routes = Router::new()
@@ -161,10 +159,8 @@ async fn serve(
             _ = status.wait_for(|status| status.stopped.is_some()) => {}
         }
     };
-    let service = routes.into_make_service_with_connect_info::<SocketAddr>();
-    axum::serve(listener, service)
-        .with_graceful_shutdown(stop)
-        .await?;
+    // No route reads a body, and the library limits the connections that are upgraded.
+    http_port::serve(listener, routes, http_port::connections_max(0), stop).await;
     let failed = node.status().stopped;
     node.shutdown().await;
     failed.map_or(Ok(()), |cause| Err(cause.as_ref().into()))

@@ -1,6 +1,7 @@
 //! The HTTP interfaces of a member: it calls the webhook, and serves the change feed.
 
 use std::fmt::Display;
+use std::future::pending;
 use std::time::Duration;
 
 use axum::extract::{Path, State};
@@ -14,7 +15,7 @@ use quorate::outbox::Delivery;
 use quorate::{Node, ReadLevel};
 use replicated_sqlite::{Command, Sqlite, Statement};
 use serde_json::{Value, json};
-use tokio::net::TcpStream;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::json;
@@ -70,11 +71,14 @@ pub(crate) async fn post(url: &Uri, delivery: Delivery<String>) -> Result<(), Di
     }
 }
 
-/// Returns the route of the change feed.
-pub(crate) fn feed(node: Node<OnDisk<Sqlite>>) -> Router {
-    Router::new()
+/// Serves the change feed. Never returns.
+pub(crate) async fn serve_feed(listener: TcpListener, node: Node<OnDisk<Sqlite>>) {
+    let routes = Router::new()
         .route("/changes/{from}", get(page))
-        .with_state(node)
+        .with_state(node);
+    // A page is in memory as JSON values, which are larger than their text, and as text.
+    let connections_max = http_port::connections_max(4 * PAGE_BYTES_MAX);
+    http_port::serve(listener, routes, connections_max, pending()).await;
 }
 
 /// Responds with the committed transactions at `from` or later, and with the position and the

@@ -10,6 +10,7 @@ use std::process::ExitCode;
 
 use axum::http::Uri;
 use clap::{Args, Parser, Subcommand, ValueEnum};
+use program::resources::memory_limit_bytes;
 use program::{LogOptions, address, command_line, print_error, size};
 use quorate::admin::AdminClient;
 use quorate::client::{ClientAccess, Permission, Remote, Secret};
@@ -169,7 +170,9 @@ async fn serve(cluster: &str, member: Member, secret: Secret) -> Result<(), Disk
     let node = start(cluster, &member, secret.clone()).await?;
     let access = ClientAccess::default().secret(Permission::Administer, secret);
     let clients = TcpListener::bind(&*member.listen).await?;
-    let _clients = ClientListenerConfig::default().serve(clients, node.clone(), access)?;
+    let _clients = ClientListenerConfig::default()
+        .within_memory(memory_limit_bytes())
+        .serve(clients, node.clone(), access)?;
     if let Some(url) = member.webhook {
         let node = node.clone();
         tokio::spawn(async move {
@@ -181,7 +184,7 @@ async fn serve(cluster: &str, member: Member, secret: Secret) -> Result<(), Disk
         let listener = TcpListener::bind(&address)
             .await
             .map_err(|error| format!("--feed {address}: {error}"))?;
-        tokio::spawn(axum::serve(listener, http::feed(node.clone())).into_future());
+        tokio::spawn(http::serve_feed(listener, node.clone()));
     }
     let mut terminate = signal(SignalKind::terminate())?;
     let stop = async {
