@@ -100,6 +100,7 @@ async fn main() -> Fallible<()> {
         listener.remove_group(13); // tenant 13 leaves, and its data is deleted
         host.remove(13).await?;
         host.shutdown().await;
+        listener.close().await;
     }
 
     let machines = start(directory.path()).await?;

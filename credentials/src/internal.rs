@@ -4,4 +4,5 @@ pub use crate::accept_loop::{AcceptLoop, ConnectionLimit};
 pub use crate::connection_tasks::{Admission, ConnectionTasks, Evicted};
 pub use crate::password_list::{PasswordFile, PasswordFormat, PasswordList};
 pub use crate::port_listener::PortListener;
+pub use crate::port_task::PortTask;
 pub use crate::reload_failures::ReloadFailures;

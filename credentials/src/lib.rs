@@ -46,6 +46,7 @@ mod password_list;
 #[cfg(feature = "tls")]
 pub mod pem;
 mod port_listener;
+mod port_task;
 mod printable;
 mod refusal_log;
 mod reload_failures;

@@ -11,6 +11,7 @@ use consensus_api::{
     Frame, Lane, NodeId, PeerConnection, PeerRefusal, PeerRefusalKind, SendError, StoreId,
 };
 use credentials::SharedDialer;
+use credentials::internal::PortTask;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::task::{AbortHandle, JoinSet};
@@ -35,6 +36,7 @@ pub(crate) struct Links {
     /// Notifies the acceptor of removed peers, whose connections must be closed.
     removed_peers: UnboundedSender<NodeId>,
     tasks: JoinSet<()>,
+    acceptor: Option<PortTask>,
 }
 
 /// The addresses, outboxes and dialer tasks of a peer.
@@ -68,6 +70,7 @@ impl Links {
             configured_peers,
             removed_peers,
             tasks,
+            acceptor: None,
         };
         peers
             .iter()
@@ -75,9 +78,9 @@ impl Links {
         links
     }
 
-    /// Spawns a task that is aborted when `Links` is dropped.
-    pub(crate) fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) {
-        self.tasks.spawn_on(task.in_current_span(), &self.runtime);
+    /// Spawns the acceptor. Dropping `Links` frees its port at once.
+    pub(crate) fn listen(&mut self, acceptor: impl Future<Output = ()> + Send + 'static) {
+        self.acceptor = Some(PortTask::spawn(&self.runtime, acceptor.in_current_span()));
     }
 
     /// Sets a peer's address from the membership. The peer's configured address remains a fallback.

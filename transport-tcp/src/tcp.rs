@@ -280,7 +280,7 @@ impl Transport for Tcp {
             peers,
             removed_sender,
         );
-        links.spawn(Acceptor::new(incoming, registry, removed_peers).run());
+        links.listen(Acceptor::new(incoming, registry, removed_peers).run());
         *stage = Stage::Attached(links);
         Ok(())
     }

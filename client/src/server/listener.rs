@@ -14,12 +14,11 @@ use std::sync::{Arc, Mutex};
 use consensus_api::health::Findings;
 use consensus_api::internal::lock;
 use consensus_api::{ClusterName, Error, GroupId, NodeId, Queryable, StateMachine};
-use credentials::internal::Admission;
+use credentials::internal::{Admission, PortTask};
 use credentials::{ByteStream, Incoming, Socket};
 use node::internal::AnyNode;
 use node::{Host, Node};
 use tokio::net::{TcpListener, ToSocketAddrs};
-use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use crate::legacy::no_group;
@@ -41,7 +40,7 @@ use crate::server::managed_groups::ManagedGroups;
 use crate::server::service::{GroupService, QueryFn, query_fn};
 
 /// The server for the clients of a node, or of all groups of a host. Serves requests until it is
-/// dropped.
+/// [closed](Self::close) or dropped.
 ///
 /// | need | function |
 /// |---|---|
@@ -54,7 +53,7 @@ use crate::server::service::{GroupService, QueryFn, query_fn};
 pub struct ClientListener {
     address: SocketAddr,
     shared: Arc<Shared>,
-    accepting: JoinHandle<()>,
+    accepting: PortTask,
 }
 
 /// State shared by all connections of a listener.
@@ -157,7 +156,10 @@ impl ClientListenerConfig {
         )?;
         shared.serve_group(node.clone(), query);
         let accepting = shared.listen(incoming);
-        let accepting = runtime()?.spawn(node.supervise("its client listener", accepting));
+        let accepting = PortTask::spawn(
+            &runtime()?,
+            node.supervise("its client listener", accepting),
+        );
         Ok(ClientListener {
             address: shared.address,
             shared,
@@ -190,7 +192,7 @@ impl ClientListenerConfig {
         Ok(ClientListener {
             address: shared.address,
             shared,
-            accepting: runtime()?.spawn(accepting),
+            accepting: PortTask::spawn(&runtime()?, accepting),
         })
     }
 }
@@ -281,11 +283,10 @@ impl ClientListener {
         service.close();
         true
     }
-}
 
-impl Drop for ClientListener {
-    fn drop(&mut self) {
-        self.accepting.abort();
+    /// Closes the listener and its connections, and returns once its port is free.
+    pub async fn close(self) {
+        self.accepting.close().await;
     }
 }
 

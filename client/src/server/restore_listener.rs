@@ -13,14 +13,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::{ClusterName, Engine, Error, LogStorage, NodeId, StateMachine, StorageError};
-use credentials::internal::Admission;
+use credentials::internal::{Admission, PortTask};
 use credentials::{ByteStream, Incoming, Reader, Writer};
 use futures::future::{Either, select};
 use node::{BackupError, NewCluster, restore_backup};
 use tokio::io::{AsyncRead, AsyncWriteExt, DuplexStream, ReadBuf, copy, duplex, sink};
 use tokio::net::{TcpListener, ToSocketAddrs};
 use tokio::sync::{Mutex, OwnedMutexGuard, mpsc};
-use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use crate::protocol::admin_call::AdminCall;
@@ -67,7 +66,7 @@ pub struct RestoreListener {
     /// The name of the new cluster.
     cluster: ClusterName,
     uploads: mpsc::Receiver<(Upload, UploadLock)>,
-    accepting: JoinHandle<()>,
+    accepting: PortTask,
 }
 
 /// The byte stream of an uploaded backup. If the connection breaks before the end of the backup,
@@ -175,7 +174,7 @@ impl RestoreListener {
             address,
             cluster,
             uploads,
-            accepting: runtime()?.spawn(accept(incoming, 0, serve)),
+            accepting: PortTask::spawn(&runtime()?, accept(incoming, 0, serve)),
         })
     }
 
@@ -256,8 +255,7 @@ impl RestoreListener {
                 Ok(restored) => {
                     upload.end(Ok(Bytes::new())).await;
                     // Release the port, which the starting node may bind next.
-                    self.accepting.abort();
-                    let _ = (&mut self.accepting).await;
+                    self.close().await;
                     return restored;
                 }
                 Err(error) => {
@@ -271,11 +269,10 @@ impl RestoreListener {
             }
         }
     }
-}
 
-impl Drop for RestoreListener {
-    fn drop(&mut self) {
-        self.accepting.abort();
+    /// Closes the listener without a restore, and returns once its port is free.
+    pub async fn close(self) {
+        self.accepting.close().await;
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use credentials::Incoming;
-use tokio::task::JoinSet;
+use credentials::internal::PortTask;
 use tokio::time::timeout;
 
 use crate::server::accept::{accept, runtime};
@@ -25,7 +25,7 @@ const REASON_CHARS_MAX: usize = 4096;
 #[derive(Debug)]
 pub struct WaitingListener {
     address: SocketAddr,
-    accepting: JoinSet<()>,
+    accepting: PortTask,
 }
 
 impl WaitingListener {
@@ -58,8 +58,7 @@ impl WaitingListener {
             }
         };
         let address = incoming.local_addr();
-        let mut accepting = JoinSet::new();
-        accepting.spawn_on(accept(incoming, 0, refuse), &runtime()?);
+        let accepting = PortTask::spawn(&runtime()?, accept(incoming, 0, refuse));
         Ok(Self { address, accepting })
     }
 
@@ -70,7 +69,7 @@ impl WaitingListener {
     }
 
     /// Closes the listener, and returns once its port is free.
-    pub async fn close(mut self) {
-        self.accepting.shutdown().await;
+    pub async fn close(self) {
+        self.accepting.close().await;
     }
 }

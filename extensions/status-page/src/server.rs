@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consensus_api::StateMachine;
 use credentials::ByteStream;
-use credentials::internal::{AcceptLoop, ConnectionLimit};
+use credentials::internal::{AcceptLoop, ConnectionLimit, PortTask};
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -17,7 +17,7 @@ use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use node::Node;
 use tokio::net::{TcpListener, ToSocketAddrs};
-use tokio::task::JoinHandle;
+use tokio::runtime::Handle;
 use tokio::time::timeout;
 
 use crate::config::StatusPageConfig;
@@ -31,7 +31,7 @@ use crate::source::{PartitionsSource, StatusSource};
 #[derive(Debug)]
 pub struct StatusPage {
     address: SocketAddr,
-    accepting: JoinHandle<()>,
+    accepting: PortTask,
 }
 
 impl StatusPageConfig {
@@ -84,7 +84,10 @@ impl StatusPage {
         let responder = Arc::new(Responder::new(source.clone(), partitions, config));
         Ok(Self {
             address,
-            accepting: tokio::spawn(source.supervise(Box::pin(accept(listener, responder)))),
+            accepting: PortTask::spawn(
+                &Handle::current(),
+                source.supervise(Box::pin(accept(listener, responder))),
+            ),
         })
     }
 
@@ -96,7 +99,7 @@ impl StatusPage {
         let (listener, address) = bind(handler.config(), address).await?;
         Ok(Self {
             address,
-            accepting: tokio::spawn(accept(listener, Arc::new(handler))),
+            accepting: PortTask::spawn(&Handle::current(), accept(listener, Arc::new(handler))),
         })
     }
 
@@ -105,11 +108,9 @@ impl StatusPage {
         self.address
     }
 
-    /// Closes the page, and returns once its port is free. Dropping the page frees the port only a
-    /// little later.
-    pub async fn close(mut self) {
-        self.accepting.abort();
-        let _ = (&mut self.accepting).await;
+    /// Closes the page, and returns once its port is free.
+    pub async fn close(self) {
+        self.accepting.close().await;
     }
 }
 
@@ -150,12 +151,6 @@ async fn bind(
     let listener = TcpListener::bind(address).await?;
     let address = listener.local_addr()?;
     Ok((listener, address))
-}
-
-impl Drop for StatusPage {
-    fn drop(&mut self) {
-        self.accepting.abort();
-    }
 }
 
 /// Accepts connections until the future is dropped, which closes all of them.

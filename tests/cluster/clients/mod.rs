@@ -3,6 +3,7 @@
 
 mod access;
 mod backups;
+mod closing;
 #[cfg(feature = "tls")]
 mod encrypted;
 mod exactly_once;

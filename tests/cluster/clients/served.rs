@@ -11,7 +11,6 @@ use quorate::{
 };
 use serde::{Deserialize, Serialize};
 use tests::ports::free_ports;
-use tests::wait::eventually;
 use tests::{ClusterSetup, TestCluster};
 
 /// A counter whose query returns its value.
@@ -84,15 +83,12 @@ impl Served {
     /// Closes a member's client listener with all its connections, if it is open, and opens the
     /// listener.
     pub(crate) async fn reopen(&mut self, id: u64) {
-        self.listeners.remove(&id);
-        // A dropped listener releases its address asynchronously.
-        let open = async || {
-            self.config
-                .clone()
-                .open(self.address(id), self.node(id).clone())
-                .await
-        };
-        let listener = eventually("the listener opens", open).await;
+        if let Some(listener) = self.listeners.remove(&id) {
+            listener.close().await;
+        }
+        let config = self.config.clone();
+        let listener = config.open(self.address(id), self.node(id).clone());
+        let listener = listener.await.unwrap();
         self.listeners.insert(id, listener);
     }
 
