@@ -4,10 +4,11 @@
 //! a learner that has caught up, and so can take the vote of a voter.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use consensus_api::health::Condition;
+use consensus_api::internal::lock;
 use consensus_api::{Address, Error, NodeId, StateMachine};
 use node::Node;
 use rand::SeedableRng as _;
@@ -34,7 +35,7 @@ use crate::state_file::{State, StateFile};
 use crate::stopping::awaits_handover;
 
 /// A handle to the background tasks that discover the other machines and assign this machine's
-/// node. The tasks run until the last clone is dropped.
+/// node. The tasks run until [`close`](Self::close), or until the last clone is dropped.
 #[derive(Clone, Debug)]
 pub struct Discovery(Arc<Shared>);
 
@@ -51,7 +52,7 @@ struct Shared {
     /// The kind of exit that `prepare_stop` tells the other machines about.
     departure: Departure,
     /// The background tasks, which are aborted on drop.
-    _tasks: JoinSet<()>,
+    tasks: Mutex<JoinSet<()>>,
 }
 
 /// Time for which a restarted machine waits for gossip about the other members' addresses.
@@ -174,7 +175,7 @@ impl DiscoveryConfig {
             waiting_for,
             policy,
             departure,
-            _tasks: supervisor,
+            tasks: Mutex::new(supervisor),
         })))
     }
 
@@ -217,11 +218,9 @@ impl Discovery {
     async fn current_assignment(&self) -> Result<Assignment, DiscoveryError> {
         let (reply, response) = oneshot::channel();
         let _ = self.0.commands.send(Command::Assignment(reply)).await;
-        response
-            .await
-            .ok()
-            .flatten()
-            .ok_or_else(|| DiscoveryError("discovery has ended with its runtime".into()))
+        response.await.ok().flatten().ok_or_else(|| {
+            DiscoveryError("discovery has ended: it was closed, or its runtime is gone".into())
+        })
     }
 
     /// Returns what this machine waits for, with the remedy, or `None` if it does not wait. Show
@@ -337,6 +336,16 @@ impl Discovery {
         let _ = self.0.commands.send(Command::Leave(done)).await;
         let _ = left.await;
         Ok(())
+    }
+
+    /// Ends discovery for all clones, and returns once its port and its directory can be used again.
+    /// Call this after the node's shutdown, if the process starts discovery again.
+    pub async fn close(&self) {
+        // Aborting the driver would not wait for a write of its file.
+        let _ = self.0.commands.send(Command::Close).await;
+        let mut machines = self.0.machines.clone();
+        while machines.changed().await.is_ok() {}
+        lock(&self.0.tasks).abort_all();
     }
 }
 

@@ -58,6 +58,8 @@ pub(crate) enum Command {
     Leave(oneshot::Sender<()>),
     /// Requests this machine's assignment, with the currently known addresses.
     Assignment(oneshot::Sender<Option<Assignment>>),
+    /// Ends the driver, which frees its port and its file.
+    Close,
 }
 
 /// Whether the machine has an assignment, or the error that stopped discovery.
@@ -88,11 +90,13 @@ pub(crate) struct Driver {
     /// The reason why the machine is not a member yet, with the remedy.
     pub(crate) waiting_for: watch::Sender<Option<String>>,
     pub(crate) assigned: watch::Sender<AssignmentState>,
+    /// Follows `socket` and `file`, because `Discovery::close` waits until this sender is dropped.
     pub(crate) machines: watch::Sender<Vec<Machine>>,
     /// The channel for join requests to the local node's autopilot.
     join_requests: Option<mpsc::Sender<(SocketAddr, JoinRequest)>>,
     /// Whether the node has removed itself. Later reports of its presence are ignored.
     has_left: bool,
+    is_closed: bool,
     /// The source and the time of the last datagram that could not be decrypted.
     rejected: Option<(SocketAddr, Instant)>,
     /// The start of the driver. The agent's times count from it.
@@ -127,6 +131,7 @@ impl Driver {
             waiting_for: watch::Sender::default(),
             join_requests: None,
             has_left: false,
+            is_closed: false,
             rejected: None,
             began: Instant::now(),
         }
@@ -137,7 +142,7 @@ impl Driver {
         let mut warn_at = self.began + FIRST_WARNING;
         let mut published = self.began;
         let mut published_version = self.agent.gossip().me().version;
-        loop {
+        while !self.is_closed {
             if let Err(error) = self.save().await {
                 self.assigned.send_modify(|assigned| *assigned = Err(error));
                 return;
@@ -248,6 +253,7 @@ impl Driver {
                 let _ = done.send(());
             }
             Command::Assignment(reply) => drop(reply.send(self.agent.assignment())),
+            Command::Close => self.is_closed = true,
         }
     }
 

@@ -457,3 +457,18 @@ async fn old_image_at_new_address_without_follow_moves_waits_for_operator() {
     .await;
     assert!(read_sum(&moved.node).await >= 22);
 }
+
+#[tokio::test]
+async fn discovery_after_close_starts_again_on_same_port_and_directory() {
+    let fixture = Fixture::new(None);
+    let address = fixture.address(0);
+    let mut closed = Vec::new();
+    for _ in 0..5 {
+        let config = fixture.config.clone();
+        let discovery = config.start("site", [&address], &address, fixture.directory.path());
+        let discovery = discovery.await.unwrap();
+        discovery.close().await;
+        closed.push(discovery);
+    }
+    closed[0].assignment().await.unwrap_err();
+}
