@@ -19,4 +19,5 @@ pub use crate::primitives::identity::Lineage;
 pub use crate::retry::backoff::{Backoff, BackoffUnit};
 pub use crate::retry::failures::{FailureKind, Failures, RetryError, RetrySafety};
 pub use crate::retry::policy::Retry;
+pub use crate::state_machine::cancellation::{Cancellation, Guarded};
 pub use crate::state_machine::database;

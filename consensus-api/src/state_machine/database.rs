@@ -8,6 +8,7 @@ use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
 
+use crate::state_machine::cancellation::Cancellation;
 use crate::{ApplyContext, Failure, Index, LogTime, StateMachine};
 
 /// Applies a command inside a transaction of the database.
@@ -78,6 +79,9 @@ pub trait Database<S: StateMachine>: Send + Sync {
     /// Returns a function that yields the last error of the database. The function does not keep
     /// the database open.
     fn last_error(&self) -> LastError;
+
+    /// Returns the cancellation of the database's exports and digests, which its node triggers.
+    fn cancellation(&self) -> Cancellation;
 }
 
 /// Returns the last error of a [`Database`], with its sources.

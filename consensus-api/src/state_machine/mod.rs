@@ -1,6 +1,7 @@
 //! The [`StateMachine`] trait, which every user implements for the replicated service, and
 //! [`Snapshot`].
 
+pub(crate) mod cancellation;
 pub mod database;
 pub(crate) mod member;
 pub(crate) mod queryable;

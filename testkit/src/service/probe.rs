@@ -11,10 +11,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use consensus_api::internal::PayloadSchema;
 use consensus_api::internal::database::{
     Database, DigestFn, ExportFn, LastError, Records, Transaction,
 };
+use consensus_api::internal::{Cancellation, PayloadSchema};
 use consensus_api::{
     ApplyContext, ClusterId, Failure, Index, LogTime, Member, Payload, PayloadError, StateMachine,
 };
@@ -392,5 +392,9 @@ impl<S: StateMachine> Database<Probe<S>> for ProbedDatabase<S> {
 
     fn last_error(&self) -> LastError {
         self.database.last_error()
+    }
+
+    fn cancellation(&self) -> Cancellation {
+        self.database.cancellation()
     }
 }

@@ -21,7 +21,7 @@ use std::sync::{Arc, Mutex};
 use consensus_api::internal::database::{
     Database, DigestFn, ExportFn, FIRST_RECORD_KEY, LastError, Records, Transaction,
 };
-use consensus_api::internal::lock;
+use consensus_api::internal::{Cancellation, lock};
 use consensus_api::{Failure, Index, LogTime};
 
 use crate::mutation::mutated;
@@ -353,5 +353,9 @@ impl<S: Partition> Database<Shard<S>> for Handle<S> {
 
     fn last_error(&self) -> LastError {
         self.0.user.last_error()
+    }
+
+    fn cancellation(&self) -> Cancellation {
+        self.0.user.cancellation()
     }
 }

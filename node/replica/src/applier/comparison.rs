@@ -88,9 +88,10 @@ impl AnyApplier {
             return Ok(Box::new(move || Ok(digest.into())));
         }
         let snapshot = self.machine.snapshot_at(self.version.machine);
+        let cancellation = self.cancellation.clone();
         Ok(Box::new(move || {
             let mut digest = Digesting::new(());
-            snapshot.write_canonical(&mut digest)?;
+            cancellation.guard(&mut digest, |digest| snapshot.write_canonical(digest))?;
             Ok(u128::from_be_bytes(digest.finish()))
         }))
     }

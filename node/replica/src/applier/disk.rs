@@ -74,6 +74,7 @@ impl AnyApplier {
         let Some(database) = self.machine.database() else {
             return Ok(());
         };
+        self.cancellation = database.cancellation();
         let mut disk = DiskState {
             database,
             base_bytes: None,
@@ -123,6 +124,8 @@ impl AnyApplier {
     /// them in one transaction, and in a further transaction from each change of the agreed version
     /// on, and after the marker of a comparison. The responses are kept only for the positions in
     /// `entries` at which `is_awaited` returns true, because each response needs an allocation.
+    ///
+    /// After the cancellation, commits the entries up to the running entry, and fails.
     pub fn apply_all(
         &mut self,
         entries: &[Entry],
@@ -135,6 +138,7 @@ impl AnyApplier {
                 && !markers.iter().any(|marker| has_marker(entry, marker))
         };
         for entries in entries.chunk_by(share_transaction) {
+            self.cancellation.check()?;
             let agreement = entries.first().and_then(Agreement::in_entry);
             let agreed = agreement
                 .map(|agreement| agreement.version)
@@ -150,9 +154,13 @@ impl AnyApplier {
                     };
                     applier.apply_entry(entry, transaction, &mut sink)?;
                     replies.push(of_entry);
+                    if applier.cancellation.is_cancelled() {
+                        break;
+                    }
                 }
                 Ok(())
             })?;
+            self.cancellation.check()?;
             if let Some(last) = entries.last() {
                 self.take_views(last);
             }

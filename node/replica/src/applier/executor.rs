@@ -9,6 +9,7 @@
 use std::cell::Cell;
 
 use bytes::Bytes;
+use consensus_api::internal::Cancellation;
 use consensus_api::internal::database::Execute;
 use consensus_api::{ApplyContext, Entry, Failure, Member, Payload, StateMachine};
 
@@ -19,10 +20,12 @@ use crate::reply::{Reply, ReplySink};
 pub trait Executor {
     /// Applies the commands of `entry`, and returns the number of responses. `current` holds the
     /// context of the first command, and afterwards the context of the last command that was read.
+    /// Fails before the next command once `interruption` is cancelled.
     fn execute_entry(
         &mut self,
         entry: &Entry,
         current: &Cell<ApplyContext>,
+        interruption: Option<&Cancellation>,
         replies: &mut ReplySink<'_>,
     ) -> Result<u32, Failure>;
 
@@ -98,6 +101,7 @@ impl<T: Target> Executor for T {
         &mut self,
         entry: &Entry,
         current: &Cell<ApplyContext>,
+        interruption: Option<&Cancellation>,
         replies: &mut ReplySink<'_>,
     ) -> Result<u32, Failure> {
         let commands = (0..).zip(entry.commands()).map(|(offset, command)| {
@@ -106,6 +110,7 @@ impl<T: Target> Executor for T {
                 ..current.get()
             };
             current.set(at);
+            interruption.map_or(Ok(()), Cancellation::check)?;
             let command = command.map_err(|error| Failure(error.to_string()))?;
             Ok((at, decode_command(command)?))
         });

@@ -9,6 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use consensus_api::internal::Cancellation;
 use consensus_api::internal::database::{Database, DigestFn, ExportFn, LastError, Records};
 use consensus_api::{ClusterId, Failure, Index, LogTime, Member, Payload, Snapshot, StateMachine};
 
@@ -179,6 +180,8 @@ pub trait AnyDatabase: Send + Sync {
     fn directory(&self) -> &Path;
 
     fn last_error(&self) -> LastError;
+
+    fn cancellation(&self) -> Cancellation;
 }
 
 impl<S: StateMachine> AnyDatabase for Arc<dyn Database<S>> {
@@ -239,5 +242,9 @@ impl<S: StateMachine> AnyDatabase for Arc<dyn Database<S>> {
 
     fn last_error(&self) -> LastError {
         (**self).last_error()
+    }
+
+    fn cancellation(&self) -> Cancellation {
+        (**self).cancellation()
     }
 }

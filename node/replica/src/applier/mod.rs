@@ -27,6 +27,7 @@ use std::cell::Cell;
 use std::io::{self, Read};
 
 use bytes::Bytes;
+use consensus_api::internal::Cancellation;
 use consensus_api::internal::mutation::mutated;
 use consensus_api::{
     ApplyContext, ChangePosition, ClusterId, Entry, EntryKind, Error, Failure, Generation, Index,
@@ -97,6 +98,8 @@ pub struct AnyApplier<M: ?Sized = dyn AnyMachine> {
     /// The digest of the restored snapshot, if the initial members have to compare it. Otherwise
     /// zero.
     stored_digest: [u8; 16],
+    /// Ends the applier's work once the node has stopped.
+    cancellation: Cancellation,
     /// The state machine. It is the last field, so that a reference to the applier coerces to the
     /// default of `M`.
     machine: M,
@@ -117,6 +120,7 @@ impl<S: StateMachine> AnyApplier<S> {
             origin: SharedOrigin::default(),
             machine_cluster: StateMachine::cluster_id(&machine),
             stored_digest: [0; 16],
+            cancellation: Cancellation::default(),
             version: ClusterVersion::default(),
             supported_version: ClusterVersion::with_machine(machine.machine_version()),
             machine,
@@ -170,6 +174,15 @@ impl AnyApplier {
         &self.machine
     }
 
+    /// Returns the cancellation of the applier's entries, restores, snapshots and digests.
+    ///
+    /// After the cancellation, the state machine may hold a part of an entry or of a snapshot, so
+    /// the applier must only be dropped. A state that outlives the node stays whole: it is never
+    /// interrupted within an entry.
+    pub const fn cancellation(&self) -> &Cancellation {
+        &self.cancellation
+    }
+
     /// Returns the applied index.
     pub const fn applied(&self) -> Index {
         self.applied
@@ -198,6 +211,11 @@ impl AnyApplier {
     /// Reports that the log is compacted up to `index`.
     pub fn log_compacted(&mut self, index: Index) {
         self.skipped.forget_upto(index.min(self.applied));
+    }
+
+    /// Returns whether the state ends with the node, so that an entry may be left incomplete.
+    const fn is_volatile(&self) -> bool {
+        self.persisted.is_none() && self.disk.is_none()
     }
 
     /// Returns whether a persistent state machine held the entry `index` at startup.
@@ -326,9 +344,12 @@ impl AnyApplier {
         replies: &mut ReplySink<'_>,
     ) -> Result<(), Failure> {
         let current = Cell::new(self.context_at(entry, 0));
-        let applied = self
-            .executor(transaction)
-            .execute_entry(entry, &current, replies);
+        let interruption = self.is_volatile().then_some(&self.cancellation);
+        let executor: &mut dyn Executor = match transaction {
+            Some(transaction) => *transaction,
+            None => &mut self.machine,
+        };
+        let applied = executor.execute_entry(entry, &current, interruption, replies);
         let responded = applied.map_err(|failure| apply_failure(current.get(), &failure.0))?;
         if responded == entry.count {
             return Ok(());
@@ -348,6 +369,9 @@ impl AnyApplier {
         replies: &mut ReplySink<'_>,
     ) -> Result<(), Failure> {
         for (offset, command) in (0..).zip(entry.commands()) {
+            if self.is_volatile() {
+                self.cancellation.check()?;
+            }
             let at = self.context_at(entry, offset);
             let command = command.map_err(|error| apply_failure(at, &error.to_string()))?;
             let response = self.apply_in_session(entry, at, command, transaction);
@@ -520,11 +544,22 @@ impl AnyApplier {
             sessions: self.sessions.snapshot(),
             state,
             verifier,
+            cancellation: self.cancellation.clone(),
         }
     }
 
     /// Restores a snapshot like [`Applier::restore`].
     pub fn restore(&mut self, mark: SnapshotMark, from: &mut dyn Read) -> Result<(), Failure> {
+        if self.persisted.is_some() {
+            // The state machine may overwrite its durable state as it reads.
+            return self.restore_to_end(mark, from);
+        }
+        let cancellation = self.cancellation.clone();
+        cancellation.guard(from, |from| self.restore_to_end(mark, from))
+    }
+
+    /// Restores a snapshot, regardless of the cancellation.
+    fn restore_to_end(&mut self, mark: SnapshotMark, from: &mut dyn Read) -> Result<(), Failure> {
         let members = &mark.membership;
         let has_stores = members
             .members()

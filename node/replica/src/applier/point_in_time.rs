@@ -6,6 +6,7 @@
 use std::fmt;
 use std::io::{self, Write};
 
+use consensus_api::internal::Cancellation;
 use consensus_api::{Snapshot, SnapshotMark};
 
 use crate::applier::sessions::SessionsSnapshot;
@@ -21,6 +22,7 @@ pub struct PointInTime<T> {
     /// The state machine's own snapshot.
     pub(crate) state: T,
     pub(crate) verifier: Verifier,
+    pub(crate) cancellation: Cancellation,
 }
 
 impl<T> PointInTime<T> {
@@ -65,6 +67,7 @@ impl<T: Snapshot> PointInTime<T> {
     /// The error of `out`, or the reason why the written state cannot be restored.
     pub fn write_to(self, out: &mut dyn Write) -> io::Result<()> {
         self.write_prefix(out)?;
-        self.verifier.write(self.state, out)
+        self.cancellation
+            .guard(out, |out| self.verifier.write(self.state, out))
     }
 }
