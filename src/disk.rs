@@ -3,6 +3,6 @@
 
 #[doc(inline)]
 pub use node::{
-    ApplyBatch, DigestView, DiskError, DiskQueryable, DiskSnapshot, DiskStateMachine, Export,
-    OnDisk, RowDigest,
+    ApplyBatch, Cancellation, DigestView, DiskError, DiskQueryable, DiskSnapshot, DiskStateMachine,
+    Export, OnDisk, RowDigest,
 };

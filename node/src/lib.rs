@@ -98,6 +98,7 @@ pub use compat::{
     Outputs, PointInTime, Replica, ReplicaSetup, Reply, Start, Tickets, UNIQUE_SESSION, Utc,
     WritePipeline, approximate, byte_size, caught, describe, outline_of_engine, sentence,
 };
+pub use consensus_api::internal::Cancellation;
 pub use disk::{
     ApplyBatch, DigestView, DiskError, DiskQueryable, DiskSnapshot, DiskStateMachine, Export,
     OnDisk, RowDigest,

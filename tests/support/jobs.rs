@@ -182,7 +182,10 @@ pub struct Probe {
     pub batch_versions: Mutex<Vec<u32>>,
     /// While set, each command waits.
     pub blocks: AtomicBool,
-    /// Set once a command waits.
+    /// While set, an export, a digest or an import continues until an error, and then reports
+    /// success.
+    pub is_endless: AtomicBool,
+    /// Set once a command waits, or endless work has begun.
     pub is_blocked: AtomicBool,
     /// The file is written after this many commits, and when the database is closed. With 0, only a
     /// flush writes the file, so a restart acts as a power failure.
@@ -190,6 +193,18 @@ pub struct Probe {
     pub fails_commands: AtomicBool,
     pub fails_opens: AtomicBool,
     pub omits_padding: AtomicBool,
+}
+
+impl Probe {
+    /// Repeats `step` until it fails, if the work is endless. Returns whether the work was endless.
+    fn repeats(&self, mut step: impl FnMut() -> bool) -> bool {
+        let is_endless = self.is_endless.load(SeqCst);
+        while is_endless && step() {
+            self.is_blocked.store(true, SeqCst);
+            thread::sleep(Duration::from_millis(2));
+        }
+        is_endless
+    }
 }
 
 /// The content of a database: the state and the records.
@@ -347,7 +362,11 @@ impl<const WANTS_MEMBERS: bool> DiskStateMachine for DiskJobs<WANTS_MEMBERS> {
         } else {
             3 << 20
         };
-        Ok(Export::new(move |directory| {
+        let probe = self.probe.clone();
+        Ok(Export::cancellable(move |directory, cancellation| {
+            if probe.repeats(|| cancellation.check().is_ok()) {
+                return Ok(());
+            }
             fs::write(directory.join("padding"), vec![number as u8; padding_bytes])?;
             Self::write(
                 &directory.join(FILE),
@@ -358,9 +377,12 @@ impl<const WANTS_MEMBERS: bool> DiskStateMachine for DiskJobs<WANTS_MEMBERS> {
 
     fn digest_view(&self) -> Result<DigestView, DiskError> {
         let view = serde_json::to_vec(&self.jobs())?;
+        let probe = self.probe.clone();
         Ok(DigestView::new(move |digest| {
-            digest.add([view]);
-            Ok(())
+            if probe.repeats(|| digest.add([&view]).is_ok()) {
+                return Ok(());
+            }
+            digest.add([view])
         }))
     }
 
@@ -369,6 +391,9 @@ impl<const WANTS_MEMBERS: bool> DiskStateMachine for DiskJobs<WANTS_MEMBERS> {
     }
 
     fn import(&self, _: u32, snapshot: &mut dyn Read) -> Result<(), DiskError> {
+        if self.probe.repeats(|| snapshot.read(&mut [0]).is_ok()) {
+            return Ok(());
+        }
         Ok(self.content().0.restore(snapshot)?)
     }
 

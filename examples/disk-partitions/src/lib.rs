@@ -196,11 +196,12 @@ impl DiskStateMachine for Texts {
 
     fn export(&self) -> Result<Export, DiskError> {
         let view = self.0.begin_read()?.open_table(TEXTS)?;
-        Ok(Export::new(move |directory| {
+        Ok(Export::cancellable(move |directory, cancellation| {
             let copy = Self::open(directory)?;
             let transaction = copy.0.begin_write()?;
             let mut texts = transaction.open_table(TEXTS)?;
             for row in view.iter()? {
+                cancellation.check()?;
                 let (key, text) = row?;
                 texts.insert(key.value(), text.value())?;
             }
@@ -213,7 +214,8 @@ impl DiskStateMachine for Texts {
         let view = self.0.begin_read()?.open_table(TEXTS)?;
         Ok(DigestView::new(move |digest| {
             view.iter()?.try_for_each(|row| {
-                Ok(row.map(|(key, text)| digest.add([key.value(), text.value().as_bytes()]))?)
+                let (key, text) = row?;
+                digest.add([key.value(), text.value().as_bytes()])
             })
         }))
     }

@@ -121,8 +121,9 @@ impl DiskStateMachine for Texts {
 
     fn export(&self) -> Result<Export, DiskError> {
         let view = self.0.begin_read()?.open_table(TEXTS)?;
-        Ok(Export::new(move |directory| {
+        Ok(Export::cancellable(move |directory, cancellation| {
             Self::open(directory)?.fill(view.iter()?.map(|pair| {
+                cancellation.check()?;
                 let (name, text) = pair?;
                 Ok((name.value().to_owned(), text.value().to_owned()))
             }))
@@ -134,7 +135,7 @@ impl DiskStateMachine for Texts {
         Ok(DigestView::new(move |digest| {
             for pair in view.iter()? {
                 let (name, text) = pair?;
-                digest.add([name.value(), text.value()]);
+                digest.add([name.value(), text.value()])?;
             }
             Ok(())
         }))

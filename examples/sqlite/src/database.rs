@@ -7,7 +7,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard};
 
-use quorate::disk::{DiskError, RowDigest};
+use quorate::disk::{Cancellation, DiskError, RowDigest};
 use rusqlite::backup::{Backup, StepResult};
 use rusqlite::hooks::Wal;
 use rusqlite::types::ValueRef;
@@ -169,10 +169,21 @@ fn checkpoint_if_due(wal: &mut Wal, pages: i32) -> rusqlite::Result<()> {
 }
 
 /// Copies the database, as the open transaction of `view` sees it, into `directory`.
-pub(crate) fn copy(view: &Connection, directory: &Path) -> Result<(), DiskError> {
+pub(crate) fn copy(
+    view: &Connection,
+    directory: &Path,
+    cancellation: &Cancellation,
+) -> Result<(), DiskError> {
+    const PAGES_PER_STEP: i32 = 1024;
     let mut copy = Connection::open(directory.join(Sqlite::FILE))?;
     copy.execute_batch("PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF")?;
-    let result = Backup::new(view, &mut copy)?.step(-1)?;
+    let backup = Backup::new(view, &mut copy)?;
+    let mut result = StepResult::More;
+    while result == StepResult::More {
+        cancellation.check()?;
+        result = backup.step(PAGES_PER_STEP)?;
+    }
+    drop(backup);
     if result != StepResult::Done {
         return Err(format!("SQLite's backup ended with {result:?}").into());
     }
@@ -180,7 +191,7 @@ pub(crate) fn copy(view: &Connection, directory: &Path) -> Result<(), DiskError>
 }
 
 /// Adds the schema and all rows, as the open transaction of `view` sees them, to `digest`.
-pub(crate) fn add_rows(view: &Connection, digest: &mut RowDigest) -> rusqlite::Result<()> {
+pub(crate) fn add_rows(view: &Connection, digest: &mut RowDigest) -> Result<(), DiskError> {
     for table in view
         .prepare(REPLICATED_TABLES)?
         .query_map([], |row| <(String, String)>::try_from(row))?
@@ -194,7 +205,7 @@ pub(crate) fn add_rows(view: &Connection, digest: &mut RowDigest) -> rusqlite::R
             for column in 0..columns {
                 fields.push(tagged(row.get_ref(column)?));
             }
-            digest.add(fields);
+            digest.add(fields)?;
         }
     }
     Ok(())

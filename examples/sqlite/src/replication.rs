@@ -42,12 +42,14 @@ impl DiskStateMachine for Sqlite {
 
     fn export(&self) -> Result<Export, DiskError> {
         let view = self.open_view()?;
-        Ok(Export::new(move |directory| copy(&view, directory)))
+        Ok(Export::cancellable(move |directory, cancellation| {
+            copy(&view, directory, cancellation)
+        }))
     }
 
     fn digest_view(&self) -> Result<DigestView, DiskError> {
         let view = self.open_view()?;
-        Ok(DigestView::new(move |digest| Ok(add_rows(&view, digest)?)))
+        Ok(DigestView::new(move |digest| add_rows(&view, digest)))
     }
 
     fn next_timer(&self) -> Result<Option<(LogTime, Command)>, DiskError> {

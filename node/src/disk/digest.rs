@@ -3,6 +3,7 @@
 use std::fmt;
 use std::io::Write;
 
+use consensus_api::internal::Cancellation;
 use replica::internal::Digesting;
 
 use crate::disk::DiskError;
@@ -26,8 +27,18 @@ impl DigestView {
     /// # Errors
     /// The error of the function that was passed to [`new`](Self::new).
     pub fn digest(self) -> Result<u128, DiskError> {
-        let mut digest = RowDigest(0);
-        (self.0)(&mut digest).map(|()| digest.0)
+        self.digest_until(Cancellation::default())
+    }
+
+    /// Returns the digest. Fails after the cancellation, because rows may be missing.
+    pub(super) fn digest_until(self, cancellation: Cancellation) -> Result<u128, DiskError> {
+        let mut digest = RowDigest {
+            sum: 0,
+            cancellation,
+        };
+        (self.0)(&mut digest)?;
+        digest.cancellation.check()?;
+        Ok(digest.sum)
     }
 }
 
@@ -39,12 +50,22 @@ impl fmt::Debug for DigestView {
 
 /// The digest of a collection of rows. The order of the rows does not matter.
 #[derive(Debug)]
-pub struct RowDigest(u128);
+pub struct RowDigest {
+    sum: u128,
+    cancellation: Cancellation,
+}
 
 impl RowDigest {
     /// Adds a row, such as a key and its value. In a database with several tables, make the name of
     /// the table the first field.
-    pub fn add(&mut self, fields: impl IntoIterator<Item = impl AsRef<[u8]>>) {
+    ///
+    /// # Errors
+    /// An error if the node has stopped. Return that error, because a shutdown waits for the digest.
+    pub fn add(
+        &mut self,
+        fields: impl IntoIterator<Item = impl AsRef<[u8]>>,
+    ) -> Result<(), DiskError> {
+        self.cancellation.check()?;
         let mut row = Digesting::new(());
         for field in fields {
             let field = field.as_ref();
@@ -53,7 +74,8 @@ impl RowDigest {
                 .write_all(&(field.len() as u64).to_le_bytes())
                 .and_then(|()| row.write_all(field));
         }
-        self.0 = self.0.wrapping_add(u128::from_be_bytes(row.finish()));
+        self.sum = self.sum.wrapping_add(u128::from_be_bytes(row.finish()));
+        Ok(())
     }
 }
 
@@ -62,10 +84,7 @@ mod tests {
     use super::*;
 
     fn digest(rows: &'static [[&str; 2]]) -> u128 {
-        let read = move |digest: &mut RowDigest| {
-            rows.iter().for_each(|row| digest.add(row));
-            Ok(())
-        };
+        let read = move |digest: &mut RowDigest| rows.iter().try_for_each(|row| digest.add(row));
         DigestView::new(read).digest().unwrap()
     }
 

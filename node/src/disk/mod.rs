@@ -19,6 +19,7 @@ use std::fmt;
 use std::io::Read;
 use std::path::Path;
 
+use consensus_api::internal::Cancellation;
 use consensus_api::internal::database::Transaction;
 use consensus_api::{ApplyContext, Failure, LogTime, Member, Payload};
 
@@ -205,7 +206,7 @@ impl<D: DiskStateMachine> fmt::Debug for ApplyBatch<'_, D> {
 /// [`DiskStateMachine::export`].
 pub struct Export(Box<CopyFn>);
 
-type CopyFn = dyn FnOnce(&Path) -> Result<(), DiskError> + Send;
+type CopyFn = dyn FnOnce(&Path, &Cancellation) -> Result<(), DiskError> + Send;
 
 impl Export {
     /// Creates an export. `copy` gets an empty directory, and creates a closed database with the
@@ -213,7 +214,17 @@ impl Export {
     ///
     /// The directory is on the file system of the database, so `copy` may create hard links to
     /// files that never change. The copy needs no sync, and need not contain the node's records.
+    ///
+    /// A shutdown waits for `copy`. Use [`cancellable`](Self::cancellable) if `copy` may take long.
     pub fn new(copy: impl FnOnce(&Path) -> Result<(), DiskError> + Send + 'static) -> Self {
+        Self::cancellable(|directory, _| copy(directory))
+    }
+
+    /// Creates an export like [`new`](Self::new) that does not delay a shutdown. `copy` calls
+    /// [`Cancellation::check`] for each row or page, and returns its error.
+    pub fn cancellable(
+        copy: impl FnOnce(&Path, &Cancellation) -> Result<(), DiskError> + Send + 'static,
+    ) -> Self {
         Self(Box::new(copy))
     }
 
@@ -222,7 +233,13 @@ impl Export {
     /// # Errors
     /// The error of the function that was passed to [`new`](Self::new).
     pub fn copy_to(self, directory: &Path) -> Result<(), DiskError> {
-        (self.0)(directory)
+        self.copy_until(directory, &Cancellation::default())
+    }
+
+    /// Copies the view. Fails after the cancellation, even if the copy has ended without an error.
+    fn copy_until(self, directory: &Path, cancellation: &Cancellation) -> Result<(), DiskError> {
+        (self.0)(directory, cancellation)?;
+        Ok(cancellation.check()?)
     }
 }
 

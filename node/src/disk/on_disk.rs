@@ -13,7 +13,7 @@ use std::sync::Arc;
 use consensus_api::internal::database::{
     Database, DigestFn, ExportFn, LastError, Records, Transaction,
 };
-use consensus_api::internal::lock;
+use consensus_api::internal::{Cancellation, lock};
 use consensus_api::{
     ApplyContext, Failure, Index, LogTime, Member, Queryable, Snapshot, StateMachine,
 };
@@ -264,7 +264,7 @@ impl<D: DiskStateMachine> Database<OnDisk<D>> for Handle<D> {
         let view = self.view();
         Ok(Box::new(move |directory| {
             export
-                .copy_to(directory)
+                .copy_until(directory, &view.store.cancellation)
                 .map_err(|error| view.store.fail(error))
         }))
     }
@@ -274,8 +274,9 @@ impl<D: DiskStateMachine> Database<OnDisk<D>> for Handle<D> {
         let failure = |error: DiskError| Failure::with_sources(&*error);
         let opened = self.0.current();
         let view = opened.database.digest_view().map_err(failure)?;
+        let cancellation = self.cancellation();
         Ok(Box::new(move || {
-            let digest = view.digest().map_err(failure);
+            let digest = view.digest_until(cancellation).map_err(failure);
             // The files of a replaced database must exist until the view is read.
             drop(opened);
             digest
@@ -289,5 +290,9 @@ impl<D: DiskStateMachine> Database<OnDisk<D>> for Handle<D> {
     fn last_error(&self) -> LastError {
         let last_error = self.0.last_error.clone();
         Box::new(move || lock(&last_error).clone())
+    }
+
+    fn cancellation(&self) -> Cancellation {
+        self.0.cancellation.clone()
     }
 }

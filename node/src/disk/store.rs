@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use consensus_api::internal::database::{FIRST_RECORD_KEY, Records, Transaction};
-use consensus_api::internal::lock;
+use consensus_api::internal::{Cancellation, lock};
 use consensus_api::{Failure, Index};
 use replica::internal::{Digesting, REPLACE_NODE};
 
@@ -43,6 +43,7 @@ pub(super) struct Store<D> {
     pub(super) files: Files<D>,
     /// The last error of the database, which `Node::database_error` returns.
     pub(super) last_error: Arc<Mutex<Option<Arc<dyn Error + Send + Sync>>>>,
+    pub(super) cancellation: Cancellation,
 }
 
 /// The directory, and the function that opens a database in it.
@@ -93,6 +94,7 @@ impl<D: DiskStateMachine> Store<D> {
             current: Mutex::new(Arc::new(current)),
             files,
             last_error: Arc::default(),
+            cancellation: Cancellation::default(),
         })
     }
 
@@ -100,10 +102,13 @@ impl<D: DiskStateMachine> Store<D> {
         lock(&self.current).clone()
     }
 
-    /// Keeps an error of the database, and returns its text.
+    /// Keeps an error of the database, and returns its text. Cancelled work also ends with an
+    /// error, which is no fault of the database.
     pub(super) fn fail(&self, error: DiskError) -> Failure {
         let failure = Failure::with_sources(&*error);
-        *lock(&self.last_error) = Some(error.into());
+        if !self.cancellation.is_cancelled() {
+            *lock(&self.last_error) = Some(error.into());
+        }
         failure
     }
 
@@ -135,6 +140,8 @@ impl<D: DiskStateMachine> Store<D> {
             let staged = OwnedDirectory::temporary(root)?;
             let database = (self.files.open)(staged.path())?;
             database.import(version, &mut magic.chain(from))?;
+            // The import may have taken the error of a cancelled read for the end of the snapshot.
+            self.cancellation.check()?;
             database.flush()?;
             staged
         };

@@ -218,7 +218,7 @@ impl DiskStateMachine for Database {
     fn digest_view(&self) -> Result<DigestView, DiskError> {
         let memory = self.memory();
         Ok(DigestView::new(move |digest| {
-            Ok(serde_json::to_vec(&memory).map(|row| digest.add([row]))?)
+            digest.add([serde_json::to_vec(&memory)?])
         }))
     }
 
