@@ -4,7 +4,7 @@
 //! state machine that keeps its state in a database.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Condvar, Mutex};
+use std::sync::{Arc, Condvar, Mutex, Weak};
 use std::thread;
 use std::time::Duration;
 
@@ -25,6 +25,44 @@ pub(crate) const READ_THREADS: usize = 32;
 pub(crate) const FILE_THREADS: usize = 4;
 
 type Job = Box<dyn FnOnce() + Send>;
+
+/// A job in the queue of a pool.
+enum Queued {
+    /// A job that always runs.
+    Detached(Job),
+    /// A job that a [`JobHandle`] owns.
+    Owned(Weak<Mutex<Option<Job>>>),
+}
+
+impl Queued {
+    fn is_withdrawn(&self) -> bool {
+        matches!(self, Self::Owned(job) if job.strong_count() == 0)
+    }
+
+    /// Runs the job, unless it is withdrawn.
+    fn run(self) {
+        let job = match self {
+            Self::Detached(job) => Some(job),
+            Self::Owned(job) => job.upgrade().and_then(|job| lock(&job).take()),
+        };
+        if let Some(job) = job {
+            job();
+        }
+    }
+}
+
+/// Owns a job until the job starts. Dropping the handle earlier withdraws the job, and frees all
+/// that the job holds.
+#[must_use]
+pub(crate) struct JobHandle {
+    _job: Arc<Mutex<Option<Job>>>,
+}
+
+/// Returns a job that runs in the current tracing span.
+fn in_current_span(job: impl FnOnce() + Send + 'static) -> Job {
+    let span = Span::current();
+    Box::new(move || span.in_scope(job))
+}
 
 /// The thread pools of a host.
 pub(crate) struct Pools {
@@ -52,7 +90,7 @@ pub(crate) struct Pool {
 /// The job queue and the thread counts of a [`Pool`].
 #[derive(Default)]
 struct State {
-    jobs: VecDeque<Job>,
+    jobs: VecDeque<Queued>,
     threads: usize,
     idle: usize,
     /// Whether jobs were queued at the last check, and no job has started since.
@@ -73,12 +111,29 @@ impl Pool {
 
     /// Queues a job. It runs in the runtime's context and in the current tracing span.
     pub(crate) fn run(self: &Arc<Self>, job: impl FnOnce() + Send + 'static) {
+        self.push(Queued::Detached(in_current_span(job)));
+    }
+
+    /// Queues a job like [`run`](Self::run), for as long as the caller keeps the handle.
+    pub(crate) fn submit(self: &Arc<Self>, job: impl FnOnce() + Send + 'static) -> JobHandle {
+        let job = Arc::new(Mutex::new(Some(in_current_span(job))));
+        self.push(Queued::Owned(Arc::downgrade(&job)));
+        JobHandle { _job: job }
+    }
+
+    fn push(self: &Arc<Self>, job: Queued) {
         if self.threads_max == 0 {
-            return job();
+            return job.run();
         }
-        let span = Span::current();
         let mut state = lock(&self.state);
-        state.jobs.push_back(Box::new(move || span.in_scope(job)));
+        let jobs = &mut state.jobs;
+        if jobs.len() == jobs.capacity() {
+            // Withdrawn jobs must not accumulate while all threads are blocked. The spare capacity
+            // keeps the amortized cost of this scan constant.
+            jobs.retain(|job| !job.is_withdrawn());
+            jobs.reserve(jobs.len());
+        }
+        jobs.push_back(job);
         if state.idle < state.jobs.len() && state.threads < self.threads_max {
             self.add_thread(&mut state);
         }
@@ -89,14 +144,15 @@ impl Pool {
         }
     }
 
-    /// Runs a job, and returns its result or the message of its panic.
+    /// Runs a job, and returns its result or the message of its panic. Dropping the future
+    /// withdraws a job that has not started.
     pub(crate) async fn call<T: Send + 'static>(
         self: &Arc<Self>,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, String> {
         let (sender, receiver) = oneshot::channel();
         // The caller may have stopped waiting.
-        self.run(move || drop(sender.send(caught(job))));
+        let _job = self.submit(move || drop(sender.send(caught(job))));
         receiver
             .await
             .unwrap_or_else(|error| Err(error.to_string()))
@@ -138,7 +194,7 @@ impl Pool {
                 state.is_stuck = false;
                 drop(state);
                 // The job's owner detects a panic by the missing result.
-                let _ = caught(job);
+                let _ = caught(|| job.run());
                 state = lock(&self.state);
                 continue;
             }
@@ -187,5 +243,24 @@ mod tests {
         pool.add_thread_if_stuck();
         assert_eq!(finished.recv(), Ok("other"));
         drop(release);
+    }
+
+    #[test]
+    fn withdrawn_jobs_behind_blocked_job_are_freed_and_never_run() {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .build()
+            .unwrap();
+        let pool = Pool::new("test", 1, runtime.handle().clone());
+        let (release, hung) = channel::<()>();
+        pool.run(move || _ = hung.recv());
+        let (done, finished) = channel();
+        for number in 0..1000 {
+            let done = done.clone();
+            drop(pool.submit(move || done.send(number).unwrap()));
+        }
+        assert!(lock(&pool.state).jobs.len() < 100);
+        let _kept = pool.submit(move || done.send(1000).unwrap());
+        drop(release);
+        assert!(finished.iter().eq([1000]));
     }
 }

@@ -327,7 +327,7 @@ pub(crate) async fn standalone_node_is_member_of_group_0<E: Engine>() {
 async fn hang(node: &Node<Sum>, until: Arc<Mutex<Receiver<()>>>) {
     let (hangs, hung) = tokio::sync::oneshot::channel();
     read_sum(node).await;
-    drop(node.read(move |_| (hangs.send(()), until.lock().unwrap().recv())));
+    tokio::spawn(node.read(move |_| (hangs.send(()), until.lock().unwrap().recv())));
     hung.await.unwrap();
 }
 

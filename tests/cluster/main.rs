@@ -22,7 +22,7 @@ use failures::{failover, faults, full_disk, restarts, rollbacks, termination};
 use members::{addresses, joining, leadership, membership};
 use recovery::{backups, identity, initial_states, scrub, snapshot_transfer, unsafe_recovery};
 use requests::{batching, distance, encodings, reads, sessions, writes};
-use services::{disk, disk_recovery, events, slow_apply};
+use services::{abandoned_reads, disk, disk_recovery, events, shutdown, slow_apply};
 use state_machines::{machines, placement};
 
 fn run(test: impl AsyncFnOnce()) {
@@ -249,6 +249,24 @@ tests::on_every_engine! { tests::mount:
         requests_during_slow_apply_time_out_with_that_cause,
         read_behind_slow_read_times_out_without_running,
         learner_with_slow_state_machine_is_not_promoted needs MembershipChange,
+    }
+    abandoned_reads {
+        read_abandoned_behind_slow_read_does_not_run,
+        read_of_database_abandoned_at_once_does_not_run,
+    }
+    shutdown {
+        shutdown_during_command_fails_requests_and_skips_backlog,
+        last_handle_dropped_during_command_skips_backlog,
+        removal_and_host_shutdown_during_command_skip_backlog,
+        failure_during_command_fails_waiting_read_with_cause,
+        shutdown_completes_accepted_requests_and_refuses_others,
+        shutdown_of_persistent_machine_finishes_running_entry,
+        shutdown_during_snapshot_cancels_and_discards_snapshot,
+        shutdown_during_restore_cancels_it_until_next_start,
+        shutdown_during_import_installs_no_partial_database,
+        stop_during_transaction_commits_up_to_running_entry,
+        shutdown_during_export_cancels_backup_and_closes_database,
+        shutdown_during_digest_cancels_it_in_memory_and_on_disk,
     }
     restarts {
         node_after_short_downtime_catches_up_from_log,

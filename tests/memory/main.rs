@@ -6,6 +6,7 @@
 #[cfg(feature = "client")]
 mod clients;
 mod peers;
+mod reads;
 
 use std::alloc::System;
 use std::io::{self, Read, Write};

@@ -2,19 +2,23 @@
 //!
 //! The replica enforces deadlines until it passes a request to the state machine. A slow state
 //! machine may keep the request much longer. So the driver and the other thread share the request's
-//! ticket, and whichever comes first completes it.
+//! ticket, and whichever comes first completes it. The driver also fails these requests when the
+//! node stops.
 //!
 //! The *driver* is the task that runs a node's replica and does its I/O. A *ticket* holds the
 //! response channel of a pending request.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, Weak};
+use std::task::{Poll, Waker, ready};
 use std::time::Duration;
 
 use consensus_api::internal::lock;
 use consensus_api::{Error, Time};
+use replica::internal::{APPLY_BEHIND, NODE_STOPPED, RUNTIME_GONE, caught};
 use replica::{ApplyWork, Tickets};
 
+use crate::driver::read_queue::{ReadQueue, Turn};
 use crate::handle::permit::Permit;
 use crate::handle::responder::Responder;
 use crate::handle::ticket::{ProposalTicket, ReadFn, ReadTicket, Waiter};
@@ -23,35 +27,16 @@ use crate::handle::ticket::{ProposalTicket, ReadFn, ReadTicket, Waiter};
 /// after its deadline.
 const SCAN_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The requests that another thread holds.
+/// The requests that wait for another thread.
 #[derive(Default)]
 pub(crate) struct Deadlines {
-    pending: VecDeque<Weak<dyn Expire>>,
+    /// The tickets of the entries that the worker holds.
+    entries: VecDeque<Weak<Mutex<Responder>>>,
+    worker_reads: ReadQueue,
+    /// The reads of a state on disk, which run on a pool.
+    pool_reads: ReadQueue,
     /// A lower bound on the deadlines of the pending requests. Meaningful only if there are any.
     next: Time,
-}
-
-/// Requests that can time out.
-trait Expire: Send + Sync {
-    /// Fails the requests whose deadline has passed. `timeout` is the time that each has waited.
-    /// Returns the next deadline.
-    fn expire(&self, now: Time, timeout: Duration) -> Time;
-}
-
-impl Expire for Mutex<Responder> {
-    fn expire(&self, now: Time, _: Duration) -> Time {
-        lock(self).expire(now)
-    }
-}
-
-impl Expire for Mutex<Option<ReadTicket>> {
-    fn expire(&self, now: Time, timeout: Duration) -> Time {
-        let mut slot = lock(self);
-        if let Some(read) = slot.take_if(|read| read.deadline <= now) {
-            read.fail(Error::Lagging { waited: timeout });
-        }
-        slot.as_ref().map_or(Time::MAX, |read| read.deadline)
-    }
 }
 
 impl Deadlines {
@@ -74,7 +59,8 @@ impl Deadlines {
             .map_or(Time::MAX, |ticket| ticket.deadline);
         let own_tickets = std::mem::replace(tickets, Tickets::new(0, Vec::new()));
         let responder = Arc::new(Mutex::new(Responder::new(entry.index, own_tickets)));
-        self.push(Arc::downgrade(&responder) as _, deadline);
+        self.add_deadline(deadline);
+        self.entries.push_back(Arc::downgrade(&responder));
         *tickets = Tickets::new(
             0,
             vec![ProposalTicket {
@@ -85,45 +71,53 @@ impl Deadlines {
         );
     }
 
-    /// Returns a function that takes the read, unless the read has timed out before.
-    pub(crate) fn share_read(
-        &mut self,
-        read: ReadTicket,
-    ) -> impl FnOnce() -> Option<ReadTicket> + Send + use<> {
-        let deadline = read.deadline;
-        let slot = Arc::new(Mutex::new(Some(read)));
-        self.push(Arc::downgrade(&slot) as _, deadline);
-        move || lock(&slot).take()
+    /// Queues `read` for the pool. Returns a turn if the pool needs another job.
+    pub(super) fn share_with_pool(&mut self, read: ReadTicket) -> Option<Turn> {
+        self.add_deadline(read.deadline);
+        self.pool_reads.push(read)
     }
 
-    /// Returns a read for the worker that runs `read`, unless that has timed out before.
-    pub(crate) fn share_with_worker(&mut self, read: ReadTicket) -> ReadTicket {
+    /// Queues `read` for the worker. Returns a read that uses a turn, if the worker needs another
+    /// turn.
+    pub(super) fn share_with_worker(&mut self, read: ReadTicket) -> Option<ReadTicket> {
         let permit = read.permit.empty();
-        let take = self.share_read(read);
-        let run = ReadFn::Applier(Box::new(move |applier| match (take(), applier) {
+        self.add_deadline(read.deadline);
+        let turn = self.worker_reads.push(read)?;
+        let run = ReadFn::Applier(Box::new(move |applier| match (turn.take(), applier) {
             (Some(read), Ok(applier)) => read.run(applier),
             (Some(read), Err(error)) => read.fail(error),
             (None, _) => {}
         }));
-        ReadTicket {
+        Some(ReadTicket {
             read: run,
             permit,
             deadline: Time::MAX,
-        }
+        })
     }
 
-    fn push(&mut self, pending: Weak<dyn Expire>, deadline: Time) {
+    /// Records the deadline of a request. Call it before the request is added.
+    fn add_deadline(&mut self, deadline: Time) {
         self.next = self.deadline().min(deadline);
-        self.pending.push_back(pending);
     }
 
     /// Returns the time at which [`expire`](Self::expire) may have work.
     pub(crate) fn deadline(&self) -> Time {
-        if self.pending.is_empty() {
-            Time::MAX
-        } else {
+        if !self.entries.is_empty() || self.worker_reads.has_turns() || self.pool_reads.has_turns()
+        {
             self.next
+        } else {
+            Time::MAX
         }
+    }
+
+    /// Returns `Ready` if no request waits. Call it after [`expire`](Self::expire). The last read
+    /// wakes `task`, and the worker's feedback follows each entry.
+    pub(super) fn poll_idle(&self, task: &Waker) -> Poll<()> {
+        if !self.entries.is_empty() {
+            return Poll::Pending;
+        }
+        ready!(self.worker_reads.poll_empty(task));
+        self.pool_reads.poll_empty(task)
     }
 
     /// Forgets the completed requests, and fails the requests whose deadline has passed. `timeout`
@@ -131,23 +125,53 @@ impl Deadlines {
     #[inline]
     pub(crate) fn expire(&mut self, now: Time, timeout: Duration) {
         while self
-            .pending
+            .entries
             .front()
-            .is_some_and(|pending| pending.strong_count() == 0)
+            .is_some_and(|entry| entry.strong_count() == 0)
         {
-            self.pending.pop_front();
+            self.entries.pop_front();
         }
-        if now < self.deadline() {
-            return;
+        if now >= self.deadline() {
+            let next = self.fail_upto(now, APPLY_BEHIND, &Error::Lagging { waited: timeout });
+            self.next = next.max(now + SCAN_INTERVAL);
         }
+    }
+
+    /// Fails all requests, because the node has stopped with `cause`. The commands are committed,
+    /// so they end with an unknown outcome.
+    pub(super) fn fail_all(&mut self, cause: &str) {
+        let stopped = Error::Stopped {
+            cause: cause.into(),
+        };
+        // Dropping the closure of a read may panic.
+        let _ = caught(|| self.fail_upto(Time::MAX, NODE_STOPPED, &stopped));
+    }
+
+    /// Fails the requests whose deadline is at most `now`: commands with an unknown outcome for
+    /// `reason`, and reads with `read_error`. Returns the next deadline.
+    fn fail_upto(&mut self, now: Time, reason: &'static str, read_error: &Error) -> Time {
         let mut next = Time::MAX;
-        self.pending.retain(|pending| {
-            let deadline = pending
+        self.entries.retain(|entry| {
+            let deadline = entry
                 .upgrade()
-                .map_or(Time::MAX, |pending| pending.expire(now, timeout));
+                .map_or(Time::MAX, |entry| lock(&entry).expire(now, reason));
             next = next.min(deadline);
             deadline < Time::MAX
         });
-        self.next = next.max(now + SCAN_INTERVAL);
+        next.min(self.worker_reads.expire(now, read_error))
+            .min(self.pool_reads.expire(now, read_error))
+    }
+
+    /// Frees the memory of the empty queues.
+    pub(super) fn shrink(&mut self) {
+        self.worker_reads.shrink();
+        self.pool_reads.shrink();
+    }
+}
+
+impl Drop for Deadlines {
+    /// Fails the requests of a node whose runtime was dropped.
+    fn drop(&mut self) {
+        self.fail_all(RUNTIME_GONE);
     }
 }

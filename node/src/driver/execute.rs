@@ -56,7 +56,7 @@ impl<E: Engine> Driver<E> {
         let mut is_alive = self.worker.is_idle() || self.worker.resume(&mut self.inputs.feedback);
         let works = &mut self.replica.direct_outputs().apply;
         if !works.is_empty() {
-            if !self.worker.is_inline() {
+            if !self.worker.runs_inline(works) {
                 for work in works.iter_mut() {
                     self.deadlines.share_entry(work);
                 }

@@ -44,6 +44,7 @@ impl<E: Engine> Driver<E> {
     pub(super) async fn shrink(&mut self) {
         self.replica.shrink();
         self.inputs.shrink();
+        self.deadlines.shrink();
         if let Some(hosted) = &self.hosted {
             hosted.shrink();
         }

@@ -17,6 +17,7 @@ mod execute;
 mod health;
 mod hosted;
 pub(crate) mod inputs;
+mod read_queue;
 pub(crate) mod reads;
 mod requests;
 mod shutdown;
@@ -121,6 +122,9 @@ enum Exit {
 pub(crate) struct Stopping {
     /// The time at which the node stops even if requests are in flight.
     deadline: Time,
+    /// Whether new commands and reads are refused. The requests of the round in which the shutdown
+    /// begins may have preceded it, so they are still accepted.
+    is_refusing: bool,
     /// The callers of `shutdown`.
     waiting: Vec<oneshot::Sender<()>>,
 }
@@ -260,9 +264,9 @@ impl<E: Engine> Driver<E> {
         }
         let has_changed_activity = self.update_quiescence(*now);
         self.replica.defer_commit_notice(self.stopping.is_none());
-        self.stop_if_quiet(*now);
         self.deadlines
             .expire(*now, self.replica.config().request_deadline);
+        self.stop_if_quiet(*now);
         if let Some(snapshot_io) = &mut self.snapshot_io {
             snapshot_io.close(*now, self.replica.applied_index(), |to| {
                 self.replica.is_sending_snapshot(to)

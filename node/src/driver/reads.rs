@@ -14,6 +14,7 @@ use tokio::sync::mpsc;
 
 use crate::disk::snapshots::{CopyPools, DiskSnapshots, TakeView, View};
 use crate::driver::Driver;
+use crate::driver::read_queue::Turn;
 use crate::handle::request::Request;
 use crate::handle::ticket::ReadFn;
 use crate::pool::Pool;
@@ -22,7 +23,7 @@ use crate::pool::Pool;
 pub(crate) struct DiskReads {
     database: Arc<dyn AnyDatabase>,
     pool: Arc<Pool>,
-    /// Each read and each export holds a clone of this sender.
+    /// Each running read, export and digest holds a clone of this sender.
     running: mpsc::Sender<()>,
     /// Closes once all clones of `running` are dropped. Nothing is ever sent.
     finished: mpsc::Receiver<()>,
@@ -47,7 +48,7 @@ impl DiskReads {
         requests: mpsc::WeakUnboundedSender<Request>,
         pools: CopyPools,
     ) -> DiskSnapshots {
-        let running = self.running.downgrade();
+        let running = self.running();
         let request_view: TakeView = Box::new(move || {
             let running = running.clone();
             let (read, receiver) = ReadFn::on_applier(|applier| take_view(applier, running));
@@ -64,7 +65,31 @@ impl DiskReads {
         DiskSnapshots::new(checkpoints, self.database.directory(), pools, request_view)
     }
 
-    /// Waits for the reads and the exports in progress, because they keep the database open.
+    /// Returns a sender that delays the node's end for as long as it is upgraded.
+    pub(crate) fn running(&self) -> mpsc::WeakSender<()> {
+        self.running.downgrade()
+    }
+
+    /// Runs the read of `turn` on the pool. Until then, the job neither keeps the database open nor
+    /// delays a shutdown, because it may wait for the reads of other groups.
+    fn run(&self, turn: Turn) {
+        let database = Arc::downgrade(&self.database);
+        let running = self.running();
+        self.pool.run(move || {
+            // A shutdown waits for `running`, and then expects a closed database. So `running` is
+            // dropped last.
+            let Some(_running) = running.upgrade() else {
+                return;
+            };
+            if let Some(read) = turn.take()
+                && let Some(database) = database.upgrade()
+            {
+                read.run_on(&*database.view());
+            }
+        });
+    }
+
+    /// Waits for the reads, exports and digests in progress, because they keep the database open.
     pub(crate) async fn end(self) {
         let Self {
             running,
@@ -117,20 +142,12 @@ impl<E: Engine> Driver<E> {
             match (&ticket.read, &self.disk_reads) {
                 (ReadFn::Barrier(_), _) => ticket.pass_barrier(applied),
                 (ReadFn::State(_), Some(disk)) => {
-                    let take = self.deadlines.share_read(ticket);
-                    let database = disk.database.clone();
-                    let running = disk.running.clone();
-                    disk.pool.run(move || {
-                        if let Some(read) = take() {
-                            read.run_on(&*database.view());
-                        }
-                        // A shutdown waits for `running`, and then expects a closed database.
-                        drop(database);
-                        drop(running);
-                    });
+                    if let Some(turn) = self.deadlines.share_with_pool(ticket) {
+                        disk.run(turn);
+                    }
                 }
                 _ if !is_inline && ticket.deadline < Time::MAX => {
-                    reads.push(self.deadlines.share_with_worker(ticket));
+                    reads.extend(self.deadlines.share_with_worker(ticket));
                 }
                 _ => reads.push(ticket),
             }

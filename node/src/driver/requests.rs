@@ -7,7 +7,7 @@
 use std::pin::pin;
 use std::task::Context;
 
-use consensus_api::{Engine, Index, LogReader, LogStorage, StorageError, Time};
+use consensus_api::{Engine, Error, Index, LogReader, LogStorage, StorageError, Time};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use replica::internal::{AppliedEntries, SHUT_DOWN};
@@ -42,6 +42,7 @@ impl<E: Engine> Driver<E> {
         if self.inputs.abandoned && self.stopping.is_none() {
             self.begin_to_stop(now);
         }
+        self.refuse_if_stopping();
         let mut requests = std::mem::take(&mut self.inputs.requests);
         if let Some(last) = requests.last() {
             self.batcher.follows_write = !matches!(last, Request::Read { .. });
@@ -139,6 +140,26 @@ impl<E: Engine> Driver<E> {
         self.inputs.requests = requests;
     }
 
+    /// Refuses the received commands and reads during a graceful shutdown, which they would prolong.
+    fn refuse_if_stopping(&mut self) {
+        if !matches!(
+            self.stopping,
+            Some(Stopping {
+                is_refusing: true,
+                ..
+            })
+        ) {
+            return;
+        }
+        let takes_budget = |request: &mut Request| request.bytes() > 0;
+        for request in self.inputs.requests.extract_if(.., takes_budget) {
+            drop(self.inputs.issuer.permit(request.bytes()));
+            request.refuse(Error::Stopped {
+                cause: SHUT_DOWN.into(),
+            });
+        }
+    }
+
     /// Runs the node's own work on the thread of the state machine, without budget and deadline.
     pub(super) fn run_on_applier(&mut self, read: ReadFn) {
         let ticket = ReadTicket {
@@ -188,6 +209,7 @@ impl<E: Engine> Driver<E> {
         let deadline = now + self.replica.config().request_deadline / 2;
         self.stopping.get_or_insert(Stopping {
             deadline,
+            is_refusing: false,
             waiting: Vec::new(),
         })
     }
@@ -195,9 +217,12 @@ impl<E: Engine> Driver<E> {
     /// During a graceful shutdown, stops the replica once nothing is in flight or the deadline has
     /// passed.
     pub(super) fn stop_if_quiet(&mut self, now: Time) {
-        if let Some(stopping) = &self.stopping {
+        if let Some(stopping) = &mut self.stopping {
+            stopping.is_refusing = true;
             self.replica.refuse_queued(SHUT_DOWN);
-            if self.replica.is_quiet() || now >= stopping.deadline {
+            let is_quiet =
+                self.replica.is_quiet() && self.deadlines.poll_idle(&self.task).is_ready();
+            if is_quiet || now >= stopping.deadline {
                 self.replica.stop(SHUT_DOWN.to_owned());
             }
             self.timer.set_no_later_than(stopping.deadline);

@@ -34,7 +34,11 @@ impl<E: Engine> Driver<E> {
     }
 
     /// Fails the remaining requests, closes all parts, and then notifies the callers of `shutdown`.
+    ///
+    /// Nothing enforces deadlines any more, so every request must fail before the first wait.
     async fn end(mut self: Box<Self>, cause: String) {
+        self.worker.cancel();
+        self.deadlines.fail_all(&cause);
         if let Some(hosted) = &mut self.hosted {
             hosted.end();
         }
@@ -64,10 +68,11 @@ impl<E: Engine> Driver<E> {
             hosted,
             disk_reads,
             transfer_storage,
+            health,
             ..
         } = *self;
         // A part that has panicked may do so again.
-        let _ = caught(|| drop((transport, inputs, replica, transfer_storage)));
+        let _ = caught(|| drop((transport, inputs, replica, transfer_storage, health)));
         if let Some(snapshot_io_handle) = snapshot_io {
             snapshot_io_handle.end().await;
         }

@@ -236,6 +236,7 @@ mod tests {
             pool: crate::pool::Pool::new("test", 0, runtime.handle().clone()),
             service: ServiceType::of::<Idle>(),
             database_error: None,
+            database_work: None,
         };
         let shared = NodeShared::new(
             &identity(),

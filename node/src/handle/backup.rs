@@ -67,7 +67,10 @@ impl<S: StateMachine, D> Node<S, D> {
             .ok_or_else(|| self.shared().stopped())?;
         // An open snapshot stays readable after newer snapshots. Do not keep the storage itself,
         // because the node may stop meanwhile.
-        let newest = read(snapshots.latest()).await;
+        let newest = self
+            .shared()
+            .unless_stopped(read(snapshots.latest()))
+            .await?;
         drop(snapshots);
         let newest = newest?.filter(|newest| newest.mark().index >= upto);
         let Some(snapshot) = newest else {

@@ -52,7 +52,13 @@ impl<S: StateMachine, D> Node<S, D> {
             drop(on_view);
             let refused = |Failure(reason)| Error::Refused { reason };
             let (index, digest) = view.map_err(refused)?;
-            Ok((index, self.run_blocking(digest).await?.map_err(refused)?))
+            let database_work = shared.database_work.clone();
+            let digest = self.run_blocking(move || {
+                let _running = database_work.and_then(|work| work.upgrade());
+                digest()
+            });
+            let digest = shared.unless_stopped(digest).await??;
+            Ok((index, digest.map_err(refused)?))
         })
     }
 }

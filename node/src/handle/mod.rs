@@ -344,6 +344,8 @@ impl<S: StateMachine, D> Node<S, D> {
     /// slow read, return a cheap clone of the state. The reads of an [`OnDisk`](crate::OnDisk) run
     /// on up to 32 other threads, beside `apply` and beside each other.
     ///
+    /// Dropping the future cancels the read, unless `read` has started.
+    ///
     /// # Errors
     /// [`Error::NoLeader`] if no leader confirmed the read in time, and [`Error::Lagging`] if the
     /// state machine did not reach the read in time. [`Error::Stopped`] if the node has stopped. A
@@ -419,6 +421,10 @@ impl<S: StateMachine, D> Node<S, D> {
     /// Shuts the node down gracefully. The node rejects new requests, waits a limited time for the
     /// requests in flight, and closes its log. Returns once the data directory can be opened again.
     /// No acknowledged write is lost, which also holds if the process is killed.
+    ///
+    /// After that limited time, the remaining requests fail, and snapshots and restores are
+    /// cancelled. The node waits for the command that is running, or for the running entry if the
+    /// state is not only in memory. The next start applies the remaining entries from the log.
     pub async fn shutdown(&self) {
         let (done, stopped) = oneshot::channel();
         if self.shared.send(Request::Stop(done)).is_ok() {

@@ -96,6 +96,7 @@ impl<S: StateMachine, D> Node<S, D> {
     }
 
     /// Runs blocking `work` on the pool for reads, which a simulator runs deterministically.
+    /// Dropping the future withdraws work that has not started.
     ///
     /// # Errors
     /// [`Error::Refused`] if `work` panics.
@@ -117,7 +118,7 @@ impl<S: StateMachine, D> Node<S, D> {
     ) -> Result<A, Error> {
         let (read, result) = ReadFn::on_applier(work);
         self.shared().send(Request::OnApplier(read))?;
-        let Ok(result) = result.await else {
+        let Ok(result) = self.shared().unless_stopped(result).await? else {
             return Err(self.shared().wait_until_stopped().await);
         };
         result
@@ -131,10 +132,8 @@ impl<S: StateMachine, D> Node<S, D> {
     ) -> Result<A, Error> {
         let shared = self.shared();
         let waiting = Arc::new(Mutex::new(Some(evaluate)));
-        // The queued job has only a weak reference, so the view is freed as soon as the caller
-        // stops waiting.
-        let job = Arc::downgrade(&waiting);
-        let take = move || job.upgrade().and_then(|waiting| lock(&waiting).take());
+        let job = waiting.clone();
+        let take = move || lock(&job).take();
         let evaluated = pin!(shared.pool.call(move || take().map(|evaluate| evaluate())));
         let answer = match select(evaluated, pin!(shared.sleep(deadline.since(shared.now())))).await
         {
@@ -148,12 +147,18 @@ impl<S: StateMachine, D> Node<S, D> {
     }
 }
 
-/// Returns a read that runs `read` on the state machine, and the receiver of its result.
+/// Returns a read that runs `read` on the state machine, and the receiver of its result. `read`
+/// does not run if the receiver is dropped by then.
 pub(super) fn on_state<A: Send + 'static>(
     read: impl FnOnce(&dyn Any) -> A + Send + 'static,
 ) -> (ReadFn, oneshot::Receiver<Result<A, Error>>) {
     let (sender, receiver) = oneshot::channel();
     let read = move |state: Result<&dyn Any, Error>| {
+        if sender.is_closed() {
+            // Dropping the closure may panic.
+            let _ = catch_unwind(AssertUnwindSafe(|| drop(read)));
+            return;
+        }
         let run =
             |state| catch_unwind(AssertUnwindSafe(|| read(state))).map_err(|_| read_panicked());
         let unsent = sender.send(state.and_then(run));

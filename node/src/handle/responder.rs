@@ -5,7 +5,7 @@
 
 use consensus_api::{Error, Index, Time};
 use replica::Tickets;
-use replica::internal::{APPLY_BEHIND, AnyReply};
+use replica::internal::AnyReply;
 
 use crate::handle::ticket::ProposalTicket;
 
@@ -49,23 +49,19 @@ impl Responder {
         }
     }
 
-    /// Fails the tickets whose deadline has passed, and returns the next deadline. The tickets are
-    /// in the order of their deadlines.
-    pub(crate) fn expire(&mut self, now: Time) -> Time {
+    /// Fails the tickets whose deadline has passed with an unknown outcome for `reason`, and
+    /// returns the next deadline. The tickets are in the order of their deadlines.
+    pub(crate) fn expire(&mut self, now: Time, reason: &'static str) -> Time {
         let is_expired = |ticket: &ProposalTicket| ticket.deadline <= now;
         if let Some(ticket) = self.unfinished.take_if(|ticket| is_expired(ticket)) {
             self.unwanted = ticket.responses_left();
-            ticket.fail(Error::OutcomeUnknown {
-                reason: APPLY_BEHIND,
-            });
+            ticket.fail(Error::OutcomeUnknown { reason });
         }
         while let Some(ticket) = self
             .tickets
             .take_expired(is_expired, ProposalTicket::responses_left)
         {
-            ticket.fail(Error::OutcomeUnknown {
-                reason: APPLY_BEHIND,
-            });
+            ticket.fail(Error::OutcomeUnknown { reason });
         }
         self.unfinished
             .as_ref()

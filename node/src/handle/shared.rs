@@ -4,6 +4,7 @@
 
 use std::any::{TypeId, type_name};
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -14,9 +15,10 @@ use consensus_api::{
     Clock, ClusterName, EngineName, Error, GroupId, Identity, LogTime, NodeId, Payload,
     PayloadError, SnapshotStorage, StateMachine, Time, Timing,
 };
+use futures::future::{Either, select};
 use replica::internal::{RUNTIME_GONE, SharedOrigin};
 use replica::{NodeConfig, Status};
-use tokio::sync::mpsc::UnboundedSender;
+use tokio::sync::mpsc::{UnboundedSender, WeakSender};
 use tokio::sync::oneshot;
 
 use crate::handle::budget::{Budget, WaitToken};
@@ -49,6 +51,8 @@ pub(crate) struct NodeShared {
     pub(crate) service: ServiceType,
     /// Returns the last error of the database. Set if the state is on disk.
     pub(crate) database_error: Option<LastError>,
+    /// Delays the node's end while it is upgraded, for work that keeps the database open.
+    pub(crate) database_work: Option<WeakSender<()>>,
 }
 
 /// The parts of a running node that its handles use directly.
@@ -58,6 +62,7 @@ pub(crate) struct Resources {
     pub(crate) pool: Arc<Pool>,
     pub(crate) service: ServiceType,
     pub(crate) database_error: Option<LastError>,
+    pub(crate) database_work: Option<WeakSender<()>>,
 }
 
 /// What a node knows about the type of its state machine.
@@ -109,6 +114,7 @@ impl NodeShared {
             pool,
             service,
             database_error,
+            database_work,
         } = resources;
         Self {
             cluster: identity.cluster.clone(),
@@ -129,6 +135,7 @@ impl NodeShared {
             pool,
             service,
             database_error,
+            database_work,
         }
     }
 
@@ -231,6 +238,17 @@ impl NodeShared {
         let mut status = self.status.watch();
         let _ = status.wait_for(|status| status.stopped.is_some()).await;
         self.stopped()
+    }
+
+    /// Awaits `work`, which waits for another thread. Drops `work` and fails if the node stops first.
+    pub(crate) async fn unless_stopped<T>(
+        &self,
+        work: impl Future<Output = T>,
+    ) -> Result<T, Error> {
+        match select(pin!(work), pin!(self.wait_until_stopped())).await {
+            Either::Left((done, _)) => Ok(done),
+            Either::Right((stopped, _)) => Err(stopped),
+        }
     }
 
     /// Returns [`Error::Stopped`] with the published cause.

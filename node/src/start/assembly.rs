@@ -102,6 +102,7 @@ impl<E: Engine> Parts<E> {
             pool,
             service,
             database_error: database.map(|database| database.last_error()),
+            database_work: disk_reads.as_ref().map(|disk| disk.running()),
         };
         replica.log_time_passes(clock.now(), applier.log_time());
         let node = identity.node;

@@ -14,6 +14,7 @@ use std::io::Write;
 use std::sync::Arc;
 use std::{mem, thread};
 
+use consensus_api::internal::Cancellation;
 use consensus_api::{
     Entry, Failure, Index, LogTime, NodeId, Snapshot, SnapshotMark, SnapshotStorage, StorageError,
 };
@@ -28,7 +29,7 @@ use crate::disk::archive::Checkpoint;
 use crate::handle::permit::Permit;
 use crate::handle::responder::Responder;
 use crate::handle::ticket::{ProposalTicket, ReadTicket};
-use crate::pool::Pool;
+use crate::pool::{JobHandle, Pool};
 use crate::worker::block_on::{Owner, ReadSnapshot, WriteSnapshot, wait_for};
 use crate::worker::fallback_runtime::FallbackRuntime;
 use crate::worker::placement::ApplyPlacement;
@@ -72,10 +73,12 @@ pub(crate) struct Worker {
     pub(crate) feedback: UnboundedSender<Feedback>,
     /// The runtime that the snapshot storage may need.
     pub(crate) runtime: Handle,
-    /// Closes when the node is dropped, which cancels a snapshot in progress.
+    /// Closes when the node is dropped. A snapshot then stops waiting for its storage.
     owner: Owner,
     /// Closes when the snapshot in progress has been written.
     writing: Option<oneshot::Receiver<()>>,
+    /// The job of that snapshot on the host's threads, where it may wait for other groups.
+    writing_job: Option<JobHandle>,
     /// The last version that was reported.
     version: ClusterVersion,
     /// The last timer that was reported.
@@ -132,6 +135,7 @@ impl Worker {
             runtime,
             owner,
             writing,
+            writing_job: None,
             version,
             timer: None,
             is_announcing: false,
@@ -186,19 +190,29 @@ impl Worker {
         }
     }
 
+    /// Returns the cancellation of the worker's work.
+    pub(crate) const fn cancellation(&self) -> &Cancellation {
+        self.applier.cancellation()
+    }
+
+    /// Returns whether the worker ignores all further work. Its state may then be incomplete.
+    fn has_ended(&self) -> bool {
+        self.failed || self.cancellation().is_cancelled()
+    }
+
     /// Returns whether the state is on disk.
     pub(crate) fn is_on_disk(&self) -> bool {
         self.applier.database().is_some()
     }
 
     /// Executes `works` in order, and appends the reports to `feedback`. Does nothing after a
-    /// failure, because the node is about to stop.
+    /// failure or the cancellation, because the node stops.
     pub(crate) fn apply_all(
         &mut self,
         mut works: impl Iterator<Item = ApplyWork<ProposalTicket>>,
         feedback: &mut Vec<Feedback>,
     ) {
-        if self.failed {
+        if self.has_ended() {
             return;
         }
         let applied = if self.is_on_disk() {
@@ -207,9 +221,9 @@ impl Worker {
             works.try_for_each(|work| self.apply(work))
         };
         let applied = applied.and_then(|()| self.report_due_proposals(feedback));
-        self.placement.check_may_block(self.applier.machine());
         match applied {
             Ok(()) => {
+                self.placement.check_may_block(self.applier.machine());
                 if let Some((index, digest)) = self.applier.take_digest() {
                     feedback.push(Feedback::Digest(index, digest));
                 }
@@ -290,12 +304,12 @@ impl Worker {
         Feedback::Applied(self.applier.applied())
     }
 
-    /// Runs reads on the current state. Drops them after a failure.
+    /// Runs reads on the current state. Drops them after a failure or the cancellation.
     pub(crate) fn read_all(&mut self, reads: impl Iterator<Item = ReadTicket>) {
-        if self.failed {
-            return;
-        }
         for read in reads {
+            if self.has_ended() {
+                return;
+            }
             read.run(&mut self.applier);
         }
         self.placement.check_may_block(self.applier.machine());
@@ -303,6 +317,7 @@ impl Worker {
 
     /// Executes an item of work, and responds to the clients of an entry.
     fn apply(&mut self, work: ApplyWork<ProposalTicket>) -> Result<(), Failure> {
+        self.cancellation().check()?;
         if matches!(work, ApplyWork::Snapshot) {
             self.applier.note_snapshot();
         }
@@ -383,7 +398,8 @@ impl Worker {
         };
         if let Some(writers) = &self.writers {
             self.writing = Some(writing);
-            return writers.run(write);
+            self.writing_job = Some(writers.submit(write));
+            return;
         }
         match thread::Builder::new()
             .name("quorate-snapshot".to_owned())
@@ -395,8 +411,10 @@ impl Worker {
     }
 
     /// Waits for the snapshot in progress. It must not appear in the data directory after another
-    /// node has opened that directory.
+    /// node has opened that directory. Withdraws a snapshot that has not begun.
     pub(crate) async fn wait_for_snapshot(&mut self) {
+        // Dropping the state machine's snapshot may panic.
+        let _ = caught(|| self.writing_job = None);
         if let Some(writing) = self.writing.take() {
             let _ = writing.await;
         }

@@ -8,6 +8,7 @@
 use std::sync::{Arc, mpsc};
 use std::{io, mem, thread};
 
+use consensus_api::internal::Cancellation;
 use consensus_api::{Failure, NodeId};
 use futures::channel::mpsc::{UnboundedReceiver, unbounded};
 use replica::internal::caught;
@@ -18,7 +19,7 @@ use tracing::Span;
 
 use crate::handle::ticket::{ProposalTicket, ReadTicket};
 use crate::pool::Pools;
-use crate::worker::block_on::{block_on, run_on_thread};
+use crate::worker::block_on::block_on;
 use crate::worker::{Feedback, Work, Worker, WorkerSetup};
 
 /// Maximum number of commands in a batch on the node's task. A larger batch runs on a thread,
@@ -29,8 +30,18 @@ const COMMANDS_MAX: u32 = 5000;
 pub(crate) struct WorkerPort {
     location: Location,
     threads: Threads,
-    /// Dropping this sender, however the node ends, cancels a snapshot in progress.
+    cancellation: CancelOnDrop,
+    /// Dropping this sender ends a snapshot's wait for its storage, whose runtime may be gone.
     owner: watch::Sender<()>,
+}
+
+/// Cancels the worker's work however the node ends, also with its runtime.
+struct CancelOnDrop(Cancellation);
+
+impl Drop for CancelOnDrop {
+    fn drop(&mut self) {
+        self.0.cancel();
+    }
 }
 
 /// The threads for work that must not run on the node's task.
@@ -81,6 +92,7 @@ impl WorkerPort {
         let (worker, owner) = Worker::new(setup, feedback, writers);
         (
             Self {
+                cancellation: CancelOnDrop(worker.cancellation().clone()),
                 location: Location::Inline(Box::new(worker)),
                 threads,
                 owner,
@@ -116,6 +128,11 @@ impl WorkerPort {
     /// Returns whether the worker runs its next work at once, on the node's task.
     pub(crate) fn is_inline(&self) -> bool {
         matches!(&self.location, Location::Inline(worker) if worker.placement.on() == ApplyOn::Inline)
+    }
+
+    /// Returns whether the worker runs all of `works` at once, on the node's task.
+    pub(crate) fn runs_inline(&self, works: &[ApplyWork<ProposalTicket>]) -> bool {
+        self.is_inline() && !takes_long(works)
     }
 
     /// Drains `works` into the worker. An inline worker appends its reports to `feedback` at once.
@@ -249,17 +266,15 @@ impl WorkerPort {
         Ok(())
     }
 
-    /// Waits until the worker has finished its work. Returns the worker if it is still alive,
-    /// because dropping its state may be slow.
-    pub(crate) async fn end(mut self) -> Option<Box<Worker>> {
-        while let Location::Pool { returned, waiting } = &mut self.location {
-            let worker = returned.await.ok()?;
-            let works = mem::take(waiting);
-            self.location = match &self.threads {
-                Threads::Shared(pools) if !works.is_empty() => run_on_pool(pools, worker, works),
-                _ => Location::Inline(worker),
-            };
-        }
+    /// Makes the worker skip its queued work, which the log still has, and end its running work as
+    /// soon as possible.
+    pub(crate) fn cancel(&self) {
+        self.cancellation.0.cancel();
+    }
+
+    /// Waits until the [cancelled](Self::cancel) work has ended. Returns the worker if it is still
+    /// alive, because dropping its state may be slow.
+    pub(crate) async fn end(self) -> Option<Box<Worker>> {
         let Self {
             location, owner, ..
         } = self;
@@ -267,17 +282,10 @@ impl WorkerPort {
             Location::Inline(worker) => worker,
             Location::Thread { work, returned } => {
                 drop(work);
-                let Returned { mut worker, works } = returned.await.ok()?;
-                // The work that arrived too late for the thread must run too, and may be slow.
-                let finish = move || {
-                    for work in &works {
-                        worker.execute(work, &mut Vec::new());
-                    }
-                    worker
-                };
-                run_on_thread(finish).await.ok()?
+                returned.await.ok()?.worker
             }
-            Location::Pool { .. } | Location::Lost => return None,
+            Location::Pool { returned, .. } => returned.await.ok()?,
+            Location::Lost => return None,
         };
         worker.wait_for_snapshot().await;
         drop(owner);
