@@ -4,7 +4,7 @@
 //! An *incarnation* is one run of a host's partitions. A *procedure* is an idempotent RPC between
 //! hosts.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
@@ -12,7 +12,7 @@ use std::task::Poll;
 use bytes::Bytes;
 use consensus_api::internal::RequestState;
 use consensus_api::{Frame, GroupId, NodeId, TransportEvent};
-use futures::future::BoxFuture;
+use futures::future::{AbortHandle, BoxFuture, abortable};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 
@@ -62,6 +62,9 @@ pub(crate) struct Server {
     dedup: ReceivedCommands,
     /// The procedure calls in flight. A resent call does not start a second execution meanwhile.
     procedures: BTreeSet<(NodeId, CallId)>,
+    /// The queries in flight, which are aborted once their caller has stopped waiting. A resent
+    /// query does not start a second execution meanwhile.
+    queries: BTreeMap<(NodeId, CallId), AbortHandle>,
     running: FuturesUnordered<BoxFuture<'static, CompletedCall>>,
     /// The sum that the `running` calls count towards `served_bytes_max`.
     running_bytes: usize,
@@ -75,6 +78,7 @@ impl Server {
             router,
             dedup,
             procedures: BTreeSet::new(),
+            queries: BTreeMap::new(),
             running: FuturesUnordered::new(),
             running_bytes: 0,
         }
@@ -87,6 +91,7 @@ impl Server {
                     let call = completed.call;
                     self.running_bytes -= completed.bytes;
                     self.procedures.remove(&(call.from, call.id));
+                    self.queries.remove(&(call.from, call.id));
                     self.respond(call, completed.outcome);
                 }
                 self.context
@@ -145,6 +150,7 @@ impl Server {
     /// Responds to a call, or starts its execution. `floor` is the lowest call number for which the
     /// caller still waits.
     fn serve(&mut self, call: Call, floor: u64, body: Bytes) {
+        self.abort_abandoned_queries(call, floor);
         match call.kind {
             Kind::Probe(group) => self.respond(call, encoded(&self.context.presence(group), false)),
             Kind::Map { newer_than } => {
@@ -152,6 +158,7 @@ impl Server {
                 let newer = (map.epoch() > newer_than).then(|| Map::clone(&map));
                 self.respond(call, encoded(&newer, false));
             }
+            Kind::Query(_) if self.queries.contains_key(&(call.from, call.id)) => {}
             Kind::Query(group) => self.start_request(call, group, RequestKind::Query, body),
             Kind::Procedure(id) => self.start_procedure(call, id, body),
             Kind::Command { group, to } => {
@@ -173,6 +180,14 @@ impl Server {
                     RequestState::InProgress | RequestState::Forgotten => {}
                 }
             }
+        }
+    }
+
+    /// Aborts the queries of the same caller whose numbers are below `floor`.
+    fn abort_abandoned_queries(&self, call: Call, floor: u64) {
+        let key = |number| (call.from, CallId { number, ..call.id });
+        for (_, query) in self.queries.range(key(0)..key(floor)) {
+            query.abort();
         }
     }
 
@@ -230,7 +245,17 @@ impl Server {
                 .execute(&context, group, kind, body)
                 .await
         };
-        self.admit(call, body_bytes, outcome);
+        if call.kind.is_command() {
+            self.admit(call, body_bytes, outcome);
+            return;
+        }
+        let (outcome, query) = abortable(outcome);
+        let outcome = outcome.map(|outcome| {
+            outcome.unwrap_or_else(|_| Err(Error::unavailable("the caller has stopped waiting")))
+        });
+        if self.admit(call, body_bytes, outcome) {
+            self.queries.insert((call.from, call.id), query);
+        }
     }
 
     /// Runs `outcome`, or rejects the call if it exceeds `served_bytes_max`. Returns true if the
@@ -312,5 +337,51 @@ impl Server {
     fn send(&self, call: Call, response: Frame) {
         // If the response is lost, the caller resends the call.
         let _ = self.context.rpc.send(call.from, call.kind.lane(), response);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ::tests::ClusterSetup;
+    use quorate::Raft;
+
+    use super::*;
+    use crate::Partitions;
+    use crate::shard::request::query_bytes;
+    use crate::tests::table::{Lookup, Table};
+
+    #[tokio::test]
+    async fn query_runs_once_and_only_while_its_caller_waits() {
+        let setup = ClusterSetup::<Raft>::new("table", [1]).for_hosts();
+        let host = setup.start_host(1);
+        let builder = Partitions::<Table>::open(&host).hosts([1]).by_hash(1);
+        let partitions = builder.start().unwrap();
+        let lookup = Lookup::Last("a".into());
+        while partitions.query(lookup.clone()).await.is_err() {}
+        let body = query_bytes(&lookup, None, true).unwrap();
+        let mut server = Server::new(partitions.router().clone());
+        // Host 3 has a call of the same number. Host 2 resends call 2, and abandons call 1.
+        for (from, number, floor) in [(3, 1, 1), (2, 1, 1), (2, 2, 1), (2, 2, 1), (2, 3, 2)] {
+            let incarnation = Incarnation(1);
+            let call = Call {
+                from: NodeId(from),
+                id: CallId {
+                    incarnation,
+                    number,
+                },
+                kind: Kind::Query(Map::FIRST_GROUP),
+                incarnation,
+            };
+            server.serve(call, floor, body.clone());
+        }
+        let mut ended = Vec::new();
+        while let Some(CompletedCall { call, outcome, .. }) = server.running.next().await {
+            ended.push((call.from.0, call.id.number, outcome.is_ok()));
+        }
+        ended.sort_unstable();
+        assert_eq!(
+            ended,
+            [(2, 1, false), (2, 2, true), (2, 3, true), (3, 1, true)]
+        );
     }
 }
