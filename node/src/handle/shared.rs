@@ -4,6 +4,7 @@
 
 use std::any::{TypeId, type_name};
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -14,9 +15,10 @@ use consensus_api::{
     Clock, ClusterName, EngineName, Error, GroupId, Identity, LogTime, NodeId, Payload,
     PayloadError, SnapshotStorage, StateMachine, Time, Timing,
 };
+use futures::future::{Either, select};
 use replica::internal::{Marker, RUNTIME_GONE, SharedOrigin};
 use replica::{NodeConfig, Status};
-use tokio::sync::mpsc::UnboundedSender;
+use tokio::sync::mpsc::{UnboundedSender, WeakSender};
 use tokio::sync::oneshot;
 
 use crate::handle::budget::{Budget, WaitToken};
@@ -51,6 +53,8 @@ pub(crate) struct NodeShared {
     pub(crate) database_error: Option<LastError>,
     /// The markers of the comparisons that this node is prepared for.
     pub(crate) markers: Mutex<Vec<Weak<Marker>>>,
+    /// Delays the node's end while it is upgraded, for work that keeps the database open.
+    pub(crate) database_work: Option<WeakSender<()>>,
 }
 
 /// The parts of a running node that its handles use directly.
@@ -60,6 +64,7 @@ pub(crate) struct Resources {
     pub(crate) pool: Arc<Pool>,
     pub(crate) service: ServiceType,
     pub(crate) database_error: Option<LastError>,
+    pub(crate) database_work: Option<WeakSender<()>>,
 }
 
 /// What a node knows about the type of its state machine.
@@ -111,6 +116,7 @@ impl NodeShared {
             pool,
             service,
             database_error,
+            database_work,
         } = resources;
         Self {
             cluster: identity.cluster.clone(),
@@ -132,6 +138,7 @@ impl NodeShared {
             service,
             database_error,
             markers: Mutex::default(),
+            database_work,
         }
     }
 
@@ -234,6 +241,17 @@ impl NodeShared {
         let mut status = self.status.watch();
         let _ = status.wait_for(|status| status.stopped.is_some()).await;
         self.stopped()
+    }
+
+    /// Awaits `work`, which waits for another thread. Drops `work` and fails if the node stops first.
+    pub(crate) async fn unless_stopped<T>(
+        &self,
+        work: impl Future<Output = T>,
+    ) -> Result<T, Error> {
+        match select(pin!(work), pin!(self.wait_until_stopped())).await {
+            Either::Left((done, _)) => Ok(done),
+            Either::Right((stopped, _)) => Err(stopped),
+        }
     }
 
     /// Returns [`Error::Stopped`] with the published cause.
