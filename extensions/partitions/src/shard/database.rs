@@ -46,7 +46,7 @@ struct ShardDatabase<S> {
     disk: Arc<dyn Disk<S>>,
     usage: Arc<Usage>,
     /// Locked during each call of a `DiskStateMachine` method, so it matches the database whenever
-    /// it is unlocked.
+    /// it is unlocked, unless a change has failed.
     own: Mutex<OwnState>,
     /// The metadata of the last commit. Readers use it, so that they do not wait for a transaction.
     published: Mutex<Published>,
@@ -61,6 +61,9 @@ pub(super) struct OwnState {
     pub(super) version: u32,
     pub(super) metadata: Metadata,
     pub(super) responses: Responses,
+    /// Set during a change of the database, and after a change that has failed. The other fields
+    /// may then differ from the database.
+    is_changing: bool,
 }
 
 /// The shard's own state as readers see it.
@@ -128,12 +131,17 @@ impl<S: Partition> DiskView<S> {
         Arc::new(Handle(self.database.clone()))
     }
 
-    /// Runs `read` between two transactions.
+    /// Runs `read` between two transactions. Fails after a failed transaction, because the reader
+    /// may run before the node has stopped.
     pub(super) fn between_commits<T>(
         &self,
-        read: impl FnOnce(&OwnState, &dyn Database<S>) -> T,
-    ) -> T {
-        read(&lock(&self.database.own), &*self.database.user)
+        read: impl FnOnce(&OwnState, &dyn Database<S>) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let own = lock(&self.database.own);
+        if own.is_changing {
+            return Err(Failure("the replica's database has failed".to_owned()));
+        }
+        read(&own, &*self.database.user)
     }
 }
 
@@ -175,6 +183,7 @@ impl OwnState {
             version,
             metadata,
             responses,
+            is_changing: false,
         }))
     }
 
@@ -259,6 +268,7 @@ impl<S: Partition> Database<Shard<S>> for Handle<S> {
         let old_version = own.version;
         let old_metadata = own.metadata.clone();
         let old_times = own.responses.times();
+        own.is_changing = true;
         own.version = version;
         user.commit(version, &mut |execute| {
             let OwnState {
@@ -296,6 +306,7 @@ impl<S: Partition> Database<Shard<S>> for Handle<S> {
             }
             Ok(records)
         })?;
+        own.is_changing = false;
         self.publish(own);
         Ok(())
     }
@@ -320,6 +331,7 @@ impl<S: Partition> Database<Shard<S>> for Handle<S> {
         records: Records,
     ) -> Result<(), Failure> {
         let own = &mut *lock(&self.0.own);
+        own.is_changing = true;
         self.0.changes.fetch_add(1, Ordering::SeqCst);
         self.0.user.replace(index, version, from, records)?;
         let in_memory = || {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use consensus_api::internal::database::Database;
-use consensus_api::{ApplyContext, Index, LogTime, Payload, StateMachine};
+use consensus_api::{ApplyContext, Failure, Index, LogTime, Payload, StateMachine};
 
 use super::disk_table::{DiskCommand, DiskTable};
 use super::{Disk, FIRST, SECOND_GROUP, all};
@@ -100,6 +100,17 @@ fn query_overlapping_release_is_rejected() {
         "without the check, the key seems to be missing"
     );
     mutation::ON.set(None);
+}
+
+#[test]
+fn image_after_failed_transaction_is_refused() {
+    let root = tempfile::tempdir().unwrap();
+    let database = opened(root.path());
+    let view = database.view();
+    assert!(view.image(1024).is_ok());
+    let failed = database.commit(1, &mut |_| Err(Failure("the disk failed".to_owned())));
+    failed.unwrap_err();
+    assert!(view.image(1024).is_err());
 }
 
 #[test]
