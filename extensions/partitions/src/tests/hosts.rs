@@ -158,7 +158,7 @@ async fn start_invalid_options_fails_with_remedy() {
         ),
         (
             open(&host).hosts([1]).by_range([vec![0; 1025]]),
-            "keys of at most 1024 bytes",
+            "keys of 1 to 1024 bytes",
         ),
         (
             open(&host).hosts([1, 2]).by_hash(4).copies(3),

@@ -69,11 +69,8 @@ async fn with_blocked_replica(
         entered.send(()).unwrap();
         released.recv()
     };
-    drop(
-        replica
-            .typed::<Table>()
-            .read_at(ReadLevel::Linearizable, block),
-    );
+    let replica = replica.typed::<Table>();
+    tokio::spawn(async move { replica.read_at(ReadLevel::Linearizable, block).await });
     has_entered.await.unwrap();
     (all, release)
 }
