@@ -140,13 +140,10 @@ impl Rpc {
 
     /// Sends `frame` without adding the prefix that identifies this host's cluster.
     fn send_as_is(&self, to: NodeId, lane: Lane, frame: Frame) -> Result<(), SendError> {
-        let mut channel = self.channel();
-        let channel = channel.as_mut().ok_or(SendError::Unreachable)?;
-        if lane == Lane::Data && frame.is_large() {
-            channel.send_large(to, frame)
-        } else {
-            channel.send(to, lane, frame)
-        }
+        self.channel()
+            .as_mut()
+            .ok_or(SendError::Unreachable)?
+            .send(to, lane, frame)
     }
 
     /// Polls for the next event. Returns `None` for a frame that the [`IdentityCheck`] does not
@@ -277,13 +274,7 @@ impl Rpc {
                 "host {to} cannot be called: {dropped}"
             )));
         }
-        let resend_after_max = self.probe_timeout * 2;
-        // A large call is probably still in transit, and each copy delays the later large frames.
-        let backoff = if frame.is_large() {
-            Backoff::constant(resend_after_max)
-        } else {
-            Backoff::new(self.probe_timeout / 4, resend_after_max)
-        };
+        let backoff = Backoff::new(self.probe_timeout / 4, self.probe_timeout * 2);
         let mut resend_after = Duration::ZERO;
         loop {
             resend_after = backoff.after(resend_after);
