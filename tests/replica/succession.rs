@@ -305,10 +305,14 @@ pub(crate) fn restoring_member_answers_lagging_at_once<E: Engine>() {
         let now = trio.now;
         let replica = trio.replica_mut(roles.first);
         replica.read(now, 7);
-        replica.read_at(now, ReadLevel::AtLeast(Index::ZERO), 8);
+        replica.read_at(now, ReadLevel::AtLeast(Index(1)), 8);
         trio.propose(roles.first, 9);
     };
     ask(&mut trio);
+    // A read of this node's own state waits for the restore.
+    let now = trio.now;
+    trio.replica_mut(roles.first)
+        .read_at(now, ReadLevel::AtLeast(Index::ZERO), 6);
     trio.round();
     let lagging = Error::Lagging {
         waited: Duration::ZERO,
@@ -318,5 +322,5 @@ pub(crate) fn restoring_member_answers_lagging_at_once<E: Engine>() {
     trio.replica_mut(roles.first).is_apply_stuck = false;
     trio.advance(STEP);
     ask(&mut trio);
-    trio.advance_until(|trio| trio.is_answered(9) && trio.reads.len() == 2);
+    trio.advance_until(|trio| trio.is_answered(9) && trio.reads.len() == 3);
 }

@@ -196,8 +196,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Queues a read at `level`.
     pub fn read_at(&mut self, now: Time, level: ReadLevel, ticket: R) {
+        // The caller of such a read wants this node's state, and would not ask another member.
+        let is_local = level == ReadLevel::AtLeast(Index::ZERO);
         match level {
-            _ if self.is_in_long_restore(now) => self.out.failed_reads.push((ticket, RESTORING)),
+            _ if !is_local && self.is_in_long_restore(now) => {
+                self.out.failed_reads.push((ticket, RESTORING));
+            }
             // This read is ready at once, so it does not wake a quiescent group.
             ReadLevel::AtLeast(index) if index <= self.apply.queue.applied() => {
                 self.out.reads.push(ticket);
