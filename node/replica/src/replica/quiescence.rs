@@ -37,6 +37,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         // A quiescent replica gets no connection events, so it misses the restarts of its peers.
         if (self.cx.activity == Activity::Quiescent) != (activity == Activity::Quiescent) {
             self.cx.large_paths.forget_versions();
+            self.succession.reports.forget_versions();
         }
         self.cx.activity = activity;
     }

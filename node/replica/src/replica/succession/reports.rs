@@ -74,6 +74,13 @@ impl Reports {
         }
         peer.is_supported = is_supported;
     }
+
+    /// Forgets the versions of all members, which are then asked again when needed.
+    pub(crate) fn forget_versions(&mut self) {
+        for peer in self.peers.values_mut() {
+            peer.is_supported = None;
+        }
+    }
 }
 
 impl<E: Engine, P, R> Replica<E, P, R> {
