@@ -44,7 +44,10 @@ impl HostDisk {
     pub(crate) fn health_check(&self) -> impl Fn(&mut Findings) + Send + Sync + use<> {
         let monitor = UsageMonitor::new(self.root.clone(), list);
         let export_bytes = self.export_bytes;
-        move |findings| monitor.check_health(findings, export_bytes)
+        // A backup needs space for an export, and for the pages of that export.
+        move |findings| {
+            monitor.check_health(findings, |bytes| export_bytes(bytes).saturating_add(bytes));
+        }
     }
 }
 
