@@ -268,6 +268,11 @@ impl Run<'_> {
         );
         let execute = |change, random: &mut Random| {
             sleep(Duration::from_millis(random.between(500, 2500)));
+            if matches!(change, Change::LoseDisk | Change::ReplaceMember) {
+                for workload in self.workloads {
+                    workload.catch_up(self.cluster)?;
+                }
+            }
             self.cluster.announce(format_args!("change {change:?}"));
             self.operator.change(change, random)
         };

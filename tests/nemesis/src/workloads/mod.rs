@@ -28,6 +28,11 @@ pub(crate) trait Workload: Sync {
 
     fn successes(&self) -> &Successes;
 
+    /// Reads the history that only some members may have, before a member's data is deleted.
+    fn catch_up(&self, _cluster: &Cluster) -> Result<()> {
+        Ok(())
+    }
+
     /// Reads everything that was written, after the cluster has recovered and the clients have
     /// stopped.
     fn read_final_state(&self, cluster: &Cluster) -> Result<()>;

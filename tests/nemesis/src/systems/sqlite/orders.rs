@@ -228,6 +228,16 @@ impl Workload for Orders<'_> {
         &self.successes
     }
 
+    /// A member that has installed a snapshot lacks the earlier changes. So a single member may have
+    /// the next page of the feed.
+    fn catch_up(&self, cluster: &Cluster) -> Result<()> {
+        let mut members = cluster.members();
+        cluster.retry("the next page of the feed", || {
+            members.rotate_left(1);
+            lock(&self.feed).read_page(members[0])
+        })
+    }
+
     fn read_final_state(&self, cluster: &Cluster) -> Result<()> {
         let mut members = cluster.members();
         let session = self.connector.session(members[0], Some(TIMEOUT))?;
