@@ -66,6 +66,10 @@ impl Procedure {
                     .unwrap();
             }
             Self::Truncation => {
+                // The log of a host cannot be truncated before a compaction that has removed a
+                // segment. The restart ends a compaction that still waits for a lagging member.
+                cluster.stop([1]).await;
+                cluster.start([1]).await;
                 stop_and_damage(cluster, 1).await;
                 cluster.stop(IDS).await;
                 truncate(cluster, 1).await;
