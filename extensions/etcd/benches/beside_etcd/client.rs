@@ -1,5 +1,6 @@
 //! [`Client`]: the tonic client that sends the benchmark's requests to every kind of server.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
@@ -90,6 +91,24 @@ impl Client {
         };
         let response: RangeResponse = self.call("/etcdserverpb.KV/Range", range).await?;
         Ok(response.kvs.len())
+    }
+
+    /// Returns the keys of a range, without their values. A serializable read returns the state of
+    /// the connected member.
+    pub async fn keys(
+        &self,
+        range: Range<&'static str>,
+        serializable: bool,
+    ) -> Result<Vec<Bytes>, Failure> {
+        let range = RangeRequest {
+            key: range.start.into(),
+            range_end: range.end.into(),
+            serializable,
+            keys_only: true,
+            ..RangeRequest::default()
+        };
+        let response: RangeResponse = self.call("/etcdserverpb.KV/Range", range).await?;
+        Ok(response.kvs.into_iter().map(|pair| pair.key).collect())
     }
 
     /// Compacts all history, and returns the current revision.

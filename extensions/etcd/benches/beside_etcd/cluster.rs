@@ -10,12 +10,13 @@ use std::time::{Duration, Instant};
 
 use quorate_network::{Link, Network};
 use tempfile::TempDir;
-use tests::process::Process;
+use tests::process::{Process, with_data_limit};
+use tests::small_disk::SmallDisk;
 use tokio::time::{sleep, timeout};
 
 use crate::client::Client;
-use crate::program::Program;
-use crate::{Failure, runtime};
+use crate::program::{Kind, Program};
+use crate::{Failure, runtime, service};
 
 /// Timeout for electing a leader. Generous, because the machine may be loaded.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
@@ -30,7 +31,9 @@ const PEER_PORT: u16 = 2380;
 pub struct Cluster {
     pub program: Program,
     pub network: Network,
-    members: Vec<Process>,
+    pub members: Vec<Process>,
+    /// The file system of each member, or `None` if the member uses the disk of `TMPDIR`.
+    pub disks: Vec<Option<SmallDisk>>,
     directory: TempDir,
 }
 
@@ -44,20 +47,38 @@ pub fn uniform_network(hosts: usize, round_trip: Duration) -> Result<Network, Fa
 impl Cluster {
     /// Starts a member on each host of `network`. Does not wait for a leader.
     pub fn start(program: &Program, network: Network) -> Result<Self, Failure> {
+        let size = network.hosts();
+        Self::start_with(program, network, size, None)
+    }
+
+    /// Starts a member on each of the first `size` hosts. With `disk_bytes`, each member gets a
+    /// tmpfs of that size, if this process may mount.
+    pub fn start_with(
+        program: &Program,
+        network: Network,
+        size: usize,
+        disk_bytes: Option<u64>,
+    ) -> Result<Self, Failure> {
         let program = program.clone();
         let directory = TempDir::new()?;
         let mut cluster = Self {
             program,
             network,
             members: Vec::new(),
+            disks: Vec::new(),
             directory,
         };
-        let hosts = 0..cluster.network.hosts();
+        let hosts = 0..size;
         let peers = hosts
             .clone()
             .map(|host| format!("n{host}={}", cluster.url(host, PEER_PORT)));
         let peers = peers.collect::<Vec<_>>().join(",");
         for host in hosts {
+            let disk = cluster.file(host, "disk");
+            fs::create_dir(&disk)?;
+            cluster
+                .disks
+                .push(disk_bytes.and_then(|bytes| SmallDisk::mount(&disk, bytes)));
             let url = cluster.url(host, CLIENT_PORT);
             let peer_url = cluster.url(host, PEER_PORT);
             let mut command = cluster.network.command_on(host, &cluster.program.path);
@@ -79,9 +100,13 @@ impl Cluster {
                 "--initial-advertise-peer-urls",
                 &peer_url,
             ]);
-            // etcd's default quota would reject the writes of long runs.
-            command.arg(format!("--quota-backend-bytes={}", 8_u64 << 30));
-            let log = fs::File::create(cluster.data(host).with_extension("log"))?;
+            if let Some(bytes) = cluster.program.memory_bytes {
+                command = with_data_limit(&command, bytes);
+            } else {
+                // etcd's default quota would reject the writes of long runs.
+                command.arg(format!("--quota-backend-bytes={}", 8_u64 << 30));
+            }
+            let log = fs::File::create(cluster.file(host, "log"))?;
             cluster.members.push(Process::spawn(
                 command
                     .stdin(Stdio::null())
@@ -114,9 +139,30 @@ impl Cluster {
         self.url(host, CLIENT_PORT)
     }
 
+    /// Returns the client address of the member on `host`, as `host:port`.
+    pub fn client_address(&self, host: usize) -> String {
+        format!("{}:{CLIENT_PORT}", self.network.address(host))
+    }
+
+    /// Returns the path of a temporary file that belongs to the member on `host`.
+    pub fn file(&self, host: usize, extension: &str) -> PathBuf {
+        self.directory.path().join(format!("n{host}.{extension}"))
+    }
+
     /// Returns the data directory of the member on `host`.
     fn data(&self, host: usize) -> PathBuf {
-        self.directory.path().join(format!("n{host}"))
+        self.file(host, "disk").join("data")
+    }
+
+    /// Runs `work` on `host`. Fails after `TIMEOUT`.
+    pub fn run_on<T: Send>(
+        &self,
+        host: usize,
+        work: impl AsyncFnOnce() -> Result<T, Failure> + Send,
+    ) -> Result<T, Failure> {
+        self.network.run_on(host, || {
+            runtime()?.block_on(async { timeout(TIMEOUT, work()).await? })
+        })?
     }
 
     /// Runs `work` with `count` clients for each of `hosts`. A client is connected to the member on
@@ -154,7 +200,7 @@ impl Cluster {
     pub fn leader(&self) -> Result<usize, Failure> {
         let begin = Instant::now();
         let name = &self.program.name;
-        for host in (0..self.network.hosts())
+        for host in (0..self.members.len())
             .cycle()
             .take_while(|_| begin.elapsed() < TIMEOUT)
         {
@@ -165,7 +211,14 @@ impl Cluster {
                 )
                 .into());
             }
-            if matches!(self.with_client(host, Client::leads), Ok(true)) {
+            let leads = if self.program.kind == Kind::Library {
+                self.run_on(host, async || {
+                    service::leads(self.client_address(host)).await
+                })
+            } else {
+                self.with_client(host, Client::leads)
+            };
+            if matches!(leads, Ok(true)) {
                 return Ok(host);
             }
             thread::sleep(Duration::from_millis(10));
@@ -186,13 +239,13 @@ impl Cluster {
     }
 
     fn last_log_line(&self, host: usize) -> String {
-        let log = fs::read_to_string(self.data(host).with_extension("log")).unwrap_or_default();
+        let log = fs::read_to_string(self.file(host, "log")).unwrap_or_default();
         log.lines().last().unwrap_or("its log is empty").to_owned()
     }
 
     /// Returns the host of a member other than `leader`.
     pub fn follower_of(&self, leader: usize) -> usize {
-        (leader + 1) % self.network.hosts()
+        (leader + 1) % self.members.len()
     }
 
     /// Sends SIGKILL to the member on `host`.

@@ -3,7 +3,8 @@
 //!
 //! Each member is a process on a host of its own, and a client runs on the host of its member. All
 //! members sync to the disk of `TMPDIR`. The servers take turns, so that other load on the machine
-//! affects them equally.
+//! affects them equally. The cases `faulty` and `overload` differ, and also measure a service that
+//! is built on the library: see their modules.
 //!
 //! ```text
 //! cargo bench -p quorate-etcd --profile release -- --help
@@ -19,19 +20,23 @@ mod baseline;
 mod client;
 mod cluster;
 mod failover;
+mod faulty;
 mod ladder;
 mod list;
 mod options;
+mod overload;
 mod placement;
 mod program;
 mod requests;
+mod service;
 mod table;
 mod watchers;
+mod writer;
 
 use std::io::ErrorKind;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
-use std::{fs, thread};
+use std::{env, fs, thread};
 
 use quorate_network::Network;
 use tokio::runtime::{Builder, Runtime};
@@ -89,6 +94,8 @@ fn measure(case: Case, table: &mut Table<'_>) -> Result<(), Failure> {
         Case::Watchers => watchers::measure(table),
         Case::Ladder => ladder::measure(table.programs, table.options),
         Case::List => list::measure(table.programs, table.options),
+        Case::Faulty => faulty::measure(table),
+        Case::Overload => overload::measure(table),
     }
 }
 
@@ -129,7 +136,15 @@ fn run(options: &Options) -> Result<(), Failure> {
 }
 
 fn main() -> ExitCode {
-    let Err(error) = run(&Options::read()) else {
+    let result = if env::args_os()
+        .nth(1)
+        .is_some_and(|it| it == service::COMMAND)
+    {
+        service::run()
+    } else {
+        run(&Options::read())
+    };
+    let Err(error) = result else {
         return ExitCode::SUCCESS;
     };
     eprintln!("{error}");

@@ -6,6 +6,9 @@ use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 
+use crate::faulty::Fault;
+use crate::requests::Role;
+
 /// The cases, in the order of the output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Case {
@@ -35,6 +38,10 @@ pub enum Case {
     Ladder,
     /// The memory for a million keys, and writes during a list of all keys; not in the default run
     List,
+    /// Throughput and longest gap with 1 faulty member of 3; not in the default run
+    Faulty,
+    /// Goodput at 1 and 10 times the capacity; not in the default run
+    Overload,
 }
 
 /// Compares quorate-etcd with etcd on an emulated network, and prints Markdown tables. Needs root.
@@ -55,7 +62,7 @@ pub struct Options {
     /// The program etcd [default: etcd, if it is installed]
     #[arg(long, value_name = "PROGRAM")]
     pub etcd: Option<PathBuf>,
-    /// The engine of quorate-etcd
+    /// The engine of quorate-etcd and of the service on the library
     #[arg(long, default_value = "raft", value_parser = ["raft", "multi-paxos", "paxos"])]
     pub engine: String,
     /// The ladder's bound on the p99 latency [default: 25, and 100 for the round trip of 60 ms]
@@ -71,6 +78,15 @@ pub struct Options {
         default_value_if("short", "true", "500")
     )]
     pub keys: usize,
+    /// The faults of the case `faulty`
+    #[arg(long, value_name = "FAULT", value_delimiter = ',', default_values = ["stuck-apply", "slow-disk", "full-disk", "thin-link", "frozen"])]
+    pub faults: Vec<Fault>,
+    /// The roles of the faulty member
+    #[arg(long, value_name = "ROLE", value_delimiter = ',', default_values = ["leader", "follower"], default_value_if("short", "true", "leader"))]
+    pub roles: Vec<Role>,
+    /// The duration of a fault. Its last 3/8 count as the throughput with the fault
+    #[arg(long, value_name = "SECONDS", default_value = "8", default_value_if("short", "true", "1"), value_parser = seconds)]
+    pub fault_seconds: Duration,
     /// Runs all cases briefly, only to show that they work
     #[arg(long)]
     pub short: bool,
@@ -86,7 +102,11 @@ impl Options {
 
     pub fn cases(&self) -> impl Iterator<Item = Case> {
         Case::value_variants().iter().copied().filter(|case| {
-            let is_default = self.short || !matches!(case, Case::Watchers | Case::List);
+            let is_default = self.short
+                || !matches!(
+                    case,
+                    Case::Watchers | Case::List | Case::Faulty | Case::Overload
+                );
             if self.only.is_empty() {
                 is_default
             } else {

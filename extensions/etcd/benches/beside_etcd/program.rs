@@ -1,15 +1,19 @@
 //! [`Program`]: a server that accepts etcd's flags.
 
+use std::env;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
-use crate::Failure;
 use crate::options::Options;
+use crate::{Failure, service};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     Quorate,
     Etcd,
+    /// The [`service`], which has the library's client port instead of etcd's API.
+    Library,
 }
 
 /// A server program under measurement.
@@ -20,6 +24,8 @@ pub struct Program {
     pub path: PathBuf,
     /// The flags that only this program gets.
     pub flags: Vec<String>,
+    /// The memory limit of a member, from which `quorate-etcd` derives its budgets and its quota.
+    pub memory_bytes: Option<usize>,
 }
 
 impl Program {
@@ -34,6 +40,7 @@ impl Program {
             kind: Kind::Quorate,
             path: path.clone(),
             flags: vec![format!("--engine={}", options.engine)],
+            memory_bytes: None,
         };
         let mut programs: Vec<_> = options.quorate.iter().enumerate().map(quorate).collect();
         let path = options.etcd.clone().unwrap_or_else(|| "etcd".into());
@@ -43,6 +50,7 @@ impl Program {
                 kind: Kind::Etcd,
                 path,
                 flags: Vec::new(),
+                memory_bytes: None,
             });
         } else {
             println!("etcd is not installed: the comparison with it is skipped");
@@ -57,6 +65,21 @@ impl Program {
             );
         }
         Ok(programs)
+    }
+
+    /// Returns the service on the library. Its `apply` sleeps for `apply_time` in each command.
+    pub fn library(options: &Options, apply_time: Duration) -> Result<Self, Failure> {
+        Ok(Self {
+            name: "library".to_owned(),
+            kind: Kind::Library,
+            path: env::current_exe()?,
+            flags: vec![
+                service::COMMAND.to_owned(),
+                format!("--engine={}", options.engine),
+                format!("--apply-ms={}", apply_time.as_millis()),
+            ],
+            memory_bytes: None,
+        })
     }
 
     /// Returns this program with the flag `--name=value`, or `None` if its help does not list the
@@ -75,6 +98,7 @@ impl Program {
         match self.kind {
             Kind::Quorate => (256 << 20) / value_bytes,
             Kind::Etcd => 100_000,
+            Kind::Library => (64 << 20) / value_bytes,
         }
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
+use clap::ValueEnum;
 use quorate_load::{OpenLoop, Step, closed_loop};
 
 use crate::client::{Client, VALUE, put_all};
@@ -20,8 +21,8 @@ pub const CLIENTS: usize = 256;
 /// The requests per second at which latency is measured.
 pub const PACED_RATE: u32 = 500;
 
-/// The member that the clients are connected to.
-#[derive(Clone, Copy)]
+/// The role of the member that gets the requests, or that has a fault.
+#[derive(Clone, Copy, Debug, ValueEnum)]
 pub enum Role {
     Leader,
     Follower,
