@@ -2,8 +2,8 @@
 
 pub use crate::accept_loop::{AcceptLoop, ConnectionLimit};
 pub use crate::budget::{
-    MemoryShares, RequestBudget, RequestCharge, RequestPermit, ResponseBudget, ResponsePermit,
-    SMALL_BYTES_MAX, STALL_TIMEOUT,
+    LoadShedder, MemoryShares, RequestBudget, RequestCharge, RequestPermit, ResponseBudget,
+    ResponsePermit, SMALL_BYTES_MAX, STALL_TIMEOUT,
 };
 pub use crate::connection_tasks::{Admission, ConnectionTasks, Evicted};
 pub use crate::password_list::{PasswordFile, PasswordFormat, PasswordList};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consensus_api::health::Findings;
 use consensus_api::{Error, Membership, Queryable, SessionOp};
-use credentials::internal::{ResponseBudget, ResponsePermit};
+use credentials::internal::{LoadShedder, ResponseBudget, ResponsePermit};
 use futures::future::BoxFuture;
 use node::internal::AnyNode;
 use node::{HealthCheckGuard, Node, ReadLevel, SessionAnswer, Status};
@@ -55,6 +55,7 @@ pub(crate) struct GroupService {
     host: Option<Arc<dyn AnyHost>>,
     limits: Arc<Limits>,
     access: Arc<ClientAccess>,
+    shedder: LoadShedder,
     frame_bytes_max: usize,
     is_closed: watch::Sender<bool>,
     _health_check: HealthCheckGuard,
@@ -76,6 +77,7 @@ impl GroupService {
         let is_closed = watch::Sender::new(false);
         Self {
             _health_check: node.add_health_check(report),
+            shedder: LoadShedder::new(node.request_timeout()),
             node,
             query,
             host,
@@ -153,10 +155,13 @@ async fn handle_call(
         Call::Request(Request::Session { op, command }) => {
             let responses = server.limits.responses.clone();
             let keep = move |response| reserve_in_session(response, &responses);
+            let bytes = command.len();
+            let propose = || server.node.propose_in_session_with(op, command, keep);
             server
-                .node
-                .propose_in_session_with(op, command, keep)
+                .shedder
+                .run(bytes, propose)
                 .await
+                .flatten()
                 .and_then(|(index, result)| {
                     let (response, permit) = result?;
                     reserved = permit;

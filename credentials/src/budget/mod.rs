@@ -1,6 +1,7 @@
 //! [`RequestBudget`] and [`ResponseBudget`]: memory limits shared by all connections of a port.
 
 mod charge;
+mod load_shedder;
 mod shares;
 
 use std::sync::Arc;
@@ -10,6 +11,7 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 pub use self::charge::RequestCharge;
+pub use self::load_shedder::LoadShedder;
 pub use self::shares::MemoryShares;
 
 /// Maximum size in bytes of a small request or response.

@@ -32,6 +32,7 @@ use std::future::Future;
 use std::marker::PhantomData;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::{ClusterName, Error, Index, NodeId, Payload, SessionOp, StateMachine};
@@ -104,6 +105,11 @@ impl<S: StateMachine, D> Node<S, D> {
     /// Returns the maximum size of a command in bytes.
     pub fn command_bytes_max(&self) -> usize {
         self.shared.command_bytes_max
+    }
+
+    /// Returns the time within which an accepted request ends.
+    pub fn request_timeout(&self) -> Duration {
+        self.shared.request_timeout
     }
 
     /// Proposes a command, for an ordinary write. Returns the response of this node's state machine

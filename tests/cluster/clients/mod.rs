@@ -8,6 +8,7 @@ mod closing;
 mod encrypted;
 mod exactly_once;
 mod listeners;
+mod overload;
 mod served;
 #[cfg(unix)]
 mod streams;

@@ -19,6 +19,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus_api::internal::lock;
 use coordination::{Contents, Done, KeyRange, Revision, Transaction, TransactionAnswer, Watches};
+use credentials::internal::LoadShedder;
 use quorate::machine::Index;
 use quorate::{Error, Node, NodeId, ReadLevel, Status as NodeStatus};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
@@ -64,6 +65,7 @@ struct Shared {
     /// The budget for the unsent keys of large responses, with a permit for each key.
     unsent_keys: Arc<Semaphore>,
     budgets: Budgets,
+    shedder: LoadShedder,
     watch_scheduler: WatchScheduler,
     token_lifetime: Duration,
     /// The cluster ID that the cluster's name determines.
@@ -100,6 +102,7 @@ impl MemberHandle {
         let (watch_scheduler, wake_in_batches) = WatchScheduler::new();
         tokio::spawn(node.supervise("the scheduler of watch streams", wake_in_batches));
         let shared = Shared {
+            shedder: LoadShedder::new(node.request_timeout()),
             node,
             feeds,
             config: config.clone(),
@@ -327,6 +330,18 @@ impl MemberHandle {
             Done::Transaction(result) => Ok(result),
             other => Err(status::unexpected_result(&other)),
         }
+    }
+
+    /// Proposes a transaction of the KV service, whose request has `bytes`, unless the member is
+    /// overloaded. Leases and locks are never refused for that reason.
+    pub(crate) async fn transact_unless_busy(
+        &self,
+        bytes: usize,
+        transaction: Transaction,
+    ) -> Result<TransactionAnswer, Status> {
+        let transact = || self.transact(transaction);
+        let admitted = self.shared.shedder.run(bytes, transact).await;
+        admitted.map_err(|busy| status::from_node_error(&busy))?
     }
 
     /// Proposes a command as it is, and converts any error into a gRPC status.

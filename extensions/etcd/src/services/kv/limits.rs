@@ -12,12 +12,12 @@ use crate::state::State;
 const PORTABLE_BYTES_MAX: usize = 7 << 20;
 
 impl MemberHandle {
-    /// Rejects an oversized write before it reaches the log.
-    pub(super) async fn check_size(&self, request: &impl prost::Message) -> Result<(), Status> {
+    /// Rejects an oversized write before it reaches the log. Returns its size in bytes.
+    pub(super) async fn check_size(&self, request: &impl prost::Message) -> Result<usize, Status> {
         let bytes = request.encoded_len();
         let fits = bytes <= self.config().request_bytes_max
             && (bytes <= PORTABLE_BYTES_MAX || self.read(LOCAL, State::has_raised_limits).await?);
-        if fits { Ok(()) } else { Err(too_large()) }
+        if fits { Ok(bytes) } else { Err(too_large()) }
     }
 
     /// Rejects an invalid or overlong transaction before it reaches the log.

@@ -64,9 +64,9 @@ impl Kv for MemberHandle {
         request: Request<DeleteRangeRequest>,
     ) -> Result<Response<DeleteRangeResponse>, Status> {
         let request = request.into_inner();
-        self.check_size(&request).await?;
+        let bytes = self.check_size(&request).await?;
         let done = self
-            .transact(Transaction::new().then(request::delete(request)?))
+            .transact_unless_busy(bytes, Transaction::new().then(request::delete(request)?))
             .await?;
         let header = self.header(done.revision);
         Ok(Response::new(response::delete(
@@ -77,13 +77,13 @@ impl Kv for MemberHandle {
 
     async fn txn(&self, request: Request<TxnRequest>) -> Result<Response<TxnResponse>, Status> {
         let request = request.into_inner();
-        self.check_size(&request).await?;
+        let bytes = self.check_size(&request).await?;
         let read_level = request::read_level(&request);
         let transaction = request::transaction(request)?;
         self.check_transaction(&transaction)?;
         let done = match read_level {
             Some(level) => self.read_transaction(level, transaction).await?,
-            None => self.transact(transaction).await?,
+            None => self.transact_unless_busy(bytes, transaction).await?,
         };
         let header = self.header(done.revision);
         Ok(Response::new(response::transaction(done, header)))

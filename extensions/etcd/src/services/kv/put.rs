@@ -33,9 +33,9 @@ pub(crate) async fn handle(
 }
 
 async fn put(member: &MemberHandle, request: PutRequest) -> Result<PutResponse, Status> {
-    member.check_size(&request).await?;
+    let bytes = member.check_size(&request).await?;
     let done = member
-        .transact(Transaction::new().then(request::put(request)?))
+        .transact_unless_busy(bytes, Transaction::new().then(request::put(request)?))
         .await?;
     Ok(response::put(
         done.answers.into_iter().next(),
