@@ -47,6 +47,12 @@ impl Members {
         self.with_list(|known| known.get(position % known.len().max(1)).cloned())
     }
 
+    /// Returns the first member after `position` that is not avoided, if there is another member.
+    pub(crate) fn alternative_to(&self, position: usize) -> Option<MemberEndpoint> {
+        let mut others = (1..self.count()).filter_map(|step| self.at(position.wrapping_add(step)));
+        others.find(|(member, _)| !self.is_avoided(*member))
+    }
+
     /// Returns the current time, for [`record_attempt`](Self::record_attempt).
     pub(crate) fn now(&self) -> Time {
         Time::ZERO + self.created.elapsed()

@@ -8,6 +8,7 @@ mod dial;
 pub(crate) mod endpoint;
 pub(crate) mod extension;
 pub(crate) mod handshake;
+mod hedge;
 mod members;
 pub(crate) mod remote;
 mod session;
@@ -18,8 +19,10 @@ pub(crate) mod tls;
 
 use std::fmt;
 use std::marker::PhantomData;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::internal::LostResponse;
@@ -33,10 +36,16 @@ use crate::client::attempts::{Attempts, NO_RESPONSE};
 use crate::client::config::ClientConfig;
 use crate::client::credentials::ClientCredentials;
 use crate::client::endpoint::Endpoint;
-use crate::client::members::Members;
+use crate::client::hedge::{Winner, hedged};
+use crate::client::members::{MemberEndpoint, Members};
 use crate::client::remote::Remote;
 use crate::client::session::{SequenceGuard, Session};
 use crate::protocol::message::{Reply, Request, encode};
+
+/// The error of an attempt without a reply.
+const UNANSWERED: Error = Error::OutcomeUnknown {
+    reason: NO_RESPONSE,
+};
 
 /// A client of a cluster that replicates `S`. Cheap to clone; clones share one session and can be
 /// used concurrently.
@@ -389,7 +398,8 @@ impl Shared {
         }
     }
 
-    /// Sends `request` to the current member of `attempts`, once.
+    /// Sends `request` to the current member of `attempts`. After half of the attempt's timeout
+    /// without a reply, also sends it to the next member.
     async fn attempt(&self, request: Request, attempts: &mut Attempts) -> Result<Reply, Error> {
         if let Some(reason) = self.config_error.clone() {
             return Err(Error::Refused { reason });
@@ -398,23 +408,55 @@ impl Shared {
         if left.is_zero() {
             return Err(attempts.timeout_error());
         }
-        let is_write = matches!(request, Request::Session { .. });
         let position = attempts.position(|position| self.members.is_avoided_at(position));
         let Some(member) = self.members.at(position) else {
             return Err(Error::Refused {
                 reason: "the client knows no member; configure at least 1 address".to_owned(),
             });
         };
-        let (id, endpoint) = &member;
+        let limit = left.min(self.config.attempt_max);
+        let delay = self.config.attempt_max / 2;
         let began = self.members.now();
-        let result = timeout(left.min(self.config.attempt_max), endpoint.ask(request)).await;
-        let reply = result.unwrap_or(Err(Error::OutcomeUnknown {
-            reason: NO_RESPONSE,
-        }));
+        let mut first = pin!(self.ask(&member, &request, limit));
+        if limit <= delay {
+            return first.await;
+        }
+        if let Ok(reply) = timeout(delay, &mut first).await {
+            return reply;
+        }
+        let Some(next) = self.members.alternative_to(position) else {
+            return first.await;
+        };
+        let second = Box::pin(self.ask(&next, &request, limit.saturating_sub(delay)));
+        match hedged(first, second).await? {
+            Winner::First(reply) => Ok(reply),
+            Winner::Second(reply) => {
+                self.members
+                    .record_attempt(member.0, began, Some(&UNANSWERED));
+                // `next` may have named the slow member as the leader.
+                if matches!(request, Request::Session { .. }) {
+                    self.members.record_accepted(&next);
+                }
+                Ok(reply)
+            }
+        }
+    }
+
+    /// Sends `request` to `member`, and waits for its reply for at most `limit`.
+    async fn ask(
+        &self,
+        member: &MemberEndpoint,
+        request: &Request,
+        limit: Duration,
+    ) -> Result<Reply, Error> {
+        let (id, endpoint) = member;
+        let began = self.members.now();
+        let result = timeout(limit, endpoint.ask(request.clone())).await;
+        let reply = result.unwrap_or(Err(UNANSWERED));
         self.members
             .record_attempt(*id, began, reply.as_ref().err());
-        if reply.is_ok() && is_write {
-            self.members.record_accepted(&member);
+        if reply.is_ok() && matches!(request, Request::Session { .. }) {
+            self.members.record_accepted(member);
         }
         reply
     }

@@ -111,3 +111,29 @@ async fn avoided_member_is_tried_if_no_other_member_serves() {
     client.execute(&1).await.unwrap();
     client.query(&()).await.unwrap();
 }
+
+#[tokio::test(start_paused = true)]
+async fn silent_member_delays_request_by_half_an_attempt() {
+    let [stuck, frozen, ..] = slow_failures();
+    for failure in [stuck, frozen] {
+        let (client, _) = with_sick_leader([(); 3].map(|()| failure.clone()));
+        let begun = Instant::now();
+        client.execute(&1).await.unwrap();
+        let half = ClientConfig::default().attempt_max / 2;
+        assert!(begun.elapsed() <= half + 3 * LATENCY, "{failure:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn refusal_after_unanswered_hedge_leaves_outcome_unknown() {
+    let [_, frozen, ..] = slow_failures();
+    let reason = "no permission".to_owned();
+    let refusal = (4 * SECOND, Error::Refused { reason });
+    let (client, members) = with_sick_leader([refusal, frozen.clone(), frozen]);
+    members[0].is_sick.store(false, Ordering::Relaxed);
+    client.execute(&1).await.unwrap();
+    for member in &members {
+        member.is_sick.store(true, Ordering::Relaxed);
+    }
+    assert!(client.execute(&1).await.unwrap_err().may_have_happened());
+}
