@@ -1,4 +1,4 @@
 //! Items that only quorate's own crates use. They may change in any release.
 
 pub use crate::reserve::{Claim, Purpose, check_reserve};
-pub use crate::space::{Space, allocated_bytes};
+pub use crate::space::{Space, allocated_bytes, unshared_bytes};

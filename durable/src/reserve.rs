@@ -77,6 +77,20 @@ impl Claim {
         Ok(claim)
     }
 
+    /// Claims `bytes` for a copy that may take much less, or all that is left beside the reserve.
+    pub fn up_to(directory: &Path, bytes: u64) -> Self {
+        let mut claim = Self::ungranted(directory, 0, Purpose::Copy);
+        if let Some(space) = Space::of(directory) {
+            let mut accounts = accounts();
+            let account = accounts.entry(space.file_system).or_default();
+            let taken_bytes = account.claimed_bytes + space.reserve_bytes();
+            claim.unwritten_bytes = bytes.min(space.free_bytes.saturating_sub(taken_bytes));
+            account.claimed_bytes += claim.unwritten_bytes;
+            claim.file_system = Some(space.file_system);
+        }
+        claim
+    }
+
     fn ungranted(directory: &Path, bytes: u64, purpose: Purpose) -> Self {
         Self {
             directory: directory.to_owned(),
@@ -137,11 +151,15 @@ impl Claim {
         if copy_bytes >= account.refused_bytes() {
             account.refusal = Some((copy_bytes, Instant::now()));
         }
+        let size = match bytes.div_ceil(1 << 10) {
+            0 => String::new(),
+            kibibytes => format!("the copy needs {kibibytes} KiB, "),
+        };
         // The error does not have the kind `StorageFull`, because the disk still has free space.
         Err(io::Error::other(format!(
-            "no room for a copy of the state in {}, beside the reserve of {} KiB; free space or enlarge the disk",
-            self.directory.display(),
-            space.reserve_bytes() >> 10
+            "no room for a copy of the state: {size}the disk has {} KiB available, and {} KiB must stay free; free space or enlarge the disk",
+            space.free_bytes >> 10,
+            left_bytes >> 10
         )))
     }
 

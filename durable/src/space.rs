@@ -50,12 +50,29 @@ impl Space {
 /// Returns the space in bytes that a file takes, or all files below a directory. Holes, and files
 /// that are removed meanwhile, count as 0.
 pub fn allocated_bytes(path: &Path) -> u64 {
+    sum_of_files(path, bytes_of_file)
+}
+
+/// Returns the space like [`allocated_bytes`], without the files that have several hard links.
+pub fn unshared_bytes(path: &Path) -> u64 {
+    sum_of_files(path, |file| {
+        #[cfg(unix)]
+        if std::os::unix::fs::MetadataExt::nlink(file) > 1 {
+            return 0;
+        }
+        bytes_of_file(file)
+    })
+}
+
+fn sum_of_files(path: &Path, bytes: fn(&Metadata) -> u64) -> u64 {
     match fs::symlink_metadata(path) {
         Ok(found) if found.is_dir() => {
             let entries = fs::read_dir(path).into_iter().flatten().flatten();
-            entries.map(|entry| allocated_bytes(&entry.path())).sum()
+            entries
+                .map(|entry| sum_of_files(&entry.path(), bytes))
+                .sum()
         }
-        Ok(found) => bytes_of_file(&found),
+        Ok(found) => bytes(&found),
         Err(_) => 0,
     }
 }

@@ -137,9 +137,7 @@ async fn read<T>(operation: impl Future<Output = Result<T, StorageError>>) -> Re
         Ok(Err(error)) => error.to_string(),
         Err(panic) => format!("its storage panicked: {}", panic_message(&*panic)),
     };
-    Err(refused(format!(
-        "the snapshot to back up cannot be read: {cause}"
-    )))
+    Err(refused(format!("the backup has failed: {cause}")))
 }
 
 fn refused(reason: String) -> Error {
