@@ -22,7 +22,9 @@ use failures::{failover, faults, full_disk, restarts, rollbacks, termination};
 use members::{addresses, joining, leadership, membership};
 use recovery::{backups, identity, initial_states, scrub, snapshot_transfer, unsafe_recovery};
 use requests::{batching, distance, encodings, reads, sessions, writes};
-use services::{abandoned_reads, disk, disk_recovery, disk_reserve, events, shutdown, slow_apply};
+use services::{
+    abandoned_reads, disk, disk_recovery, disk_reserve, events, export_costs, shutdown, slow_apply,
+};
 use state_machines::{machines, placement};
 
 fn run(test: impl AsyncFnOnce()) {
@@ -222,6 +224,12 @@ tests::on_every_engine! { tests::mount:
         receiver_without_room_refuses_copy_and_reports_it,
         export_is_abandoned_once_only_reserve_is_left,
         failed_restore_stops_node_and_serves_no_freed_state,
+    }
+    export_costs {
+        linking_export_succeeds_and_ends_the_warning,
+        copying_export_is_removed_at_reserve_and_not_repeated,
+        export_that_fills_disk_delays_commits_and_stops_no_node,
+        shutdown_ends_uncancellable_export_at_its_next_file,
     }
     disk_recovery {
         backup_restores_data_and_sessions,

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 use std::{fs, io, thread};
 
@@ -197,7 +197,12 @@ pub struct Probe {
     pub fails_commands: AtomicBool,
     pub fails_opens: AtomicBool,
     pub omits_padding: AtomicBool,
+    /// If set, an export cannot be cancelled, and this function adds its padding to the directory.
+    pub uncancellable_padding: OnceLock<Box<PadFn>>,
 }
+
+/// Adds files to the directory of an export.
+pub type PadFn = dyn Fn(&Path) -> io::Result<()> + Send + Sync;
 
 impl Probe {
     /// Repeats `step` until it fails, if the work is endless. Returns whether the work was endless.
@@ -370,6 +375,14 @@ impl<const WANTS_MEMBERS: bool> DiskStateMachine for DiskJobs<WANTS_MEMBERS> {
             3 << 20
         };
         let probe = self.probe.clone();
+        if probe.uncancellable_padding.get().is_some() {
+            return Ok(Export::new(move |directory| {
+                probe.copies.fetch_add(1, SeqCst);
+                let pad = probe.uncancellable_padding.get();
+                pad.map_or(Ok(()), |pad| pad(directory))?;
+                Self::write(&directory.join(FILE), &view)
+            }));
+        }
         Ok(Export::cancellable(move |directory, cancellation| {
             probe.copies.fetch_add(1, SeqCst);
             if probe.repeats(|| cancellation.check().is_ok()) {

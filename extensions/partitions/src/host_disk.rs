@@ -21,7 +21,7 @@ pub(crate) const SCRATCH: &str = "tmp";
 pub(crate) struct HostDisk {
     pub(crate) root: PathBuf,
     /// The user's [`export_bytes`](node::DiskStateMachine::export_bytes).
-    pub(crate) export_bytes: fn(u64) -> u64,
+    pub(crate) export_bytes: fn(u64) -> Option<u64>,
 }
 
 impl HostDisk {
@@ -38,16 +38,20 @@ impl HostDisk {
     /// Claims `bytes` beside the databases. Blocks.
     pub(crate) fn claim(&self, bytes: u64) -> io::Result<Claim> {
         Claim::new(&self.root, bytes, Purpose::Copy)
+            .map_err(|error| io::Error::other(format!("{}: {error}", self.root.display())))
     }
 
     /// Returns the health check that reports the space of all databases.
     pub(crate) fn health_check(&self) -> impl Fn(&mut Findings) + Send + Sync + use<> {
         let monitor = UsageMonitor::new(self.root.clone(), list);
-        let export_bytes = self.export_bytes;
-        // A backup needs space for an export, and for the pages of that export.
-        move |findings| {
-            monitor.check_health(findings, |bytes| export_bytes(bytes).saturating_add(bytes));
-        }
+        let disk = self.clone();
+        move |findings| monitor.check_health(findings, |files| disk.backup_bytes(files))
+    }
+
+    /// Returns the space that a backup needs: for an export, and for the pages of that export.
+    fn backup_bytes(&self, files: StateFiles) -> u64 {
+        let export_bytes = (self.export_bytes)(files.database_bytes).unwrap_or(files.export_bytes);
+        export_bytes.saturating_add(files.database_bytes)
     }
 }
 
@@ -58,4 +62,24 @@ fn list(root: &Path) -> StateFiles {
     let mut files = StateFiles::of(groups.map(|entry| entry.path()));
     files.temporary_bytes += allocated_bytes(&root.join(SCRATCH));
     files
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn backup_needs_space_for_export_and_pages() {
+        let files = StateFiles {
+            database_bytes: 100,
+            export_bytes: 70,
+            ..StateFiles::default()
+        };
+        let backup_bytes = |export_bytes: fn(u64) -> Option<u64>| {
+            let root = PathBuf::new();
+            HostDisk { root, export_bytes }.backup_bytes(files)
+        };
+        assert_eq!(backup_bytes(|_| None), 170);
+        assert_eq!(backup_bytes(|bytes| Some(bytes / 10)), 110);
+    }
 }

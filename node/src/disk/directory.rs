@@ -6,6 +6,7 @@
 //! received-<index>/    a complete copy from another member, which is not installed yet
 //! set-aside-<n>/       a database without the node's records; only the operator removes it
 //! tmp-<pid>-<n>/       a copy that is being made, sent or received; removed at startup
+//! .export-cost         the disk space that the last export took, if the service does not state it
 //! ```
 //!
 //! A directory gets its final name by a rename, after its files are durable. A database is never

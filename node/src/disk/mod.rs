@@ -10,6 +10,7 @@
 pub(crate) mod archive;
 mod digest;
 pub(crate) mod directory;
+mod export_watch;
 mod on_disk;
 pub(crate) mod snapshots;
 pub(crate) mod store;
@@ -91,13 +92,14 @@ pub trait DiskStateMachine: Send + Sync + Sized + 'static {
     fn export(&self) -> Result<Export, DiskError>;
 
     /// Returns the disk space in bytes that an [`export`](Self::export) takes at most, if the files
-    /// of the database take `database_bytes`. The default is `database_bytes`. Return less if the
-    /// export creates hard links.
+    /// of the database take `database_bytes`. The node starts a copy only if this much space is
+    /// free beside the disk's reserve, and reports a health problem otherwise.
     ///
-    /// The node cannot interrupt a copy. So it starts a copy only if this much space is free beside
-    /// the disk's reserve, and reports a health problem otherwise.
-    fn export_bytes(database_bytes: u64) -> u64 {
-        database_bytes
+    /// The default is `None`. The node then expects `database_bytes` for [`Export::cancellable`],
+    /// and measures the cost of [`Export::new`].
+    fn export_bytes(database_bytes: u64) -> Option<u64> {
+        let _ = database_bytes;
+        None
     }
 
     /// Takes a consistent view of the database like [`export`](Self::export), and returns the
@@ -215,7 +217,10 @@ impl<D: DiskStateMachine> fmt::Debug for ApplyBatch<'_, D> {
 
 /// A consistent view of a database, with the function that copies it. See
 /// [`DiskStateMachine::export`].
-pub struct Export(Box<CopyFn>);
+pub struct Export {
+    copy: Box<CopyFn>,
+    is_cancellable: bool,
+}
 
 type CopyFn = dyn FnOnce(&Path, &Cancellation) -> Result<(), DiskError> + Send;
 
@@ -226,9 +231,14 @@ impl Export {
     /// The directory is on the file system of the database, so `copy` may create hard links to
     /// files that never change. The copy needs no sync, and need not contain the node's records.
     ///
-    /// A shutdown waits for `copy`. Use [`cancellable`](Self::cancellable) if `copy` may take long.
+    /// The node cannot interrupt `copy`. Unless [`DiskStateMachine::export_bytes`] states the cost,
+    /// the node runs `copy` to measure it, and removes the directory if the disk reaches its
+    /// reserve or the node stops. Use [`cancellable`](Self::cancellable) if `copy` may take long.
     pub fn new(copy: impl FnOnce(&Path) -> Result<(), DiskError> + Send + 'static) -> Self {
-        Self::cancellable(|directory, _| copy(directory))
+        Self {
+            copy: Box::new(|directory, _| copy(directory)),
+            is_cancellable: false,
+        }
     }
 
     /// Creates an export like [`new`](Self::new) that does not delay a shutdown. `copy` calls
@@ -236,7 +246,10 @@ impl Export {
     pub fn cancellable(
         copy: impl FnOnce(&Path, &Cancellation) -> Result<(), DiskError> + Send + 'static,
     ) -> Self {
-        Self(Box::new(copy))
+        Self {
+            copy: Box::new(copy),
+            is_cancellable: true,
+        }
     }
 
     /// Copies the view into the empty directory `directory`.
@@ -249,7 +262,7 @@ impl Export {
 
     /// Copies the view. Fails after the cancellation, even if the copy has ended without an error.
     fn copy_until(self, directory: &Path, cancellation: &Cancellation) -> Result<(), DiskError> {
-        (self.0)(directory, cancellation)?;
+        (self.copy)(directory, cancellation)?;
         Ok(cancellation.check()?)
     }
 }

@@ -17,12 +17,13 @@ use consensus_api::internal::{Cancellation, lock};
 use consensus_api::{
     ApplyContext, Failure, Index, LogTime, Member, Queryable, Snapshot, StateMachine,
 };
-use durable::internal::{Claim, Purpose, allocated_bytes};
+use durable::internal::{Claim, Purpose, allocated_bytes, check_reserve};
 
 use crate::disk::archive::Archive;
 use crate::disk::directory::{self, OwnedDirectory};
+use crate::disk::export_watch::{ExportWatch, wait_for_watched_exports};
 use crate::disk::store::{Opened, Store, commit};
-use crate::disk::{DiskError, DiskQueryable, DiskStateMachine};
+use crate::disk::{DiskError, DiskQueryable, DiskStateMachine, Export};
 use crate::outbox::Outbox;
 
 /// The state machine of a service whose state is in the database `D`. It dereferences to `D`, so a
@@ -91,6 +92,34 @@ impl<D: DiskStateMachine> OnDisk<D> {
                 .map(drop)
                 .map_err(|error| store.fail(error))
         }))
+    }
+
+    /// Runs `export` of this database, unless its expected size does not fit beside the reserve.
+    fn copy(&self, export: Export, directory: &Path) -> Result<(), Failure> {
+        let store = &self.store;
+        let root = &store.files.root;
+        let database_bytes = allocated_bytes(self.current.directory.path());
+        let stated_bytes = D::export_bytes(database_bytes);
+        let needs_watch = stated_bytes.is_none() && !export.is_cancellable;
+        let copy = || export.copy_until(directory, &store.cancellation);
+        // The user's function does not report its writes, so the whole claim lasts until the copy
+        // is complete.
+        if !needs_watch {
+            let _claim = Claim::new(root, stated_bytes.unwrap_or(database_bytes), Purpose::Copy)?;
+            return copy().map_err(|error| store.fail(error));
+        }
+        let _claim = if let Some(bytes) = store.measured_export_bytes(database_bytes) {
+            Claim::new(root, bytes, Purpose::Copy)?
+        } else {
+            check_reserve(root)?;
+            Claim::up_to(root, database_bytes)
+        };
+        let mut watch = ExportWatch::new(root, directory, database_bytes);
+        let copied = watch.run(&store.cancellation, copy);
+        if let Some(cost) = watch.cost {
+            store.record_export_cost(cost);
+        }
+        copied?.map_err(|error| store.fail(error))
     }
 
     fn of_store(store: Store<D>) -> Self {
@@ -233,10 +262,12 @@ impl<D: DiskStateMachine> Database<OnDisk<D>> for Handle<D> {
     }
 
     fn commit(&self, version: u32, transaction: Transaction<'_, OnDisk<D>>) -> Result<(), Failure> {
+        wait_for_watched_exports(self.directory());
         self.call(|database| commit(database, version, transaction))
     }
 
     fn flush(&self, applied: Index) -> Result<(), Failure> {
+        wait_for_watched_exports(self.directory());
         self.call(D::flush).map_err(|Failure(cause)| {
             Failure(format!("the database cannot be flushed: {cause}"))
         })?;
@@ -255,6 +286,7 @@ impl<D: DiskStateMachine> Database<OnDisk<D>> for Handle<D> {
         from: &mut dyn Read,
         records: Records,
     ) -> Result<(), Failure> {
+        wait_for_watched_exports(self.directory());
         self.0
             .replace(index, version, from, records)
             .map_err(|error| self.0.fail(error))
@@ -263,19 +295,13 @@ impl<D: DiskStateMachine> Database<OnDisk<D>> for Handle<D> {
     fn export(&self) -> Result<ExportFn, Failure> {
         let export = self.call(D::export)?;
         let view = self.view();
-        Ok(Box::new(move |directory| {
-            // The user's function does not report its writes, so the whole claim lasts until the
-            // copy is complete.
-            let bytes = D::export_bytes(allocated_bytes(view.current.directory.path()));
-            let _claim = Claim::new(&view.store.files.root, bytes, Purpose::Copy)?;
-            export
-                .copy_until(directory, &view.store.cancellation)
-                .map_err(|error| view.store.fail(error))
-        }))
+        Ok(Box::new(move |directory| view.copy(export, directory)))
     }
 
     fn export_bytes(&self, database_bytes: u64) -> u64 {
         D::export_bytes(database_bytes)
+            .or_else(|| self.0.measured_export_bytes(database_bytes))
+            .unwrap_or(database_bytes)
     }
 
     fn digest_view(&self) -> Result<DigestFn, Failure> {

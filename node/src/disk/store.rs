@@ -18,6 +18,7 @@ use replica::internal::{Digesting, REPLACE_NODE};
 
 use crate::disk::archive::{ARCHIVE_MAGIC, Archive, CHECKPOINT_MAGIC, MAGIC_BYTES, Unpacker};
 use crate::disk::directory::{self, OwnedDirectory};
+use crate::disk::export_watch::ExportCost;
 use crate::disk::{ApplyBatch, DiskError, DiskStateMachine, OnDisk};
 
 /// The key of the record that every database has from its creation on: 1 byte, and then the digest
@@ -44,6 +45,7 @@ pub(super) struct Store<D> {
     /// The last error of the database, which `Node::database_error` returns.
     pub(super) last_error: Arc<Mutex<Option<Arc<dyn Error + Send + Sync>>>>,
     pub(super) cancellation: Cancellation,
+    export_cost: Mutex<Option<ExportCost>>,
 }
 
 /// The directory, and the function that opens a database in it.
@@ -92,6 +94,7 @@ impl<D: DiskStateMachine> Store<D> {
         };
         Ok(Self {
             current: Mutex::new(Arc::new(current)),
+            export_cost: Mutex::new(ExportCost::load(&files.root)),
             files,
             last_error: Arc::default(),
             cancellation: Cancellation::default(),
@@ -100,6 +103,16 @@ impl<D: DiskStateMachine> Store<D> {
 
     pub(super) fn current(&self) -> Arc<Opened<D>> {
         lock(&self.current).clone()
+    }
+
+    /// Returns the expected size of an export of `database_bytes`, if an export has shown it.
+    pub(super) fn measured_export_bytes(&self, database_bytes: u64) -> Option<u64> {
+        lock(&self.export_cost).and_then(|cost| cost.estimate(database_bytes))
+    }
+
+    pub(super) fn record_export_cost(&self, cost: ExportCost) {
+        *lock(&self.export_cost) = Some(cost);
+        cost.store(&self.files.root);
     }
 
     /// Keeps an error of the database, and returns its text. Cancelled work also ends with an

@@ -12,6 +12,7 @@ use consensus_api::internal::{DirectoryUsage, lock};
 use durable::internal::{Claim, Space, allocated_bytes};
 
 use crate::disk::directory::{DATABASE, RECEIVED, SCRATCH, names_in};
+use crate::disk::export_watch::ExportCost;
 
 /// Minimum time between the starts of two measurements.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
@@ -25,6 +26,8 @@ pub struct StateFiles {
     pub data_bytes: u64,
     /// The size of the largest database in bytes.
     pub database_bytes: u64,
+    /// The size in bytes of the largest export, as measured, or else the size of its database.
+    pub export_bytes: u64,
     /// The size in bytes of the copies that are being made, sent or received.
     pub temporary_bytes: u64,
 }
@@ -40,6 +43,8 @@ impl StateFiles {
                     let bytes = allocated_bytes(&root.join(name));
                     files.data_bytes += bytes;
                     files.database_bytes = files.database_bytes.max(bytes);
+                    let measured = ExportCost::load(root).and_then(|cost| cost.estimate(bytes));
+                    files.export_bytes = files.export_bytes.max(measured.unwrap_or(bytes));
                 } else if name.starts_with(SCRATCH) || name.starts_with(RECEIVED) {
                     files.temporary_bytes += allocated_bytes(&root.join(name));
                 }
@@ -80,8 +85,12 @@ impl UsageMonitor {
     }
 
     /// Adds the last measurement to `findings`, and starts the next measurement if it is due.
-    /// `export_bytes` returns the size of an export from the size of its database.
-    pub fn check_health(&self, findings: &mut Findings, export_bytes: impl FnOnce(u64) -> u64) {
+    /// `copy_bytes` returns the space that the largest copy of the files needs.
+    pub fn check_health(
+        &self,
+        findings: &mut Findings,
+        copy_bytes: impl FnOnce(StateFiles) -> u64,
+    ) {
         let Some((space, files)) = self.poll() else {
             return;
         };
@@ -94,7 +103,7 @@ impl UsageMonitor {
                 capacity_bytes: space.capacity_bytes,
             },
             reserve_bytes: space.reserve_bytes(),
-            copy_bytes: export_bytes(files.database_bytes).max(Claim::refused_bytes(&space)),
+            copy_bytes: copy_bytes(files).max(Claim::refused_bytes(&space)),
             temporary_bytes: files.temporary_bytes,
         });
     }

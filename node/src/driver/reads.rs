@@ -46,8 +46,9 @@ impl DiskReads {
 
     /// Adds the disk space of the database to `findings`.
     pub(super) fn check_health(&self, findings: &mut Findings) {
-        self.usage
-            .check_health(findings, |bytes| self.database.export_bytes(bytes));
+        self.usage.check_health(findings, |files| {
+            self.database.export_bytes(files.database_bytes)
+        });
     }
 
     /// Returns the snapshots for transfers and backups. They take their views through `requests`,

@@ -36,7 +36,7 @@ fn copies(site: &Site, id: u64) -> Vec<String> {
     names
 }
 
-async fn wait_for_problem(node: &DiskNode, kind: ProblemKind, is_expected: bool) {
+pub(super) async fn wait_for_problem(node: &DiskNode, kind: ProblemKind, is_expected: bool) {
     eventually(kind.name(), async || {
         let report = node.health_report().await.unwrap();
         report.problem(kind).is_some() == is_expected
@@ -72,7 +72,13 @@ pub(crate) async fn export_without_room_is_refused_with_backoff_until_room_retur
     assert!(started.elapsed() >= Duration::from_millis(1500));
     add_all(&nodes[0], 20..25).await;
     let refusal = nodes[0].backup(tokio::io::sink()).await.unwrap_err();
-    assert!(refusal.to_string().contains("no room"), "{refusal}");
+    let text = refusal.to_string();
+    assert!(
+        text.contains("no room") && text.contains("the copy needs 30"),
+        "{text}"
+    );
+    assert_eq!(text.matches("state-1").count(), 1, "{text}");
+    assert!(!text.contains("cannot be read"), "{text}");
     assert!((1..=2).all(|id| site.probe(id).copies.load(SeqCst) == 0));
 
     disks.iter().for_each(SmallDisk::clear);

@@ -5,6 +5,7 @@ pub(crate) mod disk;
 pub(crate) mod disk_recovery;
 pub(crate) mod disk_reserve;
 pub(crate) mod events;
+pub(crate) mod export_costs;
 #[cfg(feature = "raft")]
 mod formats;
 pub(crate) mod shutdown;
