@@ -1,8 +1,8 @@
 //! Items that only quorate's own crates use. They may change in any release.
 
 pub use replica::internal::{
-    CauseWithRemedy, ForcibleRefusal, Incompatibility, UNIQUE_SESSION, WritePipeline, approximate,
-    byte_size, caught, outline_of_engine, sentence,
+    Activity, CauseWithRemedy, ForcibleRefusal, Incompatibility, UNIQUE_SESSION, WritePipeline,
+    approximate, byte_size, caught, outline_of_engine, sentence,
 };
 
 pub use crate::backup::Utc;
