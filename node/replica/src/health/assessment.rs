@@ -206,7 +206,7 @@ fn lag(member: &MemberHealth) -> Option<Condition> {
         return Some(Condition::warning(
             ProblemKind::ReplicationLag,
             format!("node {node} lacks {lag_entries} of the committed entries"),
-            "stop no other member until it has caught up. If the lag lasts, check its network and its disk",
+            "stop no other member until it has caught up. If the lag lasts and no other problem explains it, check its network and its disk",
         ));
     }
     (*unapplied_entries > 0).then(|| {

@@ -65,9 +65,32 @@ impl fmt::Display for Problem {
     }
 }
 
-/// Sorts the most severe problems to the front, and removes duplicates.
+/// Sorts the most severe problems to the front, and removes duplicates. A lag comes last in its
+/// severity, because another problem often is its cause.
 pub(crate) fn sort(problems: &mut Vec<Problem>) {
     problems.sort_by_key(|problem| (problem.key(), problem.severity));
     problems.dedup_by_key(|problem| problem.key());
-    problems.sort_by_key(|problem| problem.severity);
+    problems.sort_by_key(|problem| {
+        (
+            problem.severity,
+            problem.kind == ProblemKind::ReplicationLag,
+        )
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lag_follows_the_problems_that_may_cause_it() {
+        use ProblemKind::{NoRoomForCopy, ReplicationLag, SnapshotUnavailable};
+        let problem = |kind| Problem::new(None, Condition::warning(kind, "", ""), LogTime::ZERO);
+        let mut problems = [ReplicationLag, NoRoomForCopy, SnapshotUnavailable]
+            .map(problem)
+            .to_vec();
+        sort(&mut problems);
+        let kinds: Vec<_> = problems.iter().map(|problem| problem.kind).collect();
+        assert_eq!(kinds, [NoRoomForCopy, SnapshotUnavailable, ReplicationLag]);
+    }
 }
