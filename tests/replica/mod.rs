@@ -84,8 +84,12 @@ tests::on_every_engine! { tests::mount:
         slowness_that_follows_leadership_does_not_move_it_back needs LeadershipTransfer,
         preferred_member_with_stuck_apply_leads_only_after_recovery needs LeadershipTransfer,
         members_of_earlier_version_get_no_report_and_can_succeed needs LeadershipTransfer,
-        leader_with_unreadable_snapshot_hands_over_and_reports_it needs LeadershipTransfer,
-        unreadable_snapshots_on_all_members_move_leadership_once needs LeadershipTransfer,
+        leader_with_unreadable_snapshot_delegates_and_reports_it needs LeadershipTransfer,
+        leader_with_unreadable_snapshot_hands_over_if_delegation_fails needs LeadershipTransfer,
+        unreadable_snapshots_on_all_members_keep_their_leader needs LeadershipTransfer,
+        member_after_quiescence_reports_only_after_version_exchange needs LeadershipTransfer,
+        member_that_receives_snapshot_answers_lagging_at_once,
+        member_that_waits_long_for_its_state_answers_lagging,
         restoring_member_answers_lagging_at_once,
     }
     placement {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use node::AdminRequest;
+use node::internal::Activity;
 use quorate::engine::{Engine, Generation};
 use quorate::health::{Findings, ProblemKind};
 use quorate::machine::{Index, LogTime};
@@ -268,8 +269,9 @@ fn reports_unavailable_snapshot<E: Engine>(trio: &mut Trio<E>, id: u64) -> bool 
     kinds.any(|kind| kind == ProblemKind::SnapshotUnavailable)
 }
 
-pub(crate) fn leader_with_unreadable_snapshot_hands_over_and_reports_it<E: Engine>() {
+pub(crate) fn leader_with_unreadable_snapshot_delegates_and_reports_it<E: Engine>() {
     let (mut trio, roles) = start::<E>();
+    let before = generation(&trio);
     trio.replica_mut(roles.leader).is_snapshot_unreadable = true;
     leave_first_behind(&mut trio, roles);
     trio.advance_until(|trio| trio.replica(roles.first).restored == 1);
@@ -278,24 +280,96 @@ pub(crate) fn leader_with_unreadable_snapshot_hands_over_and_reports_it<E: Engin
             .map(|id| reports_unavailable_snapshot(&mut trio, id)),
         [true, false, false]
     );
-    trio.now = trio.now + 600 * SECOND;
+    trio.advance(11 * SECOND);
     assert!(!reports_unavailable_snapshot(&mut trio, roles.leader));
+    assert_eq!(generation(&trio), before);
 }
 
-pub(crate) fn unreadable_snapshots_on_all_members_move_leadership_once<E: Engine>() {
+/// The second follower has no snapshot to send, but it has the whole log.
+pub(crate) fn leader_with_unreadable_snapshot_hands_over_if_delegation_fails<E: Engine>() {
     let (mut trio, roles) = start::<E>();
+    trio.config = NodeConfig::default();
+    trio.start(roles.second, trio.disk(roles.second).clone());
+    trio.replica_mut(roles.leader).is_snapshot_unreadable = true;
+    leave_first_behind(&mut trio, roles);
+    trio.advance_until(|trio| trio.leader_of(roles.first) == roles.second);
+    let applied = trio.replica(roles.leader).applied_index();
+    trio.advance_until(|trio| trio.replica(roles.first).applied_index() >= applied);
+}
+
+pub(crate) fn unreadable_snapshots_on_all_members_keep_their_leader<E: Engine>() {
+    let (mut trio, roles) = start::<E>();
+    let before = generation(&trio);
     trio.replica_mut(roles.leader).is_snapshot_unreadable = true;
     trio.replica_mut(roles.second).is_snapshot_unreadable = true;
     leave_first_behind(&mut trio, roles);
-    trio.advance_until(|trio| trio.leader_of(roles.second) == roles.second);
-    let before = trio.replica(roles.second).standing().generation;
+    // The last backoff is longer than the time for which a failure alone is a problem.
     trio.advance(30 * SECOND);
-    assert_eq!(trio.replica(roles.second).standing().generation, before);
-    assert!(reports_unavailable_snapshot(&mut trio, roles.second));
-    trio.replica_mut(roles.second).is_snapshot_unreadable = false;
+    assert_eq!(generation(&trio), before);
+    assert!(reports_unavailable_snapshot(&mut trio, roles.leader));
+    trio.replica_mut(roles.leader).is_snapshot_unreadable = false;
     trio.advance_until(|trio| trio.replica(roles.first).restored == 1);
     trio.advance(SECOND);
-    assert!(!reports_unavailable_snapshot(&mut trio, roles.second));
+    assert!(!reports_unavailable_snapshot(&mut trio, roles.leader));
+}
+
+/// A quiescent replica misses the restart of a peer, which may run an earlier release afterwards.
+pub(crate) fn member_after_quiescence_reports_only_after_version_exchange<E: Engine>() {
+    let (mut trio, roles) = start::<E>();
+    let has_report = |trio: &Trio<E>| {
+        let mut frames = trio.recorded.iter().flatten();
+        frames.any(|(.., frame)| kind(frame) == IMPAIRED)
+    };
+    trio.recorded = Some(Vec::new());
+    stick(&mut trio, roles.first);
+    trio.advance_until(has_report);
+    for activity in [Activity::Quiescent, Activity::Awake] {
+        trio.replica_mut(roles.first).set_activity(activity);
+    }
+    trio.recorded = Some(Vec::new());
+    trio.with_copies(HANDSHAKE, 0, |trio| trio.advance(2 * SECOND));
+    assert!(!has_report(&trio));
+    trio.advance_until(has_report);
+}
+
+/// Returns whether a write and a read at node `id` both fail with `Lagging`, and no time passes.
+fn answers_lagging<E: Engine>(trio: &mut Trio<E>, id: u64) -> bool {
+    trio.failed.clear();
+    trio.failed_reads.clear();
+    let now = trio.now;
+    trio.replica_mut(id).read(now, 7);
+    trio.propose(id, 9);
+    trio.round();
+    let lagging = Error::Lagging {
+        waited: Duration::ZERO,
+    };
+    trio.failure(9) == Some(&lagging) && trio.failed_reads == [(7, lagging)]
+}
+
+pub(crate) fn member_that_receives_snapshot_answers_lagging_at_once<E: Engine>() {
+    let (mut trio, roles) = start::<E>();
+    trio.slow_down_snapshots(SECOND);
+    leave_first_behind(&mut trio, roles);
+    trio.advance(3 * SECOND);
+    assert_eq!(trio.replica(roles.first).restored, 0);
+    assert!(answers_lagging(&mut trio, roles.first));
+    let now = trio.now;
+    let applied = ReadLevel::AtLeast(Index(1));
+    trio.replica_mut(roles.first).read_at(now, applied, 6);
+    trio.round();
+    assert_eq!(std::mem::take(&mut trio.reads), [6]);
+    trio.advance_until(|trio| trio.replica(roles.first).restored == 1);
+    assert!(!answers_lagging(&mut trio, roles.first));
+    trio.advance_until(|trio| trio.is_answered(9) && trio.reads == [7]);
+}
+
+pub(crate) fn member_that_waits_long_for_its_state_answers_lagging<E: Engine>() {
+    let (mut trio, roles) = start::<E>();
+    trio.replica_mut(roles.first).fetch_state(Index(1000));
+    trio.advance(SECOND);
+    assert!(!answers_lagging(&mut trio, roles.first));
+    trio.advance(2 * SECOND);
+    assert!(answers_lagging(&mut trio, roles.first));
 }
 
 pub(crate) fn restoring_member_answers_lagging_at_once<E: Engine>() {

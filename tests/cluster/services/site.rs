@@ -113,9 +113,17 @@ impl Site {
     }
 }
 
-/// Returns the numbers of a linearizable read.
+/// Returns the numbers of a linearizable read. Retries while the node refuses reads at once,
+/// because it waits for a snapshot.
 pub(crate) async fn numbers(node: &DiskNode) -> Vec<u64> {
-    node.read(|state| state.jobs().numbers).await.unwrap()
+    loop {
+        match node.read(|state| state.jobs().numbers).await {
+            Err(Error::Lagging { waited }) if waited.is_zero() => {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+            numbers => return numbers.unwrap(),
+        }
+    }
 }
 
 pub(crate) async fn open_session<S: StateMachine>(node: &Node<S>) -> SessionId {

@@ -117,7 +117,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             .extend(self.frame_limit.conditions(now, &cx.config));
         let lasting = [
             self.snapshot_stall(now),
-            self.succession.snapshot_failures.condition(now, cx),
+            self.succession.snapshot_failures.condition(
+                now,
+                self.transfers.sending.is_retrying(now),
+                cx,
+            ),
             self.commit_watch.condition(now, cx),
         ];
         findings.conditions.extend(lasting.into_iter().flatten());

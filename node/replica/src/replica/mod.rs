@@ -196,10 +196,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Queues a read at `level`.
     pub fn read_at(&mut self, now: Time, level: ReadLevel, ticket: R) {
-        // The caller of such a read wants this node's state, and would not ask another member.
-        let is_local = level == ReadLevel::AtLeast(Index::ZERO);
         match level {
-            _ if !is_local && self.is_in_long_restore(now) => {
+            _ if self.is_in_long_restore(now) && !self.admits_while_lagging(now, level) => {
                 self.out.failed_reads.push((ticket, RESTORING));
             }
             // This read is ready at once, so it does not wake a quiescent group.
@@ -210,6 +208,23 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 .requests
                 .reads
                 .push(now, level, ticket, &mut self.out.reads),
+        }
+    }
+
+    /// Returns whether a node that waits for a snapshot accepts a read at `level`.
+    #[cold]
+    fn admits_while_lagging(&self, now: Time, level: ReadLevel) -> bool {
+        match level {
+            // The caller of such a read wants this node's state, and would not ask another member.
+            ReadLevel::AtLeast(Index::ZERO) => true,
+            _ if self.apply.queue.is_restoring() => false,
+            // The old state remains readable during a transfer.
+            ReadLevel::AtLeast(index) => index <= self.apply.queue.applied(),
+            ReadLevel::Stale { max_lag } => {
+                let age = self.requests.reads.freshness.age(now);
+                age.is_some_and(|age| age <= max_lag)
+            }
+            ReadLevel::Linearizable | ReadLevel::Lease => false,
         }
     }
 

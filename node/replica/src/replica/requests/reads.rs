@@ -36,7 +36,7 @@ pub(crate) struct Reads<R> {
     leased: Vec<QueuedRead<R>>,
     /// Whether a round is needed only to refresh `freshness`.
     refresh: bool,
-    freshness: Freshness,
+    pub(crate) freshness: Freshness,
     /// The read-index requests in flight.
     rounds: WaitingList<ReadId, Round<R>>,
     /// Reads whose read index is known, by that index.

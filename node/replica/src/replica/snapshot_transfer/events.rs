@@ -15,7 +15,7 @@ use crate::replica::outputs::Chunk;
 
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Starts a snapshot transfer to `to`. A leader delegates it to a follower if `snapshot_source`
-    /// says so.
+    /// says so, or if the leader cannot read its own snapshot.
     pub(crate) fn provide_snapshot(&mut self, to: NodeId) {
         if self.transfers.delegations.is_delegated(to) {
             return;
@@ -26,6 +26,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         {
             self.transfers
                 .delegate(to, by, self.log.compacted, &mut self.cx);
+            self.succession
+                .snapshot_failures
+                .record_delegation(by, &self.cx);
         } else {
             self.transfers.send(to, &mut self.cx);
         }
@@ -33,9 +36,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Returns the follower to delegate a transfer to. It must have all entries that the leader has
     /// compacted. Followers with fewer delegated transfers are preferred, and then followers with a
-    /// higher match index.
+    /// higher match index. While the leader's own reads fail, the followers take turns.
     fn best_follower(&self, to: NodeId) -> Option<NodeId> {
-        if self.cx.config.snapshot_source == SnapshotSource::Leader || !self.cx.leads() {
+        let failures = &self.succession.snapshot_failures;
+        let sends_itself = self.cx.config.snapshot_source == SnapshotSource::Leader
+            && !failures.are_lasting(&self.cx);
+        if sends_itself || !self.cx.leads() {
             return None;
         }
         let members = self.engine.membership();
@@ -46,8 +52,15 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             is_up_to_date && peer.peer != to && members.contains(peer.peer)
         });
         let load = |follower| self.transfers.delegations.load(follower);
-        let best =
-            candidates.min_by_key(|peer| (load(peer.peer), Reverse(peer.matched), peer.peer));
+        let best = candidates.min_by_key(|peer| {
+            let delegated_at = failures.delegated_at(peer.peer, &self.cx);
+            (
+                delegated_at,
+                load(peer.peer),
+                Reverse(peer.matched),
+                peer.peer,
+            )
+        });
         best.map(|peer| peer.peer)
     }
 

@@ -27,6 +27,9 @@ pub(crate) struct SnapshotTransfers {
     pub(crate) delegations: Delegations,
     /// Set while the state machine waits for a snapshot from a peer.
     pub(crate) fetch: Option<Box<Fetch>>,
+    /// The index of the snapshot that a peer has sent a needed chunk of last, or zero. This node
+    /// lacks committed entries until its commit index reaches that index.
+    pub(crate) incoming: Index,
     /// Set until the cluster ID is durable. No received chunk is written before that.
     origin_write: Option<Box<OriginWrite>>,
 }
@@ -46,6 +49,7 @@ impl SnapshotTransfers {
             sending: OutgoingTransfers::new(retry_after * 2),
             delegations: Delegations::new(retry_after * 4),
             fetch: None,
+            incoming: Index::ZERO,
             origin_write: None,
         }
     }
@@ -100,6 +104,7 @@ impl SnapshotTransfers {
         } else if let Some(write) = &mut self.origin_write {
             write.waiting = Some(ChunkWrite { from, store, chunk });
         } else {
+            self.incoming = index;
             cx.actions
                 .push(Action::WriteChunk(ChunkWrite { from, store, chunk }));
         }

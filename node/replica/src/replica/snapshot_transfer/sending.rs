@@ -117,6 +117,12 @@ impl OutgoingTransfers {
         now < self.readable_at
     }
 
+    /// Returns whether this node waits for the first chunk of a transfer, or for the backoff after
+    /// a failed read.
+    pub(crate) fn is_retrying(&self, now: Time) -> bool {
+        self.is_backing_off(now) || self.sending.values().any(|sending| sending.index.is_none())
+    }
+
     /// Postpones the `first` read of a transfer until the backoff ends, or returns it if it is due.
     pub(crate) fn after_backoff(&mut self, now: Time, first: ChunkRead) -> Option<ChunkRead> {
         if !self.is_backing_off(now) {

@@ -108,7 +108,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let Some(cause) = self.lasting_impairment() else {
             return;
         };
-        let is_better = |(_, impairment): &(NodeId, Option<Impairment>)| *impairment < Some(cause);
+        let is_better = |(voter, impairment): &(NodeId, Option<Impairment>)| {
+            let is_known = cause != Impairment::SnapshotUnavailable
+                || self
+                    .succession
+                    .snapshot_failures
+                    .has_tried(*voter, &self.cx);
+            is_known && *impairment < Some(cause)
+        };
         if self.members.admin.is_transferring
             || !self.succession.handovers.is_due(cause, self.cx.now)
             || !self.successors().iter().any(is_better)

@@ -6,7 +6,9 @@
 //!   engine, which chooses the target of every transfer that names none. Placement and a skewed
 //!   clock move leadership only to a voter without an impairment.
 //! * **A leader with a lasting impairment hands over to a less impaired voter.** So leadership
-//!   stays where it is among equally impaired voters, and cannot move in a circle.
+//!   stays where it is among equally impaired voters, and cannot move in a circle. A follower knows
+//!   that it cannot read its snapshot only once it has tried, so a leader that cannot read its own
+//!   snapshot delegates the transfer first.
 //!
 //! An impaired voter reports to the other voters in each *round*, twice per election timeout. A
 //! healthy voter sends nothing, like a member of an earlier release, and is judged by its log. A
@@ -41,7 +43,7 @@ const LASTING_ROUNDS: u32 = 4;
 const BACKOFF: Backoff<u32> = Backoff::new(10, 640);
 /// Time without trouble that resets the backoff, in multiples of `election_timeout_min`.
 pub(crate) const STABLE_TIMEOUTS: u32 = 60;
-/// The error of a request to a node that is restoring a snapshot.
+/// The error of a request to a node that waits for a snapshot, or restores it.
 pub(crate) const RESTORING: Error = Error::Lagging {
     waited: Duration::ZERO,
 };
@@ -61,7 +63,7 @@ pub(crate) struct Succession {
     commits: [Index; LASTING_ROUNDS as usize + 1],
     /// The newest log write at the start of the current round, and of the previous round.
     writes: [WriteSeq; 2],
-    /// The time at which a check first saw the restore that is in progress.
+    /// The time at which a check first saw this member wait for a snapshot, or restore it.
     restoring_since: Option<Time>,
     pub(crate) reports: Reports,
     pub(crate) snapshot_failures: SnapshotFailures,
@@ -159,6 +161,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// the engine's order of successors, and hands over if necessary.
     #[cold]
     pub(crate) fn check_succession(&mut self) {
+        let is_restoring = self.lacks_snapshot();
         let Self { succession, cx, .. } = self;
         succession.check_at = cx.now + cx.config.heartbeat / 2;
         if succession.is_leadership_new(cx) {
@@ -167,7 +170,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             succession.begin_round(self.effects.newest_write(), cx);
             succession.reports.begin_round(self.engine.membership());
         }
-        let is_restoring = self.apply.queue.is_restoring() && self.transfers.fetch.is_none();
         succession.restoring_since =
             is_restoring.then_some(succession.restoring_since.unwrap_or(cx.now));
         if E::CAPABILITIES.leadership_transfer {
@@ -192,17 +194,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let is_log_late = !log.writes.is_durable(succession.writes[1]);
         let is_disk_slow =
             log.writes.is_writing() && cx.now.since(log.last_disk_progress) >= rounds(1, cx) / 2;
-        let has_no_snapshot = succession.snapshot_failures.are_lasting(cx);
+        let has_no_snapshot = succession.snapshot_failures.are_impairment(cx);
         let impairments = [
             self.log_clock.is_skewed().then_some(Impairment::ClockSkew),
             is_disk_slow.then_some(Impairment::SlowDisk),
             has_no_snapshot.then_some(Impairment::SnapshotUnavailable),
             self.is_apply_late(1).then_some(Impairment::ApplyLag),
             succession.handovers.former_impairment(cx),
-            self.apply
-                .queue
-                .is_restoring()
-                .then_some(Impairment::Restoring),
+            self.lacks_snapshot().then_some(Impairment::Restoring),
             is_log_late.then_some(Impairment::LogLag),
             log.disk_space.is_full().then_some(Impairment::DiskFull),
         ];
@@ -214,11 +213,24 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.apply.queue.applied() < self.succession.commits[count as usize]
     }
 
+    /// Returns whether the state machine waits for a snapshot: for its request, its transfer or its
+    /// restore.
+    fn lacks_snapshot(&self) -> bool {
+        self.apply.queue.is_restoring() || self.log.commit < self.transfers.incoming
+    }
+
     /// Returns whether this node refuses new requests with [`RESTORING`], so that the callers can
-    /// ask another member. A restore that ends within a round fails no request.
+    /// ask another member. A transfer and a restore that end within a round fail no request.
     #[inline]
     pub(crate) fn is_in_long_restore(&self, now: Time) -> bool {
-        let is_long = |since| now.since(since) >= rounds(1, &self.cx);
-        self.apply.queue.is_restoring() && self.succession.restoring_since.is_some_and(is_long)
+        self.succession.restoring_since.is_some_and(|since| {
+            // A node that fetches its state needs a round for each request, and a peer may first
+            // have to take a snapshot.
+            let count = match self.transfers.fetch {
+                Some(_) => LASTING_ROUNDS,
+                None => 1,
+            };
+            self.lacks_snapshot() && now.since(since) >= rounds(count, &self.cx)
+        })
     }
 }
