@@ -12,6 +12,8 @@ use credentials::{ByteStream, Reader, Socket, Writer};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
+use crate::client::abandoned::Abandoned;
+use crate::protocol::cancellation::is_acceptance;
 use crate::protocol::stream::{read_frame, write_flushed};
 use crate::protocol::wire::{self, Call, OVERHEAD_BYTES, RESPONSE_BYTES_MAX, ReplyFrame};
 
@@ -27,6 +29,7 @@ struct InFlight {
     replies: Mutex<Option<BTreeMap<u64, oneshot::Sender<ReplyFrame>>>>,
     /// Arrival time of the last reply.
     last_reply_at: Mutex<Instant>,
+    abandoned: Mutex<Abandoned>,
 }
 
 /// A connection counts as dead if a request is abandoned after at least this duration, and no reply
@@ -53,6 +56,7 @@ impl Connection {
         let in_flight = Arc::new(InFlight {
             replies,
             last_reply_at: Mutex::new(Instant::now()),
+            abandoned: Mutex::new(Abandoned::new(frames.clone())),
         });
         let writing = tokio::spawn(write(writer, queue));
         let reading = tokio::spawn(read(reader, in_flight.clone()));
@@ -76,13 +80,14 @@ impl Connection {
         };
         let number = self.last_number.fetch_add(1, Ordering::Relaxed) + 1;
         let (sender, receiver) = oneshot::channel();
-        let Some(_guard) = InFlightGuard::begin(&self.in_flight, number, sender) else {
+        let Some(mut guard) = InFlightGuard::begin(&self.in_flight, number, sender) else {
             return Err(Error::unreachable(&self.address, "the connection broke"));
         };
         self.frames
             .send(wire::encode_call(number, call))
             .await
             .map_err(|_| lost.clone())?;
+        guard.is_cancellable = call.is_cancellable();
         receiver.await.map_err(|_| lost)
     }
 }
@@ -100,6 +105,8 @@ struct InFlightGuard<'a> {
     in_flight: &'a InFlight,
     number: u64,
     begun: Instant,
+    /// Whether the request was sent, and may be a read.
+    is_cancellable: bool,
 }
 
 impl<'a> InFlightGuard<'a> {
@@ -114,6 +121,7 @@ impl<'a> InFlightGuard<'a> {
             in_flight,
             number,
             begun: Instant::now(),
+            is_cancellable: false,
         })
     }
 }
@@ -126,6 +134,9 @@ impl Drop for InFlightGuard<'_> {
             .is_some_and(|replies| replies.remove(&self.number).is_some());
         let is_silent = *lock(&self.in_flight.last_reply_at) < self.begun
             && self.begun.elapsed() >= IDLE_TIMEOUT;
+        if is_abandoned && self.is_cancellable {
+            lock(&self.in_flight.abandoned).cancel(self.number);
+        }
         if is_abandoned && is_silent {
             *replies = None;
         }
@@ -143,6 +154,10 @@ async fn write(mut writer: Writer, mut queue: mpsc::Receiver<Bytes>) {
 /// Dispatches replies until the connection ends, and then fails all requests in flight.
 async fn read(mut reader: Reader, in_flight: Arc<InFlight>) {
     while let Ok(contents) = read_frame(&mut reader, RESPONSE_BYTES_MAX + OVERHEAD_BYTES).await {
+        if is_acceptance(&contents) {
+            lock(&in_flight.abandoned).accept();
+            continue;
+        }
         let Ok(reply) = wire::decode_reply(contents) else {
             break;
         };

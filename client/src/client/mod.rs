@@ -1,5 +1,6 @@
 //! [`Client`]: exactly-once commands and reads, with retries on any member.
 
+mod abandoned;
 mod attempts;
 pub(crate) mod config;
 mod connection;

@@ -33,6 +33,8 @@
 //!                               u8 6 error       u8 code, u64, u64, then its text; for `NoLeader`, why there is no leader
 //!     5  chunk of a backup      its bytes; from a member before the reply; from a client after the reply, ended by an empty chunk
 //!     6  extension request      the encoded request; the reply has the same format as for a query
+//!     11 cancellation           from a client: cancels the read with this number;
+//!                               from a member: the response to a status call followed by u8 11
 //! ```
 //!
 //! All numbers are little-endian. A length is checked before anything is allocated for it.
@@ -124,6 +126,14 @@ impl Call {
             Self::Extension(_) => None,
         }
     }
+
+    /// Returns whether a client may cancel this call. An extension cancels only its reads.
+    pub(crate) const fn is_cancellable(&self) -> bool {
+        matches!(
+            self,
+            Self::Request(Request::Query { .. }) | Self::Extension(_)
+        )
+    }
 }
 
 impl From<Request> for Call {
@@ -160,7 +170,7 @@ pub(crate) fn check(contents: &[u8], checksum: u32) -> Result<(), WireError> {
 }
 
 /// Returns the frame for the request `number`. `body` appends the frame's kind and its fields.
-fn frame(number: u64, body: impl FnOnce(&mut BytesMut)) -> Bytes {
+pub(super) fn frame(number: u64, body: impl FnOnce(&mut BytesMut)) -> Bytes {
     let mut out = BytesMut::zeroed(HEADER_BYTES);
     number.put(&mut out);
     body(&mut out);

@@ -20,16 +20,17 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::io::AsyncReadExt;
 use tokio::sync::{Semaphore, mpsc};
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::panics::log_panic;
+use crate::protocol::cancellation::{CANCELLATION_BYTES_MAX, Cancellation, encode_acceptance};
 use crate::protocol::permission::Permission;
 use crate::protocol::stream::write_flushed;
 use crate::protocol::wire::{self, Call, CallResult, HEADER_BYTES};
 use crate::query::READ_PANICKED;
 use crate::server::budget::{Outgoing, Reservation};
 use crate::server::config::ClientListenerConfig;
+use crate::server::running::{CancelSignal, Running};
 
 /// The configuration and the memory budgets of a listener, shared by its groups and extensions.
 pub(crate) struct Limits {
@@ -60,6 +61,7 @@ pub(crate) struct Caller<'a> {
     pub(crate) permission: Permission,
     /// The connection's queue of outgoing frames.
     pub(crate) replies: &'a mpsc::Sender<Outgoing>,
+    pub(crate) cancel: CancelSignal,
 }
 
 /// The result of a call, before it is encoded.
@@ -128,11 +130,8 @@ async fn read_requests(
     permission: Permission,
     replies: mpsc::Sender<Outgoing>,
 ) {
-    let mut in_flight = JoinSet::new();
+    let mut in_flight = Running::default();
     loop {
-        while in_flight.len() >= limits.config.requests_max.max(1) {
-            in_flight.join_next().await;
-        }
         let frame = next_frame(
             &mut reader,
             limits,
@@ -143,8 +142,31 @@ async fn read_requests(
         let Some((contents, permit)) = frame else {
             break;
         };
+        match Cancellation::decode(&contents) {
+            Some((number, Cancellation::Cancel)) => {
+                in_flight.cancel(number);
+                continue;
+            }
+            Some((number, Cancellation::Question)) => {
+                drop(permit);
+                let _ = replies
+                    .send((encode_acceptance(number), Reservation::Nothing))
+                    .await;
+                continue;
+            }
+            None => {
+                in_flight
+                    .wait_for_capacity(limits.config.requests_max)
+                    .await
+            }
+        }
         let Ok((number, call)) = wire::decode_call(contents) else {
             break;
+        };
+        let cancel = if call.is_cancellable() {
+            in_flight.signal_for(number)
+        } else {
+            CancelSignal::default()
         };
         let handler = handler.clone();
         let limits = limits.clone();
@@ -156,6 +178,7 @@ async fn read_requests(
                     number,
                     permission,
                     replies: &replies,
+                    cancel,
                 };
                 let Handled {
                     result,
@@ -189,6 +212,7 @@ async fn read_requests(
                 });
             // The client may have disconnected.
             let _ = replies.send(reply).await;
+            number
         });
     }
 }
@@ -253,13 +277,13 @@ async fn next_frame(
     reader: &mut Reader,
     limits: &Limits,
     frame_bytes_max: usize,
-    in_flight: &mut JoinSet<()>,
+    in_flight: &mut Running,
 ) -> Option<(Bytes, RequestPermit)> {
     let mut header = [0; HEADER_BYTES];
     let mut reading = pin!(reader.read_exact(&mut header));
     loop {
         let read = timeout(limits.config.idle_max, &mut reading).await;
-        while in_flight.try_join_next().is_some() {}
+        in_flight.remove_ended();
         match read {
             Ok(read) => {
                 read.ok()?;
@@ -273,6 +297,12 @@ async fn next_frame(
     let (len, checksum) = wire::header(&header).ok()?;
     if len > frame_bytes_max {
         return None;
+    }
+    // A cancellation and the end of the connection are noticed even at the limit of requests.
+    if len > CANCELLATION_BYTES_MAX {
+        in_flight
+            .wait_for_capacity(limits.config.requests_max)
+            .await;
     }
     let mut contents = vec![0; len.min(SMALL_BYTES_MAX)];
     with_timeout(limits.config.frame_max, reader.read_exact(&mut contents)).await?;

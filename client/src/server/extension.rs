@@ -11,6 +11,7 @@ use crate::protocol::permission::Permission;
 use crate::protocol::wire::{Call, OVERHEAD_BYTES, RESPONSE_BYTES_MAX};
 use crate::server::access::ClientAccess;
 use crate::server::connection::{Caller, Handled, Handler};
+use crate::server::running::CancelSignal;
 
 /// The refusal of a group's request, on a connection to an extension.
 const NAMES_NO_GROUP: &str = "the connection names an extension; name the group in the handshake";
@@ -70,7 +71,7 @@ pub trait Extension: Send + Sync + 'static {
     fn permission(&self, request: &Self::Request) -> Permission;
 
     /// Executes a request of a client that has the permission `granted`. The future is dropped if
-    /// the connection ends.
+    /// the connection ends, or if the request is a read and its caller has stopped waiting.
     fn handle(
         &self,
         request: Self::Request,
@@ -120,12 +121,16 @@ impl<E: Extension> Handler for ExtensionService<E> {
     async fn handle(&self, call: Call, caller: Caller<'_>) -> Handled {
         let (reply, is_read_only) = match self.admit(call, caller.permission) {
             Ok((request, required)) => {
-                let response = self.extension.handle(request, caller.permission).await;
                 let is_read_only = required == Permission::Read;
-                (
-                    encode_response(&response, is_read_only).map(Reply::Query),
-                    is_read_only,
-                )
+                let cancel = if is_read_only {
+                    caller.cancel
+                } else {
+                    CancelSignal::default()
+                };
+                let handling = self.extension.handle(request, caller.permission);
+                let response = cancel.guard(handling).await;
+                let encoded = response.and_then(|it| encode_response(&it, is_read_only));
+                (encoded.map(Reply::Query), is_read_only)
             }
             Err(reason) => (Err(Error::Refused { reason }), true),
         };

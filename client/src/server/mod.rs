@@ -11,6 +11,7 @@ pub(crate) mod handshake;
 pub(crate) mod listener;
 mod managed_groups;
 pub(crate) mod restore_listener;
+mod running;
 mod service;
 #[cfg(feature = "tls")]
 pub(crate) mod tls;

@@ -136,7 +136,8 @@ async fn handle_call(
             reason: server.access.denial(caller.permission, required_permission),
         }),
         Call::Request(Request::Query { level, query }) => {
-            let result = (server.query)(level, query, server.limits.responses.clone()).await;
+            let read = (server.query)(level, query, server.limits.responses.clone());
+            let result = caller.cancel.guard(read).await.flatten();
             result.map(|(response, permit)| {
                 reserved = permit;
                 Reply::Query(response)

@@ -1,6 +1,7 @@
 //! Remote clients: exactly-once execution under restarts, partitions and lost responses, and client
 //! listeners with invalid input. Each test listed here runs once per engine.
 
+mod abandoned_queries;
 mod access;
 mod backups;
 mod closing;
@@ -17,6 +18,11 @@ fn run(test: impl AsyncFnOnce()) {
 }
 
 tests::on_every_engine! { tests::mount:
+    abandoned_queries {
+        dropped_remote_query_does_not_run,
+        query_of_closed_connection_at_request_limit_does_not_run,
+        dropped_extension_read_ends_and_write_continues,
+    }
     access {
         client_with_secret_is_limited_to_its_permission,
         admin_client_changes_membership_through_any_member needs MembershipChange,
