@@ -25,6 +25,8 @@ const BATCH_BYTES: usize = 256 << 10;
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval at which the free space is checked once a client has exceeded [`STALL_TIMEOUT`].
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval at which a long reply checks whether it may be built.
+const CHARGE_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The memory budget for the unread replies of all clients of a member.
 #[derive(Debug)]
@@ -48,12 +50,56 @@ impl Backlog {
             .saturating_sub(self.charged_bytes.load(Relaxed))
     }
 
+    /// Charges `bytes` for a reply that is about to be built, unless the budget is exhausted. The
+    /// last charge may exceed the limit, so that a reply of any size is served.
+    pub(crate) fn try_charge(self: &Arc<Self>, bytes: usize) -> Option<ReplyCharge> {
+        let add = |charged| (charged < self.bytes_max).then_some(charged + bytes);
+        self.charged_bytes
+            .fetch_update(Relaxed, Relaxed, add)
+            .ok()?;
+        Some(ReplyCharge {
+            backlog: self.clone(),
+            bytes,
+        })
+    }
+
+    /// Charges `bytes` like [`try_charge`](Self::try_charge), but waits for the budget.
+    pub(crate) async fn charge(self: &Arc<Self>, bytes: usize) -> ReplyCharge {
+        loop {
+            if let Some(charge) = self.try_charge(bytes) {
+                return charge;
+            }
+            sleep(CHARGE_INTERVAL).await;
+        }
+    }
+
     /// Completes when the budget is exhausted, but not before `from`.
     async fn exhausted(&self, from: Instant) {
         sleep_until(from).await;
         while self.free_bytes() > 0 {
             sleep(RECHECK_INTERVAL).await;
         }
+    }
+}
+
+/// The share of the [`Backlog`] that a long reply holds until it has moved to a [`ReplyBuffer`].
+#[derive(Debug)]
+pub(crate) struct ReplyCharge {
+    backlog: Arc<Backlog>,
+    bytes: usize,
+}
+
+impl ReplyCharge {
+    pub(crate) fn resize(&mut self, bytes: usize) {
+        self.backlog.charged_bytes.fetch_add(bytes, Relaxed);
+        self.backlog.charged_bytes.fetch_sub(self.bytes, Relaxed);
+        self.bytes = bytes;
+    }
+}
+
+impl Drop for ReplyCharge {
+    fn drop(&mut self) {
+        self.resize(0);
     }
 }
 

@@ -77,7 +77,7 @@ impl<'a, R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<'a, R, W> {
             to,
             session,
             transaction: Transaction::default(),
-            pipeline: Pipeline::new(server.node.clone()),
+            pipeline: Pipeline::new(server.node.clone(), server.backlog.clone()),
             parser: Parser::new(&server.limits),
             input: BytesMut::new(),
             is_input_grown: false,

@@ -11,6 +11,7 @@ pub(crate) mod handshake;
 mod info;
 mod info_keyspace;
 mod input_charge;
+mod long_reply;
 pub(crate) mod passwords;
 mod pipeline;
 pub(crate) mod query;

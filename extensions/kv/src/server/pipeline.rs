@@ -12,7 +12,8 @@
 //!   exclusively.** Their read must see all earlier commands, so they wait for those commands.
 //!   Later commands wait for them.
 //! * **KEYS, SCAN and DBSIZE also run exclusively.** They may be slow, so they [stay out of the
-//!   log](super::query).
+//!   log](super::query). A transaction with KEYS or SCAN runs exclusively too, because its reply is
+//!   [charged](super::long_reply) first.
 //!
 //! Replies are sent in the order of the commands.
 
@@ -20,6 +21,7 @@ use std::collections::VecDeque;
 use std::future::Future;
 use std::mem::take;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Bytes, BytesMut};
@@ -34,14 +36,19 @@ use crate::protocol::reply::{Protocol, Reply};
 use crate::protocol::reply_format::ReplyFormat;
 use crate::protocol::request::Request;
 use crate::protocol::transaction::{Queue, QueuedReply, TransactionControl, exec_reply};
+use crate::server::backlog::{Backlog, ReplyCharge};
 use crate::server::info_keyspace::with_keyspace;
-use crate::server::query::{range_reply, read_range};
+use crate::server::long_reply::{lists_keys, transact_charged};
+use crate::server::query::read_range;
 use crate::state::command::{Command, Query, Response, Step};
 use crate::state::store::{Store, Undecided};
 
 /// The in-flight commands of a connection.
 pub(crate) struct Pipeline {
     node: Node<Store>,
+    backlog: Arc<Backlog>,
+    /// The charge for the first reply, until all its parts are encoded.
+    charge: Option<ReplyCharge>,
     /// The stack of the parts that remain of a reply that is partly encoded. It precedes `slots`.
     unencoded: Vec<Reply>,
     /// The commands in order, except for `batch`, which follows them.
@@ -110,14 +117,28 @@ struct ExclusiveResult {
     reply: Reply,
     /// The keys that a WATCH adds to the watched keys.
     watched: Vec<Watched>,
+    charge: Option<ReplyCharge>,
+}
+
+impl ExclusiveResult {
+    const fn new(written: Index, reply: Reply, charge: Option<ReplyCharge>) -> Self {
+        Self {
+            written,
+            reply,
+            watched: Vec::new(),
+            charge,
+        }
+    }
 }
 
 type PendingResult<T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send>>;
 
 impl Pipeline {
-    pub(crate) fn new(node: Node<Store>) -> Self {
+    pub(crate) fn new(node: Node<Store>, backlog: Arc<Backlog>) -> Self {
         Self {
             node,
+            backlog,
+            charge: None,
             unencoded: Vec::new(),
             slots: VecDeque::new(),
             proposals: 0,
@@ -161,17 +182,7 @@ impl Pipeline {
                 if !batch.is_empty() || !self.slots.is_empty() {
                     return Err(Request::Query(query, ReplyFormat::Plain));
                 }
-                let node = self.node.clone();
-                let level = self.level.of_node(self.written);
-                self.batch = ReadBatch::Exclusive(Box::pin(async move {
-                    let response = read_range(&node, level, query).await?;
-                    let reply = range_reply(response).await;
-                    Ok(ExclusiveResult {
-                        written: Index::ZERO,
-                        reply,
-                        watched: Vec::new(),
-                    })
-                }));
+                self.start_range_query(query);
             }
             Request::Query(query, reply_format) if self.proposals > 0 => {
                 self.propose(
@@ -192,11 +203,7 @@ impl Pipeline {
                 let result = update.execute(self.node.clone());
                 self.batch = ReadBatch::Exclusive(Box::pin(async {
                     let (written, reply) = result.await?;
-                    Ok(ExclusiveResult {
-                        written,
-                        reply,
-                        watched: Vec::new(),
-                    })
+                    Ok(ExclusiveResult::new(written, reply, None))
                 }));
             }
             Request::Ready(reply) | Request::Rejected(reply) if batch.is_empty() => {
@@ -214,6 +221,12 @@ impl Pipeline {
             Request::Abort(reply) if batch.is_empty() => {
                 self.watched.clear();
                 self.slots.push_back(Slot::Ready(reply));
+            }
+            Request::Execute(queue) if lists_keys(&queue.steps) => {
+                if !batch.is_empty() || !self.slots.is_empty() {
+                    return Err(Request::Execute(queue));
+                }
+                self.start_listing_transaction(queue);
             }
             Request::Execute(Queue {
                 steps,
@@ -234,6 +247,31 @@ impl Pipeline {
             held_back => return Err(held_back),
         }
         Ok(())
+    }
+
+    fn start_range_query(&mut self, query: Query) {
+        let node = self.node.clone();
+        let backlog = self.backlog.clone();
+        let level = self.level.of_node(self.written);
+        self.batch = ReadBatch::Exclusive(Box::pin(async move {
+            let (reply, charge) = read_range(&node, level, query, &backlog).await?;
+            Ok(ExclusiveResult::new(Index::ZERO, reply, charge))
+        }));
+    }
+
+    /// Starts a transaction that lists keys.
+    fn start_listing_transaction(&mut self, queue: Queue) {
+        let node = self.node.clone();
+        let backlog = self.backlog.clone();
+        let command = Command::Transaction {
+            watched: take(&mut self.watched),
+            steps: queue.steps,
+        };
+        self.batch = ReadBatch::Exclusive(Box::pin(async move {
+            let (written, response, charge) = transact_charged(&node, command, &backlog).await?;
+            let reply = exec_reply(queue.queued_replies, response, wall_time());
+            Ok(ExclusiveResult::new(written, reply, Some(charge)))
+        }));
     }
 
     /// Starts the read for the collected queries.
@@ -275,6 +313,9 @@ impl Pipeline {
                 part.write_start(protocol, out, bytes_max, &mut self.unencoded);
             } else if let Some(Slot::Ready(reply)) = self.slots.pop_front() {
                 reply.write_start(protocol, out, bytes_max, &mut self.unencoded);
+            }
+            if self.unencoded.is_empty() {
+                self.charge = None;
             }
         }
         if self.unencoded.is_empty() {
@@ -328,6 +369,7 @@ impl Pipeline {
                                 self.watched.push((Bytes::copy_from_slice(&key), version));
                             }
                         }
+                        self.charge = done.charge;
                         done.reply
                     }
                     Err(error) => Reply::of_node(error, &self.node.status()),
@@ -416,6 +458,7 @@ async fn watch(node: Node<Store>, keys: Vec<Bytes>) -> Result<ExclusiveResult, E
         written: Index::ZERO,
         reply: Reply::OK,
         watched: versions.collect(),
+        charge: None,
     })
 }
 

@@ -9,6 +9,8 @@
 //! expire by log time. An expiry is *undecided* if the key has expired by the wall clock, but not
 //! yet by log time.
 
+use std::sync::Arc;
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quorate::machine::{Payload, PayloadError};
 use quorate::{Error, Node, Queryable, ReadLevel};
@@ -16,12 +18,14 @@ use tokio::task::spawn_blocking;
 
 use crate::clock::wall_time;
 use crate::protocol::reply::{Protocol, Reply};
+use crate::server::backlog::{Backlog, ReplyCharge};
+use crate::server::long_reply::query_charged;
 use crate::state::command::{Command, Query, Response, Step};
 use crate::state::store::Store;
 
 /// Maximum number of keys that a query visits between two commands. For so few keys, another thread
 /// would cost more than it saves.
-const INLINE_VISITS_MAX: usize = 1000;
+pub(super) const INLINE_VISITS_MAX: usize = 1000;
 /// The first byte of an encoded [`TimedQuery::AtLogTime`]. No encoded [`Query`] begins with it, so
 /// releases before 0.1.2 reject the query.
 const AT_LOG_TIME: u8 = 0x7f;
@@ -87,28 +91,34 @@ pub(crate) fn advance_log_time() -> Command {
     Step::Query(Query::Exists(Vec::new())).into()
 }
 
-/// Evaluates a range query without delaying writes.
+/// Evaluates a range query without delaying writes. Returns the reply, with any charge.
 pub(crate) async fn read_range(
     node: &Node<Store>,
     level: ReadLevel,
     query: Query,
-) -> Result<Response, Error> {
-    if let Some(response) = node
-        .query(level, TimedQuery::AtWallTime(query.clone()))
-        .await?
-    {
-        return Ok(response);
+    backlog: &Arc<Backlog>,
+) -> Result<(Reply, Option<ReplyCharge>), Error> {
+    let at_wall_time = TimedQuery::AtWallTime(query.clone());
+    let (mut response, mut charge) = query_charged(node, level, at_wall_time, backlog).await?;
+    if response.is_none() {
+        drop(charge);
+        let (index, _) = node.propose_indexed(advance_log_time()).await?;
+        let level = ReadLevel::AtLeast(index);
+        (response, charge) =
+            query_charged(node, level, TimedQuery::AtLogTime(query), backlog).await?;
     }
-    let (index, _) = node.propose_indexed(advance_log_time()).await?;
-    let response = node
-        .query(ReadLevel::AtLeast(index), TimedQuery::AtLogTime(query))
-        .await?;
-    Ok(response.expect("no expiry is undecided at log time"))
+    let response = response.expect("no expiry is undecided at log time");
+    let bytes = response.bytes();
+    let reply = range_reply(response).await;
+    if let Some(charge) = &mut charge {
+        charge.resize(bytes);
+    }
+    Ok((reply, charge))
 }
 
 /// Converts the response to a range query. A long reply is encoded on another thread, because the
 /// connections share the node's thread.
-pub(crate) async fn range_reply(response: Response) -> Reply {
+async fn range_reply(response: Response) -> Reply {
     let key_count = match &response {
         Response::Values(keys) => keys.len(),
         Response::Page { keys, .. } => keys.len(),
@@ -118,7 +128,7 @@ pub(crate) async fn range_reply(response: Response) -> Reply {
         return response.into();
     }
     let encode = move || {
-        let mut encoded = BytesMut::new();
+        let mut encoded = BytesMut::with_capacity(response.bytes());
         Reply::from(response).write(Protocol::Resp2, &mut encoded);
         Reply::Encoded(encoded.freeze())
     };

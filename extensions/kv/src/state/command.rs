@@ -187,7 +187,7 @@ impl Response {
     /// Returns the approximate size in bytes, in memory and on the wire.
     pub fn bytes(&self) -> usize {
         const PART_BYTES: usize = size_of::<Response>();
-        let value_bytes = |value: &Bytes| PART_BYTES + value.len();
+        let value_bytes = |value: &Bytes| Self::part_bytes(value);
         match self {
             Self::Value(value) => value_bytes(value),
             Self::Values(values) => values
@@ -198,6 +198,11 @@ impl Response {
             Self::Many(responses) => responses.iter().map(Self::bytes).sum(),
             _ => PART_BYTES,
         }
+    }
+
+    /// Returns the bytes that `value` adds to the [size](Self::bytes) of a response.
+    pub(crate) const fn part_bytes(value: &[u8]) -> usize {
+        size_of::<Self>() + value.len()
     }
 
     /// Returns `count` as an integer response, saturating at `i64::MAX`.

@@ -22,7 +22,7 @@ use super::command::{
 use super::expiry::Expiries;
 use super::glob;
 use super::integer;
-use super::keyspace::{Keyspace, Value};
+use super::keyspace::{Keyspace, Pair, Value};
 use super::snapshot::StoreSnapshot;
 
 /// Maximum number of expired keys that a command removes. Most commands add at most one key, so
@@ -137,7 +137,7 @@ impl Store {
                 Response::Integer(present.sum::<Result<_, _>>()?)
             }
             Query::TimeToLive { key, unit } => self.time_to_live(key, *unit, now)?,
-            Query::Keys(pattern) => Response::Values(self.matching(pattern, now)?),
+            Query::Keys(pattern) => Response::Values(self.sorted_keys(pattern, now)?),
             Query::Scan {
                 cursor,
                 pattern,
@@ -187,19 +187,42 @@ impl Store {
         }))
     }
 
-    /// Returns the unexpired keys that match `pattern`, sorted.
-    fn matching(&self, pattern: &[u8], now: LogTime) -> Result<Vec<Option<Bytes>>, Undecided> {
-        self.check_decided(now)?;
+    /// Returns the unexpired keys that match `pattern`, in no order. Ends with the key that makes
+    /// the response too large.
+    fn matching(&self, pattern: &[u8]) -> impl Iterator<Item = &Pair> {
         let live = self
             .keys
             .iter()
             .filter(|pair| !pair.value.is_expired(self.time));
-        let matching = live
-            .map(|pair| &pair.key)
-            .filter(|key| glob::matches(pattern, key));
-        let mut matching: Vec<_> = matching.cloned().map(Some).collect();
-        matching.sort_unstable();
-        Ok(matching)
+        within_response(live.filter(|pair| glob::matches(pattern, &pair.key)))
+    }
+
+    fn sorted_keys(&self, pattern: &[u8], now: LogTime) -> Result<Vec<Option<Bytes>>, Undecided> {
+        self.check_decided(now)?;
+        let keys = self.matching(pattern).map(|pair| Some(pair.key.clone()));
+        let mut keys: Vec<_> = keys.collect();
+        keys.sort_unstable();
+        Ok(keys)
+    }
+
+    /// Returns the pairs of a page of SCAN like [`matching`](Self::matching), and the next cursor.
+    fn page(&self, cursor: u64, pattern: &[u8], count: u64) -> (impl Iterator<Item = &Pair>, u64) {
+        let count = usize::try_from(count).unwrap_or(usize::MAX);
+        let (page, cursor) = self.keys.page(cursor, count, self.time);
+        let matching = page
+            .into_iter()
+            .filter(|pair| glob::matches(pattern, &pair.key));
+        (within_response(matching), cursor)
+    }
+
+    /// Returns the number of keys and of bytes in the response to KEYS, without building it.
+    pub(crate) fn measure_keys(&self, pattern: &[u8]) -> (usize, usize) {
+        measure(self.matching(pattern))
+    }
+
+    /// Returns the number of keys and of bytes in the response to SCAN, without building it.
+    pub(crate) fn measure_page(&self, cursor: u64, pattern: &[u8], count: u64) -> (usize, usize) {
+        measure(self.page(cursor, pattern, count).0)
     }
 
     fn scan(
@@ -209,13 +232,9 @@ impl Store {
         count: u64,
         now: LogTime,
     ) -> Result<Response, Undecided> {
-        let count = usize::try_from(count).unwrap_or(usize::MAX);
-        let (page, cursor) = self.keys.page(cursor, count, self.time);
+        let (page, cursor) = self.page(cursor, pattern, count);
         let mut keys = Vec::new();
-        for pair in page
-            .into_iter()
-            .filter(|pair| glob::matches(pattern, &pair.key))
-        {
+        for pair in page {
             if pair.value.is_expired(now) {
                 return Err(Undecided);
             }
@@ -259,6 +278,24 @@ impl Store {
             .get(key)
             .filter(|value| !value.is_expired(self.time))
     }
+}
+
+/// Ends `pairs` with the first key that exceeds [`RESPONSE_BYTES_MAX`], because such a response is
+/// left out anyway.
+fn within_response<'a>(pairs: impl Iterator<Item = &'a Pair>) -> impl Iterator<Item = &'a Pair> {
+    let mut bytes = 0;
+    pairs.take_while(move |pair| {
+        let has_room = bytes <= RESPONSE_BYTES_MAX;
+        bytes += Response::part_bytes(&pair.key);
+        has_room
+    })
+}
+
+/// Returns the number of `pairs`, and the size of their keys in a response.
+fn measure<'a>(pairs: impl Iterator<Item = &'a Pair>) -> (usize, usize) {
+    pairs.fold((0, 0), |(count, bytes), pair| {
+        (count + 1, bytes + Response::part_bytes(&pair.key))
+    })
 }
 
 /// Writes.

@@ -1,7 +1,6 @@
 //! Tests of range queries: they run beside writes, and stay out of the log.
 
 use std::future::poll_fn;
-use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -14,7 +13,9 @@ use tokio::time::{sleep, timeout};
 
 use super::*;
 use crate::protocol::limits::Limits;
+use crate::protocol::reply_format::ReplyFormat;
 use crate::protocol::request::Request;
+use crate::protocol::transaction::{Queue, QueuedReply};
 use crate::server::pipeline::Pipeline;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -55,7 +56,7 @@ fn large_store(options: &str) -> Store {
 
 /// Sends `lines` in one pipeline, and returns the encoded replies.
 async fn pipelined(node: Node<Store>, lines: &[&str]) -> BytesMut {
-    let mut pipeline = Pipeline::new(node);
+    let mut pipeline = Pipeline::new(node, Arc::new(Backlog::new(usize::MAX)));
     let mut out = BytesMut::new();
     let mut waiting: Vec<_> = lines.iter().rev().map(|line| request(line)).collect();
     while !waiting.is_empty() || !pipeline.is_empty() {
@@ -178,4 +179,69 @@ fn encoding_at_wall_time_equals_released_encoding() {
         Query::decode(encoded(at_log_time)).is_err(),
         "a released member must reject the query"
     );
+}
+
+/// Starts `request` on a new connection.
+async fn started(node: &Node<Store>, backlog: &Arc<Backlog>, request: Request) -> Pipeline {
+    let mut pipeline = Pipeline::new(node.clone(), backlog.clone());
+    assert!(poll_fn(|cx| Poll::Ready(pipeline.try_start(cx, request.clone()).is_ok())).await);
+    pipeline
+}
+
+/// Waits for the reply, and takes up to `bytes_max` of it.
+async fn read_reply(pipeline: &mut Pipeline, bytes_max: usize) {
+    poll_fn(|cx| {
+        std::task::ready!(pipeline.poll_first(cx));
+        pipeline.collect_replies(cx, Protocol::Resp2, &mut BytesMut::new(), bytes_max);
+        Poll::Ready(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn long_list_of_keys_waits_until_unread_list_is_read() {
+    let [node] = local::cluster(|| large_store("")).unwrap();
+    let mut transaction = Queue::default();
+    transaction.steps.push(Step::Query(Query::Keys("*".into())));
+    transaction
+        .queued_replies
+        .push(QueuedReply::Step(ReplyFormat::Plain));
+    for long in [
+        request("KEYS *"),
+        request("SCAN 0 COUNT 5000"),
+        Request::Execute(transaction),
+    ] {
+        let backlog = Arc::new(Backlog::new(1000));
+        let mut first = started(&node, &backlog, long.clone()).await;
+        read_reply(&mut first, 100).await;
+        let mut second = started(&node, &backlog, long.clone()).await;
+        let early = timeout(Duration::from_millis(100), read_reply(&mut second, 100)).await;
+        assert!(
+            early.is_err() && backlog.try_charge(0).is_none(),
+            "{long:?}"
+        );
+        let mut short = started(&node, &backlog, request("KEYS 7")).await;
+        timeout(TIMEOUT, read_reply(&mut short, 100)).await.unwrap();
+        read_reply(&mut first, usize::MAX).await;
+        timeout(TIMEOUT, read_reply(&mut second, usize::MAX))
+            .await
+            .unwrap();
+        assert!(second.is_empty() && backlog.try_charge(0).is_some());
+    }
+}
+
+#[test]
+fn list_of_keys_ends_at_largest_response() {
+    let mut store = Store::default();
+    let at = ApplyContext {
+        index: Index(1),
+        offset: 0,
+        time: LogTime::ZERO,
+    };
+    let pairs = (0..40).map(|byte| (vec![byte; 1 << 20].into(), Bytes::new()));
+    store.apply(at, Step::SetMany(pairs.collect()).into());
+    assert_eq!(store.measure_keys(b"*").0, 32);
+    for line in ["KEYS *", "SCAN 0 COUNT 5000"] {
+        assert_eq!(store.query(query(line)), Some(Response::LeftOut));
+    }
 }
