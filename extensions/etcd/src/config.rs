@@ -17,7 +17,8 @@ options! {
         bcrypt_cost: u32 = [10] in [4 ..= 31],
         /// The maximum number of connections per port. Further clients wait. Each connection uses a
         /// file descriptor, and the log needs some too. A port also accepts at most 1 connection
-        /// for each 256 KiB of [`memory_bytes`](Self#structfield.memory_bytes).
+        /// for each 256 KiB of the clients' share of
+        /// [`memory_bytes`](Self#structfield.memory_bytes).
         connections_max: usize = [65_536] in [1 ..],
         /// The maximum size of a write request in bytes. The node's `command_bytes_max` must be
         /// somewhat higher.
@@ -30,7 +31,7 @@ options! {
         /// `u64::MAX` disables the quota.
         quota_bytes: Option<u64> = [None] in [1 ..],
         /// The memory from which the budgets for requests, responses, watchers and connections are
-        /// derived. `None` selects the memory limit of the process.
+        /// derived, after the quota is subtracted. `None` selects the memory limit of the process.
         memory_bytes: Option<u64> = [None] in [1 MiB ..],
         /// Whether client ports serve the JSON gateway under `/v3/`.
         grpc_gateway: bool = [true] in [any],

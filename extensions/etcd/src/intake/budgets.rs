@@ -37,19 +37,34 @@ pub(crate) struct Budgets {
 
 impl Budgets {
     pub(crate) fn new(config: &ServerConfig) -> Self {
-        let shares = MemoryShares::of(config.memory_bytes.or_else(memory_limit_bytes));
+        let limit = MemoryShares::of(config.memory_bytes.or_else(memory_limit_bytes));
+        let quota_bytes = config
+            .quota_bytes
+            .unwrap_or_else(ServerConfig::default_quota_bytes);
+        let client_bytes = client_bytes(limit.memory_bytes as u64, quota_bytes);
+        // Responses, idle connections, and lasting calls each get 2 sixteenths, watchers 3, and
+        // requests 7.
+        let shares = MemoryShares::of(Some(client_bytes));
+        let sixteenth = shares.memory_bytes / 16;
         // The half for large requests must fit the largest message, which has twice the size as
         // JSON.
-        let request_bytes = shares.request_bytes.max(6 * config.message_bytes_max());
+        let request_bytes = (7 * sixteenth).max(6 * config.message_bytes_max());
         Self {
             requests: RequestBudget::new(request_bytes),
             responses: ResponseBudget::new(shares.response_bytes),
-            watchers: LastingBudget::new(shares.memory_bytes / 8),
-            lasting_calls: LastingBudget::new(shares.memory_bytes / 8),
+            watchers: LastingBudget::new(3 * sixteenth),
+            lasting_calls: LastingBudget::new(2 * sixteenth),
             connections_max: shares.connections.min(config.connections_max),
             streams_max: u32::try_from(shares.memory_bytes / CALL_BYTES).unwrap_or(u32::MAX),
         }
     }
+}
+
+/// Returns the memory for all budgets together: the limit `memory_bytes`, without the quota, and
+/// without an eighth for the program and the cache of the log. A quota above half of the limit is
+/// unsafe anyway, and counts as half.
+fn client_bytes(memory_bytes: u64, quota_bytes: u64) -> u64 {
+    memory_bytes - memory_bytes / 8 - quota_bytes.min(memory_bytes / 2)
 }
 
 /// A budget for memory that a client may hold indefinitely, with a permit for each byte.
@@ -66,5 +81,36 @@ impl LastingBudget {
         let bytes = u32::try_from(bytes).map_err(|_| too_many_requests())?;
         let permit = self.0.clone().try_acquire_many_owned(bytes);
         permit.map_err(|_| too_many_requests())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::member::quota::quota_within;
+
+    /// The buffers of an idle connection.
+    const CONNECTION_BYTES: usize = 32 << 10;
+
+    #[test]
+    fn all_budgets_and_default_quota_fit_memory_limit() {
+        for memory_bytes in [64_u64 << 20, 256 << 20, 1 << 30, 16 << 30] {
+            let quota_bytes = quota_within(memory_bytes);
+            let budgets = Budgets::new(&ServerConfig {
+                memory_bytes: Some(memory_bytes),
+                quota_bytes: Some(quota_bytes),
+                ..ServerConfig::default()
+            });
+            let sum = 2 * budgets.requests.half_bytes()
+                + budgets.responses.bytes_max
+                + budgets.watchers.0.available_permits()
+                + budgets.lasting_calls.0.available_permits()
+                + budgets.connections_max * CONNECTION_BYTES;
+            let rest_bytes = memory_bytes / 8;
+            assert!(
+                sum as u64 + quota_bytes + rest_bytes <= memory_bytes,
+                "{memory_bytes}: {sum}"
+            );
+        }
     }
 }
