@@ -78,6 +78,20 @@ impl DamagedLog {
         )
     }
 
+    /// Returns the error of a log that no truncation makes intact. `obstacle` is the damage that
+    /// would remain.
+    pub(crate) fn to_truncation_error(&self, obstacle: Option<&Self>) -> StorageError {
+        let reason = match obstacle {
+            Some(obstacle) => format!("afterwards {}", obstacle.description()),
+            None => "no intact log precedes the damage".to_owned(),
+        };
+        self.error_with(format!(
+            "{}. The log cannot be truncated, because {reason}. Nothing was changed; use the directory \
+             of another member, or restore a backup",
+            self.fault
+        ))
+    }
+
     fn error_with(&self, problem: String) -> StorageError {
         StorageError::Corrupt {
             file: self.file.clone(),

@@ -2,6 +2,7 @@
 //! and starts the writer.
 
 pub(crate) mod set_aside;
+mod truncated_view;
 pub(crate) mod validation;
 
 use consensus_api::{Identity, Recovered, StorageError};
@@ -28,7 +29,7 @@ pub(crate) fn attach(
         store,
         is_substitute,
         recovery,
-    } = validation::validate(&*directory, identity, config)?;
+    } = validation::validate(&directory, identity, config)?;
     let RecoveredLog {
         logs,
         segments,

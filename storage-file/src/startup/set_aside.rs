@@ -4,10 +4,10 @@
 //! A *store* is a node's disk, identified by a random ID.
 
 use std::io;
-use std::path::Path;
 
 use consensus_api::{StorageError, StoreId};
 
+use super::truncated_view::Cut;
 use crate::disk::Folder;
 use crate::format::copy_guard;
 use crate::format::identity;
@@ -54,31 +54,18 @@ pub(crate) fn for_next_start(directory: &dyn Folder, store: StoreId) -> Result<(
     ))
 }
 
-/// Truncates the log at `offset` of the segment `file`. Later segments and a copy of the segment
-/// are set aside, and the rest of the segment is zeroed. Returns `false`, and changes nothing, if
-/// the log would be empty.
-pub(crate) fn truncate_log(
+/// Truncates the log at `cut`. Later segments and a copy of the segment are set aside, and the rest
+/// of the segment is zeroed.
+pub(super) fn truncate_log(
     directory: &dyn Folder,
-    file: &Path,
-    offset: u64,
+    cut: Cut,
     store: StoreId,
-) -> Result<bool, StorageError> {
-    let name = file
-        .file_name()
-        .and_then(|name| name.to_str())
-        .unwrap_or_default();
-    let Some(seq) = segment::seq_of(name) else {
-        return Ok(false);
-    };
-    if offset < segment::HEADER_BYTES {
-        let is_preceded = recovery::list(directory)?
-            .first()
-            .is_some_and(|first| *first < seq);
-        if is_preceded {
-            segments_from(directory, seq, store)?;
-        }
-        return Ok(is_preceded);
+) -> Result<(), StorageError> {
+    let Cut { seq, offset } = cut;
+    if !cut.keeps(seq) {
+        return segments_from(directory, seq, store);
     }
+    let name = &segment::file_name(seq);
     segments_from(directory, seq + 1, store)?;
     let truncate = || -> io::Result<()> {
         let segment = directory.open(name)?;
@@ -100,8 +87,10 @@ pub(crate) fn truncate_log(
         segment.set_size(stated_len)?;
         segment.sync()
     };
-    truncate().map_err(StorageError::io("cannot truncate", file))?;
-    Ok(true)
+    truncate().map_err(StorageError::io(
+        "cannot truncate",
+        directory.path().join(name),
+    ))
 }
 
 /// Sets aside the segments numbered `first` and higher, newest first.

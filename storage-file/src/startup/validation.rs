@@ -3,9 +3,12 @@
 //!
 //! A *store* is a node's disk, identified by a random ID.
 
+use std::sync::Arc;
+
 use consensus_api::{Identity, SnapshotMark, StorageError, StoreId};
 
 use super::set_aside;
+use super::truncated_view::{Cut, TruncatedView};
 use crate::config::{FileLogConfig, RecoveryMode};
 use crate::disk::Folder;
 use crate::error::{DamageKind, DamagedLog, ReadError};
@@ -29,10 +32,11 @@ pub(crate) struct Validated {
 /// Recovers or creates the log in `directory`, and applies the recovery mode if the log is damaged.
 /// Without a matching mode, a rejected log is not changed.
 pub(crate) fn validate(
-    directory: &dyn Folder,
+    folder: &Arc<dyn Folder>,
     identity: &Identity,
     config: FileLogConfig,
 ) -> Result<Validated, StorageError> {
+    let directory = &**folder;
     let damage = match recover_or_create(directory, identity, config, None) {
         Ok(found) => return Ok(found),
         Err(ReadError::Other(error)) => return Err(error),
@@ -48,7 +52,7 @@ pub(crate) fn validate(
             store.unwrap_or_default(),
         ),
         (mode, Some(store)) if mode.truncates(store) => {
-            truncate(directory, identity, config, damage, store)
+            truncate(folder, identity, config, &damage, store)
         }
         _ => Err(ReadError::Damaged(damage).in_store(store).into()),
     }
@@ -77,29 +81,81 @@ fn quarantine(
 
 /// Cuts the log of `store` off before `damage`, and before each earlier damage that then appears.
 fn truncate(
-    directory: &dyn Folder,
+    directory: &Arc<dyn Folder>,
     identity: &Identity,
     config: FileLogConfig,
-    mut damage: DamagedLog,
+    damage: &DamagedLog,
     store: StoreId,
 ) -> Result<Validated, StorageError> {
+    let cut = plan_truncation(directory, damage, store)?;
+    let directory = &**directory;
+    if cut != Cut::NONE {
+        set_aside::truncate_log(directory, cut, store)?;
+    }
     let newest = snapshots::newest(directory)?;
-    // The loop ends, because each truncation removes segments or shortens a segment.
+    let cause = damage.description();
+    match recover_or_create(directory, identity, config, newest.as_ref()) {
+        Ok(mut found) => {
+            let warning = format!("UNSAFE: acknowledged data was cut off, as requested: {cause}");
+            found.recovery.warnings.push(warning);
+            Ok(found)
+        }
+        Err(ReadError::Damaged(mut further)) => {
+            further.says_unchanged = false;
+            Err(further.to_error())
+        }
+        Err(ReadError::Other(error)) => Err(error),
+    }
+}
+
+/// Returns the position before which the log of `store` is intact, and changes no file. The
+/// position is [`Cut::NONE`] if the snapshot replaces all that is missing.
+///
+/// # Errors
+/// Fails if no truncation gives an intact log.
+pub(crate) fn plan_truncation(
+    directory: &Arc<dyn Folder>,
+    damage: &DamagedLog,
+    store: StoreId,
+) -> Result<Cut, StorageError> {
+    let newest = snapshots::newest(&**directory)?;
+    let first = recovery::list(&**directory)?.first().copied();
+    let cut_before = |damage: &DamagedLog| {
+        let seq = segment::seq_of(damage.file.file_name()?.to_str()?)?;
+        let offset = damage.offset;
+        Some(Cut { seq, offset })
+    };
+    let keeps_data = |cut: &Cut| first.is_some_and(|first| cut.keeps(first));
+    let Some(cut) = cut_before(damage) else {
+        return Err(damage.to_truncation_error(None));
+    };
+    let mut view = TruncatedView {
+        directory: directory.clone(),
+        cut: Some(cut).filter(keeps_data).unwrap_or(Cut::NONE),
+    };
+    // The loop ends, because each cut is before the previous cut.
     loop {
-        let is_truncated = set_aside::truncate_log(directory, &damage.file, damage.offset, store)?;
-        match recover_or_create(directory, identity, config, newest.as_ref()) {
-            Ok(mut found) => {
-                let error = damage.to_error();
-                let warning =
-                    format!("UNSAFE: acknowledged data was cut off, as requested: {error}");
-                found.recovery.warnings.push(warning);
-                return Ok(found);
-            }
-            Err(_) if !is_truncated => return Err(damage.to_error()),
-            Err(ReadError::Damaged(next)) => damage = next,
+        let recovered = recovery::recover(&view, store, 1, newest.as_ref(), &mut |_| ());
+        let further = match recovered.and_then(|log| read_all_entries(&view, &log)) {
+            Ok(()) => return Ok(view.cut),
+            Err(ReadError::Damaged(further)) => further,
             Err(ReadError::Other(error)) => return Err(error),
+        };
+        match cut_before(&further).filter(keeps_data) {
+            Some(cut) if cut < view.cut => view.cut = cut,
+            _ if view.cut == Cut::NONE => return Err(damage.to_truncation_error(None)),
+            _ => return Err(damage.to_truncation_error(Some(&further))),
         }
     }
+}
+
+/// Reads every entry. Recovery skips the checksums of small entries that are stored together, so
+/// their damage is visible only to a reader.
+fn read_all_entries(directory: &dyn Folder, recovery: &RecoveredLog) -> Result<(), ReadError> {
+    for (_, log) in recovery.logs.iter() {
+        reader::read_all_entries(directory, &log.extents, |_| Ok(()))?;
+    }
+    Ok(())
 }
 
 /// Returns the directory's store ID from `IDENTITY`, `snapshots/IDENTITY` or a segment header,
@@ -135,11 +191,7 @@ fn recover_or_create(
     };
     let recovery = recovery::recover(directory, store, threads, newest, &mut |_| ())?;
     if config.confirmed == RecoveryMode::Quarantine || config.confirmed.truncates(store) {
-        // Recovery skips the checksums of small entries that are stored together, so the damage may
-        // be visible only to a reader.
-        for (_, log) in recovery.logs.iter() {
-            reader::read_all_entries(directory, &log.extents, |_| Ok(()))?;
-        }
+        read_all_entries(directory, &recovery)?;
     }
     Ok(Validated {
         store,

@@ -220,6 +220,7 @@ fn truncate(path: &Path, accepted: Option<&str>) -> Result<RepairOutcome, StartE
         ..
     } = identity::owner(&*directory).map_err(StorageError::from)?;
     let node = NodeId(node);
+    validation::plan_truncation(&directory, &damage, store)?;
     let damage = damage.description();
     let Some(accepted) = accepted else {
         return Ok(RepairOutcome::Unchanged(format!(

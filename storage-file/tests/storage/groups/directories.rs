@@ -138,4 +138,40 @@ fn unsafe_truncate_keeps_all_groups_up_to_damage() {
         [2, 2, 0]
     );
     assert_eq!(host.snapshot(2).unwrap().unwrap(), b"state");
+    let notes = host.recovered.notes.concat();
+    assert!(
+        notes.contains("cut off") && !notes.contains("Nothing was changed"),
+        "{notes}"
+    );
+}
+
+/// Before the damage, the log still needs a segment that a later compaction has removed.
+#[test]
+fn unsafe_truncate_that_needs_missing_segment_changes_nothing() {
+    let disk = SimulatedDisk::new(5);
+    let mut host = Host::open_in(
+        disk.folder(DIRECTORY),
+        small_config().shared_segments_max(100),
+    )
+    .unwrap();
+    let store = host.recovered.store;
+    for index in 1..=40 {
+        host.write(1, put([entry(index, 1, 700)]));
+    }
+    host.write(1, [compact(20, 1)].into_iter().collect());
+    host.write(1, put([entry(41, 1, 700)]));
+    drop(host);
+    let remaining = segments(&disk);
+    assert!(remaining[0] > segment(2), "{remaining:?}");
+    disk.damage(&remaining[1], |bytes| bytes[4100] ^= 1);
+    let before = contents(&disk);
+    let config = small_config().confirmed(RecoveryMode::UnsafeTruncate(store));
+    let refusal = Host::open_in(disk.folder(DIRECTORY), config).map(drop);
+    let refusal = refusal.unwrap_err().to_string();
+    assert!(contents(&disk) == before, "{refusal}");
+    assert!(
+        refusal.contains("cannot be truncated") && refusal.contains("is missing"),
+        "{refusal}"
+    );
+    assert!(!refusal.contains("log truncate"), "{refusal}");
 }
