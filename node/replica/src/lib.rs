@@ -39,6 +39,7 @@ mod log_field;
 mod message;
 mod origin;
 mod panics;
+mod peer_support;
 mod placement_status;
 mod read_level;
 mod replica;

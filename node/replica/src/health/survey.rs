@@ -14,6 +14,7 @@ use consensus_api::quorum::majority;
 use consensus_api::{Address, ConnectionState, Index, LogTime, NodeId, StoreId, Time};
 
 use crate::health::{Contact, Health, MemberHealth, MemberReport, assessment};
+use crate::peer_support::{Features, PeerSupport};
 use crate::status::Status;
 
 /// The reports that a health check has collected so far.
@@ -40,9 +41,6 @@ struct ClockOffset {
 /// What an observer knows about a peer apart from the current check.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct KnownPeer {
-    /// Whether the peer responds to health queries. `None` until it has sent its version on the
-    /// current connection.
-    pub(crate) supports_health: Option<bool>,
     /// The store that the peer has last sent from, if the membership records another store.
     pub(crate) other_store: Option<StoreId>,
     pub(crate) client_address: Option<String>,
@@ -79,11 +77,13 @@ impl RunningCheck {
     }
 
     /// Returns whether the check still waits for `node`.
-    pub(crate) fn waits_for(&self, node: NodeId, status: &Status, peers: &KnownPeers) -> bool {
+    pub(crate) fn waits_for(&self, node: NodeId, status: &Status, support: &PeerSupport) -> bool {
         match self.reports.get(&node) {
             Some((report, _)) => report.commit.min(report.applied) < self.target,
             None if reach(status, node) == Some(ConnectionState::Closed) => false,
-            None if supports_health(peers, node) == Some(false) => self.known_lag(node, status) > 0,
+            None if supports_health(support, node) == Some(false) => {
+                self.known_lag(node, status) > 0
+            }
             None => true,
         }
     }
@@ -93,6 +93,7 @@ impl RunningCheck {
         &self,
         status: &Status,
         peers: &KnownPeers,
+        support: &PeerSupport,
         skew_max: Duration,
         wall: LogTime,
     ) -> Health {
@@ -117,7 +118,7 @@ impl RunningCheck {
             checked_at: wall,
             members: nodes
                 .into_iter()
-                .map(|node| self.member(node, status, peers, skew_max))
+                .map(|node| self.member(node, status, peers, support, skew_max))
                 .collect(),
             problems: Vec::new(),
             warnings: Vec::new(),
@@ -133,6 +134,7 @@ impl RunningCheck {
         node: NodeId,
         status: &Status,
         peers: &KnownPeers,
+        support: &PeerSupport,
         skew_max: Duration,
     ) -> MemberHealth {
         let report = self.reports.get(&node).map(|(report, _)| report);
@@ -159,13 +161,15 @@ impl RunningCheck {
         };
         let is_connected = match connection {
             Some(connection) => connection.reach == ConnectionState::Open && connection.calls,
-            None => known.supports_health == Some(false),
+            None => supports_health(support, node) == Some(false),
         };
         let contact = match report {
             Some(report) => Contact::Reported(Box::new(report.clone())),
-            None if is_connected && known.supports_health != Some(true) => Contact::Connected {
-                is_lag_known: status.peers.iter().any(|progress| progress.peer == node),
-            },
+            None if is_connected && supports_health(support, node) != Some(true) => {
+                Contact::Connected {
+                    is_lag_known: status.peers.iter().any(|progress| progress.peer == node),
+                }
+            }
             None => Contact::Silent,
         };
         let behind = |index: Index, of: Index| of.0.saturating_sub(index.0);
@@ -220,17 +224,13 @@ pub(super) fn from_status(status: &Status, committed: Index, now: LogTime) -> He
     check.record(MemberReport::from_status(status, now), Time::ZERO, now);
     check.target = committed;
     // Without connection states, nothing shows that a member is absent.
-    let unasked = KnownPeer {
-        supports_health: Some(false),
-        ..KnownPeer::default()
-    };
-    let mut peers = KnownPeers::new();
+    let mut unasked = PeerSupport::default();
     if status.stopped.is_none() {
         for peer in status.membership.members() {
-            peers.insert(peer, unasked.clone());
+            unasked.record(peer, Features::default(), &status.membership);
         }
     }
-    let mut health = check.finish(status, &peers, Duration::MAX, now);
+    let mut health = check.finish(status, &KnownPeers::new(), &unasked, Duration::MAX, now);
     health.warnings = status
         .notes
         .iter()
@@ -248,8 +248,10 @@ fn reach(status: &Status, node: NodeId) -> Option<ConnectionState> {
         .map(|connection| connection.reach)
 }
 
-fn supports_health(peers: &KnownPeers, node: NodeId) -> Option<bool> {
-    peers.get(&node)?.supports_health
+/// Returns whether `node` responds to health queries, if that is known. An outdated report counts,
+/// so that a peer that has stopped responding is not taken for an earlier release.
+pub(crate) fn supports_health(support: &PeerSupport, node: NodeId) -> Option<bool> {
+    Some(support.last_reported(node)?.health)
 }
 
 /// Replaces an unspecified host in `client` by the host of `peer`.

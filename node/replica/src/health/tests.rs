@@ -11,8 +11,9 @@ use proptest::prelude::*;
 
 use crate::config::NodeConfig;
 use crate::health::local::{SlowSyncs, add_findings};
-use crate::health::survey::{KnownPeer, RunningCheck};
+use crate::health::survey::{KnownPeers, RunningCheck};
 use crate::health::{Health, MemberReport};
+use crate::peer_support::{Features, PeerSupport};
 use crate::status::Status;
 
 const DAY_MS: u64 = 86_400_000;
@@ -194,16 +195,19 @@ fn survey_target_is_commit_index_of_first_reports() {
             NOW,
         )
     };
-    let supporting = KnownPeer {
-        supports_health: Some(true),
-        ..KnownPeer::default()
+    let features = Features {
+        health: true,
+        ..Features::default()
     };
+    let mut support = PeerSupport::default();
+    for node in [2, 3] {
+        support.record(NodeId(node), features, &status(1).membership);
+    }
     let mut check = RunningCheck::new(1, Time::ZERO);
-    let peers = [2, 3].map(|node| (NodeId(node), supporting.clone())).into();
     for (node, commit) in [(1, 9), (2, 12), (3, 12), (2, 50), (3, 50)] {
         check.record(report(node, commit), Time::ZERO, NOW);
     }
-    let health = check.finish(&status(1), &peers, Duration::MAX, NOW);
+    let health = check.finish(&status(1), &KnownPeers::new(), &support, Duration::MAX, NOW);
     assert_eq!(
         health
             .members
@@ -214,7 +218,7 @@ fn survey_target_is_commit_index_of_first_reports() {
     );
     check.record(report(1, 12), Time::ZERO, NOW);
     assert!(
-        !check.waits_for(NodeId(1), &status(1), &peers),
+        !check.waits_for(NodeId(1), &status(1), &support),
         "later commits do not move the target"
     );
 }

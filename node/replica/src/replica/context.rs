@@ -16,6 +16,7 @@ use consensus_api::{
 use crate::config::NodeConfig;
 use crate::message::attachment::Attachment;
 use crate::message::peer_message::{NodeMessage, PeerMessage};
+use crate::peer_support::PeerSupport;
 use crate::replica::large_frames::paths::LargePaths;
 use crate::replica::outputs::{Action, OutgoingFrame};
 use crate::replica::quiescence::Activity;
@@ -47,6 +48,8 @@ pub(crate) struct Context {
     /// The first generation (term or ballot) that this incarnation of the node led.
     pub(crate) led: Option<Generation>,
     pub(crate) warnings: Warnings,
+    /// The optional messages that each peer can decode.
+    pub(crate) peer_support: PeerSupport,
     /// The frames that the driver has not collected yet.
     pub(crate) frames: Vec<OutgoingFrame>,
     /// Chooses the path of each frame of the data lane.
@@ -84,6 +87,7 @@ impl Context {
             engine_status,
             led: None,
             warnings: Warnings::default(),
+            peer_support: PeerSupport::default(),
             frames: Vec::new(),
             large_paths: LargePaths::default(),
             actions: Vec::new(),
@@ -156,8 +160,9 @@ impl Context {
     ) {
         let frame = self.encode(to, message, attachment, forwards);
         if frame.lane == Lane::Data && self.large_paths.is_needed_for(&frame.frame) {
+            let features = self.peer_support.of(to);
             self.large_paths
-                .route(self.now, &self.config, frame, &mut self.frames);
+                .route(self.now, &self.config, features, frame, &mut self.frames);
         } else {
             self.frames.push(frame);
         }

@@ -120,13 +120,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             return None;
         }
         let from = entry.proposal.node;
-        Some(match self.cx.large_paths.is_supported_by(from) {
-            Some(true) => ForwardRefusal::TooLarge {
+        let features = self.members.versions.features_or_ask(from, &mut self.cx);
+        Some(match features {
+            Some(features) if features.slow => ForwardRefusal::TooLarge {
                 bytes: bytes as u64,
                 bytes_max: bytes_max as u64,
             },
             // Earlier releases know no other refusal that ends a request.
-            Some(false) => {
+            Some(_) => {
                 self.cx.warn(format!(
                     "a request of node {from} was refused, which that node reports as a full disk: \
                      this node's transport sends frames of at most {bytes_max} bytes; raise its \
@@ -135,10 +136,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 ForwardRefusal::StorageFull
             }
             // The sender reports its version before it retries.
-            None => {
-                self.members.versions.send_version(from, true, &mut self.cx);
-                ForwardRefusal::NotLeader
-            }
+            None => ForwardRefusal::NotLeader,
         })
     }
 }

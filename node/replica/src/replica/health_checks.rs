@@ -13,7 +13,7 @@ use bytes::Bytes;
 use consensus_api::health::{Findings, ProblemKind};
 use consensus_api::{Engine, LogTime, NodeId, StoreId, Time};
 
-use crate::health::survey::{KnownPeers, RunningCheck};
+use crate::health::survey::{KnownPeers, RunningCheck, supports_health};
 use crate::health::tracker::ProblemTracker;
 use crate::health::{Health, MemberReport, local};
 use crate::message::peer_message::{NodeMessage, PeerMessage};
@@ -41,6 +41,13 @@ pub(crate) struct HealthChecks {
     own_problems: ProblemTracker,
     /// The start times of the problems in the results of this node's checks.
     cluster_problems: ProblemTracker,
+}
+
+impl HealthChecks {
+    /// Makes a check in progress ask its members at once.
+    pub(super) const fn query_now(&mut self, now: Time) {
+        self.query_at = now;
+    }
 }
 
 #[doc(hidden)]
@@ -152,7 +159,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let awaited = status
             .membership
             .members()
-            .filter(|node| check.waits_for(*node, status, &checks.peers));
+            .filter(|node| check.waits_for(*node, status, &cx.peer_support));
         let awaited: Vec<NodeId> = awaited.collect();
         if awaited.is_empty() || now >= check.started_at + timeout {
             return self.finish_health_check(now, wall, status);
@@ -160,11 +167,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if now >= checks.query_at {
             checks.query_at = (now + timeout / QUERIES_MAX).min(check.started_at + timeout);
             for node in awaited.into_iter().filter(|node| *node != status.node) {
-                match checks
-                    .peers
-                    .get(&node)
-                    .and_then(|peer| peer.supports_health)
-                {
+                match supports_health(&cx.peer_support, node) {
                     Some(true) => cx.send(node, PeerMessage::HealthQuery { check_id: check.id }),
                     Some(false) => {}
                     None => self.members.versions.send_version(node, true, cx),
@@ -182,11 +185,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         checks
             .peers
             .retain(|node, _| status.membership.contains(*node));
-        let mut health =
-            checks
-                .running
-                .take()?
-                .finish(status, &checks.peers, config.clock_ahead_max, wall);
+        let check = checks.running.take()?;
+        let support = &self.cx.peer_support;
+        let mut health = check.finish(status, &checks.peers, support, config.clock_ahead_max, wall);
         health.cluster = self.cx.identity.cluster.to_string();
         health.warnings = self
             .cx
@@ -251,31 +252,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Forgets what may change when `peer` restarts.
-    pub(super) fn forget_health_peer(&mut self, peer: NodeId) {
+    /// Forgets the other store of `peer`, which has disconnected or has sent from its own store.
+    pub(super) fn forget_other_store(&mut self, peer: NodeId) {
         if let Some(known) = self
             .health
             .as_mut()
             .and_then(|checks| checks.peers.get_mut(&peer))
         {
-            known.supports_health = None;
             known.other_store = None;
-        }
-    }
-
-    /// Records whether `peer` responds to health queries.
-    pub(super) fn set_supports_health(&mut self, peer: NodeId, supports_health: bool) {
-        // A replica that has never run a check asks again when it needs to know.
-        let Some(checks) = &mut self.health else {
-            return;
-        };
-        if !self.engine.membership().contains(peer) {
-            return;
-        }
-        let known = checks.peers.entry(peer).or_default();
-        known.other_store = None;
-        if known.supports_health.replace(supports_health) != Some(supports_health) {
-            checks.query_at = self.cx.now;
         }
     }
 

@@ -34,10 +34,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Sets the level of background work.
     pub fn set_activity(&mut self, activity: Activity) {
-        // A quiescent replica gets no connection events, so it misses the restarts of its peers.
         if (self.cx.activity == Activity::Quiescent) != (activity == Activity::Quiescent) {
-            self.cx.large_paths.forget_versions();
-            self.succession.reports.forget_versions();
+            self.cx.peer_support.mark_outdated();
         }
         self.cx.activity = activity;
     }

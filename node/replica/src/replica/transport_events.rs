@@ -17,6 +17,7 @@ use consensus_api::{
 use crate::message::attachment::Attachment;
 use crate::message::hello::Hello;
 use crate::message::peer_message::{ForwardRefusal, PeerMessage};
+use crate::peer_support::Features;
 use crate::replica::Replica;
 use crate::replica::members::handshake::Relation;
 use crate::replica::outputs::Chunk;
@@ -61,11 +62,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 self.requests.forwarding.set_unreachable(peer, &self.cx);
                 self.members.versions.peer_unreachable(now, peer);
                 self.members.peers.records.peer_unreachable(peer);
-                self.forget_health_peer(peer);
-                self.succession.reports.set_supported(peer, None);
-                self.cx
-                    .large_paths
-                    .peer_unreachable(peer, &mut self.cx.frames);
+                self.forget_other_store(peer);
+                self.cx.peer_support.forget(peer);
+                self.cx.large_paths.close(peer, &mut self.cx.frames);
                 self.step(Event::Unreachable(peer));
             }
             TransportEvent::Down(peer) => self.record_down(now, peer),
@@ -382,19 +381,33 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 supports_health,
                 supports_slow,
             } => {
-                cx.large_paths
-                    .version_received(cx.now, from, supports_slow, &mut cx.frames);
-                if let Some(placement) = &mut self.placement {
-                    placement.version_received(from, supports_placement);
-                }
+                let features = Features {
+                    placement: supports_placement,
+                    health: supports_health,
+                    slow: supports_slow,
+                };
                 self.members
                     .version_received(from, version, schema, asks, cx);
-                self.set_supports_health(from, supports_health);
-                self.succession
-                    .reports
-                    .set_supported(from, Some(supports_slow));
+                if cx.peer_support.record(from, features, effective) {
+                    self.features_learned(from, features);
+                }
+                self.forget_other_store(from);
             }
             _ => {}
+        }
+    }
+
+    /// Makes the messages due that have waited for the features of `peer`.
+    fn features_learned(&mut self, peer: NodeId, features: Features) {
+        let cx = &mut self.cx;
+        cx.large_paths
+            .features_learned(cx.now, peer, features, &mut cx.frames);
+        self.succession.reports.send_again();
+        if let Some(placement) = &mut self.placement {
+            placement.features_learned(peer);
+        }
+        if let Some(checks) = &mut self.health {
+            checks.query_now(cx.now);
         }
     }
 

@@ -48,9 +48,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 cx.large_paths.close(peer, &mut cx.frames);
                 continue;
             }
+            let features = cx.peer_support.of(peer);
             match cx
                 .large_paths
-                .tick(cx.now, &cx.config, peer, &mut cx.frames)
+                .tick(cx.now, &cx.config, peer, features, &mut cx.frames)
             {
                 Some(Query::Version) => self.members.versions.send_version(peer, true, cx),
                 Some(Query::Probe {

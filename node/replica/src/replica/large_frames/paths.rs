@@ -20,6 +20,7 @@ mod tests;
 use consensus_api::{Frame, Index, NodeId, Time};
 
 use crate::config::NodeConfig;
+use crate::peer_support::Features;
 use crate::replica::outputs::OutgoingFrame;
 
 /// Maximum number of recorded ranges of entries for a peer, which may never respond.
@@ -29,8 +30,6 @@ const RANGES_MAX: usize = 256;
 #[derive(Default, Debug)]
 pub(crate) struct LargePaths {
     paths: Vec<Path>,
-    /// Whether each peer that has reported its version can decode probes.
-    support: Vec<(NodeId, bool)>,
     /// The number of the last probe to any peer.
     last_probe: u64,
 }
@@ -111,18 +110,20 @@ impl LargePaths {
         !self.paths.is_empty() || frame.is_large()
     }
 
-    /// Appends a frame of the data lane to `out`, or holds it.
+    /// Appends a frame of the data lane to `out`, or holds it. `features` are those of the
+    /// receiver, if they are known.
     #[cold]
     pub(crate) fn route(
         &mut self,
         now: Time,
         config: &NodeConfig,
+        features: Option<Features>,
         frame: OutgoingFrame,
         out: &mut Vec<OutgoingFrame>,
     ) {
         let next_probe = self.last_probe + 1;
         let is_large = frame.frame.is_large();
-        let may_open = is_large && self.is_supported_by(frame.to) != Some(false);
+        let may_open = is_large && features.is_none_or(|features| features.slow);
         match self.path_mut(frame.to) {
             Some(path) if is_large && path.stage != Stage::Opening => {
                 path.held.push(frame);
@@ -190,10 +191,11 @@ impl LargePaths {
         now: Time,
         config: &NodeConfig,
         peer: NodeId,
+        features: Option<Features>,
         out: &mut Vec<OutgoingFrame>,
     ) -> Option<Query> {
         let number = self.last_probe + 1;
-        let is_supported = self.is_supported_by(peer) == Some(true);
+        let is_supported = features.is_some_and(|features| features.slow);
         let path = self.path_mut(peer)?;
         if now >= path.until {
             match path.stage {
@@ -261,43 +263,19 @@ impl LargePaths {
         }
     }
 
-    /// Returns whether `peer` can decode the messages about large frames, if that is known.
-    pub(crate) fn is_supported_by(&self, peer: NodeId) -> Option<bool> {
-        let (_, is_supported) = self.support.iter().find(|(known, _)| *known == peer)?;
-        Some(*is_supported)
-    }
-
-    /// Records whether the version of `peer` can decode the messages about large frames.
-    pub(crate) fn version_received(
+    /// Continues or closes the path to `peer`, whose features have become known.
+    pub(crate) fn features_learned(
         &mut self,
         now: Time,
         peer: NodeId,
-        is_supported: bool,
+        features: Features,
         out: &mut Vec<OutgoingFrame>,
     ) {
-        if self.is_supported_by(peer) == Some(is_supported) {
-            return;
-        }
-        self.support.retain(|(known, _)| *known != peer);
-        self.support.push((peer, is_supported));
-        if !is_supported {
+        if !features.slow {
             self.close(peer, out);
         } else if let Some(path) = self.path_mut(peer) {
             path.probe_at = now;
         }
-    }
-
-    /// Forgets `peer`, whose frames in transit are lost, and which may restart with another
-    /// version.
-    pub(crate) fn peer_unreachable(&mut self, peer: NodeId, out: &mut Vec<OutgoingFrame>) {
-        self.support.retain(|(known, _)| *known != peer);
-        self.close(peer, out);
-    }
-
-    /// Forgets the versions of all peers, which are then asked again when needed.
-    #[cold]
-    pub(crate) fn forget_versions(&mut self) {
-        self.support = Vec::new();
     }
 
     #[inline]

@@ -19,6 +19,7 @@ use consensus_api::{Membership, NodeId, Role, Time};
 
 use crate::cluster_version::{ClusterVersion, Upgrade};
 use crate::message::peer_message::PeerMessage;
+use crate::peer_support::Features;
 use crate::replica::context::Context;
 use crate::replica::members::versions::command_schemas::CommandSchemas;
 
@@ -269,6 +270,15 @@ impl Versions {
                 supports_slow: true,
             },
         );
+    }
+
+    /// Returns the features of `peer`. If they are unknown, requests its version.
+    pub(crate) fn features_or_ask(&self, peer: NodeId, cx: &mut Context) -> Option<Features> {
+        let features = cx.peer_support.of(peer);
+        if features.is_none() {
+            self.send_version(peer, true, cx);
+        }
+        features
     }
 
     /// Requests the members' addresses from `node`. A node that has not reported its version may be

@@ -72,8 +72,6 @@ struct Term {
     leader: NodeId,
     /// The time at which this node learned of the leader.
     since: Time,
-    /// Whether the leader can decode reports. `None` until its version message arrives.
-    supports_placement: Option<bool>,
 }
 
 /// A transfer that the leader `from` began in `generation`.
@@ -111,14 +109,9 @@ impl PlacementState {
         self.is_stopping = true;
     }
 
-    /// Records the version message of `from`.
-    pub(crate) fn version_received(&mut self, from: NodeId, supports_placement: bool) {
-        if let Some(term) = self.term.as_mut().filter(|term| term.leader == from)
-            && term
-                .supports_placement
-                .replace(supports_placement)
-                .is_none()
-        {
+    /// Makes a round due if `peer`, whose features have become known, is the leader.
+    pub(crate) fn features_learned(&mut self, peer: NodeId) {
+        if self.term.is_some_and(|term| term.leader == peer) {
             self.round_at = Time::ZERO;
         }
     }
@@ -180,7 +173,6 @@ impl PlacementState {
                 generation,
                 leader,
                 since: cx.now,
-                supports_placement: None,
             });
             let led = std::mem::replace(&mut self.term, next)
                 .filter(|term| term.leader == cx.identity.node);
@@ -302,42 +294,29 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 cx.send(node, PeerMessage::Clocks(query));
             }
         }
-        match placement.term {
-            _ if cx.leads() => placement.update_reason(rank, engine, cx),
-            Some(Term {
-                leader,
-                supports_placement: None,
-                ..
-            }) => {
-                self.members.versions.send_version(leader, true, cx);
-            }
-            Some(Term {
-                leader,
-                generation,
-                supports_placement: Some(true),
-                ..
-            }) => {
-                let round_trips = placement
-                    .measurements
-                    .as_ref()
-                    .map(Measurements::median_round_trips)
-                    .unwrap_or_default();
-                let report = PlacementReport {
-                    rank,
-                    can_lead,
-                    round_trips,
-                };
-                let last_move = placement.status.last_move;
-                cx.send(
-                    leader,
-                    PeerMessage::Placement(PlacementMessage::Report {
-                        generation,
-                        report,
-                        last_move,
-                    }),
-                );
-            }
-            _ => {}
+        if cx.leads() {
+            return placement.update_reason(rank, engine, cx);
+        }
+        if let Some(term) = placement.term
+            && let Some(features) = self.members.versions.features_or_ask(term.leader, cx)
+            && features.placement
+        {
+            let round_trips = placement
+                .measurements
+                .as_ref()
+                .map(Measurements::median_round_trips)
+                .unwrap_or_default();
+            let report = PlacementReport {
+                rank,
+                can_lead,
+                round_trips,
+            };
+            let message = PlacementMessage::Report {
+                generation: term.generation,
+                report,
+                last_move: placement.status.last_move,
+            };
+            cx.send(term.leader, PeerMessage::Placement(message));
         }
     }
 

@@ -23,18 +23,14 @@ pub(crate) const REPORT_ROUNDS: u32 = 3;
 pub(crate) struct Reports {
     /// The impairment that this member has reported in the current round.
     sent: Option<Impairment>,
-    /// The members that this member has reported to, or has received a report from.
-    peers: BTreeMap<NodeId, Peer>,
+    /// The last report of each other member.
+    received: BTreeMap<NodeId, Report>,
 }
 
-/// The state of the exchange with another member.
-#[derive(Default, Debug)]
-struct Peer {
-    /// Whether the member can decode a report. `None` until it has sent its version on the current
-    /// connection.
-    is_supported: Option<bool>,
-    /// The member's last report.
-    impairment: Option<Impairment>,
+/// A report of another member.
+#[derive(Debug)]
+struct Report {
+    impairment: Impairment,
     /// Number of rounds for which `impairment` still counts. Rounds are counted instead of time, so
     /// that a report is kept while the group is quiescent.
     rounds_left: u32,
@@ -43,43 +39,30 @@ struct Peer {
 impl Reports {
     /// Returns the impairment that `node` has reported recently.
     pub(super) fn of(&self, node: NodeId) -> Option<Impairment> {
-        let peer = self.peers.get(&node)?;
-        peer.impairment.filter(|_| peer.rounds_left > 0)
+        Some(self.received.get(&node)?.impairment)
     }
 
     /// Ages the received reports, drops former members, and makes this member's report due.
     pub(super) fn begin_round(&mut self, members: &Membership) {
-        self.sent = None;
-        self.peers.retain(|node, peer| {
-            peer.rounds_left = peer.rounds_left.saturating_sub(1);
-            members.contains(*node)
+        self.send_again();
+        self.received.retain(|node, report| {
+            report.rounds_left -= 1;
+            report.rounds_left > 0 && members.contains(*node)
         });
     }
 
     /// Records the report of `from`.
     pub(crate) fn record(&mut self, from: NodeId, impairment: Impairment) {
-        let peer = self.peers.entry(from).or_default();
-        peer.impairment = Some(impairment);
-        peer.rounds_left = REPORT_ROUNDS;
-    }
-
-    /// Records whether `node` can decode a report. `None` stands for a member that may restart with
-    /// another version.
-    pub(crate) fn set_supported(&mut self, node: NodeId, is_supported: Option<bool>) {
-        let Some(peer) = self.peers.get_mut(&node) else {
-            return;
+        let report = Report {
+            impairment,
+            rounds_left: REPORT_ROUNDS,
         };
-        if is_supported == Some(true) && peer.is_supported != is_supported {
-            self.sent = None;
-        }
-        peer.is_supported = is_supported;
+        self.received.insert(from, report);
     }
 
-    /// Forgets the versions of all members, which are then asked again when needed.
-    pub(crate) fn forget_versions(&mut self) {
-        for peer in self.peers.values_mut() {
-            peer.is_supported = None;
-        }
+    /// Makes this member's report due.
+    pub(crate) const fn send_again(&mut self) {
+        self.sent = None;
     }
 }
 
@@ -101,10 +84,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
         reports.sent = Some(impairment);
         for &voter in members.voters().iter().filter(|voter| **voter != me) {
-            match reports.peers.entry(voter).or_default().is_supported {
-                Some(true) => cx.send(voter, PeerMessage::Impaired(impairment)),
-                Some(false) => {}
-                None => self.members.versions.send_version(voter, true, cx),
+            let features = self.members.versions.features_or_ask(voter, cx);
+            if features.is_some_and(|features| features.slow) {
+                cx.send(voter, PeerMessage::Impaired(impairment));
             }
         }
     }

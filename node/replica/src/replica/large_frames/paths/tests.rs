@@ -12,6 +12,8 @@ const LARGE: usize = 300 << 10;
 struct Sender {
     paths: LargePaths,
     config: NodeConfig,
+    /// The features of the peer.
+    features: Option<Features>,
     now: Time,
     out: Vec<OutgoingFrame>,
 }
@@ -42,7 +44,7 @@ impl Sender {
             uses_large_path: false,
         };
         self.paths
-            .route(self.now, &self.config, frame, &mut self.out);
+            .route(self.now, &self.config, self.features, frame, &mut self.out);
         let index = Index(index.into());
         self.paths.record_entries(PEER, index, index);
     }
@@ -50,7 +52,8 @@ impl Sender {
     /// Advances the clock to the deadline, and returns the query that is then due.
     fn tick(&mut self) -> Option<Query> {
         self.now = self.paths.deadline();
-        self.paths.tick(self.now, &self.config, PEER, &mut self.out)
+        self.paths
+            .tick(self.now, &self.config, PEER, self.features, &mut self.out)
     }
 
     fn acknowledge(&mut self, number: u64) {
@@ -59,8 +62,13 @@ impl Sender {
     }
 
     fn report_version(&mut self, is_supported: bool) {
+        let features = Features {
+            slow: is_supported,
+            ..Features::default()
+        };
+        self.features = Some(features);
         self.paths
-            .version_received(self.now, PEER, is_supported, &mut self.out);
+            .features_learned(self.now, PEER, features, &mut self.out);
     }
 
     /// Takes the entry of each sent frame, and whether the frame uses the path for large frames.
@@ -157,9 +165,8 @@ fn peer_of_earlier_release_gets_frames_on_data_lane() {
 }
 
 #[test]
-fn unreachable_peer_has_nothing_in_transit_and_no_version() {
+fn closed_path_has_nothing_in_transit() {
     let mut sender = Sender::with_open_path();
-    sender.paths.peer_unreachable(PEER, &mut sender.out);
+    sender.paths.close(PEER, &mut sender.out);
     assert!(!sender.paths.is_in_transit(PEER, Index(1)));
-    assert_eq!(sender.paths.is_supported_by(PEER), None);
 }
