@@ -185,9 +185,9 @@ pub enum Error {
         cause: Arc<str>,
     },
     /// This node's state machine did not reach the committed entries before the deadline, because
-    /// it applies slowly or the node is catching up. During a long restore of a snapshot, the
-    /// request fails at once. **The request had no effect.** Retry the request, preferably at
-    /// another member.
+    /// it applies slowly or the node is catching up. Without a leader, a request may also have
+    /// waited for a large entry in transit. During a long restore of a snapshot, the request fails
+    /// at once. **The request had no effect.** Retry the request, preferably at another member.
     Lagging {
         /// The time that the request waited.
         waited: Duration,
@@ -245,7 +245,7 @@ impl Explain for Error {
             Self::Lagging { waited } => {
                 let cause = format!(
                     "this node's state machine did not catch up with the log within {} ms, because it \
-                     applies slowly or the node is behind",
+                     applies slowly, the node is behind, or a large entry is in transit",
                     waited.as_millis()
                 );
                 no_effect(&cause).with_remedy("try again or ask another member")

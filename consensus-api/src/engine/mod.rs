@@ -151,7 +151,8 @@ pub trait Engine: Clone + Hash + Debug + Send + 'static {
 
     /// Returns whether `member` is reachable: whether it has responded to this leader within the
     /// minimum election timeout. Returns `None` if this node is not the leader, or was elected or
-    /// left quiescence more recently than that timeout.
+    /// left quiescence more recently than that timeout. In a leaderless engine, every member
+    /// counts as a leader.
     ///
     /// The node rejects a membership change that would leave too few reachable voters. A voter
     /// counts as reachable if this method returns `Some(true)`, which is the default, and the voter
@@ -194,6 +195,22 @@ pub trait Engine: Clone + Hash + Debug + Send + 'static {
     /// lease must never depend on it.
     fn hear_pulse(&mut self, member: NodeId, at: Time) {
         let _ = (member, at);
+    }
+
+    /// Reports that bytes from or to `member` are arriving, behind which heartbeats may wait.
+    ///
+    /// The report counts as contact for the election timer and for check-quorum, unless the last
+    /// other contact with `member` is `silence_max` ago. It must never extend a lease or confirm a
+    /// read. The default ignores the report.
+    fn record_transmission(&mut self, now: Time, member: NodeId, silence_max: Duration) {
+        let _ = (now, member, silence_max);
+    }
+
+    /// Reports to a leaderless engine the highest index of a large entry that any member is still
+    /// sending, or 0 once there is none. A competing proposal for that index would waste the
+    /// transfer. Safety must not depend on the report. The default ignores it.
+    fn record_entry_in_transit(&mut self, index: Index) {
+        let _ = index;
     }
 
     /// Reports that the process of `member` seems to have ended. If `member` is the leader, a

@@ -25,6 +25,8 @@ pub struct ElectionTimers {
     early: Option<Time>,
     /// The time at which this follower last received a message from the leader.
     pub contact: Time,
+    /// The time at which arriving bytes of the leader last counted as contact.
+    transmission: Time,
     /// The time at which this member was elected leader.
     pub leads_since: Time,
     /// The time at which this member started.
@@ -84,6 +86,7 @@ impl ElectionTimers {
             election,
             early: None,
             contact,
+            transmission: now,
             leads_since,
             started: now,
             votes_from,
@@ -220,10 +223,20 @@ impl ElectionTimers {
             .min(self.now + heartbeat / 2 + heartbeat.saturating_mul(2 * position));
     }
 
-    /// Returns whether the leader has sent a message within the minimum election timeout, and its
-    /// process has not ended since.
+    /// Records that bytes from or to the leader are arriving, and restarts the election timer with
+    /// the same timeout. Does nothing once the leader has been silent for `silence_max`.
+    pub fn record_leader_transmission(&mut self, now: Time, silence_max: Duration) {
+        self.now = self.now.max(now);
+        if !self.is_leader_down && self.now.since(self.contact) < silence_max {
+            self.election = self.election + self.now.since(self.contact.max(self.transmission));
+            self.transmission = self.now;
+        }
+    }
+
+    /// Returns whether there was contact with the leader within the minimum election timeout, and
+    /// its process has not ended since.
     pub fn is_leader_live(&self) -> bool {
-        !self.is_leader_down && !self.is_long_ago(self.contact)
+        !self.is_leader_down && !self.is_long_ago(self.contact.max(self.transmission))
     }
 
     /// Records that the host of `leader` sent a host heartbeat at time `at`, which replaces a

@@ -110,6 +110,12 @@ pub enum TransportEvent {
         /// The address at which the rejected node listens.
         address: String,
     },
+    /// Frames from or to this peer are arriving slowly, so heartbeats may wait behind them. The
+    /// event is optional. Repeat it about every 50 ms while the receiver gets further bytes.
+    ///
+    /// The event counts as contact with the peer, for at most `request_deadline` after its last
+    /// message. A false report is safe, but delays an election.
+    Transmitting(NodeId),
 }
 
 /// The reason why [`Transport::send`] dropped a frame.
