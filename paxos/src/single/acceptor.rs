@@ -56,6 +56,8 @@ impl Paxos {
             return self.send_status(from, effects);
         }
         if !self.acceptor.allows(ballot) {
+            // This member may be fetching the same value, which then need not travel again.
+            self.on_value(self.acceptor.promised(), entries, effects);
             return self.nack(from, ballot, effects);
         }
         self.promise(ballot, effects);

@@ -80,6 +80,8 @@ pub struct Paxos {
     pending_sends: PendingSends<FetchRequest>,
     /// Arrival time of the last message from each other member.
     contacts: BTreeMap<NodeId, UnhashedTime>,
+    /// The highest slot for which a large value is in transit between any members, or zero.
+    in_transit: Index,
     timers: Timers,
 }
 
@@ -187,15 +189,8 @@ impl Engine for Paxos {
     /// rejected proposal certainly has no effect, whereas the outcome of an accepted proposal would
     /// be unknown.
     fn takes_proposals(&self) -> bool {
-        let timeout = self.timers.timing.election_timeout_min;
         let is_disk_hung = self.log.is_disk_hung(self.timers.now, &self.timers.timing);
-        let is_active = |member| {
-            let elapsed = self
-                .contacts
-                .get(&member)
-                .map(|contact| self.timers.now.since(contact.0));
-            member == self.node || elapsed.is_some_and(|elapsed| elapsed < timeout)
-        };
+        let is_active = |member| self.is_active(member);
         let active = |phase| self.quorums.holds(phase, &self.membership, is_active);
         self.own_proposal.is_none() && !is_disk_hung && active(Phase::One) && active(Phase::Two)
     }
@@ -230,6 +225,14 @@ impl Engine for Paxos {
 
     fn progress(&self, _: &mut Vec<PeerProgress>) {}
 
+    fn hears(&self, member: NodeId) -> Option<bool> {
+        Some(self.is_active(member))
+    }
+
+    fn record_entry_in_transit(&mut self, index: Index) {
+        self.in_transit = index;
+    }
+
     fn check(&self) -> u64 {
         invariants::check(self)
     }
@@ -253,6 +256,15 @@ impl Paxos {
     /// Returns the highest ballot that this member has promised.
     pub fn promised(&self) -> Generation {
         self.acceptor.promised()
+    }
+
+    /// Returns true for this member, and for a member that has sent a message within the minimum
+    /// election timeout.
+    fn is_active(&self, member: NodeId) -> bool {
+        let is_recent = |contact: &UnhashedTime| {
+            self.timers.now.since(contact.0) < self.timers.timing.election_timeout_min
+        };
+        member == self.node || self.contacts.get(&member).is_some_and(is_recent)
     }
 
     fn on_message(

@@ -5,6 +5,9 @@
 //! accepted above an open slot, each member has at most one attempt in progress, and a member's
 //! values are chosen in the order in which the member received them.
 //!
+//! A large value may travel for much longer than any backoff. So no member starts a ballot, or
+//! gives up a fetch, while such a value is in transit for an open slot.
+//!
 //! A slot is *open* until it is known to be chosen.
 
 use consensus_api::internal::mutation::mutated;
@@ -55,7 +58,7 @@ pub(super) struct Promised {
 pub(super) struct Fetching {
     pub(super) from: NodeId,
     pub(super) accepted: Generation,
-    /// Number of fetch attempts so far.
+    /// Number of fetch requests so far, except those while a value was in transit.
     tries: u32,
 }
 
@@ -98,10 +101,10 @@ impl Paxos {
         effects.proposals.push((proposal, outcome));
     }
 
-    /// Returns the start time of the next attempt, or `None` if an attempt is in progress or none
-    /// is needed.
+    /// Returns the start time of the next attempt, or `None` if an attempt is in progress, is not
+    /// needed, or would preempt a value in transit.
     pub(super) fn attempt_due(&self) -> Option<Time> {
-        if self.attempt.is_some() {
+        if self.attempt.is_some() || (self.is_value_in_transit() && self.held_ballot.is_none()) {
             None
         } else if self.own_proposal.is_some() {
             Some(self.timers.not_before)
@@ -110,6 +113,11 @@ impl Paxos {
         } else {
             None
         }
+    }
+
+    /// Returns true if a large value for an open slot is in transit.
+    fn is_value_in_transit(&self) -> bool {
+        self.in_transit > self.commit
     }
 
     /// Returns true if some member is known to have proposed above the commit index.
@@ -279,6 +287,7 @@ impl Paxos {
     /// Requests the value to propose. If this member holds the value, the node reads it from the
     /// local log.
     fn fetch(&mut self, effects: &mut Effects<Message>) {
+        let is_value_in_transit = self.is_value_in_transit();
         let Some(Attempt {
             ballot,
             slot,
@@ -287,7 +296,9 @@ impl Paxos {
         else {
             return;
         };
-        fetching.tries += 1;
+        if !is_value_in_transit {
+            fetching.tries += 1;
+        }
         let ballot = *ballot;
         let slot = *slot;
         let Fetching {
@@ -317,7 +328,7 @@ impl Paxos {
         }
     }
 
-    /// Proposes the value that a fetch request has returned.
+    /// Proposes the value in `entries`, if the attempt at `ballot` is fetching that value.
     pub(super) fn on_value(
         &mut self,
         ballot: Generation,

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::{Generation, LogSummary, OptionError, Setup, StartError, TrackedLog};
+use consensus_api::{Generation, Index, LogSummary, OptionError, Setup, StartError, TrackedLog};
 
 use super::reads::Reads;
 use super::timers::Timers;
@@ -66,6 +66,7 @@ pub(super) fn recover(
         reads,
         pending_sends: PendingSends::default(),
         contacts: BTreeMap::new(),
+        in_transit: Index::ZERO,
         timers,
     })
 }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use quorate::config::TcpConfig;
-use quorate::health::{Problem, ProblemKind};
+use quorate::health::ProblemKind;
 use quorate::local::{LocalNetwork, MemoryLog};
 use quorate::{Error, Node, NodeConfig, NodeId};
 use tests::engines::Needs;
@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 use super::restricted::Restricted;
 use super::{
-    IDS, Sizes, command, config, settle, sizes, start_group, start_host, start_node,
+    IDS, Sizes, command, config, problem, settle, sizes, start_group, start_host, start_node,
     transfer_leadership,
 };
 
@@ -38,11 +38,6 @@ fn restricted(network: &LocalNetwork, id: u64) -> Restricted {
 
 fn restricted_nodes(network: &LocalNetwork) -> [Node<Sizes>; 3] {
     IDS.map(|id| start_node(id, config_of(id), MemoryLog::new(), restricted(network, id)))
-}
-
-async fn problem(node: &Node<Sizes>, kind: ProblemKind) -> Option<Problem> {
-    let problems = node.health().await.problems;
-    problems.into_iter().find(|problem| problem.kind == kind)
 }
 
 #[tokio::test(start_paused = true)]
@@ -144,10 +139,6 @@ async fn unsendable_entry_is_problem_of_sender_until_it_is_sent() {
 
 #[tokio::test(start_paused = true)]
 async fn commit_index_behind_log_is_problem_until_it_moves() {
-    let test = "commit_index_behind_log_is_problem_until_it_moves";
-    if !can_take(test, Needs::Leader) {
-        return;
-    }
     let kind = ProblemKind::CommitStalled;
     let links = Links::new(3);
     let nodes = IDS.map(|id| start_node(id, config(), MemoryLog::new(), links.transport(id)));

@@ -1,5 +1,6 @@
 //! Large entries on thin links, and between members with different limits, in virtual time.
 
+mod competition;
 mod limits;
 mod restricted;
 mod thin_links;
@@ -7,6 +8,7 @@ mod thin_links;
 use std::time::Duration;
 
 use quorate::config::ApplyOn;
+use quorate::health::{Problem, ProblemKind};
 use quorate::machine::Raw;
 use quorate::storage::LogStorage;
 use quorate::transport::Transport;
@@ -91,4 +93,9 @@ async fn transfer_leadership(to: &Node<Sizes>) {
 
 async fn sizes(node: &Node<Sizes>) -> Result<Vec<usize>, quorate::Error> {
     node.read(|sizes| sizes.0.clone()).await
+}
+
+async fn problem(node: &Node<Sizes>, kind: ProblemKind) -> Option<Problem> {
+    let problems = node.health().await.problems;
+    problems.into_iter().find(|problem| problem.kind == kind)
 }

@@ -16,9 +16,9 @@ use tokio::time::sleep;
 use super::{IDS, Sizes, command, config, settle, sizes, start_group, start_host, start_node};
 
 /// The size of a command that takes 2.3 s at 24 Mbit/s.
-const LARGE: usize = 7_000_000;
+pub(super) const LARGE: usize = 7_000_000;
 
-async fn cluster(network: &ThinNetwork) -> [Node<Sizes>; 3] {
+pub(super) async fn cluster(network: &ThinNetwork) -> [Node<Sizes>; 3] {
     let nodes = IDS.map(|id| start_node(id, config(), MemoryLog::new(), network.transport(id)));
     settle(&nodes).await;
     nodes

@@ -101,7 +101,8 @@ pub(crate) enum PeerMessage<M> {
     /// sender can decode a [`Placement`](Self::Placement), and `supports_health` whether it
     /// responds to a [`HealthQuery`](Self::HealthQuery). `supports_slow` says whether the sender
     /// can decode the messages about slow members and slow links: [`Impaired`](Self::Impaired),
-    /// [`Probe`](Self::Probe) and [`ForwardRefusal::TooLarge`]. Release 0.1.0 drops this message.
+    /// [`Probe`](Self::Probe), [`InTransit`](Self::InTransit) and [`ForwardRefusal::TooLarge`].
+    /// Release 0.1.0 drops this message.
     Version {
         version: ClusterVersion,
         asks: bool,
@@ -139,6 +140,9 @@ pub(crate) enum PeerMessage<M> {
     /// The response to a `Probe`: the frames before the probe are lost, or have been handled and
     /// their writes are durable.
     ProbeAck(ProbeId),
+    /// The highest index of the large entries that the sender is sending, or 0 once there are none.
+    /// Only the members of a leaderless engine send it.
+    InTransit(Index),
 }
 
 /// The ID of a [`PeerMessage::Probe`].
@@ -223,6 +227,7 @@ impl<M: Message> PeerMessage<M> {
             | Self::HealthQuery { .. }
             | Self::HealthReport { .. }
             | Self::ProbeAck(_)
+            | Self::InTransit(_)
             | Self::Members(_)
             | Self::PayloadSchema(_)
             | Self::StateChecksum(_)

@@ -1,58 +1,70 @@
-//! [`CommitWatch`]: detects a leader whose commit index stands still behind the end of its log.
+//! [`CommitWatch`]: detects a commit index that stands still behind the end of the log.
 //!
-//! Such a leader still exchanges heartbeats with a quorum, so no election replaces it. A
-//! *generation* is a term or a ballot.
+//! The member still exchanges heartbeats with a quorum, so no other problem shows the standstill,
+//! and no election ends it. A *generation* is a term or a ballot.
 
 use consensus_api::health::{Condition, ProblemKind};
-use consensus_api::{Generation, Index, Time};
+use consensus_api::{Engine, Generation, Index, Time};
 
 use crate::health::text::approximate;
-use crate::replica::context::Context;
+use crate::replica::Replica;
 
-/// The commit index at which this leader has had uncommitted entries, and since when.
+/// The commit index at which this member has waited for a quorum, and since when.
 #[derive(Default, Debug)]
 pub(crate) struct CommitWatch {
     position: Option<Position>,
     since: Time,
 }
 
-/// The generation and the commit index of a leader that has uncommitted entries.
+/// The generation and the commit index of a member that waits for a quorum.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Position {
     generation: Generation,
     commit: Index,
 }
 
-impl Position {
-    fn of(cx: &Context) -> Option<Self> {
-        let status = &cx.engine_status;
-        (cx.leads() && status.last > status.commit).then_some(Self {
+impl<E: Engine, P, R> Replica<E, P, R> {
+    /// Returns this member's position, if it waits for a reachable quorum to store an entry.
+    fn waiting_position(&self) -> Option<Position> {
+        let status = &self.cx.engine_status;
+        let is_waiting = if E::CAPABILITIES.leader {
+            self.cx.leads() && status.last > status.commit
+        } else {
+            // A member with later entries merely lags, because those follow a committed entry.
+            status.last == status.commit.next() && self.hears_quorum()
+        };
+        is_waiting.then_some(Position {
             generation: status.generation,
             commit: status.commit,
         })
     }
-}
 
-impl CommitWatch {
+    fn hears_quorum(&self) -> bool {
+        let voters = self.engine.membership().voters().iter();
+        let heard = voters.filter(|voter| self.engine.hears(**voter) == Some(true));
+        heard.count() >= self.engine.voters_needed()
+    }
+
     /// Samples the commit index. A call at each heartbeat suffices, and costs a write nothing.
-    pub(crate) fn observe(&mut self, cx: &Context) {
-        let position = Position::of(cx);
-        if position != self.position {
-            self.position = position;
-            self.since = cx.now;
+    pub(super) fn watch_commit(&mut self) {
+        let position = self.waiting_position();
+        if position != self.commit_watch.position {
+            let since = self.cx.now;
+            self.commit_watch = CommitWatch { position, since };
         }
     }
 
     /// Returns the condition of a commit index that has stood still for as long as a request may
     /// take.
-    pub(crate) fn condition(&self, now: Time, cx: &Context) -> Option<Condition> {
-        let position = Position::of(cx)?;
-        let stalled_for = now.since(self.since);
-        if self.position != Some(position) || stalled_for < cx.config.request_deadline {
+    pub(super) fn commit_stall(&self, now: Time) -> Option<Condition> {
+        let position = self.waiting_position()?;
+        let watch = &self.commit_watch;
+        let stalled_for = now.since(watch.since);
+        if watch.position != Some(position) || stalled_for < self.cx.config.request_deadline {
             return None;
         }
         let cause = format!(
-            "it leads, and has waited {} for a quorum to store entry {}, so no write completes",
+            "it has waited {} for a quorum to store entry {}, so no write completes",
             approximate(stalled_for),
             position.commit.next()
         );

@@ -125,7 +125,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let lasting = [
             self.snapshot_stall(now),
             self.succession.snapshot_failures.condition(now, cx),
-            self.commit_watch.condition(now, cx),
+            self.commit_stall(now),
         ];
         findings.conditions.extend(lasting.into_iter().flatten());
         local::add_findings(&mut report, findings, &cx.config);

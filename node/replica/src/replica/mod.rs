@@ -58,6 +58,7 @@ use crate::replica::context::{Context, move_all};
 use crate::replica::frame_limit::FrameLimit;
 use crate::replica::health_checks::HealthChecks;
 use crate::replica::large_frames::PendingProbe;
+use crate::replica::large_frames::transit::EntriesInTransit;
 use crate::replica::log::LogState;
 use crate::replica::log_time::LogClock;
 use crate::replica::members::steady::WatchedMembers;
@@ -126,6 +127,8 @@ pub struct Replica<E: Engine, P, R> {
     rollback: RollbackGuard,
     /// The probes of peers whose acknowledgements wait for a write, oldest first.
     pending_probes: Vec<PendingProbe>,
+    /// The large entries that the members of a leaderless engine are sending.
+    transit: EntriesInTransit,
     frame_limit: FrameLimit,
     commit_watch: CommitWatch,
     /// The earliest time at which this node, as a learner, reports its applied index again.
@@ -255,7 +258,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             let known = self.apply.queue.applied().min(self.cx.engine_status.commit);
             self.step(Event::Applied(known));
             self.step(Event::Tick);
-            self.commit_watch.observe(&self.cx);
+            self.watch_commit();
         }
         self.requests.forwarding.backoff.clear_if_over(now);
         if self.cx.activity == Activity::Awake {

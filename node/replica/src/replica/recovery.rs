@@ -16,6 +16,7 @@ use crate::replica::apply::Apply;
 use crate::replica::commit_watch::CommitWatch;
 use crate::replica::context::Context;
 use crate::replica::frame_limit::FrameLimit;
+use crate::replica::large_frames::transit::EntriesInTransit;
 use crate::replica::log::LogState;
 use crate::replica::log_time::LogClock;
 use crate::replica::members::Members;
@@ -132,6 +133,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             members: WatchedMembers::new(members),
             rollback: RollbackGuard::new(&engine, identity.store, restored),
             pending_probes: Vec::new(),
+            transit: EntriesInTransit::default(),
             frame_limit: FrameLimit::default(),
             commit_watch: CommitWatch::default(),
             report_applied_at: Time::ZERO,

@@ -311,6 +311,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             }
             PeerMessage::Probe(id) => self.probe_received(from, id),
             PeerMessage::ProbeAck(id) => self.probe_acknowledged(from, id),
+            PeerMessage::InTransit(index) => self.transit_announced(from, index),
             PeerMessage::StoreQuery
             | PeerMessage::Hello
             | PeerMessage::StoreVerdict { .. }
@@ -402,6 +403,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let cx = &mut self.cx;
         cx.large_paths
             .features_learned(cx.now, peer, features, &mut cx.frames);
+        self.transit.send_again();
         self.succession.reports.send_again();
         if let Some(placement) = &mut self.placement {
             placement.features_learned(peer);

@@ -11,6 +11,7 @@ mod partitions;
 mod proposers;
 mod quorum_config;
 mod reads;
+mod transit;
 
 use consensus_api::{Engine, Entry, Generation, Index, ProposalId};
 use quorate_paxos::single::{Body, Message, Won};

@@ -50,6 +50,7 @@ wire!(enum PeerMessage<M: Message> {
     25 => Probe { 0: id },
     26 => ProbeAck { 0: id },
     27 => Impaired { 0: impairment },
+    28 => InTransit { 0: index },
 } put(out) {
     Self::Read { incarnation, id, lease } => {
         put_read(*incarnation, ReadOrQuery::Read { id: *id, lease: *lease }, out)

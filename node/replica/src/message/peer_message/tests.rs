@@ -128,7 +128,7 @@ fn golden() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
         .collect()
 }
 
-fn large_frame_messages() -> [(PeerMessage<TestMessage>, &'static str); 4] {
+fn large_frame_messages() -> [(PeerMessage<TestMessage>, &'static str); 5] {
     let incarnation = Incarnation(8);
     let id = ProbeId {
         incarnation,
@@ -162,6 +162,7 @@ fn large_frame_messages() -> [(PeerMessage<TestMessage>, &'static str); 4] {
             PeerMessage::ProbeAck(id),
             "1a 0800000000000000 0300000000000000",
         ),
+        (PeerMessage::InTransit(Index(7)), "1c 0700000000000000"),
         (
             version,
             "0b 76657273696f6e206f66206e6f64653a 02 01000000 02000000 00000001 00000000",

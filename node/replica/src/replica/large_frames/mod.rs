@@ -1,14 +1,16 @@
 //! Sends large frames on a path of their own, so that they delay no heartbeat and no other group.
 //!
 //! A frame may take longer than an election timeout on a slow link. Heartbeats and their responses
-//! pass it on the control lane, so the engines need no other evidence of contact. [`paths`] keeps
-//! the order of the data lane, and drops retransmissions of entries that are still in transit.
+//! pass it on the control lane. [`transit`] keeps the members of a leaderless engine from
+//! preempting it. [`paths`] keeps the order of the data lane, and drops retransmissions of entries
+//! that are still in transit.
 //!
 //! Both rely on *probes*. A probe follows the frames on their path, so its acknowledgement shows
 //! that those frames have arrived or are lost. The engine never sees a probe. If a transport
 //! reorders a probe, the engine merely sees reordered or duplicated frames.
 
 pub(crate) mod paths;
+pub(crate) mod transit;
 
 use consensus_api::{Engine, NodeId, WriteSeq};
 
@@ -36,6 +38,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
         if self.cx.now >= self.cx.large_paths.deadline() {
             self.probe_paths();
+        }
+        if !E::CAPABILITIES.leader {
+            self.advance_transit();
         }
     }
 

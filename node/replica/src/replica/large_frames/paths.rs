@@ -50,6 +50,8 @@ struct Path {
     held: Vec<OutgoingFrame>,
     /// The entries that are held or in transit, oldest first.
     in_transit: Vec<Range>,
+    /// Whether the frame that was routed last is large.
+    is_last_frame_large: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -67,6 +69,8 @@ enum Stage {
 struct Range {
     first: Index,
     last: Index,
+    /// Whether the frames are large, and do not merely follow a large frame.
+    is_large: bool,
     /// The number of the first probe behind the frames, once that probe is sent.
     probe: Option<u64>,
 }
@@ -124,7 +128,11 @@ impl LargePaths {
         let next_probe = self.last_probe + 1;
         let is_large = frame.frame.is_large();
         let may_open = is_large && features.is_none_or(|features| features.slow);
-        match self.path_mut(frame.to) {
+        let mut path = self.path_mut(frame.to);
+        if let Some(path) = &mut path {
+            path.is_last_frame_large = is_large;
+        }
+        match path {
             Some(path) if is_large && path.stage != Stage::Opening => {
                 path.held.push(frame);
                 path.open(now, config, next_probe, out);
@@ -139,6 +147,7 @@ impl LargePaths {
                 probe_at: now,
                 held: vec![frame],
                 in_transit: Vec::new(),
+                is_last_frame_large: true,
             }),
             None => out.push(frame),
         }
@@ -154,20 +163,36 @@ impl LargePaths {
             .any(|path| path.peer == peer && path.in_transit.iter().any(has_index))
     }
 
+    /// Returns the highest index in the large frames that are on their way to the peers for which
+    /// `counts` returns `true`, or 0 if there is no such frame.
+    pub(crate) fn last_large_entry(&self, counts: impl Fn(NodeId) -> bool) -> Index {
+        let paths = self.paths.iter().filter(|path| counts(path.peer));
+        let ranges = paths.flat_map(|path| &path.in_transit);
+        let large = ranges.filter(|range| range.is_large);
+        large.map(|range| range.last).max().unwrap_or_default()
+    }
+
     /// Records that the last frame for `peer` has the entries `first ..= last`.
     #[inline]
     pub(crate) fn record_entries(&mut self, peer: NodeId, first: Index, last: Index) {
-        let Some(Path { in_transit, .. }) = self.path_mut(peer) else {
+        let Some(path) = self.path_mut(peer) else {
             return;
         };
+        let is_large = path.is_last_frame_large;
+        let in_transit = &mut path.in_transit;
         if let Some(newest) = in_transit.last_mut()
             && newest.probe.is_none()
+            && newest.is_large == is_large
             && newest.last.next() == first
         {
             newest.last = last;
         } else if in_transit.len() < RANGES_MAX {
-            let probe = None;
-            in_transit.push(Range { first, last, probe });
+            in_transit.push(Range {
+                first,
+                last,
+                is_large,
+                probe: None,
+            });
         }
     }
 

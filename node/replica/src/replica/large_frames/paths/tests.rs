@@ -117,6 +117,8 @@ fn entry_is_in_transit_until_a_later_probe_is_acknowledged() {
         assert_eq!(sender.tick(), Some(probe(number, true)));
     }
     sender.send(2, 10);
+    assert_eq!(sender.paths.last_large_entry(|_| true), Index(1));
+    assert_eq!(sender.paths.last_large_entry(|_| false), Index::ZERO);
     sender.acknowledge(1);
     assert!(sender.paths.is_in_transit(PEER, Index(1)));
     sender.acknowledge(99);

@@ -1,0 +1,107 @@
+//! [`EntriesInTransit`]: tells a leaderless engine for which index a large entry is on its way.
+//!
+//! Every member of such an engine may propose for that index, and would preempt the sender long
+//! before the entry arrives. So the sender *announces* the index to all members on the control
+//! lane: at each change, and at each heartbeat until the entry has arrived.
+//!
+//! An announcement expires after an election timeout, and covers only the entries for peers that
+//! the sender hears. So a sender that has crashed or is cut off does not stop the other members.
+
+use consensus_api::{Engine, Error, Index, NodeId, Time};
+
+use crate::message::peer_message::PeerMessage;
+use crate::replica::Replica;
+
+/// The announcements of this member and of the other members.
+#[derive(Default, Debug)]
+pub(crate) struct EntriesInTransit {
+    /// The index that this member has announced last.
+    own: Index,
+    /// The time at which this member repeats its announcement.
+    repeat_at: Time,
+    received: Vec<Announcement>,
+}
+
+/// The last announcement of another member.
+#[derive(Debug)]
+struct Announcement {
+    from: NodeId,
+    index: Index,
+    expires_at: Time,
+}
+
+impl EntriesInTransit {
+    /// Returns the highest announced index, or 0.
+    fn highest(&self) -> Index {
+        let received = self.received.iter().map(|announcement| announcement.index);
+        received.fold(self.own, Index::max)
+    }
+
+    /// Makes this member repeat its announcement at once.
+    pub(crate) const fn send_again(&mut self) {
+        self.repeat_at = Time::ZERO;
+    }
+}
+
+impl<E: Engine, P, R> Replica<E, P, R> {
+    /// Announces this member's large entries, and drops the announcements that have expired. Needs
+    /// no timer, because a leaderless engine has a tick at each heartbeat.
+    pub(super) fn advance_transit(&mut self) {
+        let Self {
+            transit,
+            engine,
+            cx,
+            ..
+        } = self;
+        let own = cx
+            .large_paths
+            .last_large_entry(|peer| engine.hears(peer) != Some(false));
+        if own != transit.own || (own > Index::ZERO && cx.now >= transit.repeat_at) {
+            transit.own = own;
+            transit.repeat_at = cx.now + cx.config.heartbeat;
+            let me = cx.identity.node;
+            for peer in engine.membership().members().filter(|peer| *peer != me) {
+                let features = self.members.versions.features_or_ask(peer, cx);
+                if features.is_some_and(|features| features.slow) {
+                    cx.send(peer, PeerMessage::InTransit(own));
+                }
+            }
+        }
+        transit
+            .received
+            .retain(|announcement| cx.now < announcement.expires_at);
+        engine.record_entry_in_transit(transit.highest());
+        if transit.highest() > cx.engine_status.commit {
+            self.correct_timeouts();
+        }
+    }
+
+    /// Corrects the errors of the requests that have timed out behind an entry in transit. A quorum
+    /// is reachable, so [`Error::NoLeader`] would mislead.
+    fn correct_timeouts(&mut self) {
+        let writes = self.requests.proposals.failed.iter_mut();
+        let reads = self.requests.reads.failed.iter_mut();
+        let errors = writes.map(|(_, error)| error);
+        for error in errors.chain(reads.map(|(_, error)| error)) {
+            if let Error::NoLeader {
+                waited,
+                removed: None,
+            } = *error
+            {
+                *error = Error::Lagging { waited };
+            }
+        }
+    }
+
+    /// Handles the announcement of `from`.
+    pub(crate) fn transit_announced(&mut self, from: NodeId, index: Index) {
+        let received = &mut self.transit.received;
+        received.retain(|announcement| announcement.from != from);
+        received.push(Announcement {
+            from,
+            index,
+            expires_at: self.cx.now + self.cx.config.election_timeout_min,
+        });
+        self.engine.record_entry_in_transit(self.transit.highest());
+    }
+}
