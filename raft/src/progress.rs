@@ -39,6 +39,8 @@ pub(crate) struct Peer {
     pub(crate) round: ReadRound,
     /// The time of the peer's last message or host heartbeat.
     pub(crate) contact: UnhashedTime,
+    /// The time at which arriving bytes last counted as contact, which only check-quorum uses.
+    pub(crate) transmission: UnhashedTime,
     /// The time of the peer's last message.
     pub(crate) last_response: UnhashedTime,
     /// The leadership priority that the peer reported.
@@ -79,6 +81,7 @@ impl Peer {
             commit_sent: Index::ZERO,
             round: ReadRound::default(),
             contact: UnhashedTime(now),
+            transmission: UnhashedTime(now),
             last_response: UnhashedTime(now),
             priority: 0,
             impairment: 0,

@@ -5,6 +5,7 @@
 //! *quiescent*, groups.
 
 use std::hash::{Hash, Hasher};
+use std::time::Duration;
 
 use consensus_api::internal::mutation::mutated;
 use consensus_api::{
@@ -287,6 +288,17 @@ impl Engine for Raft {
     /// Records a heartbeat from the host of `member`, which replaces a quiescent group's heartbeat.
     fn hear_pulse(&mut self, member: NodeId, at: Time) {
         self.on_host_heartbeat(member, at);
+    }
+
+    fn record_transmission(&mut self, now: Time, member: NodeId, silence_max: Duration) {
+        let is_following = matches!(self.state, State::Follower { following: true });
+        if is_following && self.leader == Some(member) {
+            self.timers.record_leader_transmission(now, silence_max);
+        } else if let Some(peer) = self.peer_mut(member)
+            && now.since(peer.contact.0) < silence_max
+        {
+            peer.transmission = UnhashedTime(now);
+        }
     }
 
     fn record_down(&mut self, now: Time, member: NodeId) {

@@ -395,7 +395,7 @@ impl Raft {
             } else {
                 leading
                     .peer(member)
-                    .map_or(Time::ZERO, |peer| peer.contact.0)
+                    .map_or(Time::ZERO, |peer| peer.contact.0.max(peer.transmission.0))
             };
             nanos
         };

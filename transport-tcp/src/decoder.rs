@@ -89,6 +89,11 @@ impl Decoder {
         }
     }
 
+    /// Returns whether a frame has begun to arrive, after [`next`](Self::next) has returned `None`.
+    pub(crate) fn has_partial_frame(&self) -> bool {
+        self.header.is_some() || !self.bytes.is_empty()
+    }
+
     /// Detaches a payload from the shared buffer.
     fn detach(&mut self, payload: BytesMut) -> Bytes {
         if payload.len() <= COPIED_BYTES_MAX {

@@ -460,32 +460,37 @@ impl Dialer {
         };
         tokio::select! {
             close_reason = write => close_reason,
-            close_reason = read_pongs(&mut decoder, &mut incoming, &idle, &pongs) => close_reason,
+            close_reason = self.read_responses(&mut decoder, &mut incoming, &idle, &pongs) => close_reason,
             () = idle.wait_for_timeout(idle_timeout, || self.outbox.request_ping()) => CloseReason::IdleTimeout { idle_timeout },
         }
     }
-}
 
-/// Reads pongs, the only frames that an outbound connection receives, until the connection ends.
-async fn read_pongs(
-    decoder: &mut Decoder,
-    incoming: &mut (impl AsyncRead + Unpin),
-    idle: &IdleTimer,
-    pongs: &watch::Sender<u64>,
-) -> CloseReason {
-    loop {
-        match decoder.next() {
-            Ok(Some((Kind::Pong, _))) => {
-                idle.reset();
-                pongs.send_modify(|pongs| *pongs += 1);
-            }
-            Ok(Some((kind, _))) => return FrameError::Unexpected { kind }.into(),
-            Ok(None) => match decoder.fill(incoming).await {
-                Ok(0) => return CloseReason::Closed,
-                Ok(_) => {}
+    /// Reads the few frames that an outbound connection receives, until the connection ends.
+    async fn read_responses(
+        &self,
+        decoder: &mut Decoder,
+        incoming: &mut (impl AsyncRead + Unpin),
+        idle: &IdleTimer,
+        pongs: &watch::Sender<u64>,
+    ) -> CloseReason {
+        loop {
+            match decoder.next() {
+                Ok(Some((Kind::Pong, _))) => {
+                    idle.reset();
+                    pongs.send_modify(|pongs| *pongs += 1);
+                }
+                Ok(Some((Kind::Receiving, _))) => {
+                    idle.reset();
+                    self.registry.inbox.push_transmitting(self.peer);
+                }
+                Ok(Some((kind, _))) => return FrameError::Unexpected { kind }.into(),
+                Ok(None) => match decoder.fill(incoming).await {
+                    Ok(0) => return CloseReason::Closed,
+                    Ok(_) => {}
+                    Err(error) => return error.into(),
+                },
                 Err(error) => return error.into(),
-            },
-            Err(error) => return error.into(),
+            }
         }
     }
 }

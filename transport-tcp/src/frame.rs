@@ -50,6 +50,8 @@ pub(crate) enum Kind {
     /// A proof that the sender knows the shared secret. Follows the hello if both sides have a
     /// secret.
     Proof = 6,
+    /// Tells the caller that its bytes keep arriving, although a frame is still incomplete.
+    Receiving = 7,
 }
 
 impl Kind {
@@ -61,15 +63,16 @@ impl Kind {
             Self::Ping,
             Self::Pong,
             Self::Proof,
+            Self::Receiving,
         ]
         .into_iter()
         .find(|known| *known as u8 == kind)
     }
 
-    /// Returns the header flags. A receiver may skip a ping or pong that it does not know, but no
-    /// other kind.
+    /// Returns the header flags. A receiver that does not know the kind may skip only the frames
+    /// that show a peer to be alive.
     fn flags(self) -> u16 {
-        if matches!(self, Self::Ping | Self::Pong) {
+        if matches!(self, Self::Ping | Self::Pong | Self::Receiving) {
             0
         } else {
             MANDATORY

@@ -36,6 +36,8 @@ struct State {
     budgets: HashMap<(NodeId, Purpose), Arc<Budget>>,
     /// Number of connections so far, from which each connection gets its ID.
     connections: u64,
+    /// The peers for which `items` holds a [`TransportEvent::Transmitting`].
+    transmitting: Vec<NodeId>,
 }
 
 /// A queued event, and for a frame the budget and the bytes that the frame is charged.
@@ -65,6 +67,22 @@ impl Inbox {
                 charge: None,
             }],
         );
+    }
+
+    /// Queues a [`TransportEvent::Transmitting`], unless that event is queued for `peer` already.
+    pub(crate) fn push_transmitting(&self, peer: NodeId) {
+        let mut state = self.state();
+        if !state.transmitting.contains(&peer) {
+            state.transmitting.push(peer);
+            let event = TransportEvent::Transmitting(peer);
+            Self::add(
+                state,
+                [Item {
+                    event,
+                    charge: None,
+                }],
+            );
+        }
     }
 
     /// Returns the sender for a new connection, and revokes the previous connection of that peer
@@ -123,6 +141,7 @@ impl Inbox {
         } else {
             // Swapping reuses both allocations.
             std::mem::swap(&mut state.items, items);
+            state.transmitting.clear();
         }
     }
 

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use consensus_api::{Frame, NodeId};
 use credentials::{ByteStream, Socket};
 use tokio::io::AsyncWriteExt;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tracing::debug;
 
 use crate::close_reason::CloseReason;
@@ -21,6 +21,9 @@ use crate::idle_timer::IdleTimer;
 use crate::inbox::InboxSender;
 use crate::peer_processes::PeerProcess;
 use crate::registry::Registry;
+
+/// Interval of the reports that bytes are arriving slowly.
+const REPORT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Reads the frames of an inbound connection into the inbox, and responds to pings.
 #[derive(Debug)]
@@ -35,6 +38,8 @@ pub(crate) struct Reader {
     idle_timeout: Duration,
     /// Decoded frames, to be delivered together.
     frames: Vec<Frame>,
+    /// The time of the next report, while each read ends within a frame.
+    report_at: Option<Instant>,
 }
 
 impl Reader {
@@ -68,6 +73,7 @@ impl Reader {
             inbox_sender,
             idle_timeout,
             frames: Vec::new(),
+            report_at: None,
         }
     }
 
@@ -113,7 +119,7 @@ impl Reader {
         let decoded = loop {
             match self.decoder.next() {
                 Ok(Some((Kind::Message, frame))) => self.frames.push(frame),
-                Ok(Some((Kind::Ping, _))) => self.send_pong().await?,
+                Ok(Some((Kind::Ping, _))) => self.send(Kind::Pong).await?,
                 Ok(Some((kind, _))) => break Err(FrameError::Unexpected { kind }),
                 Ok(None) => break Ok(()),
                 Err(error) => break Err(error),
@@ -124,15 +130,34 @@ impl Reader {
             return Err(CloseReason::Superseded);
         }
         decoded?;
+        self.report_transmission().await?;
         self.inbox_sender.wait_for_capacity().await;
         Ok(())
     }
 
-    async fn send_pong(&mut self) -> Result<(), CloseReason> {
-        let pong = self.encoder.encode_frame(Kind::Pong, Bytes::new());
+    /// Tells both nodes if all reads of an interval have ended within a frame. The link is then
+    /// saturated, by one frame or by many frames, and heartbeats may wait behind those bytes. Pings
+    /// and heartbeats alone cause no report.
+    async fn report_transmission(&mut self) -> Result<(), CloseReason> {
+        if !self.decoder.has_partial_frame() {
+            self.report_at = None;
+            return Ok(());
+        }
+        let now = Instant::now();
+        if now < *self.report_at.get_or_insert(now + REPORT_INTERVAL) {
+            return Ok(());
+        }
+        self.report_at = Some(now + REPORT_INTERVAL);
+        self.registry.inbox.push_transmitting(self.peer);
+        self.send(Kind::Receiving).await
+    }
+
+    /// Sends a frame without a payload to the caller.
+    async fn send(&mut self, kind: Kind) -> Result<(), CloseReason> {
+        let frame = self.encoder.encode_frame(kind, Bytes::new());
         let idle_timeout = self.idle_timeout;
         let write = async {
-            self.socket.write_all(&pong).await?;
+            self.socket.write_all(&frame).await?;
             self.socket.flush().await
         };
         match timeout(idle_timeout, write).await {

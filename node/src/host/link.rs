@@ -124,6 +124,8 @@ pub(crate) struct Link {
     /// The time at which an echo last showed that host heartbeats pass in both directions. `None`
     /// once that has timed out.
     pub(crate) echoed_at: Option<Time>,
+    /// The arrival time of the last echo. Unlike the other times, arriving bytes do not renew it.
+    last_echo_at: Time,
     /// Whether the peer's process has ended since its last host heartbeat.
     pub(crate) is_down: bool,
 }
@@ -284,6 +286,7 @@ impl Link {
         if self.echoed < heartbeat.echo && heartbeat.echo <= self.sent {
             self.echoed = heartbeat.echo;
             self.echoed_at = Some(now);
+            self.last_echo_at = now;
         }
         // Ignore a request that was sent before the last full resync could arrive, because that
         // resync serves it.
@@ -301,6 +304,17 @@ impl Link {
         // interval.
         if resyncs || had_timed_out {
             out.push(LinkAction::Send(self.next_heartbeat()));
+        }
+    }
+
+    /// Records that bytes from or to the peer are arriving, behind which host heartbeats may wait.
+    /// The bytes keep a working link from timing out, until its last echo is `silence_max` ago.
+    pub(crate) fn record_transmission(&mut self, now: Time, silence_max: Duration) {
+        let is_working = self.state == LinkState::Confirmed && self.echoed_at.is_some();
+        if is_working && self.mismatches == 0 && now.since(self.last_echo_at) < silence_max {
+            self.received_at = now;
+            self.confirmed_at = now;
+            self.echoed_at = Some(now);
         }
     }
 

@@ -106,6 +106,7 @@ impl Mailbox {
                 TransportEvent::Connected(_)
                     | TransportEvent::Unreachable(_)
                     | TransportEvent::Down(_)
+                    | TransportEvent::Transmitting(_)
                     | TransportEvent::UnknownPeer { .. }
             );
         if !is_needed || !has_capacity && state.bytes + bytes > BYTES_MIN {

@@ -5,6 +5,7 @@
 //! frame that holds the frames of many groups. A *quiescent* group is idle, and sends no
 //! heartbeats. *Host heartbeats* between the hosts replace the heartbeats of such groups.
 
+use std::collections::btree_map::{BTreeMap, Entry};
 use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -34,12 +35,18 @@ const RETRY_INTERVAL: Duration = Duration::from_micros(500);
 /// multiples of `election_timeout_max`.
 const UNUSED_TIMEOUTS: u32 = 10;
 
+/// Maximum number of times per `election_timeout_min` that the groups get
+/// [`TransportEvent::Transmitting`] for a peer. Each time visits all mailboxes.
+const TRANSMISSION_REPORTS_MAX: u32 = 4;
+
 /// The state of a host's task.
 pub(crate) struct Task {
     state: Arc<HostState>,
     timer: DriverTimer,
     /// The time of the next host heartbeats.
     heartbeat_at: Time,
+    /// The earliest time at which the groups learn again that a peer is transmitting.
+    report_transmission_at: BTreeMap<NodeId, Time>,
     /// Whether all groups have been asked to stop.
     has_stopped_all: bool,
     /// A reused buffer.
@@ -56,6 +63,7 @@ impl Task {
             timer: DriverTimer::new(state.shared.clock.timer()),
             state,
             heartbeat_at: Time::ZERO,
+            report_transmission_at: BTreeMap::new(),
             has_stopped_all: false,
             arrivals: Vec::new(),
             actions: Vec::new(),
@@ -150,6 +158,9 @@ impl Task {
                     self.report_connection(*peer, &arrival, &mailboxes);
                 }
                 TransportEvent::Down(peer) => self.report_down(*peer, &mailboxes),
+                TransportEvent::Transmitting(peer) => {
+                    self.report_transmission(now, *peer, &mailboxes);
+                }
                 TransportEvent::Refused { reason, .. } => state.warn(reason),
                 TransportEvent::UnknownPeer { .. } if group_zero.is_none() => {
                     self.deliver_to_other_groups(&arrival, &mailboxes);
@@ -201,6 +212,22 @@ impl Task {
         }
         self.execute_link_actions(node, mailboxes);
         self.deliver_to_other_groups(&TransportEvent::Down(node), mailboxes);
+    }
+
+    /// Reports to the groups other than 0 that bytes from or to `node` are arriving. For quiescent
+    /// groups, the link counts those bytes.
+    fn report_transmission(&mut self, now: Time, node: NodeId, mailboxes: &Mailboxes) {
+        let shared = &self.state.shared;
+        if let Some(peer) = lock(&shared.peers).by_node.get_mut(&node) {
+            peer.link
+                .record_transmission(now, shared.settings.request_deadline);
+        }
+        self.report_transmission_at.retain(|_, at| now < *at);
+        if let Entry::Vacant(next_report) = self.report_transmission_at.entry(node) {
+            let interval = shared.settings.timing.election_timeout_min / TRANSMISSION_REPORTS_MAX;
+            next_report.insert(now + interval);
+            self.deliver_to_other_groups(&TransportEvent::Transmitting(node), mailboxes);
+        }
     }
 
     /// Delivers an event to all groups other than 0.

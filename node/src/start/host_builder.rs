@@ -229,6 +229,7 @@ fn start(
     let settings = Settings {
         node,
         timing,
+        request_deadline: options.request_deadline,
         quiesce_after,
         frame_bytes_max,
         cache_bytes_max: config.cache_bytes_max,

@@ -39,7 +39,7 @@ use std::time::Duration;
 use consensus_api::{
     Capabilities, DurableState, Effects, ElectionTimers, Engine, EngineName, EngineStatus, Entry,
     Event, FlowLimits, Generation, Handover, Index, LogSummary, Membership, MembershipChange,
-    NodeId, PeerProgress, Role, Setup, StartError, Time, TrackedLog,
+    NodeId, PeerProgress, Role, Setup, StartError, Time, TrackedLog, UnhashedTime,
 };
 
 pub use config::MultiPaxosConfig;
@@ -322,6 +322,18 @@ impl Engine for MultiPaxos {
     /// Records a heartbeat from the host of `member`, which replaces a quiescent group's heartbeat.
     fn hear_pulse(&mut self, member: NodeId, at: Time) {
         self.on_host_heartbeat(member, at);
+    }
+
+    fn record_transmission(&mut self, now: Time, member: NodeId, silence_max: Duration) {
+        let is_following =
+            matches!(&self.state, State::Following(following) if following.leader_active);
+        if is_following && self.acceptor.promised().node == member {
+            self.timers.record_leader_transmission(now, silence_max);
+        } else if let Some(peer) = self.peer_mut(member)
+            && now.since(peer.contact.0) < silence_max
+        {
+            peer.transmission = UnhashedTime(now);
+        }
     }
 
     fn record_down(&mut self, now: Time, member: NodeId) {

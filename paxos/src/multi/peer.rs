@@ -49,6 +49,8 @@ pub(super) struct Peer {
     pub(super) durable_commit: Index,
     /// Arrival time of the peer's last message or of its last host heartbeat, whichever is later.
     pub(super) contact: UnhashedTime,
+    /// The time at which arriving bytes last counted as contact, which only check-quorum uses.
+    pub(super) transmission: UnhashedTime,
     /// Arrival time of the peer's last message.
     pub(super) last_response: UnhashedTime,
     /// How poor a leader the peer would be, as the node has reported it. 0 for no known reason.
@@ -96,6 +98,7 @@ impl Peer {
             round: ReadRound::default(),
             durable_commit: Index::ZERO,
             contact: UnhashedTime(now),
+            transmission: UnhashedTime(now),
             last_response: UnhashedTime(now),
             impairment: 0,
             leaving: None,

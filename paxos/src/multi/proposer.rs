@@ -518,7 +518,9 @@ impl MultiPaxos {
             return false;
         };
         let is_active = |member| {
-            let contact = leading.peer(member).map(|peer| peer.contact.0);
+            let contact = leading
+                .peer(member)
+                .map(|peer| peer.contact.0.max(peer.transmission.0));
             member == self.node || contact.is_some_and(|contact| !self.timers.is_long_ago(contact))
         };
         let has_active_quorum = |phase| {

@@ -1,6 +1,7 @@
 //! Large entries on thin links, and between members with different limits, in virtual time.
 
 mod competition;
+mod contact;
 mod limits;
 mod restricted;
 mod thin_links;

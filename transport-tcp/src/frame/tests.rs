@@ -34,7 +34,7 @@ fn message_header_matches_golden_bytes() {
 }
 
 #[test]
-fn ping_and_pong_match_golden_bytes() {
+fn frames_without_payload_match_golden_bytes() {
     let bytes = |kind| {
         hex(&FrameEncoder {
             version: 1,
@@ -49,6 +49,10 @@ fn ping_and_pong_match_golden_bytes() {
     assert_eq!(
         bytes(Kind::Pong),
         "71460105000000000000000000000000000000000100000000000000bc518fb7"
+    );
+    assert_eq!(
+        bytes(Kind::Receiving),
+        "7146010700000000000000000000000000000000010000000000000086c6e6eb"
     );
 }
 

@@ -68,6 +68,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 self.step(Event::Unreachable(peer));
             }
             TransportEvent::Down(peer) => self.record_down(now, peer),
+            TransportEvent::Transmitting(peer) => {
+                let silence_max = self.cx.config.request_deadline;
+                self.engine.record_transmission(now, peer, silence_max);
+                self.renew_announcement(peer);
+            }
             TransportEvent::Refused { reason, .. } => self.cx.warn(reason),
             TransportEvent::UnknownPeer { peer, address } => {
                 self.members.peers.unknown_peer_refused(

@@ -252,3 +252,17 @@ fn mismatched_digests_unconfirm_link_before_election_timeout() {
     }
     assert_eq!(model.links[1].state, LinkState::Unconfirmed);
 }
+
+#[test]
+fn transmission_keeps_link_confirmed_for_limited_time() {
+    let Model { links, mut now, .. } = Model::new();
+    let [_, mut link] = links;
+    let last_echo_at = now;
+    while link.state == LinkState::Confirmed {
+        now = now + TIMEOUT / 2;
+        link.record_transmission(now, TIMEOUT * 5);
+        link.check_timeouts(now, TIMEOUT, &mut Vec::new());
+        assert!(now.since(last_echo_at) <= TIMEOUT * 6);
+    }
+    assert!(now.since(last_echo_at) >= TIMEOUT * 5);
+}

@@ -93,6 +93,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
+    /// Renews the announcement of `peer`, whose repetitions may wait behind the entry itself.
+    pub(crate) fn renew_announcement(&mut self, peer: NodeId) {
+        let mut received = self.transit.received.iter_mut();
+        if let Some(announcement) = received.find(|announcement| announcement.from == peer) {
+            announcement.expires_at = self.cx.now + self.cx.config.election_timeout_min;
+        }
+    }
+
     /// Handles the announcement of `from`.
     pub(crate) fn transit_announced(&mut self, from: NodeId, index: Index) {
         let received = &mut self.transit.received;
