@@ -11,6 +11,7 @@ use crate::erased::ShardHandle;
 use crate::error::Error;
 use crate::map::{Map, MapEntry};
 use crate::partition::Partition;
+use crate::rpc::Order;
 use crate::shard::once::OnceOutcome;
 use crate::shard::request::{Reply, ShardCommand, ShardQuery, is_once, unknown_kind};
 use crate::span::Span;
@@ -21,6 +22,9 @@ pub(crate) trait Request: Sized + Send {
 
     /// True if the request must not be executed twice.
     const IS_COMMAND: bool;
+
+    /// Whether concurrent requests of this type need their order on the way to another host.
+    const ORDER: Order = Order::Any;
 
     fn decode(bytes: Bytes) -> Result<Self, PayloadError>;
 
@@ -174,6 +178,8 @@ impl Request for EncodedStep {
     type Output = Raw;
 
     const IS_COMMAND: bool = true;
+    // A group accepts the chunks of a split only in their order.
+    const ORDER: Order = Order::Kept;
 
     fn decode(bytes: Bytes) -> Result<Self, PayloadError> {
         Ok(Self(bytes))

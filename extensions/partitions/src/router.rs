@@ -25,6 +25,7 @@ use crate::map::placement::{Placement, Stage};
 use crate::mutation::mutated;
 use crate::retry::failure_kind;
 use crate::routed::{EncodedStep, Request};
+use crate::rpc::Order;
 use crate::rpc::message::Kind;
 use crate::shard::once::RequestId;
 use crate::shard::request::{Reply, once_bytes, step_bytes};
@@ -273,7 +274,7 @@ impl Router {
             return context.execute(group, request).await;
         }
         let reply = self
-            .call_host(host, group, R::IS_COMMAND, bytes, deadline)
+            .call_host(host, group, R::IS_COMMAND, R::ORDER, bytes, deadline)
             .await?;
         Reply::decode(reply).map_err(|error| {
             Error::undeliverable(
@@ -290,6 +291,7 @@ impl Router {
         host: NodeId,
         group: GroupId,
         is_command: bool,
+        order: Order,
         bytes: &'a Bytes,
         deadline: Time,
     ) -> BoxFuture<'a, Result<Bytes, Error>> {
@@ -303,7 +305,8 @@ impl Router {
                 incarnation
             };
             let response = if is_command {
-                rpc.call(host, Kind::Command { group, to }, bytes.clone(), deadline)
+                let kind = Kind::Command { group, to };
+                rpc.call_with(order, host, kind, bytes.clone(), deadline)
                     .await?
             } else {
                 let call = rpc.call(host, Kind::Query(group), bytes.clone(), deadline);

@@ -34,6 +34,16 @@ use crate::timer::{sleep_until, unless};
 /// Time for which an unresponsive host is tried last, in multiples of `probe_timeout`.
 const SUSPECTED_FOR_TIMEOUTS: u32 = 10;
 
+/// Whether a call may overtake the other calls to the same host, or be overtaken by them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Order {
+    /// The call takes the transport's path for large frames only if it is large.
+    Any,
+    /// The call takes the path for large frames whatever its size, so that such calls arrive in
+    /// their order unless a frame is lost.
+    Kept,
+}
+
 /// The RPC endpoint of a host: its channel, and its pending outgoing calls.
 pub(crate) struct Rpc {
     clock: Arc<dyn Clock>,
@@ -134,8 +144,26 @@ impl Rpc {
         checked.map_err(|error| Error::refused(error.to_string()))
     }
 
+    /// Sends `frame`. A large frame delays no heartbeat and no small frame.
     pub(crate) fn send(&self, to: NodeId, lane: Lane, frame: Frame) -> Result<(), SendError> {
-        self.send_as_is(to, lane, self.identity.add_lineage(frame))
+        self.send_with(Order::Any, to, lane, frame)
+    }
+
+    fn send_with(
+        &self,
+        order: Order,
+        to: NodeId,
+        lane: Lane,
+        frame: Frame,
+    ) -> Result<(), SendError> {
+        let frame = self.identity.add_lineage(frame);
+        if order == Order::Any && !frame.is_large() {
+            return self.send_as_is(to, lane, frame);
+        }
+        self.channel()
+            .as_mut()
+            .ok_or(SendError::Unreachable)?
+            .send_large(to, frame)
     }
 
     /// Sends `frame` without adding the prefix that identifies this host's cluster.
@@ -230,8 +258,20 @@ impl Rpc {
 
     /// Sends a call and waits for its response. A command that was sent and has no response by the
     /// deadline fails with an unknown outcome.
-    pub(crate) async fn call(
+    pub(crate) fn call(
         &self,
+        to: NodeId,
+        kind: Kind,
+        body: Bytes,
+        deadline: Time,
+    ) -> impl Future<Output = Result<Response, Error>> {
+        self.call_with(Order::Any, to, kind, body, deadline)
+    }
+
+    /// Like [`call`](Self::call), with a choice of the [`Order`].
+    pub(crate) async fn call_with(
+        &self,
+        order: Order,
         to: NodeId,
         kind: Kind,
         body: Bytes,
@@ -269,19 +309,25 @@ impl Rpc {
         if frame.len() > self.frame_bytes_max {
             return Err(Error::too_large(frame.len(), self.frame_bytes_max));
         }
-        if let Err(dropped) = self.send(to, kind.lane(), frame.clone()) {
+        let send = || self.send_with(order, to, kind.lane(), frame.clone());
+        if let Err(dropped) = send() {
             return Err(Error::unavailable(format!(
                 "host {to} cannot be called: {dropped}"
             )));
         }
-        let backoff = Backoff::new(self.probe_timeout / 4, self.probe_timeout * 2);
+        // A large call is probably still in transit, and each copy delays the later large frames.
+        let backoff = if frame.is_large() {
+            Backoff::new(self.probe_timeout * 4, self.probe_timeout * 16)
+        } else {
+            Backoff::new(self.probe_timeout / 4, self.probe_timeout * 2)
+        };
         let mut resend_after = Duration::ZERO;
         loop {
             resend_after = backoff.after(resend_after);
             let again_at = deadline.min(self.clock.now() + resend_after);
             match unless(sleep_until(&*self.clock, again_at), &mut response).await {
                 Some(Ok(response)) => return Ok(response),
-                None if again_at < deadline => _ = self.send(to, kind.lane(), frame.clone()),
+                None if again_at < deadline => _ = send(),
                 None | Some(Err(_)) => break,
             }
         }

@@ -1,6 +1,8 @@
 //! Tests of the deduplication table under any frame order, of its limits, and of the encoding of
 //! heads.
 
+mod paths;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use consensus_api::Prng;
