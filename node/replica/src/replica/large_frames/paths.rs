@@ -20,6 +20,7 @@ mod tests;
 use consensus_api::{Frame, Index, NodeId, Time};
 
 use crate::config::NodeConfig;
+use crate::peer_support::Features;
 use crate::replica::outputs::OutgoingFrame;
 
 /// Maximum number of recorded ranges of entries for a peer, which may never respond.
@@ -29,8 +30,6 @@ const RANGES_MAX: usize = 256;
 #[derive(Default, Debug)]
 pub(crate) struct LargePaths {
     paths: Vec<Path>,
-    /// Whether each peer that has reported its version can decode probes.
-    support: Vec<(NodeId, bool)>,
     /// The number of the last probe to any peer.
     last_probe: u64,
 }
@@ -51,6 +50,8 @@ struct Path {
     held: Vec<OutgoingFrame>,
     /// The entries that are held or in transit, oldest first.
     in_transit: Vec<Range>,
+    /// Whether the frame that was routed last is large.
+    is_last_frame_large: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -68,6 +69,8 @@ enum Stage {
 struct Range {
     first: Index,
     last: Index,
+    /// Whether the frames are large, and do not merely follow a large frame.
+    is_large: bool,
     /// The number of the first probe behind the frames, once that probe is sent.
     probe: Option<u64>,
 }
@@ -111,19 +114,25 @@ impl LargePaths {
         !self.paths.is_empty() || frame.is_large()
     }
 
-    /// Appends a frame of the data lane to `out`, or holds it.
+    /// Appends a frame of the data lane to `out`, or holds it. `features` are those of the
+    /// receiver, if they are known.
     #[cold]
     pub(crate) fn route(
         &mut self,
         now: Time,
         config: &NodeConfig,
+        features: Option<Features>,
         frame: OutgoingFrame,
         out: &mut Vec<OutgoingFrame>,
     ) {
         let next_probe = self.last_probe + 1;
         let is_large = frame.frame.is_large();
-        let may_open = is_large && self.is_supported_by(frame.to) != Some(false);
-        match self.path_mut(frame.to) {
+        let may_open = is_large && features.is_none_or(|features| features.slow);
+        let mut path = self.path_mut(frame.to);
+        if let Some(path) = &mut path {
+            path.is_last_frame_large = is_large;
+        }
+        match path {
             Some(path) if is_large && path.stage != Stage::Opening => {
                 path.held.push(frame);
                 path.open(now, config, next_probe, out);
@@ -138,6 +147,7 @@ impl LargePaths {
                 probe_at: now,
                 held: vec![frame],
                 in_transit: Vec::new(),
+                is_last_frame_large: true,
             }),
             None => out.push(frame),
         }
@@ -153,20 +163,36 @@ impl LargePaths {
             .any(|path| path.peer == peer && path.in_transit.iter().any(has_index))
     }
 
+    /// Returns the highest index in the large frames that are on their way to the peers for which
+    /// `counts` returns `true`, or 0 if there is no such frame.
+    pub(crate) fn last_large_entry(&self, counts: impl Fn(NodeId) -> bool) -> Index {
+        let paths = self.paths.iter().filter(|path| counts(path.peer));
+        let ranges = paths.flat_map(|path| &path.in_transit);
+        let large = ranges.filter(|range| range.is_large);
+        large.map(|range| range.last).max().unwrap_or_default()
+    }
+
     /// Records that the last frame for `peer` has the entries `first ..= last`.
     #[inline]
     pub(crate) fn record_entries(&mut self, peer: NodeId, first: Index, last: Index) {
-        let Some(Path { in_transit, .. }) = self.path_mut(peer) else {
+        let Some(path) = self.path_mut(peer) else {
             return;
         };
+        let is_large = path.is_last_frame_large;
+        let in_transit = &mut path.in_transit;
         if let Some(newest) = in_transit.last_mut()
             && newest.probe.is_none()
+            && newest.is_large == is_large
             && newest.last.next() == first
         {
             newest.last = last;
         } else if in_transit.len() < RANGES_MAX {
-            let probe = None;
-            in_transit.push(Range { first, last, probe });
+            in_transit.push(Range {
+                first,
+                last,
+                is_large,
+                probe: None,
+            });
         }
     }
 
@@ -190,10 +216,11 @@ impl LargePaths {
         now: Time,
         config: &NodeConfig,
         peer: NodeId,
+        features: Option<Features>,
         out: &mut Vec<OutgoingFrame>,
     ) -> Option<Query> {
         let number = self.last_probe + 1;
-        let is_supported = self.is_supported_by(peer) == Some(true);
+        let is_supported = features.is_some_and(|features| features.slow);
         let path = self.path_mut(peer)?;
         if now >= path.until {
             match path.stage {
@@ -261,43 +288,19 @@ impl LargePaths {
         }
     }
 
-    /// Returns whether `peer` can decode the messages about large frames, if that is known.
-    pub(crate) fn is_supported_by(&self, peer: NodeId) -> Option<bool> {
-        let (_, is_supported) = self.support.iter().find(|(known, _)| *known == peer)?;
-        Some(*is_supported)
-    }
-
-    /// Records whether the version of `peer` can decode the messages about large frames.
-    pub(crate) fn version_received(
+    /// Continues or closes the path to `peer`, whose features have become known.
+    pub(crate) fn features_learned(
         &mut self,
         now: Time,
         peer: NodeId,
-        is_supported: bool,
+        features: Features,
         out: &mut Vec<OutgoingFrame>,
     ) {
-        if self.is_supported_by(peer) == Some(is_supported) {
-            return;
-        }
-        self.support.retain(|(known, _)| *known != peer);
-        self.support.push((peer, is_supported));
-        if !is_supported {
+        if !features.slow {
             self.close(peer, out);
         } else if let Some(path) = self.path_mut(peer) {
             path.probe_at = now;
         }
-    }
-
-    /// Forgets `peer`, whose frames in transit are lost, and which may restart with another
-    /// version.
-    pub(crate) fn peer_unreachable(&mut self, peer: NodeId, out: &mut Vec<OutgoingFrame>) {
-        self.support.retain(|(known, _)| *known != peer);
-        self.close(peer, out);
-    }
-
-    /// Forgets the versions of all peers, which are then asked again when needed.
-    #[cold]
-    pub(crate) fn forget_versions(&mut self) {
-        self.support = Vec::new();
     }
 
     #[inline]
