@@ -10,6 +10,10 @@ pub use crate::backup::format::CheckedReader;
 pub use crate::disk::usage::{StateFiles, UsageMonitor};
 pub use crate::handle::erased::{AnyNode, Erased};
 pub use crate::handle::log_position::LogPosition;
+pub use crate::history::{
+    BackupHistory, Base, EntriesUntil, History, HistoryError, HistoryInfo, Loss, ParseUntilError,
+    Until, entries_until,
+};
 pub use crate::host::group_transport::RegistrationError;
 pub use crate::metrics::exposition::{Exposition, Family};
 pub use crate::metrics::histogram::{Buckets, Histogram};

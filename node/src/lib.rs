@@ -67,6 +67,7 @@ mod driver;
 #[cfg(test)]
 mod fixtures;
 mod handle;
+mod history;
 mod host;
 #[doc(hidden)]
 pub mod internal;

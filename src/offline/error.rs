@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use consensus_api::internal::{Explain, Explanation};
 use consensus_api::{StartError, StorageError};
 use node::BackupError;
+use node::internal::HistoryError;
 
 /// The reason why a restore or a recovery failed. Its `Display` output names the cause and the
 /// remedy.
@@ -16,6 +17,8 @@ pub enum OfflineError {
     Backup(BackupError),
     /// A log cannot be read or written, or the new cluster is invalid.
     Log(StartError),
+    /// A history cannot be read or replayed up to the requested end.
+    History(HistoryError),
     /// A directory is not suitable.
     Directory {
         /// The directory.
@@ -40,6 +43,16 @@ impl From<BackupError> for OfflineError {
     }
 }
 
+impl From<HistoryError> for OfflineError {
+    fn from(error: HistoryError) -> Self {
+        match error {
+            HistoryError::Backup(error) => Self::Backup(error),
+            HistoryError::Log(error) => Self::Log(error),
+            error => Self::History(error),
+        }
+    }
+}
+
 impl From<StartError> for OfflineError {
     fn from(error: StartError) -> Self {
         Self::Log(error)
@@ -57,6 +70,7 @@ impl Explain for OfflineError {
         match self {
             Self::Backup(error) => error.explain(),
             Self::Log(error) => error.explain(),
+            Self::History(error) => error.explain(),
             Self::Directory { path, problem } => {
                 Explanation::new(format!("{} {problem}", path.display()))
             }

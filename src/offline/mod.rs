@@ -41,7 +41,11 @@ mod error;
 pub(crate) mod front_end;
 mod new_member;
 mod survivor;
+mod until;
 
+pub use node::internal::{
+    BackupHistory, Base, History, HistoryError, HistoryInfo, Loss, ParseUntilError, Until,
+};
 use node::{BackupInfo, EngineKind, OpenBackup};
 
 pub use self::database::DatabaseCopy;
@@ -50,6 +54,7 @@ pub use self::destination::check_empty;
 pub use self::error::OfflineError;
 pub use self::new_member::NewMember;
 pub use self::survivor::Survivor;
+pub use self::until::{restore_until, restore_until_deferred};
 use crate::StateMachine;
 
 /// The engines of this build.

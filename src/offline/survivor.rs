@@ -6,7 +6,8 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use consensus_api::{NodeId, StateMachine, StoreId};
+use consensus_api::{Entry, GroupId, Index, NodeId, StateMachine, StoreId};
+use node::internal::{Base, History, HistoryError, HistoryInfo, Until};
 use node::{EngineKind, UnsafeRecovery};
 use storage_file::StoppedLog;
 
@@ -63,6 +64,17 @@ impl Survivor {
             engine,
             is_copy,
         })
+    }
+
+    /// Opens one group of the stopped host in `directory`, like [`open`](Self::open).
+    ///
+    /// # Errors
+    /// As for [`open`](Self::open), or if the host lacks the group.
+    pub async fn open_group(
+        directory: impl AsRef<Path>,
+        group: GroupId,
+    ) -> Result<Self, OfflineError> {
+        todo!("{} {group}", directory.as_ref().display())
     }
 
     /// Returns the inspected log, with its store ID, its last index and its membership.
@@ -154,6 +166,21 @@ impl Survivor {
         }
         destination.keep();
         Ok(())
+    }
+}
+
+/// The log's newest snapshot, and its entries up to the first gap.
+impl History for Survivor {
+    fn info(&self) -> &HistoryInfo {
+        todo!()
+    }
+
+    fn base(&mut self, _: Until) -> Result<Base, HistoryError> {
+        todo!()
+    }
+
+    fn entries(&mut self, _: Index) -> Result<Vec<Entry>, HistoryError> {
+        todo!()
     }
 }
 

@@ -1,0 +1,150 @@
+//! [`BackupHistory`] and [`Base::from_backup`]: a backup as the base of a history.
+//!
+//! A *generation* is a term or a ballot.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use bytes::{Buf, Bytes};
+use consensus_api::{ChangePosition, Entry, Generation, Index, NodeId, SnapshotMark, StorageError};
+use tokio::io::{AsyncRead, ReadBuf};
+
+use crate::backup::BackupInfo;
+use crate::backup::format::BackupReader;
+use crate::history::base::BaseSnapshot;
+use crate::history::{Base, History, HistoryError, HistoryInfo, Until};
+use crate::worker::block_on::block_on;
+
+/// A backup file as a [`History`], which has one state and no entries.
+#[derive(Debug)]
+pub struct BackupHistory {
+    path: PathBuf,
+    info: HistoryInfo,
+}
+
+impl BackupHistory {
+    /// Reads the description of the backup in the file `path`. Blocks.
+    ///
+    /// # Errors
+    /// [`HistoryError`] if the file cannot be read, or is not a backup.
+    pub fn open(path: impl Into<PathBuf>) -> Result<Self, HistoryError> {
+        let path = path.into();
+        let (_, backup) = open_file(&path)?;
+        let info = HistoryInfo::new(backup.cluster, backup.engine, backup.index);
+        Ok(Self { path, info })
+    }
+}
+
+impl History for BackupHistory {
+    fn info(&self) -> &HistoryInfo {
+        &self.info
+    }
+
+    fn base(&mut self, until: Until) -> Result<Base, HistoryError> {
+        let (base, backup) = open_file(&self.path)?;
+        backup.check_until(until).map(|()| base)
+    }
+
+    fn entries(&mut self, _: Index) -> Result<Vec<Entry>, HistoryError> {
+        Ok(Vec::new())
+    }
+}
+
+fn open_file(path: &Path) -> Result<(Base, BackupInfo), HistoryError> {
+    Base::from_backup(File::open(path).map_err(StorageError::io("cannot read", path))?)
+}
+
+impl BackupInfo {
+    /// Checks that the backup holds the state at `until`.
+    ///
+    /// # Errors
+    /// [`HistoryError::Unreachable`] with the backup's position.
+    pub fn check_until(&self, until: Until) -> Result<(), HistoryError> {
+        let position = ChangePosition::after_entry(self.index);
+        let holds_state = match until {
+            Until::End => true,
+            Until::Position(end) => end == position,
+            Until::Time(end) => self.log_time < end && end <= self.taken_at,
+        };
+        if holds_state {
+            return Ok(());
+        }
+        Err(HistoryError::Unreachable {
+            cause: format!(
+                "the backup holds only the state of {}, and not the state before {until}",
+                Until::Time(self.taken_at)
+            ),
+            ranges: vec![(position, position)],
+            remedy: Some("restore from an archive".to_owned()),
+        })
+    }
+}
+
+impl Base {
+    /// Reads the description of a backup, and returns its state as a base. The state is verified
+    /// as it is read. Blocks.
+    ///
+    /// # Errors
+    /// [`HistoryError::Backup`] if the description is missing or damaged.
+    pub fn from_backup(
+        backup: impl Read + Send + 'static,
+    ) -> Result<(Self, BackupInfo), HistoryError> {
+        let backup = block_on(BackupReader::open(Blocking(Box::new(backup))))?;
+        let info = backup.info.clone();
+        // A backup has no generation. Zero would mean that the state begins a new cluster.
+        let mark = SnapshotMark {
+            index: info.index,
+            generation: Generation::new(1, NodeId(1)),
+            membership: info.membership.clone(),
+        };
+        let chunk = Bytes::new();
+        let base = Self {
+            hard_state: Bytes::new(),
+            membership: info.membership.clone(),
+            time: info.log_time,
+            needs_database: false,
+            snapshot: Some(BaseSnapshot {
+                mark,
+                len: info.state_bytes,
+                bytes: Box::new(StateReader { backup, chunk }),
+            }),
+        };
+        Ok((base, info))
+    }
+}
+
+/// Adapts a blocking reader to [`AsyncRead`].
+struct Blocking(Box<dyn Read + Send>);
+
+impl AsyncRead for Blocking {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+        out: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let read = self.0.read(out.initialize_unfilled());
+        Poll::Ready(read.map(|len| out.advance(len)))
+    }
+}
+
+/// A reader of the state in a backup.
+struct StateReader {
+    backup: BackupReader<Blocking>,
+    /// The verified bytes that have not been read yet.
+    chunk: Bytes,
+}
+
+impl Read for StateReader {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        if self.chunk.is_empty() {
+            let chunk = block_on(self.backup.chunk()).map_err(io::Error::other)?;
+            self.chunk = chunk.unwrap_or_default();
+        }
+        let len = out.len().min(self.chunk.len());
+        self.chunk.copy_to_slice(&mut out[..len]);
+        Ok(len)
+    }
+}

@@ -1,0 +1,85 @@
+//! [`Base`]: the state at which a replay begins.
+//!
+//! A snapshot's *mark* names its last entry, and the membership as of that entry. The *origin* is
+//! the cluster ID, with the digest of the cluster's initial state.
+
+use std::fmt;
+use std::io::{self, Read};
+
+use bytes::Bytes;
+use consensus_api::{Failure, Index, LogSummary, LogTime, Membership, NodeId, SnapshotMark};
+use replica::internal::{AnyApplier, StoredOrigin};
+
+use crate::history::HistoryError;
+
+/// The state of a [`History`](super::History) at which a replay begins: a snapshot, or the state
+/// machine's initial state.
+#[derive(Debug)]
+pub struct Base {
+    /// A log's hard state, which holds the origin. Empty if only the snapshot has the origin.
+    pub(crate) hard_state: Bytes,
+    /// The membership before the first entry.
+    pub(crate) membership: Membership,
+    pub(crate) time: LogTime,
+    pub(crate) needs_database: bool,
+    pub(crate) snapshot: Option<BaseSnapshot>,
+}
+
+/// The snapshot of a [`Base`].
+pub(crate) struct BaseSnapshot {
+    pub(crate) mark: SnapshotMark,
+    /// The length in bytes.
+    pub(crate) len: u64,
+    pub(crate) bytes: Box<dyn Read + Send>,
+}
+
+impl Base {
+    /// Returns the index of the last entry that the state includes.
+    pub fn index(&self) -> Index {
+        self.snapshot
+            .as_ref()
+            .map_or(Index::ZERO, |snapshot| snapshot.mark.index)
+    }
+
+    /// Returns the log time of the state.
+    pub const fn time(&self) -> LogTime {
+        self.time
+    }
+
+    /// Returns the membership as of [`index`](Self::index).
+    pub const fn membership(&self) -> &Membership {
+        &self.membership
+    }
+
+    /// Returns whether the base only refers to the database of a [state on disk](crate::OnDisk),
+    /// and so does not hold the state.
+    pub const fn needs_database(&self) -> bool {
+        self.needs_database
+    }
+
+    /// Restores the origin and the snapshot into `applier`, which was opened with
+    /// [`membership`](Self::membership). A database that is ahead of the base stays as it is, so
+    /// continue after `applier.applied()`. Blocks.
+    ///
+    /// # Errors
+    /// [`HistoryError`] if the snapshot is damaged, or if the state machine cannot restore it.
+    #[doc(hidden)]
+    pub fn restore_into(self, applier: &mut AnyApplier) -> Result<(), HistoryError> {
+        let mut summary = LogSummary::default();
+        summary.hard_state = Some(self.hard_state);
+        // The IDs of the sessions in the log depend on the origin.
+        applier.share_origin(&StoredOrigin::recover(&mut summary, NodeId(0))?.shared)?;
+        if let Some(mut snapshot) = self.snapshot {
+            applier.restore(snapshot.mark, &mut snapshot.bytes)?;
+            // The state machine may stop reading before the last checksum.
+            io::copy(&mut snapshot.bytes, &mut io::sink()).map_err(Failure::from)?;
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Debug for BaseSnapshot {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("BaseSnapshot").field(&self.mark).finish()
+    }
+}

@@ -1,0 +1,98 @@
+//! [`History`]: a past state of a cluster, and the entries that followed it.
+//!
+//! A stopped directory, a backup and an archive are histories. A recovery, a restore and a replay
+//! all read a history in the same way: they restore its [`Base`], and apply [`entries_until`] the
+//! requested end.
+
+mod backup;
+mod base;
+mod entries;
+mod error;
+mod loss;
+mod until;
+
+use consensus_api::{ClusterName, Entry, Index};
+
+pub use self::backup::BackupHistory;
+pub use self::base::Base;
+pub use self::entries::{EntriesUntil, entries_until};
+pub use self::error::HistoryError;
+pub use self::loss::Loss;
+pub use self::until::{ParseUntilError, Until};
+
+/// A source of past states of a cluster, and of the entries that followed them. All methods block,
+/// and change no file.
+pub trait History: Send {
+    /// Returns the description of the source.
+    fn info(&self) -> &HistoryInfo;
+
+    /// Opens the newest state that `until` [includes](Until::includes).
+    ///
+    /// # Errors
+    /// [`HistoryError::Unreachable`] if all states are too new, or if the source knows that it
+    /// lacks entries before `until`.
+    fn base(&mut self, until: Until) -> Result<Base, HistoryError>;
+
+    /// Returns consecutive entries from `first` on: about 1 MiB, and at least one entry. Returns no
+    /// entry at the end of the history. `first` follows the last base, and usually follows the
+    /// entries of the last call.
+    ///
+    /// # Errors
+    /// [`HistoryError::Unreachable`] if the history continues only after a gap or after damage.
+    fn entries(&mut self, first: Index) -> Result<Vec<Entry>, HistoryError>;
+}
+
+/// The description of a [`History`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct HistoryInfo {
+    /// The name of the cluster.
+    pub cluster: ClusterName,
+    /// The name of the cluster's engine.
+    pub engine: String,
+    /// The index of the last entry, or of the last state if no entry follows it.
+    pub last: Index,
+    /// The highest index that is known to be committed. It is below `last` only in the log of a
+    /// member, whose further entries the cluster may have applied or replaced.
+    pub committed: Index,
+}
+
+impl HistoryInfo {
+    /// Describes a history whose entries up to `last` are all committed.
+    pub fn new(cluster: ClusterName, engine: impl Into<String>, last: Index) -> Self {
+        Self {
+            cluster,
+            engine: engine.into(),
+            last,
+            committed: last,
+        }
+    }
+}
+
+impl<H: History + ?Sized> History for &mut H {
+    fn info(&self) -> &HistoryInfo {
+        (**self).info()
+    }
+
+    fn base(&mut self, until: Until) -> Result<Base, HistoryError> {
+        (**self).base(until)
+    }
+
+    fn entries(&mut self, first: Index) -> Result<Vec<Entry>, HistoryError> {
+        (**self).entries(first)
+    }
+}
+
+impl<H: History + ?Sized> History for Box<H> {
+    fn info(&self) -> &HistoryInfo {
+        (**self).info()
+    }
+
+    fn base(&mut self, until: Until) -> Result<Base, HistoryError> {
+        (**self).base(until)
+    }
+
+    fn entries(&mut self, first: Index) -> Result<Vec<Entry>, HistoryError> {
+        (**self).entries(first)
+    }
+}
