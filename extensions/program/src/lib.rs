@@ -38,7 +38,6 @@
 
 pub mod address;
 pub mod command_line;
-mod decimal;
 pub mod duration;
 mod escape;
 mod exit_message;
