@@ -6,7 +6,7 @@ pub use consensus_api::{
     IncomingSnapshot, LogReader, LogRemoval, LogStorage, LogSummary, NoSnapshots, Op, RecordError,
     Recovered, RecoveredGroups, Repair, Run, SNAPSHOT_CHUNK_BYTES_MAX, SessionOp, Simple,
     SimpleLog, SimpleReader, SnapshotMark, SnapshotReader, SnapshotStorage, SnapshotWriter,
-    StorageError, WriteSeq, record,
+    StopRecord, StorageError, WriteSeq, record,
 };
 #[doc(hidden)]
 #[allow(deprecated, reason = "released paths")]

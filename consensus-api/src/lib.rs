@@ -176,6 +176,7 @@ pub use storage::snapshot_storage::{
     IncomingSnapshot, NoSnapshots, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotReader, SnapshotStorage,
     SnapshotWriter,
 };
+pub use storage::stop_record::StopRecord;
 pub use transport::address::{Address, AddressError};
 pub use transport::{
     ConnectionState, Frame, Lane, PROTOCOL_VERSION, PeerConnection, PeerRefusal, PeerRefusalKind,

@@ -12,7 +12,7 @@ use async_trait::async_trait;
 use consensus_api::health::Findings;
 use consensus_api::{
     Batch, DiskSpace, EngineName, Entry, Identity, Index, LogReader, LogStorage, Recovered, Repair,
-    SnapshotStorage, StorageError, WriteSeq,
+    SnapshotStorage, StopRecord, StorageError, WriteSeq,
 };
 
 /// A log of any type.
@@ -103,6 +103,14 @@ macro_rules! delegate {
 
         fn needed_repair(&self) -> Repair {
             self.$field.needed_repair()
+        }
+
+        fn stop_record(&self) -> Option<StopRecord> {
+            self.$field.stop_record()
+        }
+
+        fn set_stop_record(&mut self, record: Option<&StopRecord>) -> Option<String> {
+            self.$field.set_stop_record(record)
         }
 
         fn snapshots(&self) -> Box<dyn SnapshotStorage> {

@@ -11,7 +11,9 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-use consensus_api::{Entry, GroupId, LogSummary, NodeId, Op, StartError, StorageError, StoreId};
+use consensus_api::{
+    Entry, GroupId, LogSummary, NodeId, Op, StartError, StopRecord, StorageError, StoreId,
+};
 
 use crate::disk::read_only::ReadOnlyFolder;
 use crate::disk::{Folder, Lock};
@@ -20,6 +22,7 @@ use crate::format::copy_guard;
 use crate::format::identity::{self, Owner};
 use crate::format::operation::{DecodedOp, LogId, LogOp};
 use crate::format::segment::{self, Segment};
+use crate::format::stop_file::StopFile;
 use crate::index::logs::Logs;
 use crate::log::LOCK;
 use crate::reader;
@@ -93,7 +96,21 @@ pub struct Verdict {
     pub segments: usize,
     /// Number of live entries in all groups.
     pub entries: u64,
+    /// The logs whose node has stopped at a command.
+    pub stops: Vec<Stop>,
     logs: Logs,
+}
+
+/// A log whose node has stopped at a command.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Stop {
+    /// The log's group, in the directory of a host.
+    pub group: Option<GroupId>,
+    /// The position and the cause.
+    pub record: StopRecord,
+    /// The command line that begins a recovery to that position.
+    pub command: String,
 }
 
 impl Verdict {
@@ -267,8 +284,27 @@ impl Inspection {
             is_torn: recovery.last.is_torn,
             segments: recovery.segments.len(),
             entries,
+            stops: self.stops(&recovery.logs, owner.store),
             logs: recovery.logs,
         })
+    }
+
+    /// Returns the current stop records of `logs`. `store` is the directory's store ID.
+    fn stops(&self, logs: &Logs, store: StoreId) -> Vec<Stop> {
+        let stops = logs.iter().filter_map(|(id, log)| {
+            let file = StopFile {
+                directory: self.directory.path(),
+                group: logs.is_shared().then_some(id.group),
+                store: id.store(store),
+            };
+            let record = file.read().filter(|it| !it.is_outdated(&log.summary))?;
+            Some(Stop {
+                group: file.group,
+                command: file.command(&record),
+                record,
+            })
+        });
+        stops.collect()
     }
 
     /// Calls `entry` for each live entry of group 0, in ascending order.

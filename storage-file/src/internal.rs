@@ -1,5 +1,8 @@
 //! Items that only quorate's own crates use. They may change in any release.
 
+pub use crate::format::stop_file::recover_command;
 pub use crate::legacy::DirectoryOfHost;
+#[cfg(feature = "tool")]
+pub use crate::tool::repair::locate as locate_own_log;
 #[cfg(any(test, feature = "test-disks"))]
 pub use crate::{faulty, simulated};

@@ -12,14 +12,15 @@ use std::task::{Context, Poll};
 
 use consensus_api::health::Findings;
 use consensus_api::{
-    Batch, DiskSpace, Identity, LogStorage, Op, Recovered, Repair, SnapshotStorage, StorageError,
-    WriteSeq, record,
+    Batch, DiskSpace, Identity, LogStorage, Op, Recovered, Repair, SnapshotStorage, StopRecord,
+    StorageError, WriteSeq, record,
 };
 
 use crate::config::FileLogConfig;
 use crate::disk::{Folder, Lock, RealFolder};
 use crate::format::identity;
 use crate::format::operation::LogId;
+use crate::format::stop_file::StopFile;
 use crate::io_thread::{IoThread, catch_panic};
 use crate::reader::FileReader;
 use crate::scrub::{Scrub, Target};
@@ -203,6 +204,19 @@ impl FileLog {
         }
     }
 
+    /// Returns the file for the stop record of a single node. A simulated disk has none.
+    fn stop_file(&self) -> Option<StopFile<'_>> {
+        let directory = &*self.resources.directory;
+        if !directory.is_real() {
+            return None;
+        }
+        Some(StopFile {
+            directory: directory.path(),
+            group: None,
+            store: identity::store_of(directory).ok()??,
+        })
+    }
+
     /// Returns the writer thread if the log accepts `batch`. An invalid batch poisons the log.
     fn writer_thread_for(&self, batch: &Batch) -> Result<&WriterThread, StorageError> {
         let writer_thread = self.writer_thread.as_ref().ok_or(NOT_ATTACHED)?;
@@ -270,6 +284,14 @@ impl LogStorage for FileLog {
 
     fn needed_repair(&self) -> Repair {
         self.resources.shared.damage.needed_repair(LogId::FIRST)
+    }
+
+    fn stop_record(&self) -> Option<StopRecord> {
+        self.stop_file()?.read()
+    }
+
+    fn set_stop_record(&mut self, record: Option<&StopRecord>) -> Option<String> {
+        self.stop_file()?.set(record)
     }
 
     fn reader(&self) -> FileReader {

@@ -6,22 +6,25 @@ use std::task::{Context, Poll};
 use std::{fs, io};
 
 use consensus_api::{
-    Batch, Identity, LogStorage, NodeId, Recovered, SnapshotStorage, StorageError, WriteSeq,
+    Batch, GroupId, Identity, LogStorage, NodeId, Recovered, SnapshotStorage, StopRecord,
+    StorageError, WriteSeq,
 };
 
 use crate::config::FileLogConfig;
 use crate::disk::read_only::ReadOnlyFolder;
 use crate::format::copy_guard;
 use crate::format::identity::{self, Owner};
+use crate::format::operation::LogId;
 use crate::format::segment;
+use crate::format::stop_file::{SUBDIRECTORY, StopFile};
+use crate::inspect::NO_GROUP;
 use crate::legacy::DirectoryOfHost;
 use crate::log::FileLog;
 use crate::reader::FileReader;
+use crate::snapshots::{FileSnapshots, SnapshotDirectory, directory_name};
 use crate::startup::validation;
 use crate::{recovery, snapshots};
 
-/// The subdirectory for the log, in the data directory of a service that has further files.
-const SUBDIRECTORY: &str = "log";
 const READ_ONLY: StorageError = StorageError::Unsupported {
     what: "this log is open only for reading",
 };
@@ -34,6 +37,10 @@ pub struct StoppedLog {
     log: FileLog,
     owner: Owner,
     is_copy: bool,
+    /// The group that was selected in the directory of a host.
+    group: Option<GroupId>,
+    /// The log that is read. Known once it is attached.
+    id: LogId,
 }
 
 impl StoppedLog {
@@ -79,7 +86,16 @@ impl StoppedLog {
             log,
             owner,
             is_copy,
+            group: None,
+            id: LogId::FIRST,
         })
+    }
+
+    /// Selects the log of `group`. Without a group, the directory of a host is refused.
+    #[must_use]
+    pub const fn in_group(mut self, group: GroupId) -> Self {
+        self.group = Some(group);
+        self
     }
 
     /// Returns the name of the log's cluster.
@@ -121,16 +137,20 @@ impl LogStorage for StoppedLog {
         let (store, is_substitute) = identity::check(directory, identity)?;
         let found = recovery::recover(directory, store, recovery::threads(), None, &mut |_| ());
         let found = found.map_err(|error| error.in_store(Some(store)))?;
-        if found.logs.is_shared() {
+        if found.logs.is_shared() && self.group.is_none() {
             return Err(DirectoryOfHost {
                 path: directory.path().to_owned(),
             }
             .into_error());
         }
-        let outline = found.logs.first.summary.clone();
+        let group = self.group.unwrap_or(GroupId::ZERO);
+        let selected = found.logs.iter().find(|(id, _)| id.group == group);
+        let (id, log) = selected.ok_or(NO_GROUP)?;
+        let outline = log.summary.clone();
+        self.id = id;
         *self.log.resources.shared.logs() = found.logs;
         Ok(Recovered {
-            store,
+            store: id.store(store),
             outline,
             is_substitute,
             notes: found.warnings,
@@ -145,11 +165,28 @@ impl LogStorage for StoppedLog {
         Poll::Ready(Err(READ_ONLY))
     }
 
+    fn stop_record(&self) -> Option<StopRecord> {
+        let file = StopFile {
+            directory: self.log.resources.directory.path(),
+            group: self.group,
+            store: self.id.store(self.owner.store),
+        };
+        file.read()
+    }
+
     fn reader(&self) -> FileReader {
-        self.log.reader()
+        FileReader {
+            log: self.id,
+            ..self.log.reader()
+        }
     }
 
     fn snapshots(&self) -> Box<dyn SnapshotStorage> {
-        self.log.snapshots()
+        let name = (self.id != LogId::FIRST).then(|| directory_name(self.id, self.owner.store));
+        Box::new(FileSnapshots {
+            directory: SnapshotDirectory::new(self.log.resources.directory.clone(), name),
+            log: self.id,
+            ..self.log.file_snapshots()
+        })
     }
 }

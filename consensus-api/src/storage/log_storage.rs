@@ -9,8 +9,8 @@ use async_trait::async_trait;
 
 use crate::health::Findings;
 use crate::{
-    Batch, Entry, Identity, Index, LogSummary, NoSnapshots, Repair, SnapshotStorage, StorageError,
-    StoreId, WriteSeq,
+    Batch, Entry, Identity, Index, LogSummary, NoSnapshots, Repair, SnapshotStorage, StopRecord,
+    StorageError, StoreId, WriteSeq,
 };
 
 /// The result of [`LogStorage::attach`]: the state of the log after recovery.
@@ -150,6 +150,23 @@ pub trait LogStorage: Send + 'static {
     /// work.
     fn needed_repair(&self) -> Repair {
         Repair::default()
+    }
+
+    /// Returns the record that [`set_stop_record`](Self::set_stop_record) has stored last, also in
+    /// an earlier run. Called after [`attach`](Self::attach). The default returns `None`.
+    fn stop_record(&self) -> Option<StopRecord> {
+        None
+    }
+
+    /// Stores the record of a failed command for the operator, or removes the record. The record
+    /// may be lost, because the node stores it again when it stops again. So do not wait for a
+    /// sync.
+    ///
+    /// Returns the command line with which the operator begins a recovery to the record's position,
+    /// if the storage has such a tool. The default stores nothing.
+    fn set_stop_record(&mut self, record: Option<&StopRecord>) -> Option<String> {
+        let _ = record;
+        None
     }
 
     /// Returns a reader that is independent of the writer. Must be cheap. Called after

@@ -5,3 +5,4 @@ pub(crate) mod log_storage;
 pub(crate) mod repair;
 pub(crate) mod simple_log;
 pub(crate) mod snapshot_storage;
+pub(crate) mod stop_record;

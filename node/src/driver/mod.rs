@@ -24,6 +24,7 @@ mod requests;
 mod shutdown;
 pub(crate) mod snapshot_io;
 pub(crate) mod status_publisher;
+mod stop_record;
 mod wall_clock;
 
 use std::collections::BTreeMap;
@@ -49,6 +50,7 @@ use crate::driver::inputs::{Inputs, RequestReceiver};
 use crate::driver::reads::DiskReads;
 use crate::driver::snapshot_io::{ChunkReport, SnapshotIoHandle};
 use crate::driver::status_publisher::StatusPublisher;
+use crate::driver::stop_record::StopRecorder;
 use crate::driver::wall_clock::WallClock;
 use crate::handle::ticket::{ProposalTicket, ReadFn, ReadTicket};
 use crate::host::hosted_group::HostedGroup;
@@ -78,6 +80,7 @@ pub(crate) struct Driver<E: Engine> {
     pub(crate) publisher: StatusPublisher,
     pub(crate) metrics: Metrics,
     health: HealthMonitor,
+    stop_recorder: StopRecorder,
     /// The response channels of pending admin requests, by request ID.
     pub(crate) admin_requests: BTreeMap<u64, oneshot::Sender<Result<(), Error>>>,
     /// The response channels of pending snapshot requests, by request ID.
@@ -157,6 +160,7 @@ impl<E: Engine> Driver<E> {
         replica.set_send_bytes_max(transport.send_bytes_max());
         Self {
             health: HealthMonitor::new(next_periodic_check(&replica, now)),
+            stop_recorder: StopRecorder::new(&log),
             replica,
             log,
             transport,
@@ -378,7 +382,10 @@ impl<E: Engine> Driver<E> {
         let mut has_taken_snapshot = false;
         for feedback in self.inputs.feedback.drain(..) {
             match feedback {
-                Feedback::Applied(index) => self.replica.applied(index),
+                Feedback::Applied(index) => {
+                    self.replica.applied(index);
+                    self.stop_recorder.applied(index, &mut self.log);
+                }
                 Feedback::Digest(index, digest) => self.replica.report_digest(now, index, digest),
                 Feedback::Version(version) => self.replica.version_agreed(version),
                 Feedback::LogTime(time) => self.replica.log_time_passes(now, time),
@@ -393,6 +400,12 @@ impl<E: Engine> Driver<E> {
                     has_taken_snapshot = true;
                 }
                 Feedback::Failed(failure) => self.replica.stop(failure.0),
+                Feedback::FailedAt(position, failure) => {
+                    let committed = self.replica.durable_commit();
+                    let recorder = &mut self.stop_recorder;
+                    let cause = recorder.failed(position, failure, committed, &mut self.log);
+                    self.replica.stop(cause);
+                }
             }
         }
         if has_taken_snapshot {

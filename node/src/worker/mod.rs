@@ -16,7 +16,8 @@ use std::{mem, thread};
 
 use consensus_api::internal::Cancellation;
 use consensus_api::{
-    Entry, Failure, Index, LogTime, NodeId, Snapshot, SnapshotMark, SnapshotStorage, StorageError,
+    ChangePosition, Entry, Failure, Index, LogTime, NodeId, Snapshot, SnapshotMark,
+    SnapshotStorage, StorageError,
 };
 use futures::channel::mpsc::UnboundedSender;
 use replica::internal::{Announcement, AnyApplier, PendingTimer, ReplySink, catch_panic, caught};
@@ -63,6 +64,8 @@ pub(crate) enum Feedback {
     SnapshotTaken(Result<SnapshotMark, String>),
     /// The worker cannot continue, so the node stops.
     Failed(Failure),
+    /// The state machine has failed at this position, so the node stops.
+    FailedAt(ChangePosition, Failure),
 }
 
 /// An applier, with the resources to take and restore snapshots.
@@ -237,7 +240,10 @@ impl Worker {
             }
             Err(failure) => {
                 self.failed = true;
-                feedback.push(Feedback::Failed(failure));
+                feedback.push(match self.applier.failed_at() {
+                    Some(position) => Feedback::FailedAt(position, failure),
+                    None => Feedback::Failed(failure),
+                });
             }
         }
     }

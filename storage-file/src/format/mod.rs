@@ -7,3 +7,4 @@ pub(crate) mod decode_error;
 pub(crate) mod identity;
 pub(crate) mod operation;
 pub(crate) mod segment;
+pub(crate) mod stop_file;

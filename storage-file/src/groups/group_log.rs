@@ -9,13 +9,14 @@ use std::task::{Context, Poll};
 
 use consensus_api::health::Findings;
 use consensus_api::{
-    Batch, DiskSpace, Identity, LogStorage, Recovered, Repair, SnapshotStorage, StorageError,
-    WriteSeq,
+    Batch, DiskSpace, Identity, LogStorage, Recovered, Repair, SnapshotStorage, StopRecord,
+    StorageError, WriteSeq,
 };
 
 use super::shared_log::{Progress, SharedLog, Waiter};
 use super::snapshots::{self, GroupSnapshots};
 use crate::format::operation::LogId;
+use crate::format::stop_file::StopFile;
 use crate::log::rejection_reason;
 use crate::reader::FileReader;
 
@@ -39,6 +40,16 @@ impl GroupLog {
             reported: None,
             is_poisoned: false,
         }
+    }
+
+    /// Returns the file for the group's stop record. A simulated disk has none.
+    fn stop_file(&self) -> Option<StopFile<'_>> {
+        let directory = &self.shared.log.resources.directory;
+        directory.is_real().then(|| StopFile {
+            directory: directory.path(),
+            group: Some(self.id.group),
+            store: self.id.store(self.shared.store),
+        })
     }
 
     fn check(&self) -> Result<(), StorageError> {
@@ -123,6 +134,14 @@ impl LogStorage for GroupLog {
             .shared
             .damage
             .needed_repair(self.id)
+    }
+
+    fn stop_record(&self) -> Option<StopRecord> {
+        self.stop_file()?.read()
+    }
+
+    fn set_stop_record(&mut self, record: Option<&StopRecord>) -> Option<String> {
+        self.stop_file()?.set(record)
     }
 
     fn reader(&self) -> FileReader {

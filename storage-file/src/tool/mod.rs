@@ -5,7 +5,7 @@
 //! remounted read-only. A [`Repair`] changes the directory. Each accepts a data directory whose log
 //! is in the subdirectory `log`.
 
-mod repair;
+pub(crate) mod repair;
 mod report;
 
 use std::io::{self, IsTerminal, Write};

@@ -103,7 +103,7 @@ impl Repair {
 
 /// Returns the directory of the log. Fails unless this process runs as the log's user, because the
 /// node could not open another user's files.
-fn locate(path: &Path) -> Result<PathBuf, StorageError> {
+pub fn locate(path: &Path) -> Result<PathBuf, StorageError> {
     fs::read_dir(path).map_err(StorageError::io("cannot open", path))?;
     let path = StoppedLog::locate(path).ok_or_else(|| no_log(path))?;
     let user = [LOCK, identity::FILE]

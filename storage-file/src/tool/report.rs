@@ -3,7 +3,7 @@
 use consensus_api::{Entry, GroupId, Op, StorageError};
 use serde_json::json;
 
-use crate::inspect::{BatchSummary, SegmentSummary, Verdict, entries_in};
+use crate::inspect::{BatchSummary, SegmentSummary, Stop, Verdict, entries_in};
 
 /// Formats the result of `verify`.
 pub(crate) fn verdict(found: &Verdict, json: bool) -> String {
@@ -31,6 +31,7 @@ pub(crate) fn verdict(found: &Verdict, json: bool) -> String {
             "watermark": summary.watermark.0,
             "notes": found.notes,
             "groups": groups.collect::<Vec<_>>(),
+            "stops": found.stops.iter().map(stop_json).collect::<Vec<_>>(),
         })
         .to_string();
     }
@@ -61,7 +62,27 @@ pub(crate) fn verdict(found: &Verdict, json: bool) -> String {
         text.push_str("\nthe next start will report: ");
         text.push_str(warning);
     }
+    text.extend(found.stops.iter().map(stop_text));
     text
+}
+
+fn stop_json(stop: &Stop) -> serde_json::Value {
+    json!({
+        "group": stop.group.map(|group| group.0), "position": stop.record.position.to_string(),
+        "cause": stop.record.cause, "command": stop.command,
+    })
+}
+
+fn stop_text(stop: &Stop) -> String {
+    let subject = stop
+        .group
+        .map_or_else(|| "the node".to_owned(), |group| format!("group {group}"));
+    format!(
+        "\n{subject} has stopped at position {}: {}\nif every member stops there, go back to the state before it: {}",
+        stop.record.position,
+        program::escaped(&stop.record.cause),
+        program::escaped(&stop.command)
+    )
 }
 
 pub(crate) fn segment(segment: &SegmentSummary, json: bool) -> String {

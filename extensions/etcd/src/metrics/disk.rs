@@ -9,8 +9,8 @@ use consensus_api::internal::lock;
 use node::internal::{Buckets, Histogram};
 use quorate::health::Findings;
 use quorate::storage::{
-    Batch, DiskSpace, Identity, LogStorage, Recovered, Repair, SnapshotStorage, StorageError,
-    WriteSeq,
+    Batch, DiskSpace, Identity, LogStorage, Recovered, Repair, SnapshotStorage, StopRecord,
+    StorageError, WriteSeq,
 };
 
 /// etcd's buckets for syncs and commits, in seconds.
@@ -85,6 +85,14 @@ impl<L: LogStorage> LogStorage for MeteredLog<L> {
 
     fn needed_repair(&self) -> Repair {
         self.log.needed_repair()
+    }
+
+    fn stop_record(&self) -> Option<StopRecord> {
+        self.log.stop_record()
+    }
+
+    fn set_stop_record(&mut self, record: Option<&StopRecord>) -> Option<String> {
+        self.log.set_stop_record(record)
     }
 
     fn reader(&self) -> Self::Reader {

@@ -143,6 +143,7 @@ impl AnyApplier {
             let agreed = agreement
                 .map(|agreement| agreement.version)
                 .unwrap_or_default();
+            let first = self.applied.next();
             self.in_transaction(self.version.highest(agreed), |applier, transaction| {
                 for entry in entries {
                     let mut of_entry = Vec::new();
@@ -159,6 +160,11 @@ impl AnyApplier {
                     }
                 }
                 Ok(())
+            })
+            .inspect_err(|_| {
+                if agreement.is_some() {
+                    self.migration_failed(first, agreed);
+                }
             })?;
             self.cancellation.check()?;
             if let Some(last) = entries.last() {

@@ -19,7 +19,7 @@ use crate::reply::{Reply, ReplySink};
 /// Applies the commands of a state machine of any type.
 pub trait Executor {
     /// Applies the commands of `entry`, and returns the number of responses. `current` holds the
-    /// context of the first command, and afterwards the context of the last command that was read.
+    /// context of the first command, and afterwards that of the first command without a response.
     /// Fails before the next command once `interruption` is cancelled.
     fn execute_entry(
         &mut self,
@@ -119,8 +119,13 @@ impl<T: Target> Executor for T {
             responded += 1;
             replies.send(Reply::Answer(&mut Some(response)));
         };
-        catch_panic(|| self.apply_commands(commands, reply))?;
-        Ok(responded)
+        let applied = catch_panic(|| self.apply_commands(commands, reply));
+        // `apply_batch` may read commands ahead of the command that it applies.
+        current.set(ApplyContext {
+            offset: responded,
+            ..current.get()
+        });
+        applied.map(|()| responded)
     }
 
     fn execute_in_session(

@@ -11,6 +11,7 @@ mod control;
 pub(crate) mod disk;
 pub(crate) mod divergence;
 mod executor;
+mod failure;
 pub(crate) mod identity;
 pub(crate) mod initial_snapshot;
 pub(crate) mod machine;
@@ -98,6 +99,8 @@ pub struct AnyApplier<M: ?Sized = dyn AnyMachine> {
     /// The digest of the restored snapshot, if the initial members have to compare it. Otherwise
     /// zero.
     stored_digest: [u8; 16],
+    /// The position at which the state machine has failed.
+    failed_at: Option<ChangePosition>,
     /// Ends the applier's work once the node has stopped.
     cancellation: Cancellation,
     /// The state machine. It is the last field, so that a reference to the applier coerces to the
@@ -120,6 +123,7 @@ impl<S: StateMachine> AnyApplier<S> {
             origin: SharedOrigin::default(),
             machine_cluster: StateMachine::cluster_id(&machine),
             stored_digest: [0; 16],
+            failed_at: None,
             cancellation: Cancellation::default(),
             version: ClusterVersion::default(),
             supported_version: ClusterVersion::with_machine(machine.machine_version()),
@@ -278,7 +282,7 @@ impl AnyApplier {
                 self.membership =
                     Membership::decode(&entry.body).map_err(|error| Failure(error.to_string()))?;
                 self.pass_members(at, transaction)
-                    .map_err(|failure| apply_failure(at, &failure.0))?;
+                    .map_err(|failure| self.fail_at(at, &failure.0))?;
             }
             _ if self.is_persisted(entry.index) => {}
             EntryKind::Commands => self.apply_commands(entry, transaction, replies)?,
@@ -312,12 +316,13 @@ impl AnyApplier {
             self.origin.get_or_init(|| Origin { id, initial: None });
         }
         self.store_cluster_id()?;
-        self.announce_version()?;
+        self.announce_version()
+            .map_err(|failure| self.fail_at(at, &failure.0))?;
         self.have_members_changed = true;
         // The new version may be the first whose state machine wants the members.
         if !self.control.labels.is_empty() {
             self.pass_members(at, transaction)
-                .map_err(|failure| apply_failure(at, &failure.0))?;
+                .map_err(|failure| self.fail_at(at, &failure.0))?;
         }
         Ok(())
     }
@@ -350,7 +355,7 @@ impl AnyApplier {
             None => &mut self.machine,
         };
         let applied = executor.execute_entry(entry, &current, interruption, replies);
-        let responded = applied.map_err(|failure| apply_failure(current.get(), &failure.0))?;
+        let responded = applied.map_err(|failure| self.fail_at(current.get(), &failure.0))?;
         if responded == entry.count {
             return Ok(());
         }
@@ -358,7 +363,7 @@ impl AnyApplier {
             "the state machine gave {responded} responses to {} commands",
             entry.count
         );
-        Err(apply_failure(current.get(), &cause))
+        Err(self.fail_at(current.get(), &cause))
     }
 
     /// Applies an entry of session requests.
@@ -373,10 +378,10 @@ impl AnyApplier {
                 self.cancellation.check()?;
             }
             let at = self.context_at(entry, offset);
-            let command = command.map_err(|error| apply_failure(at, &error.to_string()))?;
+            let command = command.map_err(|error| self.fail_at(at, &error.to_string()))?;
             let response = self.apply_in_session(entry, at, command, transaction);
             replies.send(Reply::Session(
-                response.map_err(|failure| apply_failure(at, &failure.0))?,
+                response.map_err(|failure| self.fail_at(at, &failure.0))?,
             ));
         }
         Ok(())
@@ -711,12 +716,4 @@ fn panic_failure(message: &str) -> Failure {
         ""
     };
     Failure(format!("the state machine panicked: {message}{remedy}"))
-}
-
-/// Returns the failure that stops the node at the command `at`.
-fn apply_failure(at: ApplyContext, cause: &str) -> Failure {
-    Failure(format!(
-        "entry {} command {} could not be applied: {cause}; the node stops here at every start, until its state machine can apply the command",
-        at.index, at.offset
-    ))
 }

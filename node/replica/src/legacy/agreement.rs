@@ -61,6 +61,11 @@ impl Agreement {
     }
 }
 
+/// Returns whether `entry` agrees on a cluster version.
+pub fn is_agreement(entry: &Entry) -> bool {
+    Agreement::in_entry(entry).is_some()
+}
+
 impl ClusterVersion {
     /// Returns the body of the `Sessions` entry that agrees on this version. A cluster without an
     /// ID adopts the `id` in its first agreement entry.

@@ -19,6 +19,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             && self.log.writes.is_idle()
     }
 
+    /// Returns the highest index that is both committed and durable on this node.
+    #[doc(hidden)]
+    pub fn durable_commit(&self) -> Index {
+        self.log.durable_commit()
+    }
+
     /// Returns whether a log write is in flight.
     pub fn is_writing(&self) -> bool {
         self.log.writes.is_writing()

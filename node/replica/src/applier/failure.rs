@@ -1,0 +1,45 @@
+//! The position at which the state machine has failed.
+//!
+//! The *applier* owns the state machine, and applies committed entries to it. The *agreed version*
+//! is the version that all members support, as the log records it.
+
+use consensus_api::{ApplyContext, ChangePosition, Failure, Index};
+
+use crate::applier::AnyApplier;
+use crate::cluster_version::ClusterVersion;
+
+impl AnyApplier {
+    /// Returns the position at which the state machine has failed, after applying has returned a
+    /// [`Failure`]. No command from that position on has got a response. Returns `None` for any
+    /// other cause, such as a cancellation or a failed commit.
+    pub fn failed_at(&self) -> Option<ChangePosition> {
+        self.failed_at.filter(|_| !self.cancellation.is_cancelled())
+    }
+
+    /// Returns the position after the last applied command, or a later position.
+    pub const fn commands_end(&self) -> ChangePosition {
+        self.commands_end
+    }
+
+    /// Records that the state machine has failed at `at`, and returns the failure that stops the
+    /// node.
+    #[cold]
+    pub(super) fn fail_at(&mut self, at: ApplyContext, cause: &str) -> Failure {
+        self.failed_at = Some(at.into());
+        Failure(format!(
+            "entry {} command {} could not be applied: {cause}; the node stops here at every start, until its state machine can apply the command",
+            at.index, at.offset
+        ))
+    }
+
+    /// Records the failure of the transaction that begins with the agreement on `version` in entry
+    /// `index`. A database migrates in that transaction, outside of any command.
+    #[cold]
+    pub(super) fn migration_failed(&mut self, index: Index, version: ClusterVersion) {
+        // A program that is too old needs an upgrade, not a recovery.
+        if self.supported_version.highest(version) == self.supported_version {
+            self.failed_at
+                .get_or_insert(ChangePosition { index, offset: 0 });
+        }
+    }
+}
