@@ -19,3 +19,5 @@ pub use crate::metrics::exposition::{Exposition, Family};
 pub use crate::metrics::histogram::{Buckets, Histogram};
 pub use crate::metrics::{MetricFamily, MetricSample};
 pub use crate::start::launch::CompiledEngine;
+pub use crate::start::restore_history::{NewLog, Restore};
+pub use crate::worker::block_on::{block_on, run_on_thread};

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use consensus_api::StorageError;
 use durable::Access;
 
-use crate::offline::destination::{check_empty, names_in};
+use crate::offline::destination::{Destination, check_empty, names_in};
 use crate::offline::error::OfflineError;
 
 /// Prefixes of the subdirectories that hold a database, and a received copy that is not installed
@@ -54,8 +54,16 @@ impl DatabaseCopy {
         check_empty(&self.to)
     }
 
+    /// Copies the databases, and removes the created files again after a failure.
+    pub(super) fn run_or_undo(&self) -> Result<(), StorageError> {
+        let destination = Destination::new(&self.to)?;
+        self.run()?;
+        destination.keep();
+        Ok(())
+    }
+
     /// Copies the databases durably. Each gets its name only once it is complete.
-    pub(super) fn run(&self) -> Result<(), StorageError> {
+    fn run(&self) -> Result<(), StorageError> {
         durable::create_directory(&self.to, Access::OwnerOnly).map_err(storage_error)?;
         let incomplete = self.to.join(INCOMPLETE);
         let names = names_in(&self.from)?;

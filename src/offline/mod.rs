@@ -19,6 +19,9 @@
 //! | recover from a survivor's directory | [`Survivor::unsafe_bootstrap`] |
 //! | recover from it without the state machine | [`Survivor::unsafe_bootstrap_deferred`] |
 //! | recover from a survivor in your own storage | [`UnsafeRecovery`](crate::admin::UnsafeRecovery) |
+//! | restore the state before a position or a time | [`restore_until`] |
+//! | restore it without the state machine | [`restore_until_deferred`] |
+//! | restore it into one group of a host | [`restore_group_until`] |
 //! | move a stopped cluster to another engine | [`change_engine`](crate::admin::change_engine) |
 //!
 //! # Examples
@@ -40,6 +43,7 @@ mod destination;
 mod error;
 pub(crate) mod front_end;
 mod new_member;
+mod replaced_log;
 mod survivor;
 mod until;
 
@@ -54,7 +58,7 @@ pub use self::destination::check_empty;
 pub use self::error::OfflineError;
 pub use self::new_member::NewMember;
 pub use self::survivor::Survivor;
-pub use self::until::{restore_until, restore_until_deferred};
+pub use self::until::{restore_group_until, restore_until, restore_until_deferred};
 use crate::StateMachine;
 
 /// The engines of this build.

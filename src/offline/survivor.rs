@@ -6,8 +6,8 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use consensus_api::{Entry, GroupId, Index, NodeId, StateMachine, StoreId};
-use node::internal::{Base, History, HistoryError, HistoryInfo, Until};
+use consensus_api::{ChangePosition, Entry, GroupId, Index, NodeId, StateMachine, StoreId};
+use node::internal::{Base, History, HistoryError, HistoryInfo, Loss, Until};
 use node::{EngineKind, UnsafeRecovery};
 use storage_file::StoppedLog;
 
@@ -18,12 +18,13 @@ use crate::offline::new_member::NewMember;
 
 /// The log of a stopped member. No file of it is changed, so it may be a copy, or on a read-only
 /// disk. Its `Display` output says what the log holds, and what may be lost. [`UnsafeRecovery`]
-/// explains the risk.
+/// explains the risk. It is also a [`History`], from which a past state can be restored.
 #[derive(Debug)]
 pub struct Survivor {
     log: UnsafeRecovery<EngineKind, StoppedLog>,
     directory: PathBuf,
-    cluster: String,
+    info: HistoryInfo,
+    group: Option<GroupId>,
     node: NodeId,
     engine: EngineKind,
     is_copy: bool,
@@ -36,7 +37,21 @@ impl Survivor {
     /// [`OfflineError`] if there is no log, if a node uses it, if it is damaged, or if this build
     /// lacks its engine.
     pub async fn open(directory: impl AsRef<Path>) -> Result<Self, OfflineError> {
-        let directory = directory.as_ref();
+        Self::open_log(directory.as_ref(), None).await
+    }
+
+    /// Opens one group of the stopped host in `directory`, like [`open`](Self::open).
+    ///
+    /// # Errors
+    /// As for [`open`](Self::open), or if the host lacks the group.
+    pub async fn open_group(
+        directory: impl AsRef<Path>,
+        group: GroupId,
+    ) -> Result<Self, OfflineError> {
+        Self::open_log(directory.as_ref(), Some(group)).await
+    }
+
+    async fn open_log(directory: &Path, group: Option<GroupId>) -> Result<Self, OfflineError> {
         names_in(directory)?;
         let Some(directory) = StoppedLog::locate(directory) else {
             return Err(OfflineError::directory(
@@ -44,7 +59,10 @@ impl Survivor {
                 "holds no log; name the data directory of a surviving member",
             ));
         };
-        let log = StoppedLog::open(&directory)?;
+        let mut log = StoppedLog::open(&directory)?;
+        if let Some(group) = group {
+            log = log.in_group(group);
+        }
         let Some(engine) = crate::offline::engine_named(log.engine_name()) else {
             let problem = format!(
                 "holds a log of the engine {}, which this program was built without",
@@ -56,25 +74,16 @@ impl Survivor {
         let node = log.node();
         let is_copy = log.is_copy();
         let log = UnsafeRecovery::open_with_engine(engine, &cluster, node, log).await?;
+        let info = log.history().info().clone();
         Ok(Self {
             log,
             directory,
-            cluster,
+            info,
+            group,
             node,
             engine,
             is_copy,
         })
-    }
-
-    /// Opens one group of the stopped host in `directory`, like [`open`](Self::open).
-    ///
-    /// # Errors
-    /// As for [`open`](Self::open), or if the host lacks the group.
-    pub async fn open_group(
-        directory: impl AsRef<Path>,
-        group: GroupId,
-    ) -> Result<Self, OfflineError> {
-        todo!("{} {group}", directory.as_ref().display())
     }
 
     /// Returns the inspected log, with its store ID, its last index and its membership.
@@ -89,7 +98,12 @@ impl Survivor {
 
     /// Returns the name of the old cluster.
     pub fn cluster(&self) -> &str {
-        &self.cluster
+        self.info.cluster.as_str()
+    }
+
+    /// Returns the group that [`open_group`](Self::open_group) has selected.
+    pub const fn group(&self) -> Option<GroupId> {
+        self.group
     }
 
     /// Returns the survivor's node ID.
@@ -105,6 +119,45 @@ impl Survivor {
     /// Returns whether the directory is a copy of the member's directory.
     pub const fn is_copy(&self) -> bool {
         self.is_copy
+    }
+
+    /// Returns what a restore up to `until` leaves out, like [`Loss::of`]. Also refuses an end that
+    /// the survivor's database may have passed. Blocks.
+    ///
+    /// # Errors
+    /// [`HistoryError`] with the positions that can be reached.
+    pub fn loss(&self, until: Until) -> Result<Loss, HistoryError> {
+        let loss = Loss::of(&mut self.log.history(), until);
+        if !self.log.needs_database() {
+            return loss;
+        }
+        // A failed transaction is rolled back. Without a failure, the database may hold every
+        // entry, because the stored commit index lags.
+        let applied = self
+            .log
+            .stop_record()
+            .map_or(self.log.last(), |stop| stop.position.index.prev());
+        let earliest = ChangePosition::after_entry(applied);
+        let cause = match loss {
+            Ok(loss) if loss.from < earliest => {
+                format!("the state on disk may have passed {until}, and cannot go back")
+            }
+            Err(HistoryError::Unreachable { cause, .. }) => cause,
+            loss => return loss,
+        };
+        Err(HistoryError::Unreachable {
+            cause,
+            ranges: vec![(earliest, ChangePosition::after_entry(self.log.last()))],
+            remedy: Some("restore a backup or an archive".to_owned()),
+        })
+    }
+
+    /// Checks the operator's confirmation, which must be the survivor's store ID.
+    ///
+    /// # Errors
+    /// [`OfflineError`] with the survivor's store ID.
+    pub fn check_acceptance(&self, loss_accepted_of: &str) -> Result<(), OfflineError> {
+        Ok(self.log.check_acceptance(parse_store(loss_accepted_of))?)
     }
 
     /// Recovers from a lost quorum, for a program that has the state machine.
@@ -159,11 +212,7 @@ impl Survivor {
                 parse_store(loss_accepted_of),
             )
             .await?;
-        if let Some(database) = database {
-            let destination = Destination::new(&database.to)?;
-            database.run()?;
-            destination.keep();
-        }
+        database.map_or(Ok(()), DatabaseCopy::run_or_undo)?;
         destination.keep();
         Ok(())
     }
@@ -172,15 +221,15 @@ impl Survivor {
 /// The log's newest snapshot, and its entries up to the first gap.
 impl History for Survivor {
     fn info(&self) -> &HistoryInfo {
-        todo!()
+        &self.info
     }
 
-    fn base(&mut self, _: Until) -> Result<Base, HistoryError> {
-        todo!()
+    fn base(&mut self, until: Until) -> Result<Base, HistoryError> {
+        self.log.history().base(until)
     }
 
-    fn entries(&mut self, _: Index) -> Result<Vec<Entry>, HistoryError> {
-        todo!()
+    fn entries(&mut self, first: Index) -> Result<Vec<Entry>, HistoryError> {
+        self.log.history().entries(first)
     }
 }
 

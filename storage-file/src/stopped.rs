@@ -113,6 +113,12 @@ impl StoppedLog {
         &self.owner.engine
     }
 
+    /// Returns the groups that have a log in the directory, once the log is attached.
+    pub fn groups(&self) -> Vec<GroupId> {
+        let logs = self.log.resources.shared.logs();
+        logs.iter().map(|(id, _)| id.group).collect()
+    }
+
     /// Returns whether the directory was copied or moved since the node last wrote to it.
     pub const fn is_copy(&self) -> bool {
         self.is_copy

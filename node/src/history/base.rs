@@ -4,13 +4,18 @@
 //! the cluster ID, with the digest of the cluster's initial state.
 
 use std::fmt;
-use std::io::{self, Read};
+use std::io::{self, BufReader, Read};
+use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus_api::{Failure, Index, LogSummary, LogTime, Membership, NodeId, SnapshotMark};
+use consensus_api::{
+    Failure, Index, LogSummary, LogTime, Membership, NodeId, SNAPSHOT_CHUNK_BYTES_MAX,
+    SnapshotMark, SnapshotReader,
+};
 use replica::internal::{AnyApplier, StoredOrigin};
 
 use crate::history::HistoryError;
+use crate::worker::block_on::block_on;
 
 /// The state of a [`History`](super::History) at which a replay begins: a snapshot, or the state
 /// machine's initial state.
@@ -81,5 +86,28 @@ impl Base {
 impl fmt::Debug for BaseSnapshot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("BaseSnapshot").field(&self.mark).finish()
+    }
+}
+
+/// Returns a blocking reader of `snapshot` from `offset` on, which can move to another thread.
+pub(crate) fn read_snapshot(snapshot: Arc<dyn SnapshotReader>, offset: u64) -> impl Read + Send {
+    BufReader::with_capacity(SNAPSHOT_CHUNK_BYTES_MAX, SnapshotBytes { snapshot, offset })
+}
+
+struct SnapshotBytes {
+    snapshot: Arc<dyn SnapshotReader>,
+    offset: u64,
+}
+
+impl Read for SnapshotBytes {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        if self.offset >= self.snapshot.len() {
+            return Ok(0);
+        }
+        let bytes_max = out.len().min(SNAPSHOT_CHUNK_BYTES_MAX);
+        let chunk = block_on(self.snapshot.read_at(self.offset, bytes_max));
+        let len = (&chunk.map_err(io::Error::other)?[..]).read(out)?;
+        self.offset += len as u64;
+        Ok(len)
     }
 }

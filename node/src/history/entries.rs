@@ -1,5 +1,6 @@
 //! [`entries_until`]: the entries of a history up to an end, which may lie within an entry.
 
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{ChangePosition, Entry, Index, record};
 
 use crate::history::{History, HistoryError, Until};
@@ -32,6 +33,12 @@ impl<H: History> EntriesUntil<H> {
     /// Returns the first position that has not been yielded.
     pub const fn next_position(&self) -> ChangePosition {
         self.next
+    }
+
+    /// Reads and drops all remaining entries. Returns the first position that the end excludes.
+    pub(crate) fn find_end(mut self) -> Result<ChangePosition, HistoryError> {
+        self.try_for_each(|piece| piece.map(drop))?;
+        Ok(self.next)
     }
 
     /// Reads the next piece. It is empty at the end.
@@ -88,6 +95,9 @@ impl<H: History> Iterator for EntriesUntil<H> {
 
 /// Returns `entry` with only its first `count` commands.
 fn cut(mut entry: Entry, count: u32) -> Entry {
+    if mutated("node/restore-keeps-whole-entry") {
+        return entry;
+    }
     let kept = entry.commands().take(count as usize).flatten();
     let len = kept.map(|command| size_of::<u32>() + command.len()).sum();
     entry.body.truncate(len);

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use consensus_api::internal::{Explain, Explanation};
-use consensus_api::{ChangePosition, Failure, StartError, StorageError};
+use consensus_api::{ChangePosition, Failure, NodeId, StartError, StorageError};
 
 use crate::backup::BackupError;
 
@@ -29,6 +29,19 @@ pub enum HistoryError {
     Source(String),
     /// The state machine cannot restore the base, or cannot apply an entry.
     State(Failure),
+}
+
+impl HistoryError {
+    /// Converts this error for the functions that return a [`StartError`] about the log of `node`.
+    pub(crate) fn into_start_error(self, node: NodeId) -> StartError {
+        match self {
+            Self::Log(error) => error,
+            error => StartError::Log {
+                node,
+                problem: error.to_string(),
+            },
+        }
+    }
 }
 
 impl Explain for HistoryError {

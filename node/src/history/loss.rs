@@ -1,8 +1,12 @@
 //! [`Loss`]: the part of a history that a restore leaves out.
+//!
+//! *Log time* is the timestamp of entries, which is equal on all nodes.
 
 use std::fmt;
 
-use consensus_api::ChangePosition;
+use bytes::Bytes;
+use consensus_api::{ChangePosition, Entry, EntryKind, Index, LogTime, SessionOp};
+use replica::internal::{InternalRequest, is_agreement};
 
 use crate::history::{History, HistoryError, Until, entries_until};
 
@@ -13,6 +17,31 @@ use crate::history::{History, HistoryError, Until, entries_until};
 pub struct Loss {
     /// The first position that is left out. As an [`Until`], it gives the same state.
     pub from: ChangePosition,
+    /// The number of entries that are left out, as a whole or in part.
+    pub entries: u64,
+    /// The number of commands that are left out, including those of timers and the retries of
+    /// sessions.
+    pub commands: u64,
+    /// The log times of the first and the last of these commands.
+    pub times: Option<(LogTime, LogTime)>,
+    /// The error that ended the count, if the history continues after a gap or after damage.
+    pub unreadable: Option<HistoryError>,
+    /// The highest index that the history knows to be committed.
+    committed: Index,
+    /// The kind of the item at `from`, if the operator has named that position.
+    first: Option<Item>,
+}
+
+/// The kinds of items at a position.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Item {
+    Command,
+    SessionCommand,
+    Timer,
+    /// A change of the members, or of their labels.
+    Members,
+    Agreement,
+    Other,
 }
 
 impl Loss {
@@ -22,16 +51,138 @@ impl Loss {
     /// [`HistoryError`] if the history does not reach `until`.
     pub fn of(history: &mut dyn History, until: Until) -> Result<Self, HistoryError> {
         let base = history.base(until)?.index();
-        let mut kept = entries_until(history, base, until);
-        kept.try_for_each(|piece| piece.map(drop))?;
-        Ok(Self {
-            from: kept.next_position(),
-        })
+        let from = entries_until(&mut *history, base, until).find_end()?;
+        let mut loss = Self {
+            from,
+            entries: 0,
+            commands: 0,
+            times: None,
+            unreadable: None,
+            committed: history.info().committed,
+            first: None,
+        };
+        for piece in entries_until(history, from.index.prev(), Until::End) {
+            match piece {
+                Ok(entries) => entries.iter().for_each(|entry| loss.add(entry)),
+                Err(error) => loss.unreadable = Some(error),
+            }
+        }
+        loss.first = loss.first.filter(|_| until == Until::Position(from));
+        Ok(loss)
+    }
+
+    /// Returns the index of the last entry that is kept, as a whole or in part.
+    pub const fn last_kept(&self) -> Index {
+        last_before(self.from)
+    }
+
+    fn add(&mut self, entry: &Entry) {
+        let kept = if self.entries == 0 {
+            self.from.offset
+        } else {
+            0
+        };
+        self.entries += 1;
+        for item in items(entry).into_iter().skip(kept as usize) {
+            self.first.get_or_insert(item);
+            if matches!(item, Item::Command | Item::SessionCommand | Item::Timer) {
+                self.commands += 1;
+                let (_, last) = self.times.get_or_insert((entry.time, entry.time));
+                *last = entry.time.max(*last);
+            }
+        }
+    }
+}
+
+/// Returns the index of the last entry that has a part before `position`.
+pub(crate) const fn last_before(position: ChangePosition) -> Index {
+    if position.offset == 0 {
+        position.index.prev()
+    } else {
+        position.index
+    }
+}
+
+/// Returns the item at each offset of `entry`.
+fn items(entry: &Entry) -> Vec<Item> {
+    let commands = entry.commands().flatten();
+    match entry.kind {
+        _ if is_agreement(entry) => vec![Item::Agreement],
+        EntryKind::Commands => commands.map(|_| Item::Command).collect(),
+        EntryKind::Sessions => commands.map(session_item).collect(),
+        EntryKind::Membership => vec![Item::Members],
+        EntryKind::Noop | EntryKind::Digest => vec![Item::Other],
+    }
+}
+
+fn session_item(mut request: Bytes) -> Item {
+    let Ok(op) = SessionOp::decode(&mut request) else {
+        return Item::Other;
+    };
+    match (InternalRequest::decode(op), op) {
+        (Some(InternalRequest::Timer { .. }), _) => Item::Timer,
+        (Some(InternalRequest::Announcement), _) => Item::Members,
+        (None, SessionOp::Command { .. }) => Item::SessionCommand,
+        _ => Item::Other,
+    }
+}
+
+impl Item {
+    /// Describes how an item of this kind can return in the restored cluster.
+    const fn recurrence(self) -> Option<&'static str> {
+        match self {
+            Self::SessionCommand => Some(
+                "a command in a session. Its client may retry it, and the new cluster would apply the retry: stop that client first",
+            ),
+            Self::Timer => Some(
+                "the command of a timer. The timer fires again at the start: to prevent that, choose the position of the command that has set it",
+            ),
+            Self::Members => Some(
+                "a change of the members or their labels. The new cluster calls `members_changed` again, with its own members",
+            ),
+            Self::Agreement => Some(
+                "the agreement on a new version. Start the members with the program from before the upgrade, or they agree on it again",
+            ),
+            Self::Command | Self::Other => None,
+        }
     }
 }
 
 impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Everything from position {} on is lost.", self.from)
+        let Self {
+            from,
+            entries,
+            commands,
+            ..
+        } = self;
+        write!(f, "If the state before position {from} is restored:")?;
+        write!(
+            f,
+            "\n* everything from there on is lost; this source has {commands} commands of it, in {entries} entries"
+        )?;
+        if let Some((first, last)) = self.times {
+            write!(
+                f,
+                ",\n  proposed from {} to {}",
+                Until::Time(first),
+                Until::Time(last)
+            )?;
+        }
+        if let Some(error) = &self.unreadable {
+            write!(f, "\n* more may follow: {error}")?;
+        }
+        if self.committed < self.last_kept() {
+            write!(
+                f,
+                "\n* entries {} to {} take effect, though this member does not know them to be committed; prefer a member that does",
+                self.committed.next(),
+                self.last_kept()
+            )?;
+        }
+        match self.first.and_then(Item::recurrence) {
+            Some(recurrence) => write!(f, "\n* position {from} is {recurrence}"),
+            None => Ok(()),
+        }
     }
 }

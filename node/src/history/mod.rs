@@ -5,10 +5,11 @@
 //! requested end.
 
 mod backup;
-mod base;
+pub(crate) mod base;
 mod entries;
 mod error;
 mod loss;
+mod timestamp;
 mod until;
 
 use consensus_api::{ClusterName, Entry, Index};
@@ -18,6 +19,7 @@ pub use self::base::Base;
 pub use self::entries::{EntriesUntil, entries_until};
 pub use self::error::HistoryError;
 pub use self::loss::Loss;
+pub(crate) use self::loss::last_before;
 pub use self::until::{ParseUntilError, Until};
 
 /// A source of past states of a cluster, and of the entries that followed them. All methods block,

@@ -4,9 +4,15 @@
 
 use std::fmt;
 use std::str::FromStr;
+use std::time::Duration;
 
-use consensus_api::{ChangePosition, Index, LogTime};
+use consensus_api::internal::parse_duration;
+use consensus_api::{ChangePosition, Clock, Index, LogTime};
 use thiserror::Error;
+
+use crate::backup::Utc;
+use crate::history::timestamp::{TimestampError, parse_timestamp};
+use crate::system_clock::SystemClock;
 
 /// The point at which a replay or a restore ends. The point itself is always excluded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -53,7 +59,10 @@ impl fmt::Display for Until {
         match self {
             Self::End => f.write_str("end"),
             Self::Position(position) => position.fmt(f),
-            Self::Time(time) => crate::backup::Utc(*time).fmt(f),
+            Self::Time(time) => {
+                let seconds = Utc(*time).to_string();
+                write!(f, "{}.{:03}Z", seconds.trim_end_matches('Z'), time.0 % 1000)
+            }
         }
     }
 }
@@ -67,16 +76,126 @@ pub struct ParseUntilError {
 }
 
 /// Parses `end`, a position (`17.2`, `17`), a time with its zone (`2027-01-02T08:58:44Z`), or an age
-/// (`5m ago`).
+/// by this machine's clock (`5m ago`).
 impl FromStr for Until {
     type Err = ParseUntilError;
 
     fn from_str(text: &str) -> Result<Self, ParseUntilError> {
-        text.parse()
-            .map(Self::Position)
-            .map_err(|_| ParseUntilError {
-                text: text.to_owned(),
-                remedy: "use a position, such as 17.2",
-            })
+        parse(text, SystemClock::new().wall()).map_err(|remedy| ParseUntilError {
+            text: text.to_owned(),
+            remedy,
+        })
+    }
+}
+
+const FORMS: &str = "use a position such as 17.2, a time such as 2027-01-02T08:58:44Z, or an age such as \"5m ago\"";
+const ADD_ZONE: &str = "add the time zone: Z for UTC, or an offset such as +01:00";
+
+/// Parses `text` at the time `now`. The error is the remedy.
+fn parse(text: &str, now: LogTime) -> Result<Until, &'static str> {
+    let text = text.trim().to_ascii_lowercase();
+    if text == "end" {
+        return Ok(Until::End);
+    }
+    if let Ok(index) = text.parse() {
+        let index = Index(index);
+        return Ok(Until::Position(ChangePosition { index, offset: 0 }));
+    }
+    if let Ok(position) = text.parse() {
+        return Ok(Until::Position(position));
+    }
+    if let Some(age) = text.strip_suffix("ago") {
+        let has_unit = age.trim_end().ends_with(char::is_alphabetic);
+        let age = parse_duration(age, Duration::ZERO).filter(|_| has_unit);
+        let millis = u64::try_from(age.ok_or(FORMS)?.as_millis()).unwrap_or(u64::MAX);
+        return Ok(Until::Time(LogTime(now.0.saturating_sub(millis))));
+    }
+    match parse_timestamp(&text) {
+        Ok(time) => Ok(Until::Time(time)),
+        Err(TimestampError::NoZone) => Err(ADD_ZONE),
+        Err(TimestampError::Malformed) => Err(FORMS),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use consensus_api::Prng;
+
+    use super::*;
+
+    /// 2027-01-02T08:58:44Z.
+    const NOW: LogTime = LogTime(1_798_880_324_000);
+
+    #[test]
+    fn until_in_usual_forms_parses_exactly() {
+        let position = |index, offset| {
+            let index = Index(index);
+            Until::Position(ChangePosition { index, offset })
+        };
+        let time = |millis| Until::Time(LogTime(NOW.0.saturating_add_signed(millis)));
+        for (text, until) in [
+            ("17.2", position(17, 2)),
+            (" 17\r", position(17, 0)),
+            ("END", Until::End),
+            ("2027-01-02T08:58:44Z", time(0)),
+            ("2027-01-02 08:58:44 UTC", time(0)),
+            ("2027-01-02 09:58:44.25+01:00", time(250)),
+            ("2027-01-02T03:28:44,000000001-0530", time(1)),
+            ("2027-01-02 10:58 +02", time(-44_000)),
+            ("5m ago", time(-300_000)),
+            ("1 hour 30 MIN ago", time(-5_400_000)),
+        ] {
+            assert_eq!(parse(text, NOW), Ok(until), "{text}");
+        }
+    }
+
+    #[test]
+    fn until_invalid_text_names_remedy() {
+        for text in [
+            "2027-01-02 08:58:44",
+            "2027-01-02T08:58",
+            "2027-01-02 08:58:44 CET",
+        ] {
+            assert_eq!(parse(text, NOW), Err(ADD_ZONE), "{text}");
+        }
+        for text in [
+            "",
+            "17.",
+            "-1",
+            "5 ago",
+            "5m",
+            "08:58",
+            "2027-01-02",
+            "2027-02-29T00:00Z",
+            "2027-01-02T24:00Z",
+            "2027-01-02T08:58+25:00",
+            "1969-12-31T23:59Z",
+        ] {
+            assert_eq!(parse(text, NOW), Err(FORMS), "{text}");
+        }
+    }
+
+    #[test]
+    fn until_random_time_in_any_zone_round_trips_and_damage_never_panics() {
+        const DAY_MILLIS: u64 = 86_400_000;
+        for seed in 0..2000 {
+            let mut random = Prng(seed);
+            let time = DAY_MILLIS + random.below(200_000 * DAY_MILLIS);
+            let until = Until::Time(LogTime(time));
+            assert_eq!(parse(&until.to_string(), NOW), Ok(until), "seed {seed}");
+            let minutes = random.below(24 * 60);
+            let (sign, local) = if seed % 2 == 0 {
+                ('+', time + minutes * 60_000)
+            } else {
+                ('-', time - minutes * 60_000)
+            };
+            let zone = format!("{sign}{:02}:{:02}", minutes / 60, minutes % 60);
+            let mut text = Until::Time(LogTime(local)).to_string().replace('Z', &zone);
+            assert_eq!(parse(&text, NOW), Ok(until), "seed {seed}");
+            let at = random.below(text.len() as u64) as usize;
+            let signs = ["", "9", "99999999999999999999", "-", ":", " ", "\u{e9}"];
+            text.replace_range(at..=at, signs[random.below(7) as usize]);
+            let _ = parse(&text, NOW);
+        }
     }
 }

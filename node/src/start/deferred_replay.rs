@@ -1,4 +1,4 @@
-//! The *deferred replay*: a recovery from a lost quorum by a program that lacks the service's state
+//! The *deferred replay*: a recovery or a restore by a program that lacks the service's state
 //! machine.
 //!
 //! That program cannot apply the survivor's entries. So it stores them, with the survivor's
@@ -11,40 +11,69 @@
 //! snapshot's *mark* names its last entry, and the membership as of that entry.
 
 use std::io::{self, Read, Write};
-use std::thread;
+use std::sync::Arc;
+use std::{iter, thread};
 
 use bytes::{Buf, BufMut, Bytes};
 use consensus_api::{
-    Entry, Failure, Generation, Index, LogSummary, Membership, NodeId, SnapshotMark,
+    ChangePosition, Entry, Generation, Index, LogTime, Membership, NodeId, SnapshotMark,
     SnapshotReader, SnapshotStorage, StartError, record,
 };
-use replica::internal::StoredOrigin;
 use tokio::runtime::Handle;
 
+use crate::history::base::{BaseSnapshot, read_snapshot};
+use crate::history::{Base, HistoryError};
 use crate::start::change_engine::refuse;
 use crate::start::machine::StartingMachine;
-use crate::start::replay::Replay;
+use crate::start::replay::{End, Replay};
 use crate::worker::block_on::ReadSnapshot;
 use crate::worker::fallback_runtime::FallbackRuntime;
 
 /// Takes the place of a snapshot's format number, so that releases without deferred replays refuse
 /// the file.
 const MAGIC: &[u8; 8] = b"QRMREPL\n";
+/// The magic of a replay that ends at a position. Releases that know only [`MAGIC`] would accept a
+/// database that has passed the position.
+const MAGIC_UNTIL: &[u8; 8] = b"QRMUNTL\n";
 
 /// The description of the survivor, which precedes its snapshot and its entries.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Header {
     /// The survivor's hard state, which holds the ID of the old cluster.
-    pub(super) hard_state: Bytes,
+    hard_state: Bytes,
     /// The membership before the first entry. The mark of a snapshot replaces it.
-    pub(super) membership: Membership,
+    membership: Membership,
     /// The mark of the survivor's snapshot, and its length in bytes.
-    pub(super) snapshot: Option<(SnapshotMark, u64)>,
+    snapshot: Option<(SnapshotMark, u64)>,
+    /// The first position that must not take effect, if the replay ends at a position.
+    until: Option<ChangePosition>,
 }
 
 impl Header {
+    pub(super) fn of(base: &Base, end: End) -> Self {
+        let snapshot = base.snapshot.as_ref();
+        Self {
+            hard_state: base.hard_state.clone(),
+            membership: base.membership.clone(),
+            snapshot: snapshot.map(|snapshot| (snapshot.mark.clone(), snapshot.len)),
+            until: match end {
+                End::OfLog(_) => None,
+                End::Before(position) => Some(position),
+            },
+        }
+    }
+
     pub(super) fn write_to(&self, out: &mut dyn Write) -> io::Result<()> {
-        out.write_all(MAGIC)?;
+        match self.until {
+            None => out.write_all(MAGIC)?,
+            Some(until) => {
+                out.write_all(MAGIC_UNTIL)?;
+                let mut field = Vec::new();
+                field.put_u64_le(until.index.0);
+                field.put_u32_le(until.offset);
+                write_field(&field, out)?;
+            }
+        }
         write_field(&self.hard_state, out)?;
         write_field(&self.membership.encode(), out)?;
         let mut snapshot = Vec::new();
@@ -58,7 +87,17 @@ impl Header {
     }
 
     fn read_from(from: &mut dyn Read) -> io::Result<Self> {
-        from.read_exact(&mut [0; MAGIC.len()])?;
+        let mut magic = [0; MAGIC.len()];
+        from.read_exact(&mut magic)?;
+        let until = if magic == *MAGIC_UNTIL {
+            let mut field = read_field(from)?;
+            Some(ChangePosition {
+                index: Index(field.try_get_u64_le()?),
+                offset: field.try_get_u32_le()?,
+            })
+        } else {
+            None
+        };
         let hard_state = read_field(from)?;
         let membership = Membership::decode(&read_field(from)?).map_err(io::Error::other)?;
         let mut field = read_field(from)?;
@@ -67,6 +106,7 @@ impl Header {
                 hard_state,
                 membership,
                 snapshot: None,
+                until,
             });
         }
         let len = field.try_get_u64_le()?;
@@ -81,6 +121,7 @@ impl Header {
             hard_state,
             membership,
             snapshot: Some((mark, len)),
+            until,
         })
     }
 }
@@ -137,7 +178,7 @@ pub(super) fn is_deferred(snapshot: &dyn SnapshotReader, fallback: &FallbackRunt
         && ReadSnapshot::new(snapshot, fallback)
             .read_exact(&mut magic)
             .is_ok()
-        && magic == *MAGIC
+        && [MAGIC, MAGIC_UNTIL].contains(&&magic)
 }
 
 /// A state machine with the survivor's state, and the snapshot of that state.
@@ -177,7 +218,7 @@ pub(super) fn complete(
     let replayed = joined
         .map_err(|error| failed(&error.to_string()))?
         .ok_or_else(|| failed("it panicked"))?;
-    let (machine, saved) = replayed.map_err(|error| match error {
+    let (machine, saved) = replayed.map_err(|error| match error.into_start_error(node) {
         StartError::Log { problem, .. } => failed(&problem),
         error => error,
     })?;
@@ -198,42 +239,38 @@ fn replay(
     snapshots: &dyn SnapshotStorage,
     first: &SnapshotMark,
     node: NodeId,
-) -> Result<(Box<dyn StartingMachine>, SnapshotMark), StartError> {
-    let unreadable = |error: io::Error| refuse(node, format!("its snapshot: {error}"));
-    let fallback = FallbackRuntime::not_needed();
-    let mut from = ReadSnapshot::new(&*deferred, &fallback);
-    let Header {
-        hard_state,
-        membership,
-        snapshot,
-    } = Header::read_from(&mut from).map_err(unreadable)?;
-    let mut summary = LogSummary::default();
-    summary.hard_state = Some(hard_state);
-    let origin = StoredOrigin::recover(&mut summary, node)?.shared;
-    let mut opened = machine
-        .open(membership)
-        .map_err(|Failure(problem)| refuse(node, problem))?;
-    let mut replay = Replay::new(opened.applier(), node, deferred.mark().index, &origin)?;
-    if let Some((mark, len)) = snapshot {
-        let mut snapshot = (&mut from).take(len);
-        replay
-            .applier
-            .restore(mark, &mut snapshot)
-            .map_err(|Failure(problem)| refuse(node, problem))?;
-        // The state machine may stop reading before the end of the snapshot.
-        io::copy(&mut snapshot, &mut io::sink()).map_err(unreadable)?;
-    }
-    replay.apply(|next| {
-        loop {
-            // A database already holds some of the entries.
-            let mut entries = read_entries(&mut from).map_err(unreadable)?;
-            entries.retain(|entry| entry.index >= next);
-            if !entries.is_empty() {
-                return Ok(entries);
-            }
-        }
-    })?;
-    drop(deferred);
+) -> Result<(Box<dyn StartingMachine>, SnapshotMark), HistoryError> {
+    let unreadable = |error: io::Error| HistoryError::Source(format!("its snapshot: {error}"));
+    let deferred = Arc::<dyn SnapshotReader>::from(deferred);
+    let mut from = read_snapshot(deferred.clone(), 0).take(deferred.len());
+    let header = Header::read_from(&mut from).map_err(unreadable)?;
+    let snapshot_offset = deferred.len() - from.limit();
+    let snapshot_len = header.snapshot.as_ref().map_or(0, |(_, len)| *len);
+    let end = header
+        .until
+        .map_or(End::OfLog(deferred.mark().index), End::Before);
+    let mut opened = machine.open(header.membership.clone())?;
+    let base = Base {
+        hard_state: header.hard_state,
+        membership: header.membership,
+        // A replay uses only the snapshot and the hard state.
+        time: LogTime::ZERO,
+        needs_database: false,
+        snapshot: header.snapshot.map(|(mark, len)| BaseSnapshot {
+            mark,
+            len,
+            bytes: Box::new(from.take(len)),
+        }),
+    };
+    let mut replay = Replay::new(opened.applier(), base, end, node)?;
+    let applied = replay.applied();
+    let mut from = read_snapshot(deferred, snapshot_offset.saturating_add(snapshot_len));
+    replay.apply(iter::repeat_with(move || {
+        let mut entries = read_entries(&mut from).map_err(unreadable)?;
+        // A database already holds some of the entries.
+        entries.retain(|entry| entry.index > applied);
+        Ok(entries)
+    }))?;
     let saved = replay.save(snapshots, first)?;
     Ok((opened.close(), saved))
 }
@@ -264,6 +301,7 @@ mod tests {
                 hard_state,
                 membership,
                 snapshot: (seed % 2 == 0).then_some((mark, seed)),
+                until: (seed % 3 == 0).then_some(ChangePosition::after_entry(Index(seed)).next()),
             };
             let entries: Vec<_> = (1..=random.below(4))
                 .map(|at| Entry::noop(generation, Index(at)))

@@ -1,68 +1,105 @@
-//! [`Replay`]: turns the snapshot and the entries of a survivor into the first snapshot of a new
+//! [`Replay`]: turns the base and the entries of a history into the first snapshot of a new
 //! cluster.
 //!
-//! The *survivor* is a remaining member of a cluster that has permanently lost its quorum. A
-//! snapshot's *mark* names its last entry, and the membership as of that entry.
+//! A *history* is a past state of a cluster, its *base*, with the entries that followed it. The
+//! *survivor* is a remaining member of a cluster that has permanently lost its quorum. A snapshot's
+//! *mark* names its last entry, and the membership as of that entry.
 
-use consensus_api::{Entry, Failure, Index, NodeId, SnapshotMark, SnapshotStorage, StartError};
-use replica::internal::{AnyApplier, SharedOrigin};
+use std::time::{Duration, Instant};
+
+use consensus_api::{ChangePosition, Entry, Failure, Index, NodeId, SnapshotMark, SnapshotStorage};
+use replica::internal::AnyApplier;
 use tokio::sync::watch;
 
-use crate::start::change_engine::refuse;
+use crate::history::{Base, HistoryError, last_before};
 use crate::start::reconcile::check_persisted_index;
 use crate::worker::block_on::{WriteSnapshot, block_on};
 
-/// A state machine that is brought to the last entry of a survivor. All methods block.
+/// Minimum time between two log lines about the progress.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The end of a replay.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum End {
+    /// The last entry of a survivor's log. A database holds only committed entries, so it may
+    /// supply later entries that a truncated log has lost.
+    OfLog(Index),
+    /// The first position that must not take effect.
+    Before(ChangePosition),
+}
+
+impl End {
+    /// Returns the index of the last entry that is applied, as a whole or in part.
+    pub(super) const fn last(self) -> Index {
+        match self {
+            Self::OfLog(last) => last,
+            Self::Before(position) => last_before(position),
+        }
+    }
+}
+
+/// A state machine that is brought to an [`End`]. All methods block.
 pub(super) struct Replay<'a> {
-    /// The caller restores the survivor's snapshot into the applier, if there is a snapshot.
-    pub(super) applier: &'a mut AnyApplier,
-    /// The node that errors name.
-    node: NodeId,
-    last: Index,
+    applier: &'a mut AnyApplier,
+    end: End,
 }
 
 impl<'a> Replay<'a> {
-    /// Begins a replay up to the entry `last`. `applier` was opened with the first membership of
-    /// the old cluster. `origin` has that cluster's ID and the digest of its initial state.
+    /// Restores `base` into `applier`, which was opened with the membership of `base`. Errors name
+    /// `node`.
     pub(super) fn new(
         applier: &'a mut AnyApplier,
+        base: Base,
+        end: End,
         node: NodeId,
-        last: Index,
-        origin: &SharedOrigin,
-    ) -> Result<Self, StartError> {
-        // The IDs of the sessions in the log depend on the origin.
-        applier
-            .share_origin(origin)
-            .map_err(|failure| refuse(node, failure.0))?;
-        Ok(Self {
-            applier,
-            node,
-            last,
-        })
+    ) -> Result<Self, HistoryError> {
+        base.restore_into(applier)?;
+        match end {
+            End::Before(position) => check_not_passed(applier, position)?,
+            End::OfLog(_) if applier.database().is_some() && applier.has_stored_cluster_id() => {}
+            End::OfLog(last) => check_persisted_index(node, applier.persisted_index(), last)?,
+        }
+        Ok(Self { applier, end })
     }
 
-    /// Applies all remaining entries. `read` gets the next index, and returns entries from that
-    /// index on.
+    /// Returns the applied index. A database may be ahead of the base.
+    pub(super) const fn applied(&self) -> Index {
+        self.applier.applied()
+    }
+
+    /// Applies `pieces`, which hold the entries after [`applied`](Self::applied).
     pub(super) fn apply(
         &mut self,
-        mut read: impl FnMut(Index) -> Result<Vec<Entry>, StartError>,
-    ) -> Result<(), StartError> {
-        // A database holds only committed entries, so it may supply those that a truncated log has
-        // lost.
-        if self.applier.database().is_none() || !self.applier.has_stored_cluster_id() {
-            check_persisted_index(self.node, self.applier.persisted_index(), self.last)?;
-        }
-        while self.applier.applied() < self.last {
-            let next = self.applier.applied().next();
-            let entries = read(next)?;
-            if entries.is_empty() {
-                return Err(entry_gone(self.node, next));
+        mut pieces: impl Iterator<Item = Result<Vec<Entry>, HistoryError>>,
+    ) -> Result<(), HistoryError> {
+        let last = self.end.last();
+        let mut reported_at = Instant::now();
+        while self.applied() < last {
+            let next = self.applied().next();
+            let entries = pieces.next().ok_or_else(|| entry_gone(next))??;
+            if let Err(failure) = self.applier.apply_all(&entries, &|_| false) {
+                return Err(self.explain(failure).into());
             }
-            self.applier
-                .apply_all(&entries, &|_| false)
-                .map_err(|failure| refuse(self.node, failure.0))?;
+            if reported_at.elapsed() >= PROGRESS_INTERVAL {
+                reported_at = Instant::now();
+                tracing::info!(
+                    applied = self.applied().0,
+                    last = last.0,
+                    "replaying entries"
+                );
+            }
         }
         Ok(())
+    }
+
+    /// Adds the remedy to the failure of a command.
+    fn explain(&self, failure: Failure) -> Failure {
+        match self.applier.failed_at() {
+            Some(position) => Failure(format!(
+                "{failure}; to leave it out, recover or restore again with --until {position}"
+            )),
+            None => failure,
+        }
     }
 
     /// Writes the state as the first snapshot of the new cluster. Returns its mark: `planned`, with
@@ -71,24 +108,48 @@ impl<'a> Replay<'a> {
         self,
         snapshots: &dyn SnapshotStorage,
         planned: &SnapshotMark,
-    ) -> Result<SnapshotMark, StartError> {
+    ) -> Result<SnapshotMark, HistoryError> {
         let mark = SnapshotMark {
-            index: self.applier.applied(),
+            index: self.applied(),
             ..planned.clone()
         };
-        let problem = |failure: Failure| refuse(self.node, failure.0);
-        let point = self.applier.snapshot().map_err(problem)?;
+        let point = self.applier.snapshot()?;
         let (_owner, owned) = watch::channel(());
         let mut copy = WriteSnapshot::new(block_on(snapshots.begin(&mark))?, owned);
         point
             .write_to(&mut copy)
-            .map_err(|error| refuse(self.node, format!("its snapshot: {error}")))?;
+            .map_err(|error| Failure(format!("its snapshot: {error}")))?;
         copy.finish()?;
-        self.applier.leave_cluster().map_err(problem)?;
+        self.applier.leave_cluster()?;
         Ok(mark)
     }
 }
 
-pub(super) fn entry_gone(node: NodeId, index: Index) -> StartError {
-    refuse(node, format!("entry {index} is gone from it"))
+/// Fails if a state on disk, or a state that persists itself, holds a command from `end` on.
+fn check_not_passed(applier: &AnyApplier, end: ChangePosition) -> Result<(), HistoryError> {
+    let Some(persisted) = applier.persisted_index() else {
+        return Ok(());
+    };
+    // An interrupted replay leaves a database that holds exactly the first part of the last entry.
+    let holds_first_part = applier.database().is_some()
+        && persisted == last_before(end)
+        && applier.commands_end() <= end;
+    if persisted < end.index || holds_first_part {
+        return Ok(());
+    }
+    let earliest = ChangePosition::after_entry(persisted);
+    Err(HistoryError::Unreachable {
+        cause: format!(
+            "the state on disk has passed the position {end}, and cannot go back: its earliest possible position is {earliest}"
+        ),
+        ranges: Vec::new(),
+        remedy: Some(
+            "for an earlier position, restore a backup or an archive, and start with an empty state directory"
+                .to_owned(),
+        ),
+    })
+}
+
+pub(super) fn entry_gone(index: Index) -> HistoryError {
+    HistoryError::Source(format!("entry {index} is gone from it"))
 }

@@ -15,27 +15,26 @@
 //! and the membership as of that entry. A *generation* is a term or a ballot.
 
 use std::cmp::Ordering;
+use std::fmt;
 use std::marker::PhantomData;
-use std::{fmt, io};
 
 use bytes::Bytes;
 use consensus_api::{
-    ClusterName, Engine, Entry, Generation, Index, LogReader, LogStorage, LogSummary, Membership,
-    NodeId, SnapshotMark, SnapshotReader, SnapshotStorage, StartError, StateMachine, StoreId,
+    ClusterName, Engine, Generation, Index, LogStorage, LogSummary, Membership, NodeId,
+    SnapshotMark, SnapshotReader, StartError, StateMachine, StopRecord, StoreId,
 };
-use replica::Applier;
-use replica::internal::{SharedOrigin, StoredOrigin, without_stores};
-use tokio::sync::watch;
+use replica::internal::{StoredOrigin, without_stores};
 
+use crate::history::{History, HistoryError, HistoryInfo};
 use crate::start::builder::check_members;
-use crate::start::change_engine::{attach_empty, begin_after_snapshot, identity, refuse};
-use crate::start::deferred_replay::{self, Header};
+use crate::start::change_engine::{identity, refuse};
+use crate::start::deferred_replay;
 use crate::start::engine_kind::EngineKind;
+use crate::start::log_history::LogHistory;
 use crate::start::reconcile::is_checkpoint;
-use crate::start::replay::{Replay, entry_gone};
-use crate::worker::block_on::{ReadSnapshot, WriteSnapshot, block_on, run_on_thread};
+use crate::start::restore_history::{NewLog, Restore};
+use crate::worker::block_on::{block_on, run_on_thread};
 use crate::worker::fallback_runtime::FallbackRuntime;
-use crate::worker::restore;
 
 /// The log of a stopped member (the *survivor*), opened for inspection and for comparison with
 /// other survivors. Its `Display` output describes the log, and what may be lost if a cluster is
@@ -47,14 +46,13 @@ pub struct UnsafeRecovery<E, L> {
     log: L,
     cluster: ClusterName,
     kind: EngineKind,
-    /// The ID of the old cluster, and the digest of its initial state.
-    origin: SharedOrigin,
+    /// The hard state, which holds the ID of the old cluster.
     hard_state: Bytes,
     /// Whether the snapshot only refers to a database, and so does not hold the state.
     needs_database: bool,
     node: NodeId,
     store: StoreId,
-    snapshot: Option<SnapshotMark>,
+    stop_record: Option<StopRecord>,
     committed: Index,
     /// The index of the last entry before the first gap.
     last: Index,
@@ -76,9 +74,6 @@ pub struct NewCluster {
     /// others are added later. With an engine that cannot change its membership, list all members.
     pub members: Vec<NodeId>,
 }
-
-/// Bytes per read from the survivor's log.
-const READ_BYTES: usize = 1 << 20;
 
 impl<E: Engine, L: LogStorage> UnsafeRecovery<E, L> {
     /// Opens and inspects the log of `node`, which must be stopped. The log is only read.
@@ -131,7 +126,7 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
     ) -> Result<Self, StartError> {
         let mut recovered = log.attach(&identity(&name, node, kind.name))?;
         let hard_state = recovered.outline.hard_state.clone().unwrap_or_default();
-        let origin = StoredOrigin::recover(&mut recovered.outline, node)?.shared;
+        StoredOrigin::recover(&mut recovered.outline, node)?;
         let newest = block_on(log.snapshots().latest())?;
         let needs_database = match newest.as_deref() {
             Some(newest) => check_snapshot(node, newest)?,
@@ -168,19 +163,20 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
             }
             _ => first_membership.clone(),
         };
-        let committed = summary.watermark.min(last).max(covered);
+        let stop_record = log.stop_record().filter(|it| !it.is_outdated(summary));
+        let recorded = stop_record.as_ref().map_or(Index::ZERO, |it| it.committed);
+        let committed = summary.watermark.max(recorded).min(last).max(covered);
         let store = recovered.store;
         let engine = PhantomData;
         Ok(Self {
             log,
             cluster: name,
             kind,
-            origin,
             hard_state,
             needs_database,
             node,
             store,
-            snapshot,
+            stop_record,
             committed,
             last,
             generation,
@@ -216,6 +212,32 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
     /// does not hold the whole state.
     pub const fn needs_database(&self) -> bool {
         self.needs_database
+    }
+
+    /// Returns the storage of the log.
+    pub const fn storage(&self) -> &L {
+        &self.log
+    }
+
+    /// Returns the position at which the node has stopped and the cause, if its state machine has
+    /// failed there.
+    pub const fn stop_record(&self) -> Option<&StopRecord> {
+        self.stop_record.as_ref()
+    }
+
+    /// Returns the log as a history: its newest snapshot, and its entries up to
+    /// [`last`](Self::last). `quorate::offline::Survivor` is the history of a data directory.
+    pub fn history(&self) -> impl History + use<E, L> {
+        let mut info = HistoryInfo::new(self.cluster.clone(), self.kind.name.0, self.last);
+        info.committed = self.committed;
+        LogHistory {
+            info,
+            hard_state: self.hard_state.clone(),
+            first_membership: self.first_membership.clone(),
+            needs_database: self.needs_database,
+            snapshots: self.log.snapshots(),
+            reader: self.log.reader(),
+        }
     }
 
     /// Compares two survivors. Returns `Greater` if this survivor is more up to date, and so is the
@@ -257,22 +279,16 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
     pub async fn unsafe_bootstrap<S: StateMachine>(
         &self,
         new_cluster: &NewCluster,
-        (node, mut new): (NodeId, impl LogStorage),
+        (node, log): (NodeId, impl LogStorage),
         loss_accepted_of: StoreId,
         machine: S,
     ) -> Result<S, StartError> {
-        let (name, mark) = self.first_mark(new_cluster, node, loss_accepted_of)?;
-        let engine = self.kind.name;
-        let survivor_log = self.survivor_log();
-        let bootstrap = move || {
-            block_on(attach_empty(&name, node, engine, &mut new))?;
-            let (machine, mark) = survivor_log.replay(machine, &*new.snapshots(), &mark)?;
-            block_on(begin_after_snapshot(&mut new, mark))?;
-            Ok(machine)
-        };
-        run_on_thread(bootstrap)
-            .await
-            .map_err(|failure| refuse(node, failure.0))?
+        let new = self.new_log(new_cluster, node, loss_accepted_of)?;
+        let history = self.history();
+        on_thread(node, move || {
+            Restore::of_survivor(history, new)?.replay(log, machine)
+        })
+        .await
     }
 
     /// Use `quorate::offline::Survivor::unsafe_bootstrap_deferred`, which this method serves.
@@ -291,70 +307,50 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
     pub async fn unsafe_bootstrap_deferred(
         &self,
         new_cluster: &NewCluster,
-        (node, mut new): (NodeId, impl LogStorage),
+        (node, log): (NodeId, impl LogStorage),
         loss_accepted_of: StoreId,
     ) -> Result<(), StartError> {
-        let (name, mark) = self.first_mark(new_cluster, node, loss_accepted_of)?;
-        let engine = self.kind.name;
-        let survivor_log = self.survivor_log();
-        let bootstrap = move || {
-            block_on(attach_empty(&name, node, engine, &mut new))?;
-            let (_owner, owned) = watch::channel(());
-            let deferred = block_on(new.snapshots().begin(&deferred_replay::mark_of(mark.index)))?;
-            let mut copy = WriteSnapshot::new(deferred, owned);
-            survivor_log.copy_to(&mut copy)?;
-            // The log comes first: a node refuses a log without its snapshot, but would start from
-            // a snapshot without a log.
-            block_on(begin_after_snapshot(&mut new, mark))?;
-            Ok(copy.finish()?)
-        };
-        run_on_thread(bootstrap)
-            .await
-            .map_err(|failure| refuse(node, failure.0))?
+        let new = self.new_log(new_cluster, node, loss_accepted_of)?;
+        let history = self.history();
+        on_thread(node, move || Restore::of_survivor(history, new)?.defer(log)).await
     }
 
-    /// Checks the arguments of a bootstrap. Returns the new cluster's name, and the mark of its
-    /// first snapshot.
-    fn first_mark(
+    /// Checks the arguments of a bootstrap, and describes the new log.
+    fn new_log(
         &self,
         new_cluster: &NewCluster,
         node: NodeId,
         loss_accepted_of: StoreId,
-    ) -> Result<(ClusterName, SnapshotMark), StartError> {
+    ) -> Result<NewLog, StartError> {
         self.check(new_cluster, loss_accepted_of)?;
-        let membership =
-            check_members(node, &new_cluster.members)?.with_member_info_of(&self.addresses());
-        // Generation zero is below every generation of the new cluster.
-        let mark = SnapshotMark {
-            index: self.last,
-            generation: Generation::ZERO,
-            membership,
-        };
-        Ok((cluster_name(&new_cluster.name)?, mark))
+        let members = check_members(node, &new_cluster.members)?;
+        Ok(NewLog {
+            membership: members.with_member_info_of(&self.addresses()),
+            cluster: cluster_name(&new_cluster.name)?,
+            node,
+            engine: self.kind.name,
+        })
     }
 
-    fn survivor_log(&self) -> SurvivorLog<L::Reader> {
-        SurvivorLog {
-            node: self.node,
-            origin: self.origin.clone(),
-            hard_state: self.hard_state.clone(),
-            last: self.last,
-            first_membership: self.first_membership.clone(),
-            snapshot: self.snapshot.clone(),
-            snapshots: self.log.snapshots(),
-            reader: self.log.reader(),
+    /// Checks the operator's confirmation, which must be the survivor's store ID.
+    ///
+    /// # Errors
+    /// [`StartError`] with the survivor's store ID.
+    #[doc(hidden)]
+    pub fn check_acceptance(&self, loss_accepted_of: StoreId) -> Result<(), StartError> {
+        if loss_accepted_of == self.store {
+            return Ok(());
         }
+        let store = self.store;
+        let problem =
+            format!("what may be lost was not accepted for its disk, which is store {store}");
+        Err(refuse(self.node, problem))
     }
 
     /// Checks the operator's confirmation and the new cluster's name, and that the survivor has
     /// entries.
     fn check(&self, new_cluster: &NewCluster, loss_accepted_of: StoreId) -> Result<(), StartError> {
-        if loss_accepted_of != self.store {
-            let store = self.store;
-            let problem =
-                format!("what may be lost was not accepted for its disk, which is store {store}");
-            return Err(refuse(self.node, problem));
-        }
+        self.check_acceptance(loss_accepted_of)?;
         if new_cluster.name == self.cluster.as_str() {
             let problem = "the new cluster needs another name than the old one: its members use the name to reject the old members, should they come back";
             return Err(refuse(self.node, problem.to_owned()));
@@ -375,82 +371,14 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
     }
 }
 
-/// The content of a survivor's log, in a form that can move to another thread.
-struct SurvivorLog<R> {
+/// Runs the blocking part of a bootstrap of `node` on another thread.
+async fn on_thread<T: Send + 'static>(
     node: NodeId,
-    origin: SharedOrigin,
-    hard_state: Bytes,
-    last: Index,
-    first_membership: Membership,
-    snapshot: Option<SnapshotMark>,
-    snapshots: Box<dyn SnapshotStorage>,
-    reader: R,
-}
-
-impl<R: LogReader> SurvivorLog<R> {
-    /// Restores the snapshot, replays the log up to the last entry, and saves the state as the
-    /// first snapshot of the new cluster. Returns the state and the mark of that snapshot. Blocks.
-    fn replay<S: StateMachine>(
-        &self,
-        machine: S,
-        to: &dyn SnapshotStorage,
-        first: &SnapshotMark,
-    ) -> Result<(S, SnapshotMark), StartError> {
-        let applier = Applier::open(machine, self.first_membership.clone());
-        let mut applier = applier.map_err(|failure| refuse(self.node, failure.0))?;
-        let mut replay = Replay::new(applier.erased_mut(), self.node, self.last, &self.origin)?;
-        if let Some(mark) = &self.snapshot {
-            restore(
-                replay.applier,
-                &*self.snapshots,
-                mark,
-                &FallbackRuntime::not_needed(),
-            )
-            .map_err(|failure| refuse(self.node, failure.0))?;
-        }
-        replay.apply(|next| self.entries_from(next))?;
-        let saved = replay.save(to, first)?;
-        Ok((applier.into_machine(), saved))
-    }
-
-    /// Writes the snapshot and the entries as a deferred replay. Blocks.
-    fn copy_to(&self, out: &mut WriteSnapshot) -> Result<(), StartError> {
-        let not_copied =
-            |error: io::Error| refuse(self.node, format!("it cannot be copied: {error}"));
-        let snapshot = block_on(self.snapshots.latest())?;
-        let header = Header {
-            hard_state: self.hard_state.clone(),
-            membership: self.first_membership.clone(),
-            snapshot: snapshot
-                .as_ref()
-                .map(|snapshot| (snapshot.mark().clone(), snapshot.len())),
-        };
-        header.write_to(out).map_err(not_copied)?;
-        let mut copied = Index::ZERO;
-        if let Some(snapshot) = snapshot {
-            io::copy(
-                &mut ReadSnapshot::new(&*snapshot, &FallbackRuntime::not_needed()),
-                out,
-            )
-            .map_err(not_copied)?;
-            copied = snapshot.mark().index;
-        }
-        while copied < self.last {
-            let entries = self.entries_from(copied.next())?;
-            copied = entries
-                .last()
-                .ok_or_else(|| entry_gone(self.node, copied.next()))?
-                .index;
-            deferred_replay::write_entries(&entries, out).map_err(not_copied)?;
-        }
-        Ok(())
-    }
-
-    fn entries_from(&self, first: Index) -> Result<Vec<Entry>, StartError> {
-        Ok(block_on(
-            self.reader.read(first..self.last.next(), READ_BYTES),
-        )?)
-    }
+    work: impl FnOnce() -> Result<T, HistoryError> + Send + 'static,
+) -> Result<T, StartError> {
+    let done = run_on_thread(work).await;
+    done.map_err(|failure| refuse(node, failure.0))?
+        .map_err(|error| error.into_start_error(node))
 }
 
 /// Checks that a cluster can begin with a survivor's snapshot. Returns whether the snapshot only
@@ -490,8 +418,13 @@ pub(crate) fn cluster_name(cluster: &str) -> Result<ClusterName, StartError> {
     })
 }
 
-impl<E, L> fmt::Display for UnsafeRecovery<E, L> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl<E, L> UnsafeRecovery<E, L> {
+    /// Writes the lines that describe the log, without the possible loss.
+    ///
+    /// # Errors
+    /// The error of `f`.
+    #[doc(hidden)]
+    pub fn describe(&self, f: &mut dyn fmt::Write) -> fmt::Result {
         let Self {
             cluster,
             node,
@@ -521,6 +454,27 @@ impl<E, L> fmt::Display for UnsafeRecovery<E, L> {
             f,
             "knows to be committed: every entry up to {committed}; voters: {voters}"
         )?;
+        match &self.stop_record {
+            Some(stop) => writeln!(
+                f,
+                "has stopped at position {}: {}",
+                stop.position,
+                stop.cause.replace('\n', "\\n")
+            ),
+            None => Ok(()),
+        }
+    }
+}
+
+impl<E, L> fmt::Display for UnsafeRecovery<E, L> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self {
+            cluster,
+            committed,
+            last,
+            ..
+        } = self;
+        self.describe(f)?;
         writeln!(f, "If a cluster is bootstrapped from it alone:")?;
         writeln!(
             f,

@@ -30,7 +30,7 @@ impl Wake for Unpark {
 
 /// Blocks the thread until `future` completes. The thread must not be a runtime thread, because the
 /// future may need the runtime.
-pub(crate) fn block_on<F: Future>(future: F) -> F::Output {
+pub fn block_on<F: Future>(future: F) -> F::Output {
     let waker = Waker::from(Arc::new(Unpark(thread::current())));
     let mut future = pin!(future);
     loop {
@@ -58,7 +58,7 @@ pub(crate) fn block_on_timeout<F: Future>(future: F, timeout: Duration) -> Optio
 ///
 /// # Errors
 /// [`Failure`] if the work panics, or if the thread cannot be spawned.
-pub(crate) async fn run_on_thread<T: Send + 'static>(
+pub async fn run_on_thread<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Failure> {
     let (sender, done) = oneshot::channel();
