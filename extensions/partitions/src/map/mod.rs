@@ -10,6 +10,7 @@ pub(crate) mod machine;
 pub(crate) mod placement;
 pub(crate) mod plan;
 pub(crate) mod recovery;
+pub(crate) mod stored;
 #[cfg(test)]
 mod tests;
 pub(crate) mod zones;
