@@ -68,7 +68,7 @@ pub(crate) enum Command {
     /// that wait for a backup
     Restore(restore::Settings),
     /// UNSAFE: bootstrap a new cluster from the data directory of a surviving member, after a
-    /// majority of the disks is lost
+    /// majority of the disks is lost, or with the state before a command
     Recover(recover::Settings),
     /// Measure latency against the rate of writes and linearizable reads. Leaves the service's
     /// state unchanged, but loads the cluster

@@ -13,7 +13,7 @@
 //! | `cluster_state`, `status`, `compare`, `groups`, `wait` | inspect a running cluster |
 //! | `members`, `change` | change the members and the leader |
 //! | `backup`, `target`, `paced` | write a backup |
-//! | `restore`, `recover`, `new_member` | create a cluster from a backup or a survivor |
+//! | `restore`, `recover`, `new_member`, `until` | create a cluster from a backup, a survivor or a past state |
 //! | `partitions` | the commands for a cluster with partitions |
 //! | `bench` | measure a cluster |
 //! | `console`, `text`, `failure`, `exit_code` | print results and errors |
@@ -42,4 +42,5 @@ mod run;
 mod status;
 mod target;
 mod text;
+mod until;
 mod wait;

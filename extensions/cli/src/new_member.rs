@@ -18,8 +18,22 @@ use crate::text::printable_lines;
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 pub(crate) struct NewMemberOptions {
     /// The data directory of the new member, on this machine. It must be empty or missing
-    #[arg(long, value_name = "DIR", requires = "new_cluster")]
+    #[arg(
+        long,
+        value_name = "DIR",
+        requires = "new_cluster",
+        group = "destination"
+    )]
     pub(crate) into: Option<PathBuf>,
+    /// Instead of a new cluster: the data directory of a stopped host, in which the log of --group
+    /// is deleted and replaced. The host's other groups stay unchanged
+    #[arg(
+        long,
+        value_name = "DIR",
+        requires = "initial_members",
+        group = "destination"
+    )]
+    pub(crate) replace_in_host: Option<PathBuf>,
     /// The name of the new cluster, which must differ from the old name
     #[arg(long, value_name = "NAME", requires = "into")]
     new_cluster: Option<String>,
@@ -29,8 +43,8 @@ pub(crate) struct NewMemberOptions {
     /// All initial members of the new cluster, such as 1,2,3. Run the command for each of them,
     /// from the same source. By default the cluster starts with a single member, and the others are
     /// added later
-    #[arg(long, value_name = "IDS", value_delimiter = ',', value_parser = listed_id, requires = "into")]
-    initial_members: Vec<NodeId>,
+    #[arg(long, value_name = "IDS", value_delimiter = ',', value_parser = listed_id, requires = "destination")]
+    pub(crate) initial_members: Vec<NodeId>,
 }
 
 /// Parses an item of `--initial-members`.
@@ -81,11 +95,12 @@ pub(crate) fn check_no_group(options: &Options) -> Result<(), Explanation> {
         Some(_) => Err(Explanation::new(
             "this command bootstraps a new cluster, not a group of a host",
         )
-        .with_remedy("leave out --group")),
+        .with_remedy("leave out --group, or use --replace-in-host")),
     }
 }
 
-fn list(ids: &[NodeId]) -> String {
+/// Formats `ids` as the value of `--initial-members`.
+pub(crate) fn list(ids: &[NodeId]) -> String {
     ids.iter()
         .map(NodeId::to_string)
         .collect::<Vec<_>>()

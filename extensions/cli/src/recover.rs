@@ -3,21 +3,25 @@
 //!
 //! A *store ID* is a random number that identifies a node's log, and so its disk.
 
+use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use program::{Explain, Explanation};
+use quorate::host::GroupId;
 use quorate::internal::{acceptance_flags, check_survivor_cluster, nothing_done};
-use quorate::offline::{DatabaseCopy, OfflineError, Survivor};
+use quorate::offline::{DatabaseCopy, Loss, OfflineError, Survivor, Until};
 use quorate::{NodeId, StartError};
 use serde_json::{Value, json};
-use storage_file::internal::DirectoryOfHost;
+use storage_file::StoppedLog;
+use storage_file::internal::{DirectoryOfHost, recover_command};
 
 use crate::console::print;
 use crate::failure::Failure;
 use crate::new_member::{self, NewMemberOptions};
 use crate::options::Options;
 use crate::text::printable_lines;
+use crate::until::{self, PastState};
 
 /// The subdirectory for a state on disk, in a data directory whose log is in a subdirectory too.
 const STATE: &str = "state";
@@ -28,55 +32,44 @@ const ETCD_REMEDY: &str = "start quorate-etcd on it with --force-new-cluster";
 /// The options of `recover`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 #[command(mut_arg("into", |into| into.requires("accept_loss_of")))]
+#[command(mut_arg("replace_in_host", |host| host.requires("accept_loss_of")))]
 pub(crate) struct Settings {
     /// The data directory of a stopped member, on this machine. It is not changed
     #[arg(value_name = "DIR")]
     directory: PathBuf,
+    #[arg(long, value_name = "POSITION|TIME", help = until::HELP)]
+    until: Option<Until>,
     #[command(flatten)]
     new: NewMemberOptions,
     /// Accept the possible loss of data, for the disk with this store ID only. Without this option,
     /// the possible loss is only shown
-    #[arg(long, value_name = "STORE", requires = "into")]
+    #[arg(long, value_name = "STORE", requires = "destination")]
     accept_loss_of: Option<String>,
     /// The survivor's directory of a state on disk, unless the log is in DIR/log and the state in
     /// DIR/state
     #[arg(long, value_name = "DIR", requires = "state_into")]
     state: Option<PathBuf>,
     /// The new member's directory of a state on disk. It must be empty or missing
-    #[arg(long, value_name = "DIR", requires_all = ["state", "into"])]
+    #[arg(long, value_name = "DIR", requires_all = ["state", "destination"])]
     state_into: Option<PathBuf>,
 }
 
 /// Prints what the survivor holds and what may be lost. Creates the new member's directory if the
 /// operator has accepted the loss.
 pub(crate) async fn run(settings: &Settings, options: &Options) -> Result<(), Failure> {
-    new_member::check_no_group(options)?;
-    let survivor = Survivor::open(&settings.directory)
-        .await
-        .map_err(|error| describe_error(&error))?;
-    if !options.cluster.is_empty() {
-        check_survivor_cluster(&survivor, &options.cluster)?;
+    let survivor = open(&settings.directory, options).await?;
+    let is_group = options.group.is_some_and(|group| group != 0);
+    if settings.until.is_some() || is_group || settings.new.replace_in_host.is_some() {
+        return recover_until(survivor, settings, options).await;
     }
     let mut json = describe(&survivor);
     let description = printable_lines(&survivor.to_string());
     let (Some(into), Some(accepted)) = (&settings.new.into, &settings.accept_loss_of) else {
-        let remedy = if is_of_etcd(&survivor) {
-            ETCD_REMEDY.to_owned()
-        } else {
-            acceptance_flags(&survivor)
-        };
-        let text = format!("{description}{}\n", nothing_done(&remedy));
-        return Ok(print(&if options.json {
-            format!("{json}\n")
-        } else {
-            text
-        })?);
+        let description = description + &stop_advice(&survivor, settings);
+        let flags = acceptance_flags(&survivor);
+        return print_nothing_done(&survivor, &description, &flags, json, options);
     };
-    if is_of_etcd(&survivor) {
-        let directory = survivor.directory().display();
-        let cause = format!("{directory} belongs to quorate-etcd, which recovers in place");
-        return Err(Explanation::new(cause).with_remedy(ETCD_REMEDY).into());
-    }
+    check_not_of_etcd(&survivor)?;
     let (log, state) = settings.layout(&survivor, into)?;
     let engine = survivor.engine();
     let last = survivor.log().last().0;
@@ -99,6 +92,162 @@ pub(crate) async fn run(settings: &Settings, options: &Options) -> Result<(), Fa
     .map_err(Failure::after_change)
 }
 
+/// Opens the survivor in `directory`, or its group `--group`.
+async fn open(directory: &Path, options: &Options) -> Result<Survivor, Explanation> {
+    let opened = match options.group {
+        Some(group) => {
+            until::check_no_partitions(directory).await?;
+            Survivor::open_group(directory, GroupId(group)).await
+        }
+        None => Survivor::open(directory).await,
+    };
+    let survivor = opened.map_err(|error| describe_error(&error))?;
+    if !options.cluster.is_empty() {
+        check_survivor_cluster(&survivor, &options.cluster)?;
+    }
+    Ok(survivor)
+}
+
+/// Prints what a recovery up to `--until` loses, and recovers if the operator has accepted that.
+async fn recover_until(
+    survivor: Survivor,
+    settings: &Settings,
+    options: &Options,
+) -> Result<(), Failure> {
+    let loss = survivor.loss(settings.until.unwrap_or_default());
+    let loss = loss.map_err(Explanation::from)?;
+    let description = describe_loss(&survivor, &loss, settings);
+    let mut json = describe(&survivor);
+    json["loss"] = until::loss_json(&loss);
+    let host = settings.new.replace_in_host.as_ref();
+    let destination = host.or(settings.new.into.as_ref());
+    let (Some(destination), Some(accepted)) = (destination, &settings.accept_loss_of) else {
+        let command = complete_command(&survivor, &loss, settings);
+        let description = printable_lines(&description);
+        return print_nothing_done(&survivor, &description, &command, json, options);
+    };
+    check_not_of_etcd(&survivor)?;
+    survivor
+        .check_acceptance(accepted)
+        .map_err(Explanation::from)?;
+    let (log, state) = settings.layout(&survivor, destination)?;
+    // A log that holds the whole state can also reach the positions that the database has passed.
+    let copied = state.as_ref().filter(|_| survivor.log().needs_database());
+    let past = PastState {
+        database: copied.map(|(from, to)| DatabaseCopy::new(from, to)),
+        state: state.as_ref().map(|(_, to)| to.as_path()),
+        history: survivor,
+        loss,
+        description,
+        json,
+        options,
+    };
+    let survivor = &past.history;
+    if let Some(host) = host {
+        check_other_directory(survivor, host)?;
+        return past.into_host(host, &settings.new).await;
+    }
+    let engine = survivor.engine();
+    let members = survivor.log().membership();
+    let member = settings
+        .new
+        .member(&log, survivor.node(), engine, members)?;
+    past.into_cluster(&member, engine).await
+}
+
+/// Describes the survivor, and what `loss` means for acknowledged writes.
+fn describe_loss(survivor: &Survivor, loss: &Loss, settings: &Settings) -> String {
+    let mut text = String::new();
+    // Writing to a string cannot fail.
+    let _ = survivor.log().describe(&mut text);
+    let (acknowledged, advice) = match survivor.log().stop_record() {
+        Some(stop) if stop.position == loss.from => (
+            "if every member has stopped at this position, none of it was acknowledged. If a member has got past it,\n  \
+             later writes may have been acknowledged: then keep the cluster, and replace this member",
+            String::new(),
+        ),
+        Some(stop) if stop.position < loss.from => (
+            "the new cluster applies the command at which this member has stopped",
+            stop_advice(survivor, settings),
+        ),
+        _ => (
+            "acknowledged writes are lost too, and other members may hold more of them",
+            String::new(),
+        ),
+    };
+    format!("{text}{loss}\n* {acknowledged}\n{advice}")
+}
+
+/// Returns the line that names the recovery to the position at which the survivor has stopped.
+fn stop_advice(survivor: &Survivor, settings: &Settings) -> String {
+    let Some(stop) = survivor.log().stop_record() else {
+        return String::new();
+    };
+    let command = recover_command(&settings.directory, survivor.group(), stop.position);
+    printable_lines(&format!(
+        "To go back to the state before the command at which it has stopped: {command}"
+    ))
+}
+
+/// Returns the command that accepts `loss`. Scripts read the store ID from its last word.
+fn complete_command(survivor: &Survivor, loss: &Loss, settings: &Settings) -> String {
+    let command = recover_command(&settings.directory, survivor.group(), loss.from);
+    let members = new_member::list(survivor.log().membership().voters());
+    if survivor.group().is_some_and(|group| group != GroupId::ZERO) {
+        let store = survivor.log().store();
+        return format!(
+            "{command} --replace-in-host HOST-DIRECTORY --initial-members {members} --accept-loss-of {store}"
+        );
+    }
+    let flags = acceptance_flags(survivor);
+    if survivor.engine().capabilities.membership_change {
+        format!("{command} {flags}")
+    } else {
+        format!("{command} --initial-members {members} {flags}")
+    }
+}
+
+/// Prints the description of the survivor, and the `remedy` that bootstraps a cluster from it.
+fn print_nothing_done(
+    survivor: &Survivor,
+    description: &str,
+    remedy: &str,
+    json: Value,
+    options: &Options,
+) -> Result<(), Failure> {
+    let remedy = if is_of_etcd(survivor) {
+        ETCD_REMEDY
+    } else {
+        remedy
+    };
+    Ok(print(&if options.json {
+        format!("{}\n", options.json_in_group(json))
+    } else {
+        description.to_owned() + &printable_lines(&nothing_done(remedy))
+    })?)
+}
+
+fn check_not_of_etcd(survivor: &Survivor) -> Result<(), Explanation> {
+    if !is_of_etcd(survivor) {
+        return Ok(());
+    }
+    let directory = survivor.directory().display();
+    let cause = format!("{directory} belongs to quorate-etcd, which recovers in place");
+    Err(Explanation::new(cause).with_remedy(ETCD_REMEDY))
+}
+
+/// Refuses to replace the log that is being read, which would be lost after a failure.
+fn check_other_directory(survivor: &Survivor, host: &Path) -> Result<(), Explanation> {
+    let host = StoppedLog::locate(host).and_then(|host| fs::canonicalize(host).ok());
+    if host != fs::canonicalize(survivor.directory()).ok() {
+        return Ok(());
+    }
+    Err(
+        Explanation::new("--replace-in-host would delete the log that is recovered")
+            .with_remedy("copy the directory with `cp -a`, and recover from the copy"),
+    )
+}
+
 /// The survivor's and the new member's directory of a state on disk.
 type StateDirectories = (PathBuf, PathBuf);
 
@@ -116,7 +265,8 @@ impl Settings {
             _ => into.to_owned(),
         };
         let usual_state = self.directory.join(STATE);
-        let has_usual_state = DatabaseCopy::holds_database(&usual_state);
+        let is_group = survivor.group().is_some_and(|group| group != GroupId::ZERO);
+        let has_usual_state = !is_group && DatabaseCopy::holds_database(&usual_state);
         let state = match (&self.state, &self.state_into) {
             (Some(from), Some(to)) => Some((from.clone(), to.clone())),
             _ if has_usual_state => Some((usual_state, into.join(STATE))),
@@ -142,14 +292,10 @@ fn describe_error(error: &OfflineError) -> Explanation {
     if let OfflineError::Log(StartError::Storage(error)) = error
         && let Some(DirectoryOfHost { path }) = DirectoryOfHost::from_error(error)
     {
-        let cause = format!(
-            "{} belongs to a host with several groups, and this command recovers only a single node",
-            path.display()
-        );
+        let cause = format!("{} belongs to a host with several groups", path.display());
         return Explanation::new(cause).with_remedy(
-            "for partitions, start the surviving hosts, and run `quorate partitions recover --lost HOSTS`. \
-             For another group, start this host, run `quorate --group NUMBER backup --local FILE`, and \
-             restore that backup",
+            "name the group with --group. For partitions, start the surviving hosts, and run \
+             `quorate partitions recover --lost HOSTS`",
         );
     }
     error.explain()
@@ -174,5 +320,6 @@ fn describe(survivor: &Survivor) -> Value {
         "committed_index": log.committed().0,
         "voters": log.membership().voters().iter().map(NodeId::to_string).collect::<Vec<_>>(),
         "is_copy": survivor.is_copy(),
+        "stopped": log.stop_record().map(|stop| json!({ "position": stop.position.to_string(), "cause": stop.cause })),
     })
 }

@@ -7,15 +7,17 @@ use clap::Args;
 use program::Explanation;
 use quorate::NodeId;
 use quorate::admin::EngineKind;
-use quorate::backup::OpenBackup;
+use quorate::backup::{BackupInfo, OpenBackup};
 use quorate::internal::NamedBackup;
-use quorate::offline::{self, ENGINES};
+use quorate::offline::{self, BackupHistory, ENGINES, History, Loss, Until};
+use serde_json::json;
 
 use crate::backup;
 use crate::console::print;
 use crate::failure::Failure;
 use crate::new_member::{self, NewMemberOptions};
 use crate::options::Options;
+use crate::until::{self, PastState, WithProgress};
 
 /// The options of `restore`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -28,6 +30,8 @@ pub(crate) struct Settings {
     /// backup
     #[arg(long, value_parser = engine, requires = "into")]
     engine: Option<EngineKind>,
+    #[arg(long, value_name = "POSITION|TIME", requires = "destination", help = until::HELP)]
+    until: Option<Until>,
 }
 
 fn engine(name: &str) -> Result<EngineKind, String> {
@@ -40,6 +44,81 @@ fn engine_names() -> String {
         .map(|engine| engine.name.0)
         .collect::<Vec<_>>()
         .join(", ")
+}
+
+impl Settings {
+    /// Returns the engine of `--engine`, or else the engine that the source has `named`.
+    fn engine_or(&self, named: &str) -> Result<EngineKind, Explanation> {
+        let engine = self.engine.or_else(|| offline::engine_named(named));
+        engine.ok_or_else(|| {
+            Explanation::new(format!("the backup names the engine {named}"))
+                .with_remedy(format!("choose one of {} with --engine", engine_names()))
+        })
+    }
+}
+
+/// Replaces the log of a group in a stopped host with the state of a backup.
+pub(crate) async fn into_host(settings: &Settings, options: &Options) -> Result<(), Failure> {
+    if backup::is_stream(&settings.file) {
+        let cause = "--replace-in-host cannot read standard input";
+        return Err(Explanation::new(cause)
+            .with_remedy("save the backup in a file")
+            .into());
+    }
+    // The old log is deleted before the state is copied, so the whole backup is verified first.
+    let file = backup::open(&settings.file).await?;
+    BackupInfo::read(file).await.map_err(Explanation::from)?;
+    let history = BackupHistory::open(&settings.file).map_err(Explanation::from)?;
+    from_history(history, settings, options).await
+}
+
+/// Prints what `--until` leaves out of `history`, and restores the rest with `--into` or
+/// `--replace-in-host`.
+pub(crate) async fn from_history(
+    mut history: impl History + 'static,
+    settings: &Settings,
+    options: &Options,
+) -> Result<(), Failure> {
+    let info = history.info().clone();
+    if !options.cluster.is_empty() && options.cluster != info.cluster.as_str() {
+        let file = settings.file.display();
+        let cause = format!(
+            "{file} is of cluster {}, not of {}",
+            info.cluster, options.cluster
+        );
+        return Err(Explanation::new(cause)
+            .with_remedy("name another source, or correct --cluster")
+            .into());
+    }
+    let until = settings.until.unwrap_or_default();
+    let base = history.base(until).map_err(Explanation::from)?;
+    let loss = Loss::of(&mut WithProgress::new(&mut history), until).map_err(Explanation::from)?;
+    let past = PastState {
+        history,
+        description: loss.to_string(),
+        json: json!({
+            "file": settings.file.display().to_string(),
+            "cluster": info.cluster.as_str(),
+            "engine": info.engine,
+            "index": loss.last_kept().0,
+            "loss": until::loss_json(&loss),
+        }),
+        loss,
+        database: None,
+        state: None,
+        options,
+    };
+    match (&settings.new.replace_in_host, &settings.new.into) {
+        (Some(host), _) => past.into_host(host, &settings.new).await,
+        (None, Some(into)) => {
+            let engine = settings.engine_or(&info.engine)?;
+            let member = settings
+                .new
+                .member(into, NodeId(1), engine, base.membership())?;
+            past.into_cluster(&member, engine).await
+        }
+        (None, None) => Err("name the new directory with --into".to_owned().into()),
+    }
 }
 
 /// Creates the log of the new member in the directory `into`.
@@ -56,13 +135,10 @@ pub(crate) async fn into_directory(
         source.check_cluster(&options.cluster)?;
     }
     let described = source.info();
-    let engine = settings
-        .engine
-        .or_else(|| offline::engine_named(&described.engine))
-        .ok_or_else(|| {
-            Explanation::new(format!("the backup names the engine {}", described.engine))
-                .with_remedy(format!("choose one of {} with --engine", engine_names()))
-        })?;
+    described
+        .check_until(settings.until.unwrap_or_default())
+        .map_err(Explanation::from)?;
+    let engine = settings.engine_or(&described.engine)?;
     let member = settings
         .new
         .member(into, NodeId(1), engine, &described.membership)?;

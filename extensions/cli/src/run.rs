@@ -92,6 +92,9 @@ async fn execute(command: &Command, options: &Options) -> Result<ExitCode, Failu
         } => backup::check(file, options).await?,
         Command::Partitions(settings) => return partitions::run(settings, options).await,
         Command::Recover(settings) => recover::run(settings, options).await?,
+        Command::Restore(settings) if settings.new.replace_in_host.is_some() => {
+            restore::into_host(settings, options).await?;
+        }
         Command::Restore(settings) => match &settings.new.into {
             Some(into) => restore::into_directory(settings, into, options).await?,
             None => return execute_on_cluster(command, options).await,
@@ -160,7 +163,7 @@ async fn execute_on_cluster(command: &Command, options: &Options) -> Result<Exit
         }
         Command::Restore(_) if options.group.is_some_and(|group| group != 0) => {
             return Err(
-                "a restore bootstraps a new cluster, not a group of a host; leave out --group"
+                "a restore bootstraps a new cluster, not a group of a host; leave out --group, or use --replace-in-host"
                     .to_owned()
                     .into(),
             );

@@ -591,6 +591,11 @@ async fn offline_recovery_of_a_host_names_recovery_of_partitions() {
         json_error("", &recover, "`quorate partitions recover --lost HOSTS`").await,
         (1, false)
     );
+    let recover = format!("--group 1 {recover} --until 2");
+    assert_eq!(
+        json_error("", &recover, "their logs have no common position").await,
+        (1, false)
+    );
 }
 
 #[tokio::test]
