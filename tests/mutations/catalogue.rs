@@ -30,9 +30,10 @@ const OF_INCARNATIONS: [&str; 5] = [
 ];
 
 /// The bugs that need a state on disk, a timer or a change stream.
-pub(crate) const OF_SERVICES: [&str; 4] = [
+pub(crate) const OF_SERVICES: [&str; 5] = [
     "node/checkpoint-without-flush",
     "node/duplicates-not-recorded",
+    "node/restore-keeps-whole-entry",
     "node/sessions-not-journaled",
     "node/timer-fires-again",
 ];
@@ -129,6 +130,7 @@ pub(crate) const ALL: &[Mutation] = &[
     mutation("node/removed-for-ever", "a node that was removed, and added again, still takes itself for removed"),
     mutation("node/requests-never-expire", "requests have no deadline"),
     mutation("node/response-to-earlier-incarnation", "an answer meant for a read before a restart answers a later read"),
+    mutation("node/restore-keeps-whole-entry", "a restore to a position within an entry applies all commands of that entry"),
     mutation("node/session-id-is-a-position", "a session ID is a log position, which a later incarnation gives out again"),
     mutation("node/sessions-not-journaled", "a state on disk does not commit the changes of the sessions with its commands"),
     mutation("node/settled-too-early", "a request goes again though its entry is committed and not yet applied"),

@@ -25,7 +25,8 @@ const SEEDS: u64 = 40;
 /// Runs `seed` with `bug` enabled, and returns the violated property.
 pub(crate) fn failure(bug: &'static str, seed: u64) -> Option<&'static str> {
     mutate(Some(bug));
-    let ran = on_disk(0, None).run_seed::<Raft>(seed, <_>::default());
+    let service = on_disk(0, None).with_restores();
+    let ran = service.run_seed::<Raft>(seed, <_>::default());
     mutate(None);
     let cause = ran.err()?.cause;
     Some(

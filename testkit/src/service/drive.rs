@@ -8,7 +8,7 @@
 //! An *image* is a copy of the database's files at one time.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
@@ -92,6 +92,22 @@ impl Drive {
     /// Returns the directory for a state on disk.
     pub(super) fn directory(&self) -> PathBuf {
         self.0.lock().directory.path().to_owned()
+    }
+
+    /// Returns the durable part of the log, once the member has created its log.
+    pub(super) fn durable_log(&self) -> Option<MemoryLog> {
+        let logs = &mut self.0.lock().logs;
+        let group = *logs.groups().last()?;
+        logs.log(group).ok()
+    }
+
+    /// Writes the image of the last flush into `directory`.
+    pub(super) fn copy_flushed_database(&self, directory: &Path) -> io::Result<()> {
+        let state = self.0.lock();
+        state
+            .images
+            .first()
+            .map_or(Ok(()), |image| image.write_to(directory))
     }
 
     /// Returns whether the power has failed. The node may then stop with any error.

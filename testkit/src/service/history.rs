@@ -87,6 +87,8 @@ pub(super) struct History {
     rejected: BTreeSet<u64>,
     /// The state after a position, separately for the earlier program.
     states: BTreeMap<(ChangePosition, bool), (Replica, Box<dyn Observation>)>,
+    /// The positions after which a restored state was recorded.
+    pub(super) restored: BTreeSet<ChangePosition>,
     /// The last timer that has fired, and the number of its consecutive firings.
     last_timer: Option<(Source, u64)>,
     /// The sequence numbers of all events that were in an outbox.

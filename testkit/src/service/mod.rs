@@ -35,6 +35,7 @@ mod history;
 mod member;
 mod outbox;
 mod probe;
+mod restores;
 mod run;
 
 use std::collections::BTreeMap;
@@ -65,6 +66,7 @@ struct Program<S: StateMachine> {
     observe: Arc<ObserveFn<S>>,
     configure: Arc<dyn Fn(NodeId, NodeConfig) -> NodeConfig + Send + Sync>,
     outbox: Option<OutboxAccess<S>>,
+    checks_restores: bool,
 }
 
 type OpenFn<S> = dyn Fn(&Path) -> Result<S, DiskError> + Send + Sync;
@@ -115,6 +117,7 @@ impl<S: StateMachine> Service<S> {
             observe,
             configure: Arc::new(|_, config| config),
             outbox: None,
+            checks_restores: false,
         };
         Self {
             program,
@@ -170,6 +173,14 @@ impl<S: StateMachine, Earlier: StateMachine> Service<S, Earlier> {
         S: Outbox<S::Command>,
     {
         self.program.outbox = Some(OutboxAccess::new());
+        self
+    }
+
+    /// Restores the state before random positions and times from the members' disks, as `quorate
+    /// recover --until` does, and compares it with the state at that position.
+    #[must_use]
+    pub const fn with_restores(mut self) -> Self {
+        self.program.checks_restores = true;
         self
     }
 

@@ -11,17 +11,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consensus_api::{ChangePosition, Engine, Failure, GroupId, Index, NodeId, StateMachine};
-use node::NodeConfig;
+use node::{EngineKind, NodeConfig};
 
 use super::drive::Drive;
-use super::history::{History, Replica};
+use super::history::{Applied, History, Replica};
 use super::member::{Member, NEW_MEMBER, World};
 use super::probe::{Probe, Recorder};
+use super::restores::Restorer;
 use super::{Failed, Program, Report, Service};
 use crate::Random;
 use crate::hosts::{Boot, BootError, Fault, Scenario, Setup, Simulation};
 use crate::shared::Shared;
 
+const CLUSTER: &str = "service";
 const INITIAL_MEMBERS: u64 = 3;
 /// Duration of the faults, in seconds.
 const FAULT_SECONDS: u64 = 24;
@@ -52,6 +54,7 @@ struct ErasedService<'a> {
     start: Start,
     start_earlier: Option<Start>,
     replay: &'a dyn Fn(&Cluster, Random) -> Result<(), Failure>,
+    restore: &'a dyn Fn(&Cluster, &mut Random),
 }
 
 pub(super) fn run<E: Engine, S: StateMachine, Earlier: StateMachine>(
@@ -68,6 +71,7 @@ pub(super) fn run<E: Engine, S: StateMachine, Earlier: StateMachine>(
             .clone()
             .map(|earlier| erase::<E, _>(earlier, options)),
         replay: &|cluster, rng| cluster.replay(&service.program, rng),
+        restore: &|cluster, rng| cluster.restore(&service.program, EngineKind::of::<E>(), rng),
     };
     run_erased(erased, seed)
 }
@@ -85,6 +89,7 @@ fn run_erased(service: ErasedService<'_>, seed: u64) -> Result<Report, Failed> {
         start,
         start_earlier,
         replay,
+        restore,
     } = service;
     let failed = |cause, journal| Failed {
         seed,
@@ -135,7 +140,8 @@ fn run_erased(service: ErasedService<'_>, seed: u64) -> Result<Report, Failed> {
         cluster,
     };
     let result = run.run(|run| {
-        run.inject_faults(&mut rng);
+        let mut restores = rng.stream("restores", 0);
+        run.inject_faults(&mut rng, |cluster| restore(cluster, &mut restores));
         run.recover();
         run.simulation.crash_all();
         run.recover();
@@ -213,7 +219,7 @@ impl Cluster {
         );
         self.world.lock().labels.insert(id, config.labels.clone());
         let host = process
-            .host_builder("service", storage, transport)
+            .host_builder(CLUSTER, storage, transport)
             .engine::<E>()
             .group_config(config)
             .start()?;
@@ -268,9 +274,32 @@ impl Cluster {
             history,
         }))?;
         let commands: Vec<_> = self.history.lock().commands.values().cloned().collect();
+        // The probe observes the state after each batch.
+        let restored = self.history.lock().restored.clone();
+        let share_batch = |one: &Applied, next: &Applied| {
+            one.at.index == next.at.index && !restored.contains(&one.at.into())
+        };
         commands
-            .chunk_by(|one, next| one.at.index == next.at.index)
+            .chunk_by(share_batch)
             .try_for_each(|entry| probe.replay(entry))
+    }
+
+    /// Restores a random past state from the disk of each member, once all members run `program`.
+    fn restore<S: StateMachine>(&self, program: &Program<S>, engine: EngineKind, rng: &mut Random) {
+        if !program.checks_restores || !self.not_upgraded.lock().is_empty() {
+            return;
+        }
+        let restorer = Restorer {
+            program,
+            engine,
+            history: &self.history,
+        };
+        for (node, drive) in (1..).map(NodeId).zip(&self.drives) {
+            if let Err(error) = restorer.restore_random(CLUSTER, (node, drive), rng) {
+                let what = format!("a restore from node {node} fails: {error}");
+                self.history.lock().violate(what);
+            }
+        }
     }
 }
 
@@ -313,8 +342,9 @@ impl Run {
         resume_unwind(Box::new(cause))
     }
 
-    /// Injects faults, and upgrades the members meanwhile.
-    fn inject_faults(&mut self, rng: &mut Random) {
+    /// Injects faults, and upgrades the members meanwhile. Calls `inspect` before each of these
+    /// steps.
+    fn inject_faults(&mut self, rng: &mut Random, mut inspect: impl FnMut(&Cluster)) {
         // An operator upgrades only a cluster that has been bootstrapped.
         if !self.cluster.not_upgraded.lock().is_empty() {
             self.run_until(RECOVERY_MAX, |run| {
@@ -326,6 +356,7 @@ impl Run {
         let mut upgrade_at = Duration::from_secs(rng.between(2, FAULT_SECONDS / 3));
         while self.simulation.now() < end {
             self.run_for(Duration::from_millis(rng.below(2 * gap_millis)));
+            inspect(&self.cluster);
             if upgrade_at <= self.simulation.now() && self.upgrade_next() {
                 upgrade_at =
                     self.simulation.now() + Duration::from_secs(rng.below(FAULT_SECONDS / 6));

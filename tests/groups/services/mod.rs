@@ -4,6 +4,7 @@
 mod counters;
 mod flawed;
 mod programs;
+mod restores;
 
 use std::ops::Range;
 
