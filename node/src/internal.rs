@@ -10,8 +10,14 @@ pub use crate::backup::format::CheckedReader;
 pub use crate::disk::usage::{StateFiles, UsageMonitor};
 pub use crate::handle::erased::{AnyNode, Erased};
 pub use crate::handle::log_position::LogPosition;
+pub use crate::history::{
+    BackupHistory, Base, EntriesUntil, History, HistoryError, HistoryInfo, Loss, ParseUntilError,
+    Until, entries_until,
+};
 pub use crate::host::group_transport::RegistrationError;
 pub use crate::metrics::exposition::{Exposition, Family};
 pub use crate::metrics::histogram::{Buckets, Histogram};
 pub use crate::metrics::{MetricFamily, MetricSample};
 pub use crate::start::launch::CompiledEngine;
+pub use crate::start::restore_history::{NewLog, Restore};
+pub use crate::worker::block_on::{block_on, run_on_thread};
