@@ -155,6 +155,10 @@ options! {
         /// Bytes of log that are retained behind a snapshot, accurate to 1/16. A follower that was
         /// briefly absent then needs no snapshot.
         keep_bytes: u64 = [16 MiB] in [0 ..],
+        /// Log time for which entries are retained, however large they are. An entry is removed at
+        /// the first snapshot at which neither this option nor `keep_bytes` retains it. A disk that
+        /// is nearly full retains only `keep_bytes`.
+        keep_duration: Duration = [0 ms] in [0 ms ..= 1_000_000 days],
         /// Maximum bytes of log that are retained for a member that is receiving a snapshot or
         /// catching up after it. Choose more than the cluster writes while a snapshot crosses the
         /// slowest link. Otherwise that member needs snapshot after snapshot, and never catches up.
@@ -203,6 +207,11 @@ options! {
         /// Time for which the members may run different versions before that is reported. Choose
         /// more than a rolling upgrade takes.
         version_skew_max: Duration = [1 h] in [0 ms ..= 1_000_000 days],
+        /// Whether a new version of the state machine takes effect only once the operator finalizes
+        /// the upgrade, with `quorate upgrade finalize` or `Node::finalize_upgrade`. Until then,
+        /// every member can roll back. One member with this option holds back all members, but set
+        /// it on every member. A new cluster begins with the version of its program.
+        manual_finalize: bool = [false] in [any],
         /// Seed for the random election timeouts. By default the seed is random.
         seed: Option<u64> = [None] in [0 ..],
     }
