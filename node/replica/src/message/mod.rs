@@ -8,4 +8,5 @@ pub(crate) mod hello;
 pub(crate) mod impairment;
 pub(crate) mod peer_message;
 pub(crate) mod placement;
+pub(crate) mod running_version;
 pub(crate) mod state_checksum;

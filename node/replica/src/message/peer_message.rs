@@ -96,7 +96,10 @@ pub(crate) enum PeerMessage<M> {
     },
     /// A store that replaces the damaged store `lost` requests readmission.
     Readmit { lost: StoreId },
-    /// The sender's version. `asks` requests the receiver's version. `schema` is the digest of the
+    /// The version that the sender offers for an agreement. The attachment is the
+    /// [version that it runs](crate::message::running_version).
+    ///
+    /// `asks` requests the receiver's version. `schema` is the digest of the
     /// sender's command schema, or 0 if that is unknown. `supports_placement` says whether the
     /// sender can decode a [`Placement`](Self::Placement), and `supports_health` whether it
     /// responds to a [`HealthQuery`](Self::HealthQuery). `supports_slow` says whether the sender

@@ -17,6 +17,7 @@ use consensus_api::{
 use crate::message::attachment::Attachment;
 use crate::message::hello::Hello;
 use crate::message::peer_message::{ForwardRefusal, PeerMessage};
+use crate::message::running_version::RunningVersion;
 use crate::replica::Replica;
 use crate::replica::members::handshake::Relation;
 use crate::replica::outputs::Chunk;
@@ -303,7 +304,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             PeerMessage::MembersWanted
             | PeerMessage::Members(_)
             | PeerMessage::PayloadSchema(_)
-            | PeerMessage::Version { .. } => self.handle_discovery_message(from, message),
+            | PeerMessage::Version { .. } => {
+                self.handle_discovery_message(from, message, attachment);
+            }
             PeerMessage::Placement(message) => self.placement_received(from, message),
             PeerMessage::Impaired(impairment) => self.succession.reports.record(from, impairment),
             PeerMessage::HealthQuery { check_id } => self.health_query_received(from, check_id),
@@ -358,7 +361,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Handles a message about addresses, versions or command schemas. Ignores any other message.
-    fn handle_discovery_message(&mut self, from: NodeId, message: PeerMessage<E::Message>) {
+    fn handle_discovery_message(
+        &mut self,
+        from: NodeId,
+        message: PeerMessage<E::Message>,
+        attachment: Attachment,
+    ) {
         let effective = self.engine.membership();
         let cx = &mut self.cx;
         match message {
@@ -387,8 +395,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 if let Some(placement) = &mut self.placement {
                     placement.version_received(from, supports_placement);
                 }
+                let running = RunningVersion::decode(attachment);
                 self.members
-                    .version_received(from, version, schema, asks, cx);
+                    .version_received(from, version, schema, running, asks, cx);
                 self.set_supports_health(from, supports_health);
                 self.succession
                     .reports

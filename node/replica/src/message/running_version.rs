@@ -1,0 +1,56 @@
+//! [`RunningVersion`]: the version that a member runs, which may be above the version that it
+//! offers for an agreement.
+
+use bytes::BytesMut;
+use consensus_api::{Wire, wire};
+
+use crate::cluster_version::ClusterVersion;
+use crate::message::attachment::Attachment;
+
+/// The attachment of a [`Version`](super::peer_message::PeerMessage::Version) message. Versions
+/// before 0.1.3 neither send nor read it, so they see only the offered version.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct RunningVersion {
+    pub(crate) version: ClusterVersion,
+    /// The digest of the command schema of `version`, or 0 if that is unknown.
+    pub(crate) schema: u32,
+}
+
+wire!(RunningVersion { version, schema });
+
+impl RunningVersion {
+    pub(crate) fn attachment(self) -> Attachment {
+        let mut out = BytesMut::new();
+        self.put(&mut out);
+        out.freeze().into()
+    }
+
+    /// Returns the content of `attachment`, if it has any. Later releases may append bytes.
+    pub(crate) fn decode(attachment: Attachment) -> Option<Self> {
+        Self::take(&mut attachment.into_bytes()).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::hex;
+
+    #[test]
+    fn running_version_matches_golden_bytes_and_rejects_truncation() {
+        let running = RunningVersion {
+            version: ClusterVersion {
+                core: 1,
+                machine: 7,
+            },
+            schema: 9,
+        };
+        let bytes = hex("01000000 07000000 09000000");
+        assert_eq!(running.attachment().into_bytes(), bytes);
+        let longer = hex("01000000 07000000 09000000 ff");
+        assert_eq!(RunningVersion::decode(longer.into()), Some(running));
+        for len in 0..bytes.len() {
+            assert_eq!(RunningVersion::decode(bytes.slice(..len).into()), None);
+        }
+    }
+}
