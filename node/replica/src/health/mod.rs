@@ -12,12 +12,13 @@ mod links;
 pub(crate) mod local;
 mod problem;
 mod report;
-mod space;
+pub(crate) mod space;
 pub(crate) mod survey;
 #[cfg(test)]
 mod tests;
 pub(crate) mod text;
 pub(crate) mod tracker;
+mod upgrade;
 
 use std::collections::BTreeMap;
 
@@ -208,14 +209,16 @@ impl Health {
     /// Returns the encoding for the client protocol.
     #[doc(hidden)]
     pub fn encode(&self) -> Vec<u8> {
-        postcard::to_stdvec(self).unwrap_or_default()
+        self.append_upgrade(postcard::to_stdvec(self).unwrap_or_default())
     }
 
     /// Decodes the result of [`encode`](Self::encode). Ignores further bytes, which later releases
     /// may append.
     #[doc(hidden)]
     pub fn decode(bytes: &[u8]) -> Result<Self, MessageError> {
-        postcard::from_bytes(bytes).map_err(|_| MessageError("an invalid health check"))
+        let (health, rest) = postcard::take_from_bytes::<Self>(bytes)
+            .map_err(|_| MessageError("an invalid health check"))?;
+        Ok(health.with_upgrade(rest))
     }
 
     fn reports(&self) -> impl Iterator<Item = &MemberReport> + Clone {

@@ -56,6 +56,13 @@ pub struct MemberReport {
     pub links: Vec<Link>,
     /// The problems that the member finds without asking other members.
     pub problems: Vec<Problem>,
+    /// The agreed version of the state machine, as far as the member has applied its log. `None`
+    /// for a release before 0.1.3.
+    #[serde(skip)]
+    pub agreed_version: Option<u32>,
+    /// The member's option [`manual_finalize`](crate::NodeConfig#structfield.manual_finalize).
+    #[serde(skip)]
+    pub manual_finalize: bool,
 }
 
 /// The connections between the reporting member and a peer.
@@ -128,6 +135,8 @@ impl MemberReport {
             certificates: Vec::new(),
             links: to_members.map(Link::new).collect(),
             problems: problems_in(status, wall),
+            agreed_version: None,
+            manual_finalize: false,
         }
     }
 
@@ -149,12 +158,14 @@ impl MemberReport {
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        postcard::to_stdvec(self).unwrap_or_default()
+        self.append_upgrade(postcard::to_stdvec(self).unwrap_or_default())
     }
 
     /// Decodes a report. Ignores further bytes, which later releases may append.
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, MessageError> {
-        postcard::from_bytes(bytes).map_err(|_| MessageError("an invalid health report"))
+        let (report, rest) = postcard::take_from_bytes::<Self>(bytes)
+            .map_err(|_| MessageError("an invalid health report"))?;
+        Ok(report.with_upgrade(rest))
     }
 }
 

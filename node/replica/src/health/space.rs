@@ -54,7 +54,7 @@ fn by_file_system(directories: Vec<DirectoryUsage>) -> Vec<DirectoryUsage> {
 
 /// Returns the condition of a disk that is nearly full. A snapshot needs about as much space as the
 /// data has. The share of the capacity keeps a small, empty volume from being a problem.
-fn disk_low(disk: DiskUsage, config: &NodeConfig) -> Option<Condition> {
+pub(crate) fn disk_low(disk: DiskUsage, config: &NodeConfig) -> Option<Condition> {
     let needed = config
         .disk_free_bytes_min
         .saturating_add(disk.data_bytes)

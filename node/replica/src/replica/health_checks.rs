@@ -15,7 +15,7 @@ use consensus_api::{Engine, LogTime, NodeId, StoreId, Time};
 
 use crate::health::survey::{KnownPeers, RunningCheck};
 use crate::health::tracker::ProblemTracker;
-use crate::health::{Health, MemberReport, local};
+use crate::health::{Health, MemberReport, local, space};
 use crate::message::peer_message::{NodeMessage, PeerMessage};
 use crate::replica::Replica;
 use crate::status::{Status, StoreRefusal};
@@ -87,6 +87,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         report.cluster_id = cx.origin.get().map(|origin| origin.id);
         report.version = Some(env!("CARGO_PKG_VERSION").to_owned());
         report.machine_version = self.members.versions.own.machine;
+        report.agreed_version = Some(self.members.versions.agreed.machine);
+        report.manual_finalize = cx.config.manual_finalize;
         report.uptime_seconds = cx
             .health_enabled_at
             .map_or(0, |start| now.since(start).as_secs());
@@ -122,6 +124,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         ];
         findings.conditions.extend(lasting.into_iter().flatten());
         local::add_findings(&mut report, findings, &cx.config);
+        let disk_low = report
+            .disk
+            .and_then(|disk| space::disk_low(disk, &cx.config));
+        self.set_disk_low(disk_low.is_some());
         self.health
             .get_or_insert_default()
             .own_problems
