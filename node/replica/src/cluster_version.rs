@@ -135,8 +135,12 @@ pub struct Upgrade {
     /// upgraded.
     pub own: ClusterVersion,
     /// The members that run an older version than this member. The version is `None` if the member
-    /// is unreachable or runs release 0.1.0.
+    /// is unreachable or runs release 0.1.0. A member with `manual_finalize` does not poll the
+    /// others, so it lists only the members that have reported an older version.
     pub behind: Vec<(NodeId, Option<ClusterVersion>)>,
+    /// Whether `own` takes effect only once the operator finalizes the upgrade, because a member
+    /// has [`manual_finalize`](crate::NodeConfig#structfield.manual_finalize).
+    pub awaits_finalize: bool,
     /// The request timeout, once it has passed without an agreement although no member is known to
     /// be behind.
     pub(crate) waited: Option<Duration>,
@@ -153,6 +157,13 @@ impl Upgrade {
         let needs = format!("the command needs version {machine} of the state machine");
         if machine > self.own.machine {
             let reason = format!("{needs}, and this node runs version {}", self.own.machine);
+            return Some(Err(Error::Refused { reason }));
+        }
+        if self.awaits_finalize {
+            let reason = format!(
+                "{needs}, and version {} is agreed; upgrade all members, and then run `quorate upgrade finalize`",
+                self.agreed.machine
+            );
             return Some(Err(Error::Refused { reason }));
         }
         if let Some(blockers) = self.describe_blockers(machine) {

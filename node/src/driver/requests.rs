@@ -113,6 +113,8 @@ impl<E: Engine> Driver<E> {
                     // The caller may have stopped waiting.
                     Err(error) => drop(response.send(Err(error))),
                 },
+                Request::Upgrade(response) => drop(response.send(self.replica.upgrade())),
+                Request::FinalizeUpgrade(version) => self.replica.finalize_upgrade(now, version),
                 Request::Health(request) => self.take_health_request(now, request),
                 Request::Metrics(response) => drop(response.send(self.metrics.counts().clone())),
                 Request::Warn(warning) => self.replica.note(warning),

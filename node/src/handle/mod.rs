@@ -25,6 +25,7 @@ pub(crate) mod shared;
 pub(crate) mod shared_status;
 mod supervision;
 pub(crate) mod ticket;
+mod upgrade;
 
 use std::convert::identity;
 use std::fmt;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use consensus_api::health::Findings;
 use consensus_api::{Entry, Error, Index, Membership, NodeId, SessionOp, StorageError};
 use futures::future::BoxFuture;
-use replica::{AdminRequest, Health, MemberReport, ReadLevel, SessionAnswer};
+use replica::{AdminRequest, Health, MemberReport, ReadLevel, SessionAnswer, Upgrade};
 use tokio::sync::oneshot;
 
 use crate::handle::internal_requests::InternalCommand;
@@ -60,6 +60,10 @@ pub(crate) enum Request {
     Members(oneshot::Sender<Membership>),
     /// Returns a read of the end of the log, which the caller runs.
     LogPosition(oneshot::Sender<BoxFuture<'static, Result<LogPosition, StorageError>>>),
+    /// Returns the progress of an upgrade, which the published status may not show yet.
+    Upgrade(oneshot::Sender<Upgrade>),
+    /// Proposes the agreement on this version of the state machine.
+    FinalizeUpgrade(u32),
     Health(HealthRequest),
     Metrics(oneshot::Sender<Counts>),
     /// Logs a warning, and adds it to the node's status.
@@ -179,6 +183,8 @@ impl Request {
             Self::ReadLog { .. }
             | Self::Members(_)
             | Self::LogPosition(_)
+            | Self::Upgrade(_)
+            | Self::FinalizeUpgrade(_)
             | Self::Health(_)
             | Self::Metrics(_)
             | Self::Warn(_)

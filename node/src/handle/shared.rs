@@ -170,11 +170,19 @@ impl NodeShared {
     pub(crate) async fn wait_until_agreed(&self, machine: u32) -> Result<(), Error> {
         let mut status = self.status.watch();
         let mut allowed = None;
+        let mut awaits_finalize = false;
         let is_decided = |status: &Status| {
-            allowed = self.status.upgrade(|upgrade| upgrade.allows(machine));
+            self.status.upgrade(|upgrade| {
+                allowed = upgrade.allows(machine);
+                awaits_finalize = upgrade.awaits_finalize;
+            });
             allowed.is_some() || status.stopped.is_some()
         };
         drop(status.wait_for(is_decided).await);
+        // This node may not have applied a finalization that has completed.
+        if awaits_finalize && self.read_agreed_version().await? >= machine {
+            return Ok(());
+        }
         allowed.unwrap_or_else(|| Err(self.stopped()))
     }
 

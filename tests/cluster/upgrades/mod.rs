@@ -24,7 +24,9 @@ macro_rules! jobs_with {
     };
 }
 
+mod finalize;
 mod initial_state;
+mod migration;
 mod nested_enums;
 mod unversioned;
 
@@ -37,6 +39,15 @@ use tests::wait::eventually;
 use tests::{ClusterSetup, stop};
 use tokio::time::sleep;
 
+use self::finalize::{
+    finalize_on_any_member_ends_rollback_and_is_idempotent,
+    finalize_with_old_or_absent_member_is_refused,
+    groups_that_await_finalize_quiesce_and_finalize_separately,
+    new_cluster_with_manual_finalize_begins_at_own_version,
+    one_member_with_manual_finalize_holds_back_the_others,
+    restored_or_recovered_cluster_awaits_finalize,
+    state_on_disk_rolls_back_after_checkpoint_of_new_program,
+};
 use self::initial_state::{
     initial_member_lagging_at_first_entry_gets_responses,
     initial_members_keep_the_state_they_bootstrapped_with,
@@ -44,6 +55,10 @@ use self::initial_state::{
     initial_state_after_interrupted_snapshot_reaches_new_node,
     initial_state_of_single_member_reaches_new_node,
     initial_state_of_three_members_reaches_new_node,
+};
+use self::migration::{
+    migration_in_steps_serves_and_survives_restart,
+    migration_that_panics_is_rolled_back_before_finalize,
 };
 use self::nested_enums::nested_enum_may_grow_but_not_change;
 use self::unversioned::{
@@ -76,6 +91,15 @@ tests::on_every_engine! { on_engine:
     appended_variant_is_refused_until_all_members_know_it,
     nested_enum_may_grow_but_not_change,
     initial_members_with_different_states_do_not_bootstrap,
+    finalize_on_any_member_ends_rollback_and_is_idempotent,
+    one_member_with_manual_finalize_holds_back_the_others,
+    finalize_with_old_or_absent_member_is_refused,
+    new_cluster_with_manual_finalize_begins_at_own_version,
+    restored_or_recovered_cluster_awaits_finalize,
+    state_on_disk_rolls_back_after_checkpoint_of_new_program,
+    groups_that_await_finalize_quiesce_and_finalize_separately,
+    migration_that_panics_is_rolled_back_before_finalize,
+    migration_in_steps_serves_and_survives_restart,
 }
 
 /// Version 0 of the job queue.

@@ -66,6 +66,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             None
         };
         if self.is_bootstrapping() {
+            self.members.versions.is_cluster_new = has_initial_state;
             // Initial members compare their states, also a state that was restored from a backup.
             // The only voter compares nothing.
             if initial.is_none() && !is_only_voter {

@@ -79,6 +79,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// it.
     #[cold]
     pub(crate) fn exchange_versions(&mut self) {
+        self.expire_finalization();
         let is_bootstrapping = self.members.is_bootstrapping();
         let effective = self.engine.membership();
         let versions = &mut self.members.versions;

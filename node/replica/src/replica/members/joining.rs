@@ -191,6 +191,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let node = log_field(self.cx.identity.node);
         let cluster_id = self.cluster_id().map(tracing::field::display);
         if members.voters().is_empty() {
+            self.members.versions.is_cluster_new = false;
             tracing::info!(
                 node,
                 cluster_id,

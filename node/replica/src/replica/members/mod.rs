@@ -36,6 +36,7 @@ use self::transport_peers::TransportPeers;
 use self::versions::Versions;
 use crate::cluster_version::ClusterVersion;
 use crate::config::NodeConfig;
+use crate::message::running_version::RunningVersion;
 use crate::replica::context::Context;
 
 /// The replica's state about the members of its cluster. `O` is the type of the engine's options.
@@ -74,7 +75,7 @@ impl<O> Members<O> {
             before_log: StateBeforeLog::recover(snapshot, summary),
             handshakes: Handshakes::default(),
             bootstrap,
-            versions: Versions::new(),
+            versions: Versions::new(config.manual_finalize),
         }
     }
 
@@ -93,6 +94,7 @@ impl<O> Members<O> {
         from: NodeId,
         version: ClusterVersion,
         schema: u32,
+        running: Option<RunningVersion>,
         asks: bool,
         cx: &mut Context,
     ) {
@@ -100,7 +102,10 @@ impl<O> Members<O> {
         if cx.origin.get().is_some() && !version.has_cluster_ids() {
             cx.warn(format!("node {from} runs a version before 0.1.2, which cannot be a member of a cluster that has an ID; upgrade it"));
         }
-        if self.versions.record_report(from, version, schema, asks, cx) {
+        if self
+            .versions
+            .record_report(from, version, schema, running, asks, cx)
+        {
             self.peers.discovery.query_now(cx.now);
         }
     }

@@ -4,12 +4,13 @@
 //! A member that runs a version above the agreed version queries the others, and includes its own
 //! version. The leader, or the first voter of a leaderless engine, proposes the lowest version once
 //! it has a recent report from every member. If a member is downgraded at that moment, the
-//! agreement entry stops it.
+//! agreement entry stops it. A member may offer less than it runs: see [`finalize`].
 //!
 //! The *agreed version* is the version that all members support, as the log records it. A
 //! *command schema* describes the encoding of a program's commands.
 
 mod command_schemas;
+mod finalize;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,7 +19,8 @@ use consensus_api::internal::PayloadSchema;
 use consensus_api::{Membership, NodeId, Role, Time};
 
 use crate::cluster_version::{ClusterVersion, Upgrade};
-use crate::message::peer_message::PeerMessage;
+use crate::message::peer_message::{NodeMessage, PeerMessage};
+use crate::message::running_version::RunningVersion;
 use crate::replica::context::Context;
 use crate::replica::members::versions::command_schemas::CommandSchemas;
 
@@ -26,7 +28,14 @@ use crate::replica::members::versions::command_schemas::CommandSchemas;
 #[derive(Debug)]
 pub(crate) struct Versions {
     pub(crate) own: ClusterVersion,
-    agreed: ClusterVersion,
+    pub(crate) agreed: ClusterVersion,
+    /// The option [`manual_finalize`](crate::NodeConfig::manual_finalize).
+    is_manual: bool,
+    /// Whether this process bootstraps a cluster that has no earlier state, and knows of no member
+    /// that offers an earlier version. Such a cluster has no version to roll back to.
+    pub(crate) is_cluster_new: bool,
+    /// The time at which a queued finalization is withdrawn, or [`Time::MAX`].
+    withdraw_at: Time,
     reports: BTreeMap<NodeId, VersionReport>,
     /// The time of the next round of queries.
     query_at: Time,
@@ -54,14 +63,25 @@ enum VersionReport {
     /// No response within the timeout. [`Upgrade`] lists the member as behind.
     TimedOut,
     /// The member reported this version at this time.
-    Runs(ClusterVersion, Time),
+    Runs(MemberVersion, Time),
+}
+
+/// The versions that a member has reported.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct MemberVersion {
+    runs: ClusterVersion,
+    /// The highest version that the members may agree on without the operator.
+    offers: ClusterVersion,
 }
 
 impl Versions {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(is_manual: bool) -> Self {
         Self {
             own: ClusterVersion::with_machine(0),
             agreed: ClusterVersion::default(),
+            is_manual,
+            is_cluster_new: false,
+            withdraw_at: Time::MAX,
             reports: BTreeMap::default(),
             query_at: Time::ZERO,
             deadline: Time::MAX,
@@ -74,23 +94,27 @@ impl Versions {
         }
     }
 
-    /// Returns whether this node runs a version above the agreed version.
+    /// Returns whether this node offers a version above the agreed version.
     const fn is_ahead(&self) -> bool {
-        !self.agreed.covers(self.own)
+        !self.agreed.covers(self.own) && !self.holds_back()
     }
 
-    /// Returns whether this node runs a version above the agreed version, and no member is known to
-    /// block an agreement.
+    /// Returns whether this node offers a version above the agreed version, and no member is known
+    /// to block an agreement.
     pub(crate) fn is_undecided(&self, members: &Membership) -> bool {
         let is_behind = |member| match self.reports.get(&member) {
-            Some(VersionReport::Runs(version, _)) => self.agreed.covers(version.lowest(self.own)),
+            Some(VersionReport::Runs(version, _)) => {
+                self.agreed.covers(version.offers.lowest(self.own))
+            }
             report => report == Some(&VersionReport::TimedOut),
         };
         self.is_ahead() && !members.members().any(is_behind)
     }
 
     pub(crate) fn next_deadline(&self) -> Time {
-        self.deadline.min(self.schemas.next_deadline())
+        self.deadline
+            .min(self.withdraw_at)
+            .min(self.schemas.next_deadline())
     }
 
     /// Returns whether the schemas were exchanged and match, and no new version is to be agreed on.
@@ -154,14 +178,14 @@ impl Versions {
         self.changes += u64::from(*report != before);
     }
 
-    /// Returns the lowest version of all members, if each has reported its version at or after
+    /// Returns the lowest offer of all members, if each has reported its version at or after
     /// `since`.
     fn lowest(&self, members: &Membership, me: NodeId, since: Time) -> Option<ClusterVersion> {
         let mut lowest = self.own;
         for member in members.members().filter(|member| *member != me) {
             match self.reports.get(&member)? {
                 VersionReport::Runs(version, at) if *at >= since => {
-                    lowest = lowest.lowest(*version);
+                    lowest = lowest.lowest(version.offers);
                 }
                 _ => return None,
             }
@@ -175,7 +199,14 @@ impl Versions {
     pub(crate) fn agree(&mut self, version: ClusterVersion) {
         let agreed = self.agreed.highest(version);
         if agreed != self.agreed {
+            if self.holds_back() {
+                // Members before 0.1.3 have not compared their schemas with this node's schema.
+                self.schemas.resend_digest();
+            }
             self.agreed = agreed;
+            if agreed.machine >= self.own.machine {
+                self.withdraw_at = Time::MAX;
+            }
             self.ahead_since = None;
             self.waited = None;
             self.changes += 1;
@@ -196,15 +227,19 @@ impl Versions {
             own: *own,
             waited: *waited,
             behind: Vec::new(),
+            awaits_finalize: self.holds_back(),
         };
-        if self.is_ahead() {
+        if !agreed.covers(*own) {
             for node in members.members().filter(|node| *node != me) {
                 match reports.get(&node) {
-                    Some(VersionReport::Runs(version, _)) if !version.covers(*own) => {
-                        upgrade.behind.push((node, Some(*version)));
+                    Some(VersionReport::Runs(MemberVersion { runs, offers }, _)) => {
+                        upgrade.awaits_finalize |= offers.machine < runs.machine;
+                        if !runs.covers(*own) {
+                            upgrade.behind.push((node, Some(*runs)));
+                        }
                     }
                     Some(VersionReport::TimedOut) => upgrade.behind.push((node, None)),
-                    _ => {}
+                    Some(VersionReport::Pending(_)) | None => {}
                 }
             }
         }
@@ -216,19 +251,28 @@ impl Versions {
         self.changes
     }
 
-    /// Records a member's version and schema digest. With `asks`, responds with this node's
-    /// version. Returns whether the version is new.
+    /// Records the version that a member `offers` with its schema digest, and the version that it
+    /// runs. With `asks`, responds with this node's version. Returns whether the report is new.
     pub(crate) fn record_report(
         &mut self,
         from: NodeId,
-        version: ClusterVersion,
+        offers: ClusterVersion,
         schema: u32,
+        running: Option<RunningVersion>,
         asks: bool,
         cx: &mut Context,
     ) -> bool {
+        self.is_cluster_new &= offers.machine >= self.own.machine;
+        let (runs, schema) = match running {
+            Some(running) => (running.version, running.schema),
+            // The member does not know this node's digest, so it would not send its full schema.
+            None if self.holds_back() => (offers, 0),
+            None => (offers, schema),
+        };
+        let version = MemberVersion { runs, offers };
         // Another version of the state machine may have other commands, so its schema is not
         // compared.
-        let is_same_version = version.machine == self.own.machine;
+        let is_same_version = runs.machine == self.own.machine;
         if self
             .schemas
             .record_digest(cx.now, from, if is_same_version { schema } else { 0 })
@@ -255,20 +299,20 @@ impl Versions {
 
     /// Sends this node's version to `to`. With `asks`, requests the receiver's version.
     pub(crate) fn send_version(&self, to: NodeId, asks: bool, cx: &mut Context) {
-        let version = self.own;
-        let schema = self.schemas.own_digest();
-        let supports_health = cx.health_enabled_at.is_some();
-        cx.send(
-            to,
-            PeerMessage::Version {
-                version,
-                asks,
-                schema,
-                supports_placement: true,
-                supports_health,
-                supports_slow: true,
-            },
-        );
+        let running = RunningVersion {
+            version: self.own,
+            schema: self.schemas.own_digest(),
+        };
+        let message: NodeMessage = PeerMessage::Version {
+            version: self.offered(cx),
+            asks,
+            // The digest does not describe the commands of an earlier version.
+            schema: if self.holds_back() { 0 } else { running.schema },
+            supports_placement: true,
+            supports_health: cx.health_enabled_at.is_some(),
+            supports_slow: true,
+        };
+        cx.send_with(to, &message, running.attachment(), None);
     }
 
     /// Requests the members' addresses from `node`. A node that has not reported its version may be
