@@ -22,7 +22,9 @@ use failures::{failover, faults, full_disk, restarts, rollbacks, termination};
 use members::{addresses, joining, leadership, membership};
 use recovery::{backups, identity, initial_states, scrub, snapshot_transfer, unsafe_recovery};
 use requests::{batching, distance, encodings, reads, sessions, writes};
-use services::{abandoned_reads, disk, disk_recovery, disk_reserve, events, shutdown, slow_apply};
+use services::{
+    abandoned_reads, disk, disk_recovery, disk_reserve, events, retention, shutdown, slow_apply,
+};
 use state_machines::{machines, placement};
 
 fn run(test: impl AsyncFnOnce()) {
@@ -250,6 +252,14 @@ tests::on_every_engine! { tests::mount:
         changes_from_start_follow_the_initial_state,
         outbox_with_slow_receiver_acknowledges_before_batch_ends,
         outbox_across_failures_delivers_in_order_with_tokens,
+    }
+    retention {
+        keep_bytes_across_restarts_retains_and_bounds_log,
+        keep_bytes_on_restarted_host_retains_log_and_quiesces,
+        keep_duration_across_restarts_combines_with_keep_bytes,
+        keep_duration_without_restart_expires_at_later_snapshot,
+        keep_duration_on_low_or_full_disk_retains_only_keep_bytes,
+        keep_duration_holds_when_shared_log_requests_compaction,
     }
     slow_apply {
         requests_during_slow_apply_time_out_with_that_cause,

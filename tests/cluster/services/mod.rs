@@ -7,6 +7,7 @@ pub(crate) mod disk_reserve;
 pub(crate) mod events;
 #[cfg(feature = "raft")]
 mod formats;
+pub(crate) mod retention;
 pub(crate) mod shutdown;
 pub(crate) mod site;
 pub(crate) mod slow_apply;

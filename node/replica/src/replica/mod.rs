@@ -232,6 +232,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub fn set_room(&mut self, room: DiskSpace) {
         if self.log.disk_space.set_disk_space(room, &mut self.cx) {
             self.succession.check_now();
+            if room != DiskSpace::Ample {
+                self.free_history();
+            }
         }
     }
 

@@ -188,7 +188,7 @@ pub struct Load {
 pub enum LoadPurpose {
     /// A lagging peer.
     Peer(NodeId),
-    /// The state machine.
+    /// This node: its state machine, or the retention of its log.
     Apply,
 }
 

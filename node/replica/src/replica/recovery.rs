@@ -121,7 +121,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         );
         let mut replica = Self {
             log: LogState::new(&config, engine.standing().commit, summary.compacted),
-            apply: Apply::recover(&config, restored),
+            apply: Apply::recover(&config, &summary, restored),
             requests: Requests::new(&identity, &config),
             scheduled: None,
             placement: PlacementState::of(&config, E::CAPABILITIES.leadership_transfer),

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use consensus_api::{Entry, Index};
 
 use crate::config::NodeConfig;
-use crate::replica::apply::log_offsets::LogOffsets;
+use crate::replica::apply::log_offsets::{LogOffsets, SAMPLE_DISTANCE_BYTES_MIN};
 use crate::replica::context::Context;
 use crate::replica::outputs::{Action, Load, LoadPurpose};
 
@@ -73,7 +73,7 @@ enum FirstSnapshot {
 
 /// The lowest index that the log retains behind the first snapshot. A member with an empty log then
 /// gets the snapshot.
-const SECOND_ENTRY: Index = Index(2);
+pub(super) const SECOND_ENTRY: Index = Index(2);
 
 /// The state of a compaction that a host requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -82,17 +82,12 @@ enum Compaction {
     ByPolicy,
     /// The shared log needs the space of this group's entries, so a snapshot is due.
     Wanted,
-    /// The requested snapshot is being taken. Only the entries that lagging members need are
-    /// retained behind it.
+    /// The requested snapshot is being taken. `keep_bytes` does not apply to it.
     Begun,
 }
 
 /// Size in bytes up to which a snapshot never extends the snapshot interval.
 const SMALL_SNAPSHOT_BYTES: u64 = 64 << 20;
-
-/// Bounds on the distance in bytes between two sampled log offsets.
-const SAMPLE_DISTANCE_BYTES_MAX: u64 = 256 << 10;
-const SAMPLE_DISTANCE_BYTES_MIN: u64 = 512;
 
 impl ApplyQueue {
     pub(crate) fn new(config: &Arc<NodeConfig>, applied: Index) -> Self {
@@ -102,8 +97,6 @@ impl ApplyQueue {
             keep_bytes_max,
             ..
         } = **config;
-        let sample_distance =
-            (keep_bytes / 16).clamp(SAMPLE_DISTANCE_BYTES_MIN, SAMPLE_DISTANCE_BYTES_MAX);
         let lagging_sample_distance = (keep_bytes_max / 1024).max(SAMPLE_DISTANCE_BYTES_MIN);
         Self {
             config: config.clone(),
@@ -125,8 +118,8 @@ impl ApplyQueue {
             is_snapshot_requested: false,
             compaction: Compaction::ByPolicy,
             first_snapshot: FirstSnapshot::Unneeded,
-            usual_offsets: LogOffsets::new(
-                sample_distance,
+            usual_offsets: LogOffsets::for_keep_bytes(
+                keep_bytes,
                 keep_bytes.saturating_add(snapshot_every_bytes),
             ),
             lagging_offsets: LogOffsets::new(
@@ -372,6 +365,16 @@ impl ApplyQueue {
     /// Records that a snapshot has succeeded or failed.
     pub(crate) fn end_snapshot(&mut self) {
         self.snapshotting = false;
+    }
+
+    /// Returns the part of `keep_bytes` that the entries between the start and the newest snapshot
+    /// do not fill.
+    pub(crate) fn bytes_to_keep_before_start(&self) -> u64 {
+        if self.compaction == Compaction::Begun {
+            return 0;
+        }
+        let behind_snapshot = self.bytes_total - self.bytes_since_snapshot;
+        self.config.keep_bytes.saturating_sub(behind_snapshot)
     }
 
     /// Returns the first index to retain behind a snapshot at `index`. Other members need the log

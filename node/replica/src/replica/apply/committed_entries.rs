@@ -16,6 +16,7 @@ use consensus_api::{
 use crate::cluster_version::ClusterVersion;
 use crate::legacy::agreement::Agreement;
 use crate::replica::apply::Apply;
+use crate::replica::apply::apply_queue::SECOND_ENTRY;
 use crate::replica::apply::retention::NO_INDEX;
 use crate::replica::{ApplyWork, Load, LoadPurpose, Replica};
 
@@ -68,6 +69,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 return self.stop(cause);
             }
             self.apply.queue.dispatch(entry.record_len(), durable);
+            self.apply.history.times.record(next, entry.time);
             if let Some(members) = membership_in(&entry) {
                 self.members
                     .record_membership(self.cx.now, entry.index, members);
@@ -151,6 +153,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Reports the result of an [`Action::Load`](crate::Action::Load).
     pub fn loaded(&mut self, now: Time, load: &Load, entries: Result<Vec<Entry>, StorageError>) {
         self.cx.now = now;
+        if self.apply.history.is_measuring(load) {
+            return self.measure(entries);
+        }
         let entries = match entries {
             Ok(entries) => entries,
             Err(error) => return self.load_failed(load, &error),
@@ -234,12 +239,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// With `None`, compacts behind the previous snapshot once no member needs its entries.
     #[cold]
     pub(crate) fn trim_log(&mut self, new: Option<SnapshotMark>) {
-        let Apply {
-            queue,
-            retention,
-            repairs,
-            ..
-        } = &mut self.apply;
+        let retention = &mut self.apply.retention;
         // On a full disk, freeing space has priority.
         let needed = if self.log.disk_space.is_full() {
             NO_INDEX
@@ -252,9 +252,20 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let Some(mark) = new.or_else(|| retention.retained_behind.take_if(is_free)) else {
             return;
         };
-        let keep_from = queue
-            .keep_from(mark.index, needed)
-            .max(repairs.keep_from_min());
+        let mut history_from = self.history_from();
+        let Apply {
+            queue,
+            retention,
+            repairs,
+            history,
+            ..
+        } = &mut self.apply;
+        if queue.lacks_first_snapshot() {
+            history_from = history_from.max(SECOND_ENTRY);
+        }
+        let usual = queue.keep_from(mark.index, needed);
+        let keep_from = usual.min(history_from).max(repairs.keep_from_min());
+        history.held_behind = (history_from < usual).then(|| mark.clone());
         retention.retained_behind = (needed <= mark.index).then(|| mark.clone());
         self.step(Event::SnapshotTaken { mark, keep_from });
     }

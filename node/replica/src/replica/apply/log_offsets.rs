@@ -4,6 +4,10 @@ use std::collections::VecDeque;
 
 use consensus_api::Index;
 
+/// Bounds on the distance in bytes between two sampled log offsets.
+const SAMPLE_DISTANCE_BYTES_MAX: u64 = 256 << 10;
+pub(super) const SAMPLE_DISTANCE_BYTES_MIN: u64 = 512;
+
 /// Sampled byte offsets of log entries, at least `distance_bytes` apart.
 #[derive(Debug)]
 pub(crate) struct LogOffsets {
@@ -31,6 +35,13 @@ impl LogOffsets {
             due_bytes: 0,
             samples: VecDeque::new(),
         }
+    }
+
+    /// Returns offsets that locate `keep_bytes` with an accuracy of 1/16.
+    pub(crate) fn for_keep_bytes(keep_bytes: u64, lookback_bytes: u64) -> Self {
+        let distance_bytes =
+            (keep_bytes / 16).clamp(SAMPLE_DISTANCE_BYTES_MIN, SAMPLE_DISTANCE_BYTES_MAX);
+        Self::new(distance_bytes, lookback_bytes)
     }
 
     /// Records that the log has `bytes` bytes up to entry `index`.

@@ -3,7 +3,9 @@
 
 pub(crate) mod apply_queue;
 pub(crate) mod committed_entries;
+mod history;
 pub(crate) mod log_offsets;
+mod log_times;
 pub(crate) mod repair;
 pub(crate) mod retention;
 mod snapshot_stall;
@@ -11,9 +13,10 @@ pub(crate) mod snapshots;
 
 use std::sync::Arc;
 
-use consensus_api::Index;
+use consensus_api::{Index, LogSummary};
 
 use self::apply_queue::ApplyQueue;
+use self::history::History;
 use self::repair::Repairs;
 use self::retention::LogRetention;
 use self::snapshot_stall::SnapshotTimes;
@@ -33,11 +36,13 @@ pub(crate) struct Apply {
     pub(crate) repairs: Repairs,
     /// The entries that lagging members still need.
     pub(crate) retention: LogRetention,
+    /// The entries that are retained for their age, or from before the start.
+    history: History,
 }
 
 impl Apply {
     /// Returns the record of a state machine that was restored from the snapshot at `restored`.
-    pub(crate) fn recover(config: &Arc<NodeConfig>, restored: Index) -> Self {
+    pub(crate) fn recover(config: &Arc<NodeConfig>, summary: &LogSummary, restored: Index) -> Self {
         Self {
             queue: ApplyQueue::new(config, restored),
             snapshot: restored,
@@ -46,6 +51,7 @@ impl Apply {
             repairs: Repairs::default(),
             // On a slow link, a frame of entries may take as long as a snapshot chunk.
             retention: LogRetention::new(config.election_timeout_min * 32),
+            history: History::recover(config, summary, restored),
         }
     }
 }

@@ -87,13 +87,15 @@ impl Apply {
 
 #[cfg(test)]
 mod tests {
+    use consensus_api::LogSummary;
+
     use super::*;
     use crate::replica::context::tests::context;
 
     #[test]
     fn snapshot_request_completes_once_snapshot_covers_it() {
         let mut cx = context(2);
-        let mut apply = Apply::recover(&cx.config, Index::ZERO);
+        let mut apply = Apply::recover(&cx.config, &LogSummary::default(), Index::ZERO);
         apply.take_snapshot(1, true, &mut cx);
         assert!(matches!(
             cx.actions.pop(),
