@@ -40,7 +40,7 @@ pub enum ChangeError {
     /// This node no longer has the commands at the stream's position. Another member may still have
     /// them.
     #[error(
-        "the changes at {wanted} are compacted, and this node has them from {first} on; read the state again, and raise `keep_bytes` to keep more"
+        "the changes at {wanted} are compacted, and this node has them from {first} on; read the state again, and raise `keep_bytes` or `keep_duration` to keep more"
     )]
     Compacted {
         /// The position of the stream.
