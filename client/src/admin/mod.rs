@@ -255,6 +255,17 @@ impl AdminClient {
         self.change(AdminCall::TransferLeadership { to }).await
     }
 
+    /// Raises the agreed version of the state machine. See
+    /// [`Node::finalize_upgrade`](node::Node::finalize_upgrade).
+    ///
+    /// # Errors
+    /// The errors of [`Node::finalize_upgrade`](node::Node::finalize_upgrade); [`Error::Refused`]
+    /// if this client may not administer. A member before version 0.1.3 closes the connection, and
+    /// the client tries the next member.
+    pub async fn finalize_upgrade(&self, version: u32) -> Result<(), Error> {
+        self.change(AdminCall::FinalizeUpgrade { version }).await
+    }
+
     /// Takes a snapshot on the first member that responds. Returns the index of the last entry in
     /// the snapshot.
     ///
@@ -297,7 +308,7 @@ impl AdminClient {
     }
 
     /// Tries the members in order until a member responds. A change is retried on the next member
-    /// only if it certainly had no effect.
+    /// only if it certainly had no effect, or is idempotent.
     async fn send_call(&self, call: AdminCall) -> Result<Bytes, Error> {
         if call.address().len() > Membership::ADDRESS_BYTES_MAX {
             let reason = format!(
@@ -308,6 +319,8 @@ impl AdminClient {
         }
         let safety = if call.is_read_only() {
             RetrySafety::ReadOnly
+        } else if matches!(call, AdminCall::FinalizeUpgrade { .. }) {
+            RetrySafety::Idempotent
         } else {
             RetrySafety::AtMostOnce
         };

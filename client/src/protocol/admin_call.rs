@@ -61,6 +61,10 @@ pub(crate) enum AdminCall {
     Digest {
         marker: [u8; 16],
     },
+    /// Raises the agreed version of the state machine.
+    FinalizeUpgrade {
+        version: u32,
+    },
 }
 
 impl AdminCall {
@@ -112,6 +116,7 @@ wire!(enum AdminCall {
     17 + NoNode => Health {},
     18 + NoNode => Extensions {},
     19 + NoNode => Digest { marker as Marker },
+    20 + NoNode => FinalizeUpgrade { version },
 } put(out) {
     Self::Remove { node, forced } => {
         RequiredNode::put(node, out);
@@ -224,6 +229,7 @@ mod tests {
             AdminCall::Health,
             AdminCall::Extensions,
             AdminCall::Digest { marker: [7; 16] },
+            AdminCall::FinalizeUpgrade { version: 7 },
         ] {
             assert_eq!(AdminCall::take_all(encoded(&call)), Ok(call));
         }

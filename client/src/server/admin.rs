@@ -126,6 +126,7 @@ pub(crate) async fn execute_admin_call(
             address,
         } => node.set_address(other, address).await,
         AdminCall::TransferLeadership { to } => node.transfer_leadership(to).await,
+        AdminCall::FinalizeUpgrade { version } => node.finalize_upgrade(version).await,
         AdminCall::NoopWrite { padding } => node.propose_noop_or_marker(padding).await,
         AdminCall::NoopRead => node.read_erased(ReadLevel::Linearizable, |_| ()).await,
     }
