@@ -8,7 +8,7 @@ use clap_complete::Shell;
 
 use crate::change::Change;
 use crate::options::Options;
-use crate::{bench, partitions, recover, restore, wait};
+use crate::{bench, partitions, recover, restore, upgrade, wait};
 
 /// Shows and changes a cluster that runs on quorate, whatever its service.
 #[derive(Parser, Debug)]
@@ -46,6 +46,9 @@ pub(crate) enum Command {
     /// Compare the states of all replicas while the cluster serves, and exit with 3 if they differ.
     /// Without --group, compare every group
     Compare,
+    /// Show the progress of an upgrade; with `finalize`, let the new version take effect. Without
+    /// --group, address every group
+    Upgrade(upgrade::Settings),
     /// Take a snapshot on the first node that responds
     Snapshot,
     /// Write a backup of the state to a file, while the cluster keeps serving

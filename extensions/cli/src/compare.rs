@@ -164,31 +164,11 @@ pub(crate) async fn run(
     options: &Options,
 ) -> Result<bool, String> {
     let cluster = ClusterState::collect(endpoints, options, credentials).await;
-    let mut addresses = cluster.addresses();
-    if options.group.is_some_and(|group| group != 0) {
-        // The other groups of a host do not know the client addresses of their members.
-        let in_group_zero = |endpoints: &[&str]| options.admin(endpoints, credentials).in_group(0);
-        for (node, address) in ClusterState::ask_nodes(endpoints, in_group_zero)
-            .await
-            .addresses()
-        {
-            addresses.entry(node).or_insert(address);
-        }
-    }
-    if addresses.is_empty() {
-        return Err(cluster.errors().join("\n"));
-    }
     let connect = |endpoints: &[&str]| options.admin(endpoints, credentials);
-    let ComparedGroups {
+    let SelectedGroups {
         groups,
         listing_error,
-    } = match options.group {
-        Some(group) => ComparedGroups {
-            groups: BTreeMap::from([(GroupId(group), addresses)]),
-            listing_error: None,
-        },
-        None => served_groups(&addresses, connect).await,
-    };
+    } = select_groups(&cluster, endpoints, credentials, options).await?;
     let names_groups = options.group.is_some() || groups.len() > 1;
     let mut has_diverged = false;
     let mut is_complete = true;
@@ -233,19 +213,50 @@ pub(crate) async fn run(
     Ok(true)
 }
 
-/// The groups to compare.
-struct ComparedGroups {
+/// The groups that a command addresses.
+pub(crate) struct SelectedGroups {
     /// For each group, the client addresses of the hosts that have a log of that group.
-    groups: BTreeMap<GroupId, BTreeMap<NodeId, String>>,
+    pub(crate) groups: BTreeMap<GroupId, BTreeMap<NodeId, String>>,
     /// Set if a host has not listed its groups, so that `groups` may be incomplete.
-    listing_error: Option<String>,
+    pub(crate) listing_error: Option<String>,
+}
+
+/// Returns the group that `--group` names, or else all groups. Fails if no node has responded.
+pub(crate) async fn select_groups(
+    cluster: &ClusterState,
+    endpoints: &[&str],
+    credentials: &ClientCredentials,
+    options: &Options,
+) -> Result<SelectedGroups, String> {
+    let mut addresses = cluster.addresses();
+    if options.group.is_some_and(|group| group != 0) {
+        // The other groups of a host do not know the client addresses of their members.
+        let in_group_zero = |endpoints: &[&str]| options.admin(endpoints, credentials).in_group(0);
+        for (node, address) in ClusterState::ask_nodes(endpoints, in_group_zero)
+            .await
+            .addresses()
+        {
+            addresses.entry(node).or_insert(address);
+        }
+    }
+    if addresses.is_empty() {
+        return Err(cluster.errors().join("\n"));
+    }
+    let connect = |endpoints: &[&str]| options.admin(endpoints, credentials);
+    Ok(match options.group {
+        Some(group) => SelectedGroups {
+            groups: BTreeMap::from([(GroupId(group), addresses)]),
+            listing_error: None,
+        },
+        None => served_groups(&addresses, connect).await,
+    })
 }
 
 /// Asks the hosts at `addresses` for their groups.
 async fn served_groups(
     addresses: &BTreeMap<NodeId, String>,
     connect: impl Fn(&[&str]) -> AdminClient,
-) -> ComparedGroups {
+) -> SelectedGroups {
     let admin = connect(&addresses.values().map(String::as_str).collect::<Vec<_>>());
     let mut groups = BTreeMap::from([(GroupId::ZERO, addresses.clone())]);
     let mut listing_error = None;
@@ -264,7 +275,7 @@ async fn served_groups(
                 .insert(*node, address.clone());
         }
     }
-    ComparedGroups {
+    SelectedGroups {
         groups,
         listing_error,
     }

@@ -12,6 +12,7 @@
 //! | `command_line`, `options`, `credentials`, `run` | parse the arguments, and run a command |
 //! | `cluster_state`, `status`, `compare`, `groups`, `wait` | inspect a running cluster |
 //! | `members`, `change` | change the members and the leader |
+//! | `upgrade` | show and finalize an upgrade |
 //! | `backup`, `target`, `paced` | write a backup |
 //! | `restore`, `recover`, `new_member` | create a cluster from a backup or a survivor |
 //! | `partitions` | the commands for a cluster with partitions |
@@ -42,4 +43,5 @@ mod run;
 mod status;
 mod target;
 mod text;
+mod upgrade;
 mod wait;

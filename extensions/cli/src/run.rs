@@ -15,7 +15,7 @@ use crate::failure::Failure;
 use crate::options::Options;
 use crate::{
     backup, bench, change, compare, exit_code, groups, members, partitions, recover, restore,
-    status, wait,
+    status, upgrade, wait,
 };
 
 /// Refresh interval of `watch`.
@@ -130,6 +130,9 @@ async fn execute_on_cluster(command: &Command, options: &Options) -> Result<Exit
         Command::Compare => {
             let are_equal = compare::run(&endpoints, &credentials, options).await?;
             return Ok(exit_code::of_check(are_equal));
+        }
+        Command::Upgrade(settings) => {
+            upgrade::run(&endpoints, &credentials, settings, options).await?;
         }
         Command::Groups => groups::show(&admin.groups().await, options)?,
         Command::Members => {

@@ -16,6 +16,7 @@ use crate::cluster_state::{ClusterState, NodeState};
 use crate::console::print;
 use crate::options::Options;
 use crate::text::{number, printable, table};
+use crate::upgrade;
 
 /// Maximum number of warnings shown.
 const WARNINGS_MAX: usize = 5;
@@ -42,6 +43,9 @@ pub(crate) fn show(cluster: &ClusterState, options: &Options) -> Result<bool, St
     };
     if !options.json {
         let mut text = options.text_in_group(&describe(health, observer, &problems));
+        if versioned(cluster).is_some() {
+            text.extend(["\n", &upgrade::describe(health, options), "\n"]);
+        }
         if !errors.is_empty() {
             text.push('\n');
         }
@@ -60,6 +64,13 @@ pub(crate) fn show(cluster: &ClusterState, options: &Options) -> Result<bool, St
         None => format!("the cluster does not serve: {reason}"),
     })?;
     Ok(problems.is_empty() && errors.is_empty())
+}
+
+/// Returns the health of the cluster, if its state machine declares a version. The version of the
+/// map of partitions is not that of the service.
+fn versioned(cluster: &ClusterState) -> Option<&Health> {
+    let health = cluster.health.as_ref()?;
+    (health.newest_version() > 0 && cluster.is_partitioned != Some(true)).then_some(health)
 }
 
 /// Returns the report of each endpoint. Every report has the problems that all endpoints show
@@ -86,7 +97,14 @@ fn to_json(cluster: &ClusterState, options: &Options) -> serde_json::Value {
         .endpoints
         .iter()
         .map(|(endpoint, state)| match state {
-            Ok(node) => serde_json::json!({ "endpoint": endpoint, "status": report(node) }),
+            Ok(node) => {
+                let mut object =
+                    serde_json::json!({ "endpoint": endpoint, "status": report(node) });
+                if let Some(health) = versioned(cluster) {
+                    object["upgrade"] = upgrade::to_json(health);
+                }
+                object
+            }
             Err(error) => serde_json::json!({ "endpoint": endpoint, "error": error.to_string() }),
         });
     endpoints

@@ -16,6 +16,7 @@ mod problems;
 mod service;
 mod status;
 mod terminal;
+mod upgrade;
 mod values;
 
 use std::process::{Output, Stdio};
