@@ -179,6 +179,10 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
     pub fn start(self) -> Result<Partitions<S>, StartError> {
         let runtime = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
         self.config.check()?;
+        if self.host.group_config().manual_finalize {
+            let problem = "is set, but partitions create groups at any time, and a new group begins with the new version; remove the option";
+            return Err(OptionError::new("manual_finalize", problem).into());
+        }
         let layout = self.layout()?;
         let statistics = self.statistics(layout.as_ref())?;
         let Self {
