@@ -5,12 +5,13 @@ use std::error::Error;
 use std::path::Path;
 use std::{env, fs};
 
-const FILES: [&str; 5] = [
+const FILES: [&str; 6] = [
     "etcdserver.proto",
     "auth.proto",
     "lock.proto",
     "election.proto",
     "health.proto",
+    "quorate.proto",
 ];
 /// Messages that contain passwords or tokens. `src/wire.rs` gives them a redacted `Debug`
 /// implementation.

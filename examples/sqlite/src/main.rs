@@ -99,6 +99,10 @@ struct Member {
     /// Bytes of log that are kept for the change feed and for absent members
     #[arg(long, default_value_t = 256 << 20, value_parser = size::bytes)]
     keep_bytes: u64,
+    /// Let a new version take effect only on `quorate upgrade finalize`, so that members can roll
+    /// back until then
+    #[arg(long)]
+    manual_finalize: bool,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -151,7 +155,11 @@ async fn start(
         member.peers.iter().map(|peer| peer.0),
         state,
     )
-    .config(config.keep_bytes(member.keep_bytes))
+    .config(
+        config
+            .keep_bytes(member.keep_bytes)
+            .manual_finalize(member.manual_finalize),
+    )
     .storage(FileLog::open(member.data.join("log"))?)
     .transport(
         Tcp::bind(member.id, &member.peers)

@@ -270,6 +270,7 @@ fn node_config(flags: &Flags) -> Result<NodeConfig, String> {
         .compare_every_entries(COMPARED_EVERY_ENTRIES)
         .snapshot_every_bytes(SNAPSHOT_EVERY_BYTES)
         .snapshot_every_entries(SNAPSHOT_EVERY_ENTRIES)
+        .manual_finalize(flags.is_on("manual-finalize"))
         // etcd's request timeout, which its clients expect.
         .request_deadline(Duration::from_secs(5).saturating_add(election.saturating_mul(2)));
     config

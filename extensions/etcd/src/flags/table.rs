@@ -212,6 +212,11 @@ pub(super) const TABLE: &[Entry] = &[
         "1000",
         "milliseconds without a heartbeat after which another member starts an election",
     ),
+    supported_switch(
+        "manual-finalize",
+        "false",
+        "whether a new version takes effect only on `quorate upgrade finalize`, so that members can roll back until then",
+    ),
     supported("zone", "", "this member's zone, for --preferred-zone"),
     supported(
         "preferred-zone",

@@ -229,6 +229,12 @@ fn invalid_flag_error_names_flag_and_remedy() {
 }
 
 #[test]
+fn manual_finalize_flag_sets_option_that_is_off_by_default() {
+    let is_manual = |flags| settings(flags).unwrap().node_config.manual_finalize;
+    assert!(is_manual(&["--manual-finalize"]) && !is_manual(&[]));
+}
+
+#[test]
 fn placement_flags_set_node_config() {
     let flags = [
         "--zone=a",

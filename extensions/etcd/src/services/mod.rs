@@ -7,4 +7,5 @@ pub(crate) mod kv;
 mod lease;
 mod lock;
 mod maintenance;
+mod upgrade;
 pub(crate) mod watch;
