@@ -12,6 +12,7 @@
 //! | `command_line`, `options`, `credentials`, `run` | parse the arguments, and run a command |
 //! | `cluster_state`, `status`, `compare`, `groups`, `wait` | inspect a running cluster |
 //! | `members`, `change` | change the members and the leader |
+//! | `upgrade` | show and finalize an upgrade |
 //! | `backup`, `target`, `paced` | write a backup |
 //! | `restore`, `recover`, `new_member`, `until` | create a cluster from a backup, a survivor or a past state |
 //! | `partitions` | the commands for a cluster with partitions |
@@ -43,4 +44,5 @@ mod status;
 mod target;
 mod text;
 mod until;
+mod upgrade;
 mod wait;

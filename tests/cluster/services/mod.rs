@@ -8,6 +8,7 @@ pub(crate) mod events;
 pub(crate) mod export_costs;
 #[cfg(feature = "raft")]
 mod formats;
+pub(crate) mod retention;
 pub(crate) mod shutdown;
 pub(crate) mod site;
 pub(crate) mod slow_apply;

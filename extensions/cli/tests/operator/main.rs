@@ -17,6 +17,7 @@ mod service;
 mod status;
 mod terminal;
 mod until;
+mod upgrade;
 mod values;
 
 use std::process::{Output, Stdio};

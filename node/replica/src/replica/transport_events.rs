@@ -17,6 +17,7 @@ use consensus_api::{
 use crate::message::attachment::Attachment;
 use crate::message::hello::Hello;
 use crate::message::peer_message::{ForwardRefusal, PeerMessage};
+use crate::message::running_version::RunningVersion;
 use crate::peer_support::Features;
 use crate::replica::Replica;
 use crate::replica::members::handshake::Relation;
@@ -307,7 +308,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             PeerMessage::MembersWanted
             | PeerMessage::Members(_)
             | PeerMessage::PayloadSchema(_)
-            | PeerMessage::Version { .. } => self.handle_discovery_message(from, message),
+            | PeerMessage::Version { .. } => {
+                self.handle_discovery_message(from, message, attachment);
+            }
             PeerMessage::Placement(message) => self.placement_received(from, message),
             PeerMessage::Impaired(impairment) => self.succession.reports.record(from, impairment),
             PeerMessage::HealthQuery { check_id } => self.health_query_received(from, check_id),
@@ -363,7 +366,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Handles a message about addresses, versions or command schemas. Ignores any other message.
-    fn handle_discovery_message(&mut self, from: NodeId, message: PeerMessage<E::Message>) {
+    fn handle_discovery_message(
+        &mut self,
+        from: NodeId,
+        message: PeerMessage<E::Message>,
+        attachment: Attachment,
+    ) {
         let effective = self.engine.membership();
         let cx = &mut self.cx;
         match message {
@@ -392,8 +400,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                     health: supports_health,
                     slow: supports_slow,
                 };
+                let running = RunningVersion::decode(attachment);
                 self.members
-                    .version_received(from, version, schema, asks, cx);
+                    .version_received(from, version, schema, running, asks, cx);
                 if cx.peer_support.record(from, features, effective) {
                     self.features_learned(from, features);
                 }
