@@ -11,6 +11,7 @@ use axum::{Json, Router, routing::get};
 use hyper_util::rt::TokioIo;
 use quorate::changes::{ChangeError, ChangePosition};
 use quorate::disk::{DiskError, OnDisk};
+use quorate::machine::LogTime;
 use quorate::outbox::Delivery;
 use quorate::{Node, ReadLevel};
 use replicated_sqlite::{Command, Sqlite, Statement};
@@ -109,12 +110,12 @@ async fn page(
         };
         let statements: Value = statements.iter().map(json::statement).collect();
         bytes += statements.to_string().len();
-        page.push((change.position, statements));
+        page.push((change.position, change.time, statements));
         deadline = deadline.min(Instant::now() + PAGE_TIME_MAX);
     }
     let level = ReadLevel::AtLeast(
         page.last()
-            .map_or_else(Default::default, |(position, _)| position.index),
+            .map_or_else(Default::default, |(position, ..)| position.index),
     );
     let committed = node
         .read_at(level, |database| without_rejected(database, page))
@@ -130,18 +131,20 @@ async fn page(
 /// Returns the changes of `page` as JSON, without the transactions that the database rejected.
 fn without_rejected(
     database: &Sqlite,
-    page: Vec<(ChangePosition, Value)>,
+    page: Vec<(ChangePosition, LogTime, Value)>,
 ) -> Result<Vec<Value>, (StatusCode, String)> {
     let mut committed = Vec::new();
-    for (position, statements) in page {
+    for (position, time, statements) in page {
         match database
             .was_rejected(position)
             .map_err(with_status(StatusCode::SERVICE_UNAVAILABLE))?
         {
             Some(true) => {}
             Some(false) => {
-                committed
-                    .push(json!({ "position": position.to_string(), "statements": statements }));
+                let position = position.to_string();
+                committed.push(
+                    json!({ "position": position, "time_ms": time.0, "statements": statements }),
+                );
             }
             None => {
                 return Err((

@@ -3,6 +3,7 @@
 pub use crate::applier::comparison::{Marker, OnView};
 pub use crate::applier::disk::REPLACE_NODE;
 pub use crate::applier::initial_snapshot::{initial_version, write_initial_snapshot};
+pub use crate::applier::late_entries::LateRange;
 pub use crate::applier::machine::{AnyDatabase, AnyMachine};
 pub use crate::applier::skipped::Skipped;
 pub use crate::applier::{AnyApplier, catch_panic};

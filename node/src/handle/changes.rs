@@ -12,8 +12,8 @@ use std::fmt;
 use bytes::Bytes;
 use consensus_api::internal::mutation::mutated;
 use consensus_api::{
-    ChangeCursor, ChangePosition, ClusterId, Entry, EntryKind, Error, Index, Payload, SessionOp,
-    StateMachine,
+    ChangeCursor, ChangePosition, ClusterId, Entry, EntryKind, Error, Index, LogTime, Payload,
+    SessionOp, StateMachine,
 };
 use futures::Stream;
 use replica::Status;
@@ -29,6 +29,9 @@ use crate::handle::request::{LogRead, Request};
 pub struct Change<C> {
     /// The position of the command. Resume at [`position.next()`](ChangePosition::next).
     pub position: ChangePosition,
+    /// The log time at which the command was applied, as in
+    /// [`ApplyContext::time`](consensus_api::ApplyContext::time).
+    pub time: LogTime,
     /// The command.
     pub command: C,
 }
@@ -68,7 +71,18 @@ pub struct Changes<S: StateMachine> {
     cluster: Option<ClusterId>,
     /// The position after the commands in `buffer`.
     unread: ChangePosition,
-    buffer: VecDeque<(ChangePosition, Bytes)>,
+    /// The log time so far. `None` if the stream has read no entry since it began or jumped.
+    clock: Option<Clock>,
+    buffer: VecDeque<Change<Bytes>>,
+}
+
+/// The log time as a stream computes it: the highest timestamp so far.
+#[derive(Clone, Copy)]
+struct Clock {
+    /// The next entry to read. It precedes the stream's position while the time catches up.
+    next: Index,
+    /// The log time before `next`, or zero if the timestamp of `next` is its log time.
+    time: LogTime,
 }
 
 impl<S: StateMachine, D> Node<S, D> {
@@ -89,6 +103,7 @@ impl<S: StateMachine, D> Node<S, D> {
             node: self.of_any_engine(),
             cluster: None,
             unread: from.max(ChangePosition::START),
+            clock: None,
             buffer: VecDeque::new(),
         }
     }
@@ -114,7 +129,7 @@ impl<S: StateMachine> Changes<S> {
     /// [`ChangeError`]. The position stays, so no command is ever skipped.
     pub async fn next(&mut self) -> Result<Change<S::Command>, ChangeError> {
         loop {
-            let Some((position, command)) = self.buffer.front().cloned() else {
+            let Some(change) = self.buffer.front().cloned() else {
                 match self.fill().await {
                     Err(compacted @ ChangeError::Compacted { .. }) => {
                         let unread = self.unread;
@@ -123,15 +138,21 @@ impl<S: StateMachine> Changes<S> {
                             .on_applier(move |applier| applier.skip_gap(unread))
                             .await?
                             .ok_or(compacted)?;
+                        self.clock = None;
                     }
                     filled => filled?,
                 }
                 continue;
             };
-            let command =
-                S::Command::decode(command).map_err(|error| unreadable(position.index, error))?;
+            let position = change.position;
+            let command = S::Command::decode(change.command)
+                .map_err(|error| unreadable(position.index, error))?;
             self.buffer.pop_front();
-            return Ok(Change { position, command });
+            return Ok(Change {
+                position,
+                time: change.time,
+                command,
+            });
         }
     }
 
@@ -139,7 +160,7 @@ impl<S: StateMachine> Changes<S> {
     pub fn position(&self) -> ChangePosition {
         self.buffer
             .front()
-            .map_or(self.unread, |(position, _)| *position)
+            .map_or(self.unread, |change| change.position)
     }
 
     /// Returns the [position](Self::position) with its cluster. Returns `None` while the node has
@@ -187,9 +208,13 @@ impl<S: StateMachine> Changes<S> {
             };
             return Ok(());
         }
-        let entries = match self.read_entries().await {
+        let mut clock = match self.clock {
+            Some(clock) => clock,
+            None => self.start_clock().await?,
+        };
+        let entries = match self.read_entries(clock.next).await {
             // The log may have been compacted during the read.
-            Err(ChangeError::Node(_)) => self.read_entries().await?,
+            Err(ChangeError::Node(_)) => self.read_entries(clock.next).await?,
             entries => entries?,
         };
         let Some(last) = entries.last().map(|entry| entry.index) else {
@@ -200,24 +225,50 @@ impl<S: StateMachine> Changes<S> {
             .on_applier(move |applier| applier.skipped().within(first..=last))
             .await?;
         if skipped.known_after() >= first {
-            return Err(self.compacted(skipped.known_after()));
+            return Err(self.compacted(skipped.known_after()).await);
         }
         for entry in &entries {
-            let commands = applied_commands(entry, &skipped)?;
-            self.buffer.extend(
-                commands
-                    .into_iter()
-                    .filter(|(position, _)| *position >= self.unread),
-            );
-            self.unread = ChangePosition::after_entry(entry.index);
+            clock.time = clock.time.max(entry.time);
+            if entry.index >= first {
+                let changes = applied_commands(entry, clock.time, &skipped)?.into_iter();
+                self.buffer
+                    .extend(changes.filter(|change| change.position >= self.unread));
+                self.unread = ChangePosition::after_entry(entry.index);
+            }
+            clock.next = entry.index.next();
+            self.clock = Some(clock);
         }
         Ok(())
     }
 
-    /// Returns consecutive applied entries, beginning with the entry of `unread`. Returns no
-    /// entries if the caller has to try again.
-    async fn read_entries(&self) -> Result<Vec<Entry>, ChangeError> {
-        let first = self.unread.index;
+    /// Returns a clock at the latest entry, up to that of `unread`, whose log time is known.
+    async fn start_clock(&self) -> Result<Clock, Error> {
+        let index = self.unread.index;
+        let late = self
+            .node
+            .on_applier(move |applier| applier.late_range(index));
+        let clock = Clock {
+            next: index,
+            time: LogTime::ZERO,
+        };
+        let origin = self.node.shared().origin.get();
+        let first_entry = origin.map_or(Index(1), |origin| origin.first_entry());
+        Ok(match late.await? {
+            None => clock,
+            Some(late) if late.time_before == late.time_after => Clock {
+                time: late.time_before,
+                ..clock
+            },
+            Some(late) => Clock {
+                next: late.first.max(first_entry),
+                time: late.time_before,
+            },
+        })
+    }
+
+    /// Returns consecutive applied entries, beginning with the entry `first`. Returns no entries if
+    /// the caller has to try again.
+    async fn read_entries(&self, first: Index) -> Result<Vec<Entry>, ChangeError> {
         let shared = self.node.shared();
         let (response, receiver) = oneshot::channel();
         shared.send(Request::ReadLog { first, response })?;
@@ -226,7 +277,7 @@ impl<S: StateMachine> Changes<S> {
         };
         let reading = match log_read {
             LogRead::Entries(reading) => reading,
-            LogRead::Compacted(upto) => return Err(self.compacted(upto)),
+            LogRead::Compacted(upto) => return Err(self.compacted(upto).await),
             LogRead::NotReadableYet => {
                 // After a restart, Paxos may write an earlier slot again. The log is readable
                 // beyond that slot once the write is durable.
@@ -245,7 +296,16 @@ impl<S: StateMachine> Changes<S> {
         Ok(entries)
     }
 
-    const fn compacted(&self, upto: Index) -> ChangeError {
+    /// Returns the error for a log that is compacted up to `upto`. The entries whose log time
+    /// depends on compacted entries count as compacted too.
+    async fn compacted(&self, upto: Index) -> ChangeError {
+        let late = self
+            .node
+            .on_applier(move |applier| applier.late_range(upto));
+        let upto = match late.await {
+            Ok(Some(late)) if late.time_before != late.time_after => late.last,
+            _ => upto,
+        };
         ChangeError::Compacted {
             wanted: self.unread,
             first: ChangePosition::after_entry(upto),
@@ -253,11 +313,13 @@ impl<S: StateMachine> Changes<S> {
     }
 }
 
-/// Returns the commands of `entry` that were applied, without their session operations.
+/// Returns the commands of `entry` that were applied, without their session operations. `time` is
+/// the entry's log time.
 fn applied_commands(
     entry: &Entry,
+    time: LogTime,
     skipped: &Skipped,
-) -> Result<Vec<(ChangePosition, Bytes)>, Error> {
+) -> Result<Vec<Change<Bytes>>, Error> {
     let mut commands = Vec::new();
     for (offset, command) in (0..).zip(entry.commands()) {
         let position = ChangePosition {
@@ -271,7 +333,11 @@ fn applied_commands(
                 Ok(SessionOp::Command { .. })
             );
         if is_command && !skipped.contains(position) {
-            commands.push((position, command));
+            commands.push(Change {
+                position,
+                time,
+                command,
+            });
         }
     }
     Ok(commands)

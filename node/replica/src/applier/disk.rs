@@ -6,7 +6,7 @@
 //!
 //! ```text
 //!  key 1    progress: u8 format, u64 index, generation, u64 log time, version, optional cluster ID, u32 number of journal records,
-//!           u32 length and membership, timers and labels, position after the last command
+//!           u32 length and membership, timers and labels, position after the last command, late entries
 //!  key 2    base: the session table as in a snapshot, then the skipped commands
 //!  key 3..  journal: for each later transaction with session requests, u32 length and the changes, then the skipped commands
 //! ```
@@ -30,6 +30,7 @@ use consensus_api::{Entry, Failure, Generation, Index, LogTime, SnapshotMark, Wi
 
 use crate::applier::command_gap::{get_commands_end, put_commands_end};
 use crate::applier::control::ControlState;
+use crate::applier::late_entries::LateEntries;
 use crate::applier::machine::AnyDatabase;
 use crate::applier::sessions::{Limits, Sessions};
 use crate::applier::{AnyApplier, OpenTransaction, catch_panic};
@@ -263,6 +264,7 @@ impl AnyApplier {
         WithLength::put(&self.membership, &mut out);
         self.control.put(&mut out);
         put_commands_end(self.commands_end, &mut out);
+        self.late.encode(&mut out);
         out.into()
     }
 
@@ -326,6 +328,7 @@ impl AnyApplier {
         self.membership = WithLength::take(from).ok()?;
         self.control = ControlState::take(from).ok()?;
         self.commands_end = get_commands_end(from, self.applied);
+        self.late = LateEntries::decode(from, self.applied, self.time);
         Some(journal_records)
     }
 

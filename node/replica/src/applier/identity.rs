@@ -131,6 +131,7 @@ impl AnyApplier {
         self.control.put(&mut extension);
         self.skipped.encode(&mut extension);
         put_commands_end(self.commands_end, &mut extension);
+        self.late.encode(&mut extension);
         let extension = extension.freeze();
         let is_on_disk = self.disk.is_some();
         SnapshotHeader {

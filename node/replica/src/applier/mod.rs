@@ -13,6 +13,7 @@ pub(crate) mod divergence;
 mod executor;
 pub(crate) mod identity;
 pub(crate) mod initial_snapshot;
+pub(crate) mod late_entries;
 pub(crate) mod machine;
 pub(crate) mod point_in_time;
 mod responses;
@@ -40,6 +41,7 @@ use crate::applier::control::ControlState;
 use crate::applier::disk::DiskState;
 use crate::applier::divergence::DivergenceDetector;
 use crate::applier::executor::Executor;
+use crate::applier::late_entries::{LateEntries, LateRange};
 use crate::applier::machine::{AnyMachine, AnySnapshot};
 pub use crate::applier::point_in_time::PointInTime;
 use crate::applier::sessions::{Limits, Lookup, Sessions};
@@ -73,6 +75,7 @@ pub struct AnyApplier<M: ?Sized = dyn AnyMachine> {
     /// The replicated state of timers and labels.
     control: ControlState,
     skipped: Skipped,
+    late: LateEntries,
     /// The position after the last applied command, or a later position.
     commands_end: ChangePosition,
     /// The gap before the end of the newest snapshot.
@@ -133,6 +136,7 @@ impl<S: StateMachine> AnyApplier<S> {
             sessions: Sessions::new(&Limits::CURRENT),
             control: ControlState::default(),
             skipped: Skipped::default(),
+            late: LateEntries::default(),
             commands_end: ChangePosition::START,
             snapshot_gap: CommandGap {
                 from: ChangePosition::START,
@@ -208,9 +212,15 @@ impl AnyApplier {
         &self.skipped
     }
 
+    /// Returns the entries around `index` whose timestamps may be below their log time, if any.
+    pub fn late_range(&self, index: Index) -> Option<LateRange> {
+        self.late.range_of(index)
+    }
+
     /// Reports that the log is compacted up to `index`.
     pub fn log_compacted(&mut self, index: Index) {
         self.skipped.forget_upto(index.min(self.applied));
+        self.late.forget_upto(index);
     }
 
     /// Returns whether the state ends with the node, so that an entry may be left incomplete.
@@ -260,7 +270,11 @@ impl AnyApplier {
                 entry.index, self.applied
             )));
         }
-        self.time = self.time.max(entry.time);
+        if entry.time < self.time {
+            self.late.push(entry.index, self.time);
+        } else {
+            self.time = entry.time;
+        }
         self.sync_with_origin()?;
         let at = self.context_at(entry, 0);
         if entry.kind == EntryKind::Commands {
@@ -609,6 +623,7 @@ impl AnyApplier {
             Sessions::new(limits)
         };
         if self.disk.is_some() {
+            self.late.split_after(mark.index, header.time);
             return self.restore_database(mark, &header, sessions, from);
         }
         if header.is_on_disk {
@@ -636,10 +651,12 @@ impl AnyApplier {
             control,
             skipped,
             commands_end,
+            late,
         } = Extension::decode(header, mark.index)?;
         self.control = control;
         self.skipped = skipped;
         self.commands_end = commands_end;
+        self.late = late;
         if mark.generation == Generation::ZERO {
             // The snapshot begins a new cluster, whose members announce their own labels.
             self.control.labels.clear();
@@ -668,6 +685,7 @@ struct Extension {
     control: ControlState,
     skipped: Skipped,
     commands_end: ChangePosition,
+    late: LateEntries,
 }
 
 impl Extension {
@@ -686,6 +704,7 @@ impl Extension {
             control,
             skipped,
             commands_end: get_commands_end(&mut from, index),
+            late: LateEntries::decode(&mut from, index, header.time),
         })
     }
 }
