@@ -6,6 +6,7 @@ pub use crate::applier::initial_snapshot::{initial_version, write_initial_snapsh
 pub use crate::applier::late_entries::LateRange;
 pub use crate::applier::machine::{AnyDatabase, AnyMachine};
 pub use crate::applier::skipped::Skipped;
+pub use crate::applier::trace::Trace;
 pub use crate::applier::{AnyApplier, catch_panic};
 pub use crate::config::FRAME_OVERHEAD_BYTES;
 pub use crate::control_entry::{Announcement, PendingTimer};

@@ -105,7 +105,12 @@ impl AnyApplier {
             return Ok(false);
         }
         self.control.last_fired = at.index;
-        if !self.is_persisted(at.index) {
+        if self.is_persisted(at.index) {
+            return Ok(true);
+        }
+        if self.trace.is_some() {
+            self.trace_command(at, command, transaction)?;
+        } else {
             self.executor(transaction).execute_timer(at, command)?;
         }
         Ok(true)

@@ -14,7 +14,10 @@ use consensus_api::internal::database::Execute;
 use consensus_api::{ApplyContext, Entry, Failure, Member, Payload, StateMachine};
 
 use crate::applier::{catch_panic, responses};
-use crate::reply::{Reply, ReplySink};
+use crate::reply::{AnyResponse, Reply, ReplySink};
+
+/// A response, and before it the response's encoding unless that has failed.
+type TracedResponse = (Option<Bytes>, Box<dyn AnyResponse>);
 
 /// Applies the commands of a state machine of any type.
 pub trait Executor {
@@ -38,6 +41,13 @@ pub trait Executor {
 
     /// Applies the command of a timer.
     fn execute_timer(&mut self, at: ApplyContext, command: Bytes) -> Result<(), Failure>;
+
+    /// Applies the command of a session or of a timer in an offline replay.
+    fn execute_traced(
+        &mut self,
+        at: ApplyContext,
+        command: Bytes,
+    ) -> Result<TracedResponse, Failure>;
 
     /// Applies the command that passes `members` to the state machine. Does nothing if there is no
     /// such command, or if it needs a higher version than `version`.
@@ -104,7 +114,8 @@ impl<T: Target> Executor for T {
         interruption: Option<&Cancellation>,
         replies: &mut ReplySink<'_>,
     ) -> Result<u32, Failure> {
-        let commands = (0..).zip(entry.commands()).map(|(offset, command)| {
+        let offsets = current.get().offset..;
+        let commands = offsets.zip(entry.commands()).map(|(offset, command)| {
             let at = ApplyContext {
                 offset,
                 ..current.get()
@@ -135,6 +146,15 @@ impl<T: Target> Executor for T {
     fn execute_timer(&mut self, at: ApplyContext, command: Bytes) -> Result<(), Failure> {
         execute_encoded(self, at, command)?;
         Ok(())
+    }
+
+    fn execute_traced(
+        &mut self,
+        at: ApplyContext,
+        command: Bytes,
+    ) -> Result<TracedResponse, Failure> {
+        let response = execute_encoded(self, at, command)?;
+        Ok((responses::encode(&response, at), Box::new(Some(response))))
     }
 
     fn pass_members(

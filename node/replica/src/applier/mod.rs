@@ -21,6 +21,7 @@ pub(crate) mod sessions;
 pub(crate) mod skipped;
 #[cfg(test)]
 mod tests;
+pub(crate) mod trace;
 mod typed;
 pub(crate) mod verification;
 
@@ -46,6 +47,7 @@ use crate::applier::machine::{AnyMachine, AnySnapshot};
 pub use crate::applier::point_in_time::PointInTime;
 use crate::applier::sessions::{Limits, Lookup, Sessions};
 use crate::applier::skipped::Skipped;
+use crate::applier::trace::Trace;
 pub use crate::applier::typed::Applier;
 use crate::applier::verification::Verifier;
 use crate::cluster_version::ClusterVersion;
@@ -103,6 +105,10 @@ pub struct AnyApplier<M: ?Sized = dyn AnyMachine> {
     stored_digest: [u8; 16],
     /// Ends the applier's work once the node has stopped.
     cancellation: Cancellation,
+    /// Set while an offline replay applies entries.
+    trace: Option<Box<Trace>>,
+    /// The offset of an entry's first command: 0, unless a replay applies a part of the entry.
+    first_offset: u32,
     /// The state machine. It is the last field, so that a reference to the applier coerces to the
     /// default of `M`.
     machine: M,
@@ -144,6 +150,8 @@ impl<S: StateMachine> AnyApplier<S> {
             },
             have_members_changed: true,
             disk: None,
+            trace: None,
+            first_offset: 0,
         }
     }
 }
@@ -280,7 +288,7 @@ impl AnyApplier {
         if entry.kind == EntryKind::Commands {
             self.commands_end = ChangePosition {
                 index: entry.index,
-                offset: entry.count,
+                offset: at.offset + entry.count,
             };
         }
         match entry.kind {
@@ -295,7 +303,12 @@ impl AnyApplier {
                     .map_err(|failure| apply_failure(at, &failure.0))?;
             }
             _ if self.is_persisted(entry.index) => {}
-            EntryKind::Commands => self.apply_commands(entry, transaction, replies)?,
+            EntryKind::Commands if self.trace.is_some() => {
+                self.trace_commands(entry, transaction)?;
+            }
+            EntryKind::Commands => {
+                self.apply_commands(entry, &Cell::new(at), transaction, replies)?;
+            }
             EntryKind::Digest => self.divergence.record_report(entry, &self.membership)?,
             EntryKind::Noop => {}
         }
@@ -351,19 +364,20 @@ impl AnyApplier {
     }
 
     /// Applies an entry of commands outside sessions. Fails unless each command gets a response.
+    /// `current` is as for [`Executor::execute_entry`].
     fn apply_commands(
         &mut self,
         entry: &Entry,
+        current: &Cell<ApplyContext>,
         transaction: &mut OpenTransaction<'_>,
         replies: &mut ReplySink<'_>,
     ) -> Result<(), Failure> {
-        let current = Cell::new(self.context_at(entry, 0));
         let interruption = self.is_volatile().then_some(&self.cancellation);
         let executor: &mut dyn Executor = match transaction {
             Some(transaction) => *transaction,
             None => &mut self.machine,
         };
-        let applied = executor.execute_entry(entry, &current, interruption, replies);
+        let applied = executor.execute_entry(entry, current, interruption, replies);
         let responded = applied.map_err(|failure| apply_failure(current.get(), &failure.0))?;
         if responded == entry.count {
             return Ok(());
@@ -399,7 +413,7 @@ impl AnyApplier {
     fn context_at(&self, entry: &Entry, offset: u32) -> ApplyContext {
         ApplyContext {
             index: entry.index,
-            offset,
+            offset: self.first_offset + offset,
             time: self.time,
         }
     }
@@ -458,7 +472,11 @@ impl AnyApplier {
         self.record_position(at, lookup == Lookup::New);
         Ok(match lookup {
             Lookup::New => {
-                let bytes = self.executor(transaction).execute_in_session(at, command)?;
+                let bytes = if self.trace.is_some() {
+                    self.trace_command(at, command, transaction)?
+                } else {
+                    self.executor(transaction).execute_in_session(at, command)?
+                };
                 if !mutated("node/answers-not-remembered") {
                     self.sessions
                         .cache_response(session, sequence, bytes.clone());
