@@ -7,3 +7,5 @@ pub use crate::compiled::COMPILED_ENGINES;
 pub use crate::offline::front_end::{
     NamedBackup, acceptance_flags, check_initial_member, check_survivor_cluster, nothing_done,
 };
+#[cfg(all(feature = "__engine", feature = "file"))]
+pub use crate::offline::replay_commands::{list_commands, rehearse, select_replay};

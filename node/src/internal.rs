@@ -18,4 +18,8 @@ pub use crate::host::group_transport::RegistrationError;
 pub use crate::metrics::exposition::{Exposition, Family};
 pub use crate::metrics::histogram::{Buckets, Histogram};
 pub use crate::metrics::{MetricFamily, MetricSample};
+pub use crate::replay::{
+    Difference, FailedCommand, Rehearsal, RehearsalReport, Replay, ReplayError, ReplayStart, Step,
+    wait_for_history,
+};
 pub use crate::start::launch::CompiledEngine;

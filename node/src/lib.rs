@@ -80,6 +80,7 @@ mod outbox;
 mod pool;
 mod prefetch;
 mod readiness;
+mod replay;
 mod shared_memory_log;
 mod start;
 #[cfg(all(test, target_os = "linux"))]

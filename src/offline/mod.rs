@@ -1,5 +1,5 @@
 //! Recovery on the data directories of stopped nodes: [`restore`] a backup, or bootstrap a new
-//! cluster from a [`Survivor`].
+//! cluster from a [`Survivor`]. [`replay()`] steps through the commands of the past.
 //!
 //! `quorate restore --into` and `quorate recover` are built on this module, and work for any
 //! service. Use it to give a service its own commands, which can check the state with the state
@@ -40,11 +40,16 @@ mod destination;
 mod error;
 pub(crate) mod front_end;
 mod new_member;
+mod replay;
+pub(crate) mod replay_commands;
 mod survivor;
 mod until;
 
 pub use node::internal::{
     BackupHistory, Base, History, HistoryError, HistoryInfo, Loss, ParseUntilError, Until,
+};
+pub use node::internal::{
+    Difference, FailedCommand, Rehearsal, RehearsalReport, Replay, ReplayError, Step,
 };
 use node::{BackupInfo, EngineKind, OpenBackup};
 
@@ -53,6 +58,7 @@ use self::destination::Destination;
 pub use self::destination::check_empty;
 pub use self::error::OfflineError;
 pub use self::new_member::NewMember;
+pub use self::replay::{ReplayBuilder, replay};
 pub use self::survivor::Survivor;
 pub use self::until::{restore_until, restore_until_deferred};
 use crate::StateMachine;

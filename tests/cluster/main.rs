@@ -23,6 +23,7 @@ use members::{addresses, joining, leadership, membership};
 use recovery::{backups, identity, initial_states, scrub, snapshot_transfer, unsafe_recovery};
 use requests::{batching, distance, encodings, reads, sessions, writes};
 use services::{abandoned_reads, disk, disk_recovery, disk_reserve, events, shutdown, slow_apply};
+use services::{change_times, rehearsal, replay};
 use state_machines::{machines, placement};
 
 fn run(test: impl AsyncFnOnce()) {
@@ -250,6 +251,22 @@ tests::on_every_engine! { tests::mount:
         changes_from_start_follow_the_initial_state,
         outbox_with_slow_receiver_acknowledges_before_batch_ends,
         outbox_across_failures_delivers_in_order_with_tokens,
+    }
+    change_times {
+        changes_in_memory_resume_with_time_of_apply,
+        changes_on_disk_resume_with_time_of_apply,
+    }
+    replay {
+        replay_in_memory_yields_what_the_cluster_applied,
+        replay_on_disk_yields_what_the_cluster_applied,
+        replay_of_hosted_group_yields_only_its_commands,
+        replay_after_checkpoint_begins_at_copy_of_database,
+        replay_of_panicking_command_names_it,
+    }
+    rehearsal {
+        rehearsal_finds_first_different_response,
+        rehearsal_runs_migration_and_its_timers,
+        rehearsal_on_disk_finds_panicking_migration,
     }
     slow_apply {
         requests_during_slow_apply_time_out_with_that_cause,

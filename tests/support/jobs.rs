@@ -196,6 +196,8 @@ pub struct Probe {
     pub commits_per_write: AtomicUsize,
     pub fails_commands: AtomicBool,
     pub fails_opens: AtomicBool,
+    /// While set, a batch with a version above 0 panics.
+    pub fails_migrations: AtomicBool,
     pub omits_padding: AtomicBool,
 }
 
@@ -311,6 +313,8 @@ impl<const WANTS_MEMBERS: bool> DiskStateMachine for DiskJobs<WANTS_MEMBERS> {
     type Response = Response;
 
     fn apply(&self, batch: ApplyBatch<'_, Self>) -> Result<(), DiskError> {
+        let fails = batch.version() > 0 && self.probe.fails_migrations.load(SeqCst);
+        assert!(!fails, "a column is missing");
         let mut versions = lock(&self.probe.batch_versions);
         versions.push(batch.version());
         versions.dedup();

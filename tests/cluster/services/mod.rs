@@ -1,12 +1,15 @@
 //! Services with their own database, timers, members, change streams and outboxes.
 
 pub(crate) mod abandoned_reads;
+pub(crate) mod change_times;
 pub(crate) mod disk;
 pub(crate) mod disk_recovery;
 pub(crate) mod disk_reserve;
 pub(crate) mod events;
 #[cfg(feature = "raft")]
 mod formats;
+pub(crate) mod rehearsal;
+pub(crate) mod replay;
 pub(crate) mod shutdown;
 pub(crate) mod site;
 pub(crate) mod slow_apply;

@@ -1,0 +1,153 @@
+//! [`replay`]: opens a stopped directory, a backup or an archive for a [`Replay`].
+
+use std::path::{Path, PathBuf};
+
+use consensus_api::{Failure, GroupId, StateMachine, StorageError};
+use node::internal::{
+    Archive, BackupHistory, History, HistoryError, Replay, ReplayError, ReplayStart, Until,
+    wait_for_history,
+};
+use node::{DiskError, DiskStateMachine, OnDisk};
+
+use crate::offline::database::DatabaseCopy;
+use crate::offline::destination::check_empty;
+use crate::offline::error::OfflineError;
+use crate::offline::survivor::Survivor;
+
+/// The usual name of the state directory within a data directory.
+const STATE: &str = "state";
+
+/// Prepares a replay of the data directory of a stopped member, of a backup file, or of an archive.
+/// No file at `path` is changed. The replay blocks, and needs no runtime.
+///
+/// ```no_run
+/// use quorate::{StateMachine, offline};
+///
+/// # fn find<S: StateMachine<Command: std::fmt::Debug + Sync> + Default>() -> Result<(), Box<dyn std::error::Error>> {
+/// let mut replay = offline::replay("/backups/orders").open(S::default())?;
+/// while let Some(step) = replay.step()? {
+///     println!("{} {:?}", step.position, step.command);
+/// }
+/// # Ok(())
+/// # }
+/// ```
+pub fn replay(path: impl Into<PathBuf>) -> ReplayBuilder {
+    ReplayBuilder {
+        path: path.into(),
+        group: None,
+        state_directory: None,
+        from: None,
+        until: Until::End,
+    }
+}
+
+/// The source and the range of a [`replay`].
+#[derive(Clone, Debug)]
+#[must_use = "nothing is read before `open`"]
+pub struct ReplayBuilder {
+    path: PathBuf,
+    group: Option<GroupId>,
+    state_directory: Option<PathBuf>,
+    from: Option<Until>,
+    until: Until,
+}
+
+impl ReplayBuilder {
+    /// Begins with the command at this position or time. The replay restores the newest state
+    /// before it, and skips the commands in between. By default it begins as early as it can.
+    pub fn from(mut self, point: impl Into<Until>) -> Self {
+        self.from = Some(point.into());
+        self
+    }
+
+    /// Ends before the command at this position or time.
+    pub fn until(mut self, point: impl Into<Until>) -> Self {
+        self.until = point.into();
+        self
+    }
+
+    /// Selects a group in the directory of a stopped host.
+    pub fn group(mut self, group: impl Into<GroupId>) -> Self {
+        self.group = Some(group.into());
+        self
+    }
+
+    /// Names the directory of a stopped member's state on disk, unless that is `state` in its data
+    /// directory.
+    pub fn state_directory(mut self, directory: impl Into<PathBuf>) -> Self {
+        self.state_directory = Some(directory.into());
+        self
+    }
+
+    /// Brings `machine`, which must be in its initial state, to the start of the replay.
+    ///
+    /// # Errors
+    /// [`ReplayError`] if the source cannot be read, or does not reach the start.
+    pub fn open<S: StateMachine>(self, machine: S) -> Result<Replay<S>, ReplayError<S::Command>> {
+        let start = self.find_start()?;
+        if start.needs_database() {
+            let problem = "holds the log of a state on disk; replay it with `open_on_disk`";
+            return Err(unsuitable(OfflineError::directory(&self.path, problem)).into());
+        }
+        start.replay(machine)
+    }
+
+    /// Opens the replay of a state on disk, whose database is created in the missing or empty
+    /// directory `scratch`. `open` is as for [`OnDisk::open`]. Delete `scratch` afterwards, and
+    /// never start a node on it.
+    ///
+    /// Once a member has taken a checkpoint, its directory has only the state in its database. That
+    /// database is copied, and the replay begins after its last entry.
+    ///
+    /// # Errors
+    /// As for [`open`](Self::open), or if `scratch` is not empty.
+    pub fn open_on_disk<D: DiskStateMachine>(
+        self,
+        scratch: impl AsRef<Path>,
+        open: impl Fn(&Path) -> Result<D, DiskError> + Send + Sync + 'static,
+    ) -> Result<Replay<OnDisk<D>>, ReplayError<D::Command>> {
+        let start = self.prepare_scratch(scratch.as_ref())?;
+        let state = OnDisk::open(scratch, open).map_err(|error| Failure::with_sources(&*error))?;
+        start.replay(state)
+    }
+
+    fn prepare_scratch(&self, scratch: &Path) -> Result<ReplayStart, HistoryError> {
+        check_empty(scratch).map_err(unsuitable)?;
+        let start = self.find_start()?;
+        if start.needs_database() {
+            let state = self.state_directory.clone();
+            let copy = DatabaseCopy::new(state.unwrap_or_else(|| self.path.join(STATE)), scratch);
+            copy.check().map_err(unsuitable)?;
+            tracing::info!("copying the database");
+            copy.run()?;
+        }
+        Ok(start)
+    }
+
+    fn find_start(&self) -> Result<ReplayStart, HistoryError> {
+        let path = &self.path;
+        let metadata = path.metadata();
+        let is_directory = metadata
+            .map_err(StorageError::io("cannot read", path))?
+            .is_dir();
+        let history: Box<dyn History> = if let Some(group) = self.group {
+            Box::new(wait_for_history(Survivor::open_group(path, group)).map_err(unsuitable)?)
+        } else if !is_directory {
+            Box::new(BackupHistory::open(path)?)
+        } else if Archive::exists(path) {
+            Box::new(Archive::open(path)?)
+        } else {
+            Box::new(wait_for_history(Survivor::open(path)).map_err(unsuitable)?)
+        };
+        ReplayStart::find(history, self.from, self.until)
+    }
+}
+
+fn unsuitable(error: OfflineError) -> HistoryError {
+    match error {
+        OfflineError::Backup(error) => error.into(),
+        OfflineError::Log(error) => error.into(),
+        OfflineError::History(error) => error,
+        error => HistoryError::Source(error.to_string()),
+    }
+}
