@@ -10,12 +10,15 @@ use std::process::ExitCode;
 
 use axum::http::Uri;
 use clap::{Args, Parser, Subcommand, ValueEnum};
+use program::replay::{RehearseOptions, ReplayOptions};
 use program::resources::memory_limit_bytes;
-use program::{LogOptions, address, command_line, print_error, size};
+use program::{Explanation, LogOptions, address, command_line, print_error, size};
 use quorate::admin::AdminClient;
 use quorate::client::{ClientAccess, Permission, Remote, Secret};
 use quorate::config::{ClientConfig, ClientListenerConfig};
 use quorate::disk::{DiskError, OnDisk};
+use quorate::internal::{list_commands, rehearse, select_replay};
+use quorate::offline::{Replay, Until};
 use quorate::storage::StoppedLog;
 use quorate::{Client, FileLog, MultiPaxos, Node, NodeConfig, Paxos, Raft, Tcp};
 use replicated_sqlite::{Command, Outcome, Sqlite, Statement, cluster_name};
@@ -26,9 +29,9 @@ use tokio::signal::unix::{SignalKind, signal};
 #[derive(Parser)]
 #[command(version)]
 struct Options {
-    /// The file with the secret of members and clients
+    /// The file with the secret of members and clients. Only replay and rehearse need none
     #[arg(long)]
-    secret: PathBuf,
+    secret: Option<PathBuf>,
     /// The name of the cluster, which ends with the version of SQLite. A restored or recovered
     /// cluster needs a new name
     #[arg(long, value_name = "NAME", value_parser = parse_cluster, default_value_t = cluster_name())]
@@ -58,6 +61,19 @@ enum Action {
         #[arg(value_parser = address::advertised)]
         address: String,
     },
+    /// Lists past commands with their positions and times
+    Replay(InScratch<ReplayOptions<Until>>),
+    /// Rehearses the upgrade to this program on past commands, offline
+    Rehearse(InScratch<RehearseOptions<Until>>),
+}
+
+#[derive(Args)]
+struct InScratch<T: Args> {
+    #[command(flatten)]
+    options: T,
+    /// A new directory for the database. Afterwards it has the state at the end of the commands
+    #[arg(long, value_name = "DIR")]
+    scratch: PathBuf,
 }
 
 #[derive(Args)]
@@ -196,6 +212,14 @@ async fn serve(cluster: &str, member: Member, secret: Secret) -> Result<(), Disk
     Ok(node.run_until(stop).await?)
 }
 
+fn open_replay(
+    options: &ReplayOptions<Until>,
+    scratch: PathBuf,
+) -> Result<Replay<OnDisk<Sqlite>>, Explanation> {
+    let selected = select_replay(&options.source, options.from, options.until);
+    Ok(selected.open_on_disk(scratch, Sqlite::open)?)
+}
+
 /// Prints a line of JSON for each statement.
 fn print(outcome: Outcome) -> Result<(), DiskError> {
     Ok(outcome?
@@ -212,30 +236,45 @@ async fn run(
         ..
     }: Options,
 ) -> Result<(), DiskError> {
-    let secret = Secret::from_file(secret)?;
-    let client = || {
-        let members = Remote::members_with_secret(cluster.clone(), members.clone(), secret.clone());
-        Client::<OnDisk<Sqlite>>::with_config(members, ClientConfig::default())
+    let secret = || -> Result<Secret, DiskError> {
+        let file = secret
+            .as_ref()
+            .ok_or("give --secret FILE before the command")?;
+        Ok(Secret::from_file(file)?)
+    };
+    let client = || -> Result<Client<OnDisk<Sqlite>>, DiskError> {
+        let members = Remote::members_with_secret(cluster.clone(), members.clone(), secret()?);
+        Ok(Client::with_config(members, ClientConfig::default()))
     };
     match action {
-        Action::Serve(member) => serve(&cluster, *member, secret).await,
+        Action::Serve(member) => serve(&cluster, *member, secret()?).await,
         Action::Execute(Statements { statements }) => {
-            let client = client();
+            let client = client()?;
             let outcome = client.execute(&Command::Transaction(statements)).await?;
             // A session that stays open expires later.
             drop(client.close().await);
             print(outcome)
         }
-        Action::Query(Statements { statements }) => print(client().query(&statements).await?),
+        Action::Query(Statements { statements }) => print(client()?.query(&statements).await?),
         Action::Add { id, address } => {
             let admin = AdminClient::remote(
                 cluster.clone(),
                 members.into_iter().map(|member| member.1),
-                Some(secret),
+                Some(secret()?),
             );
             admin.add_learner(id, address).await?;
             Ok(admin.promote(id).await?)
         }
+        Action::Replay(InScratch { options, scratch }) => {
+            Ok(list_commands(open_replay(&options, scratch)?)?)
+        }
+        Action::Rehearse(InScratch { options, scratch }) => Ok(rehearse(
+            open_replay(&options.replay, scratch)?,
+            options.record,
+            options.compare,
+            options.upgrade_at,
+            options.timers_for,
+        )?),
     }
 }
 

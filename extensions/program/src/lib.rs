@@ -34,7 +34,8 @@
 //! | [`command_line`] | for clap: lists, empty environment variables, and the carriage return of a script with Windows line endings |
 //!
 //! Every parser ignores surrounding whitespace, and its error shows an accepted form. [`resources`]
-//! has the memory limit and the resource usage of the process.
+//! has the memory limit and the resource usage of the process. [`replay`] has the flags of the
+//! commands that replay a history.
 
 pub mod address;
 pub mod command_line;
@@ -45,6 +46,7 @@ mod exit_message;
 pub mod list;
 mod logging;
 pub mod name;
+pub mod replay;
 pub mod resources;
 pub mod size;
 #[cfg(test)]

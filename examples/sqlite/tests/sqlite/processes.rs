@@ -224,6 +224,7 @@ impl Cluster {
             let page: Json = serde_json::from_str(&body).unwrap();
             page["cursor"].as_str().unwrap().clone_into(&mut from);
             for (number, change) in page["changes"].as_array().unwrap().iter().enumerate() {
+                assert!(change["time_ms"].as_u64() > Some(0), "{change}");
                 if number == 40 {
                     change["position"].as_str().unwrap().clone_into(&mut from);
                     break;
@@ -452,6 +453,41 @@ async fn database_is_recovered_and_restored<E: Engine>() {
         .await;
     assert_eq!(add(&cluster, 1000).await, 1001.into());
     assert_replicas_are_equal(&cluster).await;
+}
+
+#[tokio::test]
+async fn dropped_table_is_restored_from_archive() {
+    let mut cluster = Cluster::start("raft").await;
+    cluster.run(&["execute", "SELECT 1"]).await;
+    let arguments = "--secret-file secret --endpoint {host}:{client} archive archive";
+    let quorate = tests::programs::operator_tool();
+    let mut archiver = cluster.members.command_for(1, quorate, arguments);
+    cluster.members.launch(9, &mut archiver);
+    let offline = |arguments: &str| {
+        let scratch = tempfile::tempdir().unwrap();
+        let mut program = cluster.program();
+        program.args(arguments.split(' ')).arg("--scratch");
+        tests::process::output_of(program.arg(scratch.path()))
+    };
+    eventually("the first base", async || offline("replay archive")).await;
+    let update = "UPDATE accounts SET balance = 5 WHERE id = 1";
+    cluster.run(&["execute", update]).await;
+    cluster.run(&["execute", "DROP TABLE accounts"]).await;
+    let mistake = eventually("the mistake", async || {
+        let listed = offline("replay archive").unwrap();
+        let line = listed.lines().find(|line| line.contains("DROP TABLE"))?;
+        line.split(' ').next().map(str::to_owned)
+    })
+    .await;
+    offline("rehearse archive --record old").unwrap();
+    let report = offline("rehearse archive --compare old").unwrap();
+    assert!(report.contains("The rehearsal passed"), "{report}");
+
+    cluster.lose_majority("unused");
+    let restore = format!("restore archive --until {mistake} --into {{id}}/log");
+    cluster.start_anew("second", &restore).await;
+    let balance = "SELECT balance FROM accounts WHERE id = 1";
+    assert!(cluster.run(&["query", balance]).await.contains("[[5]]"));
 }
 
 tests::each!(raft, quorate::Raft, async members_serve_timer_webhook_and_feed, database_is_recovered_and_restored);

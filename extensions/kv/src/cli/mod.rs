@@ -5,6 +5,7 @@ mod client;
 mod cluster_name;
 mod options;
 mod recover;
+mod replay;
 mod restore;
 mod serve;
 
@@ -36,6 +37,8 @@ pub async fn run(program: &str) -> ExitCode {
         Some(Subcommand::Client(options)) => client::run(options).await.map_err(Explanation::from),
         Some(Subcommand::UnsafelyRecover(options)) => recover::run(&options).await,
         Some(Subcommand::Restore(options)) => restore::run(&options).await,
+        Some(Subcommand::Replay(options)) => replay::list(&options),
+        Some(Subcommand::Rehearse(options)) => replay::rehearse(options),
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,

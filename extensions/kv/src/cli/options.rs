@@ -6,7 +6,9 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args, CommandFactory, Parser};
+use program::replay::{RehearseOptions, ReplayOptions};
 use program::{Explanation, address, command_line, duration};
+use quorate::offline::Until;
 use quorate::transport::Peers;
 
 use crate::cli::restore::Restore;
@@ -84,6 +86,11 @@ pub(crate) enum Subcommand {
     UnsafelyRecover(Recovery),
     /// Bootstraps a new cluster from a backup.
     Restore(Restore),
+    /// Lists past commands with their positions and times, for example to find the position for
+    /// `quorate restore --until`.
+    Replay(ReplayOptions<Until>),
+    /// Rehearses the upgrade to this program on past commands, offline.
+    Rehearse(RehearseOptions<Until>),
 }
 
 /// The options of `kv unsafely-recover`.

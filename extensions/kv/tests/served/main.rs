@@ -32,6 +32,7 @@ mod read_levels;
 mod recovery;
 mod refusals;
 mod repairs;
+mod replay;
 mod rotation;
 mod selected;
 mod status_page;
