@@ -9,7 +9,9 @@ mod clients;
 mod flags;
 mod lifecycle;
 mod listen;
+mod operators;
 mod peers;
+mod replay;
 mod restore;
 mod run;
 mod self_signed;
@@ -51,6 +53,12 @@ fn main() -> ExitCode {
 }
 
 fn parse_and_run() -> Result<(), Explanation> {
+    if std::env::args_os()
+        .nth(1)
+        .is_some_and(|word| word == "replay")
+    {
+        return replay::list(std::env::args_os().skip(1));
+    }
     let environment = std::env::vars_os().filter_map(|(name, value)| {
         Some((name.into_string().ok()?, value.into_string().ok()?)) // etcd's variables are UTF-8
     });

@@ -1,5 +1,5 @@
 //! The command `restore`: initializes a member of a new cluster from a snapshot of this server or
-//! of etcd.
+//! of etcd, or from a past state in an archive or in a stopped member's directory.
 //!
 //! A member's *origin* is its saved identity: the cluster's name, its own ID and its last known
 //! peers.
@@ -10,11 +10,12 @@ use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use program::Explanation;
+use consensus_api::ClusterName;
+use program::{Explanation, LogFormat, Logging};
 use quorate::admin::EngineKind;
 use quorate::backup::{BackupInfo, OpenBackup, write_backup};
 use quorate::internal::NamedBackup;
-use quorate::offline::{NewMember, check_empty};
+use quorate::offline::{NewMember, Until, check_empty, replay};
 use quorate::{MultiPaxos, Paxos, Raft};
 use quorate_etcd::{State, snapshot_to_backup, snapshot_to_backup_unverified};
 
@@ -69,7 +70,10 @@ struct Restore<'a> {
 
 impl Restore<'_> {
     async fn run(&self) -> Result<(), Explanation> {
-        self.convert()?;
+        match self.flags.until {
+            None if !self.file.is_dir() => self.convert()?,
+            until => self.convert_past_state(until.unwrap_or_default())?,
+        }
         if self.flags.revision_bump > 0 {
             self.bump_revision().await?;
         }
@@ -99,6 +103,33 @@ impl Restore<'_> {
         Ok(())
     }
 
+    /// Replays an archive, a backup or a stopped member's log, and writes the state before `until`
+    /// into the backup.
+    fn convert_past_state(&self, until: Until) -> Result<(), Explanation> {
+        // The log shows the progress.
+        Logging::new(LogFormat::from_environment()?).init();
+        let replay = replay(self.file).from(until).until(until);
+        let replay = replay.open(State::default())?;
+        let info = replay.info().clone();
+        let end = replay.position();
+        println!("The state is that before {end}. Give --until {end} for the other members.");
+        if end.index <= info.last {
+            println!(
+                "The commands from {end} to entry {} are left out.",
+                info.last
+            );
+        }
+        if self.flags.revision_bump == 0 {
+            eprintln!(
+                "quorate-etcd: later revisions will be used again, so watchers and caches may miss changes; \
+                 unless all clients restart, restore with --bump-revision 1000000000 --mark-compacted"
+            );
+        }
+        let state = replay.into_state().into_restored();
+        let state = state.map_err(|failure| self.snapshot_error(&failure))?;
+        Ok(self.write_state(info.cluster, &state)?)
+    }
+
     /// Replaces the backup by a backup with the bumped revision. Reads the state through a
     /// temporary log, which works for all formats.
     async fn bump_revision(&self) -> Result<(), String> {
@@ -110,8 +141,13 @@ impl Restore<'_> {
         state
             .bump_revision(amount)
             .map_err(|failure| format!("--bump-revision={amount}: {}", failure.0))?;
+        self.write_state(cluster, &state)
+    }
+
+    /// Replaces the backup by a backup of `state`.
+    fn write_state(&self, cluster: ClusterName, state: &State) -> Result<(), String> {
         let mut backup = self.create_backup()?;
-        write_backup(cluster, &state, &mut backup)
+        write_backup(cluster, state, &mut backup)
             .and_then(|()| backup.flush())
             .map_err(|error| self.write_error(&error))
     }

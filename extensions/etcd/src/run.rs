@@ -14,6 +14,7 @@ use tokio::time::sleep;
 use crate::clients::ClientPorts;
 use crate::flags::Settings;
 use crate::lifecycle::Lifecycle;
+use crate::operators::OperatorPort;
 use crate::peers::PeerPorts;
 use crate::systemd;
 
@@ -32,6 +33,7 @@ pub async fn run(settings: Settings) -> Result<(), Explanation> {
 async fn run_member(settings: &Settings) -> Result<(), Explanation> {
     let name = &settings.announcement.name;
     let client_ports = ClientPorts::open(settings).await?;
+    let operator_port = OperatorPort::open(settings).await?;
     let mut stop = pin!(stop_signal().map_err(Explanation::new)?);
     let mut peer_ports = PeerPorts::open(settings).await?;
     let mut lifecycle = tokio::select! {
@@ -50,7 +52,13 @@ async fn run_member(settings: &Settings) -> Result<(), Explanation> {
     let server =
         Server::with_config(node.clone(), watches, &settings.server).map_err(Explanation::new)?;
     let removed = lifecycle.monitor(&node, &server);
-    credentials.keep_current(&node);
+    credentials.keep_current(
+        &node,
+        operator_port.as_ref().map(|port| port.secret.clone()),
+    );
+    let _operators = operator_port
+        .map(|port| port.serve(node.clone(), settings))
+        .transpose()?;
     if let Some(retention) = settings.retention {
         server.retain(retention);
     }

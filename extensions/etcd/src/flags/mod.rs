@@ -4,6 +4,7 @@
 mod file;
 mod gateway;
 mod limits;
+mod operators;
 mod ports;
 mod quota;
 mod recovery;

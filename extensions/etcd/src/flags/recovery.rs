@@ -2,6 +2,7 @@
 //! `restore`.
 
 use program::Explanation;
+use quorate::offline::Until;
 
 use super::{Flags, is_off, is_on, table};
 
@@ -46,6 +47,8 @@ pub struct RestoreFlags {
     /// The number that is added to the revision. If it is not 0, all earlier revisions are
     /// compacted.
     pub revision_bump: u64,
+    /// The point in an archive or in a stopped member's log before which the restore ends.
+    pub until: Option<Until>,
 }
 
 impl RestoreFlags {
@@ -94,6 +97,12 @@ impl RestoreFlags {
                     let invalid =
                         |_| format!("--bump-revision={value}: write a number, such as 1000000000");
                     flags.revision_bump = value.trim().parse().map_err(invalid)?;
+                }
+                "until" => {
+                    let until = value()?
+                        .parse()
+                        .map_err(|error| format!("--until: {error}"))?;
+                    flags.until = Some(until);
                 }
                 _ if IGNORED_BY_RESTORE.contains(&name) => value().map(drop)?,
                 _ if table::find(name).is_some_and(|entry| !entry.is_switch) => {
@@ -177,6 +186,7 @@ mod tests {
             ("restore a.db --bump-revision=5", "give both"),
             ("restore a.db --mark-compacted", "give both"),
             ("restore a.db --bump-revision=-1", "write a number"),
+            ("restore a --until=soon", "--until: invalid position"),
             ("restore a.db --bump-revision", "needs a value"),
             ("restore a.db --skip-hash-check=no", "write true or false"),
             ("snapshot status a.db", "use etcdctl or etcdutl"),

@@ -10,6 +10,7 @@ use quorate_etcd::{Announcement, Retention, ServerConfig, member_id};
 
 use super::Flags;
 use super::limits::{COMMAND_BYTES_MAX, with_limits};
+use super::operators::OperatorPortSettings;
 use super::ports::{self, Port};
 use super::recovery::RecoveryFlags;
 use super::tls::{ClientTlsSettings, PeerTlsSettings, TlsFlags};
@@ -37,6 +38,7 @@ pub struct Settings {
     pub ports: Vec<Port>,
     pub tls: Option<ClientTlsSettings>,
     pub peer_ports: Vec<Port>,
+    pub operator_port: Option<OperatorPortSettings>,
     /// Whether other sockets may listen on the same TCP ports.
     pub reuses_ports: bool,
     /// The file with the secret that all members share.
@@ -135,6 +137,7 @@ impl Settings {
             data,
             ports,
             peer_ports,
+            operator_port: OperatorPortSettings::from_flags(flags)?,
             reuses_ports: flags.is_on("socket-reuse-port"),
             peer_secret: flags.given("peer-secret-file").map(PathBuf::from),
             initial: initial_cluster(flags, &name, &peer_urls)?,
@@ -183,6 +186,10 @@ impl Settings {
                     .with_value("data-dir", format!("{data}/{name}"))
                     .with_value("wal-dir", wal),
             )?;
+            // Only one member can listen on the operator port.
+            if name != ports[0].0 {
+                settings.operator_port = None;
+            }
             // The members share the memory of one process.
             settings
                 .server

@@ -127,6 +127,16 @@ pub(super) const TABLE: &[Entry] = &[
         "the URLs that other members connect to; as --listen-peer-urls unless given",
     ),
     supported(
+        "listen-operator-address",
+        "",
+        "HOST:PORT to listen on for `quorate archive`; unencrypted",
+    ),
+    supported(
+        "operator-secret-file",
+        "",
+        "a file with the secret for that port, which gives access to all data",
+    ),
+    supported(
         "peer-secret-file",
         "",
         "a file with a secret by which members authenticate each other",
@@ -507,7 +517,9 @@ A replicated store that etcd's clients work with.
   quorate-etcd local                      three members on this machine
   quorate-etcd --name n1 ...              one member of a cluster
   quorate-etcd restore FILE --name n1 ... bootstraps a new cluster from a snapshot of this server or of etcd;
-                                          also `snapshot restore`, with --skip-hash-check, --bump-revision N --mark-compacted
+                                          also `snapshot restore`, with --skip-hash-check, --bump-revision N --mark-compacted;
+                                          or from an archive or a stopped member's directory, with --until POSITION|TIME
+  quorate-etcd replay DIR                 lists the commands in such a directory; also with --from and --until
 
 Flags are etcd's, also as variables such as ETCD_NAME:
 

@@ -217,9 +217,9 @@ fn load_secret(settings: &Settings, exposed: &[&Port]) -> Result<Option<Secret>,
 }
 
 impl PeerCredentials {
-    /// Spawns a task that reloads the credentials periodically, and reports the certificates and
-    /// failed reloads to the health checks of `node`.
-    pub fn keep_current(self, node: &Node<State>) {
+    /// Spawns a task that reloads the credentials and `operator_secret` periodically, and reports
+    /// the certificates and failed reloads to the health checks of `node`.
+    pub fn keep_current(self, node: &Node<State>, operator_secret: Option<Secret>) {
         let failures = Arc::new(ReloadFailures::default());
         let tls = self.outer_tls.clone();
         let reported = failures.clone();
@@ -231,11 +231,15 @@ impl PeerCredentials {
         });
         tokio::spawn(node.supervise("the reloading of credentials", async move {
             let _check = check;
-            self.reload_periodically(&failures).await;
+            self.reload_periodically(operator_secret, &failures).await;
         }));
     }
 
-    async fn reload_periodically(&self, failures: &ReloadFailures) {
+    async fn reload_periodically(
+        &self,
+        operator_secret: Option<Secret>,
+        failures: &ReloadFailures,
+    ) {
         loop {
             sleep(RELOAD_INTERVAL).await;
             let certificates = "the certificates for members";
@@ -248,6 +252,9 @@ impl PeerCredentials {
             }
             if let Some(secret) = &self.secret {
                 failures.record(secrets, secret.reload());
+            }
+            if let Some(secret) = &operator_secret {
+                failures.record("the secrets for operators", secret.reload());
             }
         }
     }

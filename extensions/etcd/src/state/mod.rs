@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::BytesMut;
 use coordination::{Done, Store, StoreSnapshot, Watches};
 use quorate::machine::{Failure, LogTime, Payload, Snapshot};
-use quorate::{ApplyContext, NodeId, StateMachine};
+use quorate::{ApplyContext, NodeId, Queryable, StateMachine};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -489,6 +489,14 @@ impl StateMachine for State {
                 .wrapping_add(limits),
         )
     }
+}
+
+/// The operator port needs this trait. Clients read through etcd's interface, so there is no query.
+impl Queryable for State {
+    type Query = ();
+    type Answer = ();
+
+    fn query(&self, (): ()) {}
 }
 
 /// A point-in-time snapshot of a [`State`]. It shares its data with the live state.

@@ -11,6 +11,7 @@ mod monitoring;
 mod processes;
 mod recovery;
 mod snapshots;
+mod undo;
 
 use quorate_etcd::wire::watch_request::RequestUnion;
 use quorate_etcd::wire::{

@@ -1,0 +1,34 @@
+//! The flags of the port for the program `quorate`.
+
+use std::path::PathBuf;
+
+use program::{Explanation, address};
+
+use super::Flags;
+
+/// The values of `--listen-operator-address` and `--operator-secret-file`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct OperatorPortSettings {
+    pub address: String,
+    pub secret_file: PathBuf,
+}
+
+impl OperatorPortSettings {
+    /// Returns `None` without an address. The port bypasses etcd's users and roles, so it needs a
+    /// secret.
+    pub(super) fn from_flags(flags: &Flags) -> Result<Option<Self>, Explanation> {
+        let Some(given) = flags.given("listen-operator-address") else {
+            return Ok(None);
+        };
+        let address = address::listen(given)
+            .map_err(|remedy| format!("--listen-operator-address={given}: {remedy}"))?;
+        let secret_file = flags.given("operator-secret-file").ok_or_else(|| {
+            Explanation::new("--listen-operator-address gives access to all data")
+                .with_remedy("give --operator-secret-file, too")
+        })?;
+        Ok(Some(Self {
+            address,
+            secret_file: secret_file.into(),
+        }))
+    }
+}

@@ -1,0 +1,59 @@
+//! [`OperatorPort`]: the port for the program `quorate`, through which `quorate archive` follows
+//! the log.
+
+use program::Explanation;
+use quorate::client::{ClientAccess, Permission, Secret};
+use quorate::config::ClientListenerConfig;
+use quorate::transport::Incoming;
+use quorate::{ClientListener, Node};
+use quorate_etcd::State;
+
+use crate::flags::Settings;
+use crate::listen::listen;
+
+/// The open port, before the node has started.
+pub struct OperatorPort {
+    incoming: Incoming,
+    pub secret: Secret,
+}
+
+impl OperatorPort {
+    /// Opens the port, if the flags ask for it.
+    ///
+    /// # Errors
+    /// A message that names the address or the flag.
+    pub async fn open(settings: &Settings) -> Result<Option<Self>, Explanation> {
+        let Some(port) = &settings.operator_port else {
+            return Ok(None);
+        };
+        let secret = Secret::from_file(&port.secret_file)
+            .map_err(|error| format!("--operator-secret-file: {error}"))?;
+        let listener = listen(&port.address, settings.reuses_ports).await?;
+        if !listener.is_local {
+            tracing::warn!(
+                "the operator port {} sends all data unencrypted: listen on a loopback address, or on a private network",
+                port.address
+            );
+        }
+        Ok(Some(Self {
+            incoming: listener.incoming,
+            secret,
+        }))
+    }
+
+    /// Serves the port until the result is dropped.
+    ///
+    /// # Errors
+    /// If the listener cannot start.
+    pub fn serve(
+        self,
+        node: Node<State>,
+        settings: &Settings,
+    ) -> Result<ClientListener, Explanation> {
+        let access = ClientAccess::default().secret(Permission::Administer, self.secret);
+        ClientListenerConfig::default()
+            .within_memory(settings.server.memory_bytes)
+            .serve(self.incoming, node, access)
+            .map_err(|error| format!("--listen-operator-address: {error}").into())
+    }
+}
