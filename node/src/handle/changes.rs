@@ -216,7 +216,7 @@ impl<S: StateMachine> Changes<S> {
 
     /// Returns consecutive applied entries, beginning with the entry of `unread`. Returns no
     /// entries if the caller has to try again.
-    async fn read_entries(&self) -> Result<Vec<Entry>, ChangeError> {
+    pub(super) async fn read_entries(&self) -> Result<Vec<Entry>, ChangeError> {
         let first = self.unread.index;
         let shared = self.node.shared();
         let (response, receiver) = oneshot::channel();

@@ -1,0 +1,209 @@
+//! [`Archive`]: a directory with backups of a cluster, and the committed entries between them.
+//!
+//! A *base* is such a backup. A *gap* is a run of entries that the archiver has missed; a base
+//! follows each gap. `docs/log-format.md` specifies the files.
+//!
+//! | module | job |
+//! |---|---|
+//! | `layout` | the names of the files |
+//! | `entry_file`, `base_file` | the content of the files |
+//! | `chain` | reads consecutive entries across files |
+//! | `survey` | finds the ranges that can be restored, and the faults |
+//! | `writer` | adds and prunes files, for the archiver of the crate `quorate-client` |
+
+mod base_file;
+mod chain;
+pub(crate) mod entry_file;
+mod layout;
+mod survey;
+#[cfg(test)]
+mod tests;
+pub(crate) mod writer;
+
+use std::path::{Path, PathBuf};
+
+use consensus_api::internal::Cancellation;
+use consensus_api::{ClusterId, Entry, Index};
+
+pub use self::survey::{ArchiveRange, ArchiveSurvey};
+use crate::archive::chain::Chain;
+use crate::archive::layout::{Layout, Span};
+use crate::archive::survey::Surveyor;
+use crate::history::{Base, History, HistoryError, HistoryInfo, Until};
+
+/// Size in bytes at which [`History::entries`] reads no further file.
+const PIECE_BYTES: usize = 1 << 20;
+
+/// An archive, opened for reading. As a [`History`], it restores or replays any position in its
+/// [ranges](Self::list).
+///
+/// It writes nothing and takes no lock, so it also reads a read-only copy, and the directory of a
+/// running archiver. The history ends where the archive ended when it was opened. All methods
+/// block.
+#[derive(Debug)]
+pub struct Archive {
+    layout: Layout,
+    /// The indexes of the bases, in ascending order.
+    bases: Vec<Index>,
+    info: HistoryInfo,
+    /// The last base that has passed its verification.
+    verified: Option<Index>,
+    /// The bases that were skipped because they are damaged, each with its fault.
+    damaged: Vec<(Index, String)>,
+    /// The reader that has returned the last entries.
+    chain: Option<Chain>,
+}
+
+impl Archive {
+    /// Returns whether `path` is a directory with a base or with the lock of an archiver.
+    pub fn exists(path: impl AsRef<Path>) -> bool {
+        layout::is_archive(path.as_ref())
+    }
+
+    /// Opens the archive in `directory`.
+    ///
+    /// # Errors
+    /// [`HistoryError::Source`] if the directory has no readable base, or bases of several clusters.
+    pub fn open(directory: impl Into<PathBuf>) -> Result<Self, HistoryError> {
+        Self::read(&directory.into()).map_err(HistoryError::Source)
+    }
+
+    fn read(root: &Path) -> Result<Self, String> {
+        let mut fault = format!(
+            "{} has no base of an archive; name the directory of `quorate archive`, and wait until its first base, or the copy, is complete",
+            root.display()
+        );
+        let Some((layout, bases)) = Layout::find(root)? else {
+            return Err(fault);
+        };
+        let last = layout.last_entry()?.max(bases.last().copied());
+        for base in bases.iter().rev() {
+            match base_file::describe(&layout, *base) {
+                Ok(base) => {
+                    return Ok(Self {
+                        info: HistoryInfo::new(base.cluster, base.engine, last.unwrap_or_default()),
+                        layout,
+                        bases,
+                        verified: None,
+                        damaged: Vec::new(),
+                        chain: None,
+                    });
+                }
+                Err(error) => fault = error,
+            }
+        }
+        Err(fault)
+    }
+
+    /// Returns the ID of the archived cluster, or of the archived group of a host.
+    pub const fn cluster_id(&self) -> ClusterId {
+        self.layout.cluster
+    }
+
+    /// Returns the ranges that can be restored. Trusts the names of the files, so it finds missing
+    /// files, and little other damage.
+    ///
+    /// # Errors
+    /// [`HistoryError::Source`] if a directory cannot be listed.
+    pub fn list(&self) -> Result<ArchiveSurvey, HistoryError> {
+        Surveyor::new(&self.layout, &self.bases)
+            .list(|_| true)
+            .map_err(HistoryError::Source)
+    }
+
+    /// Reads every file, and verifies its checksums and its link to the previous file. Calls
+    /// `progress` with the number of bytes of each file that it has read.
+    ///
+    /// # Errors
+    /// As for [`list`](Self::list). Damage is no error, but a [fault](ArchiveSurvey::faults).
+    pub fn check(&self, mut progress: impl FnMut(u64)) -> Result<ArchiveSurvey, HistoryError> {
+        Surveyor::new(&self.layout, &self.bases)
+            .check(&mut progress)
+            .map_err(HistoryError::Source)
+    }
+
+    /// Returns the base `index`, if `until` includes it. Verifies the whole file first, because a
+    /// restore cannot change to an older base once it has begun.
+    fn open_base(&mut self, index: Index, until: Until) -> Result<Option<Base>, String> {
+        if !until.includes(index, base_file::describe(&self.layout, index)?.log_time) {
+            return Ok(None);
+        }
+        if self.verified != Some(index) {
+            base_file::verify(&self.layout, index, &Cancellation::default())?;
+            self.verified = Some(index);
+        }
+        base_file::open(&self.layout, index).map(|(base, _)| Some(base))
+    }
+
+    /// Returns the error for a state that cannot be reached. `lost` is an entry that cannot be read.
+    fn unreachable(&self, cause: String, lost: Option<Index>) -> HistoryError {
+        let mut bases = self.bases.clone();
+        bases.retain(|base| self.damaged.iter().all(|(damaged, _)| damaged != base));
+        let is_readable = |span: &Span| lost.is_none_or(|lost| !span.contains(lost));
+        let survey = Surveyor::new(&self.layout, &bases).list(is_readable);
+        let ranges = survey.map(|survey| survey.ranges).unwrap_or_default();
+        let faults = self.damaged.iter().map(|(_, fault)| fault.as_str());
+        let causes: Vec<&str> = faults.chain([cause.as_str()]).collect();
+        HistoryError::Unreachable {
+            cause: causes.join("; "),
+            ranges: ranges
+                .iter()
+                .map(|range| (range.first, range.last))
+                .collect(),
+            remedy: Some("use another copy of the archive".to_owned()),
+        }
+    }
+
+    /// Returns the entries of one file, from `first` on.
+    fn read_file(&mut self, first: Index) -> Result<Vec<Entry>, String> {
+        let mut chain = match self.chain.take() {
+            Some(chain) if chain.next() == first => chain,
+            _ => Chain::new(&self.layout, first)?,
+        };
+        let entries = chain.read()?;
+        self.chain = Some(chain);
+        Ok(entries)
+    }
+}
+
+impl History for Archive {
+    fn info(&self) -> &HistoryInfo {
+        &self.info
+    }
+
+    fn base(&mut self, until: Until) -> Result<Base, HistoryError> {
+        self.damaged.clear();
+        for index in self.bases.clone().into_iter().rev() {
+            match self.open_base(index, until) {
+                Ok(Some(base)) => return Ok(base),
+                Ok(None) => {}
+                Err(fault) => {
+                    tracing::warn!("{fault}; trying an older base");
+                    self.damaged.push((index, fault));
+                }
+            }
+        }
+        let cause = format!("the archive has no base that restores the state before {until}");
+        Err(self.unreachable(cause, None))
+    }
+
+    fn entries(&mut self, first: Index) -> Result<Vec<Entry>, HistoryError> {
+        let mut piece: Vec<Entry> = Vec::new();
+        let mut bytes = 0;
+        let mut next = first;
+        while next <= self.info.last && bytes < PIECE_BYTES {
+            match self.read_file(next) {
+                Ok(entries) => {
+                    bytes += entries.iter().map(Entry::record_len).sum::<usize>();
+                    next = Index(next.0 + entries.len() as u64);
+                    piece.extend(entries);
+                }
+                Err(fault) if piece.is_empty() => return Err(self.unreachable(fault, Some(next))),
+                // The caller may not need the rest. Otherwise the next call fails.
+                Err(_) => break,
+            }
+        }
+        piece.retain(|entry| entry.index <= self.info.last);
+        Ok(piece)
+    }
+}
