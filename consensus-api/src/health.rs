@@ -107,6 +107,8 @@ problem_kinds! {
     EntryTooLarge = "entry_too_large",
     /// The leader's commit index stands still behind the end of its log.
     CommitStalled = "commit_stalled",
+    /// An archive lacks recent entries, or its archiver no longer reports.
+    ArchiveLag = "archive_lag",
 }
 
 impl ProblemKind {
@@ -120,6 +122,7 @@ impl ProblemKind {
                 | Self::StuckLocks
                 | Self::WritesRefused
                 | Self::BackupBlocked
+                | Self::ArchiveLag
         )
     }
 }

@@ -8,6 +8,7 @@ pub use crate::applier::skipped::Skipped;
 pub use crate::applier::{AnyApplier, catch_panic};
 pub use crate::config::FRAME_OVERHEAD_BYTES;
 pub use crate::control_entry::{Announcement, PendingTimer};
+pub use crate::health::archives::ArchiveReport;
 pub use crate::health::text::{approximate, byte_size, sentence};
 pub use crate::legacy::reserved_sessions::{InternalRequest, NOOP_SESSION, TIMER_SESSION};
 pub use crate::legacy::texts::{

@@ -2,6 +2,8 @@
 //!
 //! The *observer* is the member that runs the health check.
 
+use std::time::Duration;
+
 use consensus_api::health::{ProblemKind, Severity};
 
 use crate::health::Health;
@@ -57,6 +59,16 @@ impl Health {
                 "quorate_certificate_expiry_timestamp_seconds",
                 "Unix time at which the first certificate expires.",
                 expiry,
+            ),
+            (
+                "quorate_archives",
+                "Archives of the cluster that are monitored.",
+                Some(self.archive_lags.len() as u64),
+            ),
+            (
+                "quorate_archive_lag_seconds",
+                "Greatest lag of a monitored archive.",
+                Some(self.archive_lags.iter().max().map_or(0, Duration::as_secs)),
             ),
         ];
         let gauge = |name, help, value| HealthGauge {

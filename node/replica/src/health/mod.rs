@@ -6,6 +6,7 @@
 //! index. [`assessment`] derives the problems from the reports, and [`tracker`] gives each problem
 //! its start time.
 
+pub(crate) mod archives;
 mod assessment;
 mod gauges;
 mod links;
@@ -20,6 +21,7 @@ pub(crate) mod text;
 pub(crate) mod tracker;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use consensus_api::health::ProblemKind;
 use consensus_api::{ClusterId, Index, LogTime, MessageError, NodeId, Role};
@@ -53,6 +55,9 @@ pub struct Health {
     /// The sets of voters, each with the size of its quorum. There are two sets during a joint
     /// configuration.
     voter_sets: Vec<(Vec<NodeId>, usize)>,
+    /// The lag of each archive, for the observer's own metrics.
+    #[serde(skip)]
+    pub(crate) archive_lags: Vec<Duration>,
 }
 
 /// The result of a health check for a single member.

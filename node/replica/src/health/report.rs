@@ -152,9 +152,9 @@ impl MemberReport {
         postcard::to_stdvec(self).unwrap_or_default()
     }
 
-    /// Decodes a report. Ignores further bytes, which later releases may append.
-    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, MessageError> {
-        postcard::from_bytes(bytes).map_err(|_| MessageError("an invalid health report"))
+    /// Decodes a report. Also returns the further bytes, which earlier releases ignore.
+    pub(crate) fn decode(bytes: &[u8]) -> Result<(Self, &[u8]), MessageError> {
+        postcard::take_from_bytes(bytes).map_err(|_| MessageError("an invalid health report"))
     }
 }
 

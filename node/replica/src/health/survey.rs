@@ -122,6 +122,7 @@ impl RunningCheck {
             problems: Vec::new(),
             warnings: Vec::new(),
             voter_sets: voter_sets.collect(),
+            archive_lags: Vec::new(),
         };
         health.problems = assessment::problems(&health);
         health

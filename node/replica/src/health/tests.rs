@@ -263,7 +263,7 @@ fn report_encoding_is_stable_and_ignores_appended_fields() {
     let mut bytes = report.encode();
     assert_eq!((bytes.len(), crc32c::crc32c(&bytes)), (86, 3_485_870_762));
     bytes.push(7);
-    assert_eq!(MemberReport::decode(&bytes), Ok(report));
+    assert_eq!(MemberReport::decode(&bytes).unwrap().0, report);
 }
 
 proptest! {

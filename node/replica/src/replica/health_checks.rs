@@ -13,6 +13,7 @@ use bytes::Bytes;
 use consensus_api::health::{Findings, ProblemKind};
 use consensus_api::{Engine, LogTime, NodeId, StoreId, Time};
 
+use crate::health::archives::{ArchiveReport, Archives};
 use crate::health::survey::{KnownPeers, RunningCheck};
 use crate::health::tracker::ProblemTracker;
 use crate::health::{Health, MemberReport, local};
@@ -41,6 +42,7 @@ pub(crate) struct HealthChecks {
     own_problems: ProblemTracker,
     /// The start times of the problems in the results of this node's checks.
     cluster_problems: ProblemTracker,
+    archives: Archives,
 }
 
 #[doc(hidden)]
@@ -59,6 +61,17 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let id = self.cx.identity.incarnation.0.wrapping_add(checks.started);
         checks.running = Some(RunningCheck::new(id, now));
         checks.query_at = now;
+    }
+
+    /// Records the report of an archiver.
+    pub fn record_archive(&mut self, now: Time, report: ArchiveReport) {
+        let checks = self.health.get_or_insert_default();
+        checks.archives.record(now, report);
+    }
+
+    /// Ends the monitoring of each archive until its archiver reports again.
+    pub fn forget_archives(&mut self) {
+        self.health.get_or_insert_default().archives.forget();
     }
 
     /// Returns the time at which [`advance_health`](Self::advance_health) has work.
@@ -135,18 +148,22 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         &mut self,
         now: Time,
         status: &Status,
-        report: MemberReport,
+        mut report: MemberReport,
     ) -> Option<Health> {
         let checks = self.health.as_mut()?;
         let cx = &mut self.cx;
         for (to, check_id) in mem::take(&mut checks.queries) {
             let message: NodeMessage = PeerMessage::HealthReport { check_id };
-            cx.send_with(to, &message, Bytes::from(report.encode()).into(), None);
+            let mut bytes = report.encode();
+            bytes.extend(checks.archives.encode(now));
+            cx.send_with(to, &message, Bytes::from(bytes).into(), None);
         }
         checks.has_new_report = false;
         let check = checks.running.as_mut()?;
         let wall = report.wall;
         let timeout = cx.config.health_timeout;
+        // Only the observer judges the archives, because it has the newest report of all members.
+        report.problems.extend(checks.archives.problems(now, wall));
         check.record(report, now, wall);
         check.voters_needed = Some(self.engine.voters_needed());
         let awaited = status
@@ -188,6 +205,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 .take()?
                 .finish(status, &checks.peers, config.clock_ahead_max, wall);
         health.cluster = self.cx.identity.cluster.to_string();
+        health.archive_lags = checks.archives.lags(now);
         health.warnings = self
             .cx
             .warnings
@@ -297,7 +315,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             return;
         };
         match MemberReport::decode(bytes) {
-            Ok(report) if report.node == from => {
+            Ok((report, archives)) if report.node == from => {
+                checks.archives.merge(self.cx.now, archives);
                 let peer = checks.peers.entry(from).or_default();
                 peer.other_store = None;
                 peer.client_address.clone_from(&report.client_address);
