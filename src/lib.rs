@@ -164,6 +164,7 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 pub mod admin;
+pub mod archive;
 #[cfg(feature = "__engine")]
 mod auto_engine;
 pub mod backup;

@@ -60,6 +60,7 @@
 //!   bytes. See [`NodeConfig`].
 
 mod any_log;
+mod archive;
 mod backup;
 mod compat;
 mod disk;

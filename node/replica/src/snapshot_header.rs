@@ -16,7 +16,7 @@
 use std::io::{self, Read, Write};
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{Failure, LogTime, Wire};
+use consensus_api::{ClusterId, Failure, LogTime, Wire};
 
 use crate::cluster_version::ClusterVersion;
 use crate::origin::Origin;
@@ -63,6 +63,11 @@ impl SnapshotHeader {
             has_sessions: true,
             is_on_disk: false,
         }
+    }
+
+    /// Returns the ID of the cluster, if the writer stored it.
+    pub fn cluster_id(&self) -> Option<ClusterId> {
+        self.origin.map(|origin| origin.id)
     }
 
     /// Writes the header in the oldest format that can hold it.

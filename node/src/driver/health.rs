@@ -85,6 +85,8 @@ impl<E: Engine> Driver<E> {
             HealthRequest::IsImpaired(response) => {
                 let _ = response.send(self.replica.is_impaired());
             }
+            HealthRequest::ReportArchive(report) => self.replica.record_archive(now, *report),
+            HealthRequest::ForgetArchives => self.replica.forget_archives(),
             HealthRequest::AddCheck(check) => {
                 self.health
                     .service_checks

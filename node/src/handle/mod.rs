@@ -5,6 +5,7 @@
 //! which is equal on all nodes.
 
 mod administration;
+pub(crate) mod archive;
 mod backup;
 mod batch;
 pub(crate) mod budget;

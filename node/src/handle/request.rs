@@ -87,6 +87,10 @@ pub(crate) enum HealthRequest {
     IsImpaired(oneshot::Sender<bool>),
     /// Adds a check of the service, which runs until the service drops it.
     AddCheck(Weak<HealthCheckFn>),
+    /// Records the report of an archiver.
+    ReportArchive(Box<replica::internal::ArchiveReport>),
+    /// Ends the monitoring of the archives.
+    ForgetArchives,
 }
 
 /// The driver's response to [`Request::ReadLog`].

@@ -1,0 +1,117 @@
+//! The methods of [`Node`] that serve an archiver.
+
+use consensus_api::{
+    ChangePosition, ClusterId, Entry, Error, GroupId, Index, LogTime, StateMachine, wire,
+};
+use replica::internal::ArchiveReport;
+
+use crate::archive::entry_file::ArchiveTail;
+use crate::handle::Node;
+use crate::handle::changes::ChangeError;
+use crate::handle::request::{HealthRequest, Request};
+
+/// A member's cluster, and how far the member can supply an archive.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ArchiveSource {
+    /// The ID of the cluster, once it has one.
+    pub cluster: Option<ClusterId>,
+    /// The member's group on its host.
+    pub group: GroupId,
+    /// The last entry that the member has committed and applied.
+    pub applied: Index,
+    /// The member's wall-clock time.
+    pub wall: LogTime,
+}
+
+wire!(ArchiveSource {
+    cluster,
+    group,
+    applied,
+    wall
+});
+
+/// What a member's log has after the last entry of an archive.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Continuation {
+    /// The next committed entries, of about 1 MiB. Empty if the member has none yet.
+    Entries(Vec<Entry>),
+    /// The member no longer has the next entry.
+    Compacted,
+    /// The member has another entry in place of the archive's last entry.
+    Diverged,
+}
+
+#[doc(hidden)]
+impl<S: StateMachine, D> Node<S, D> {
+    /// Returns how far this node can supply an archive.
+    ///
+    /// # Errors
+    /// [`Error::Stopped`] if the node has stopped.
+    pub fn archive_source(&self) -> Result<ArchiveSource, Error> {
+        let applied = self.shared.status.read(|status| {
+            let applied = status.applied.min(status.commit);
+            status.stopped.is_none().then_some(applied)
+        });
+        Ok(ArchiveSource {
+            cluster: self.cluster_id(),
+            group: self.group(),
+            applied: applied.ok_or_else(|| self.shared.stopped())?,
+            wall: self.shared.wall(),
+        })
+    }
+
+    /// Returns the entries after `tail`. It neither waits for entries, nor retains the log.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if the log cannot be read. [`Error::Stopped`] if the node has stopped.
+    pub async fn entries_after(&self, tail: ArchiveTail) -> Result<Continuation, Error> {
+        if self.archive_source()?.applied <= tail.index {
+            return Ok(Continuation::Entries(Vec::new()));
+        }
+        // A cluster whose disks were all restored from copies keeps its ID, and reuses positions.
+        if let Some(checksum) = tail.checksum
+            && let Continuation::Entries(mut entries) = self.entries_from(tail.index).await?
+        {
+            if entries.is_empty() {
+                return Ok(Continuation::Entries(entries));
+            }
+            if entries.remove(0).checksum != checksum {
+                return Ok(Continuation::Diverged);
+            }
+            if !entries.is_empty() {
+                return Ok(Continuation::Entries(entries));
+            }
+        }
+        self.entries_from(tail.index.next()).await
+    }
+
+    async fn entries_from(&self, index: Index) -> Result<Continuation, Error> {
+        let changes = self.changes(ChangePosition { index, offset: 0 });
+        match changes.read_entries().await {
+            Ok(entries) => Ok(Continuation::Entries(entries)),
+            Err(ChangeError::Node(error)) => Err(error),
+            Err(_) => Ok(Continuation::Compacted),
+        }
+    }
+
+    /// Passes an archiver's report to the health model.
+    ///
+    /// # Errors
+    /// [`Error::Stopped`] if the node has stopped.
+    pub fn report_archive(&self, report: ArchiveReport) -> Result<(), Error> {
+        let request = HealthRequest::ReportArchive(Box::new(report));
+        self.shared.send(Request::Health(request))
+    }
+
+    /// Ends the monitoring of each archive until its archiver reports again. The other members
+    /// follow at their next health check.
+    ///
+    /// # Errors
+    /// [`Error::Stopped`] if the node has stopped.
+    pub async fn forget_archives(&self) -> Result<(), Error> {
+        // The check collects the newest reports, which would otherwise override this request.
+        self.health().await;
+        self.shared
+            .send(Request::Health(HealthRequest::ForgetArchives))
+    }
+}

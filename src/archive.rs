@@ -1,0 +1,8 @@
+//! Continuous archives, from which any position or time can be restored. An `Archiver` writes an
+//! archive, and the module `offline` restores or replays an [`Archive`].
+
+#[cfg(feature = "client")]
+#[doc(inline)]
+pub use client::{Archiver, ArchiverConfig, ArchiverError, ArchiverEvent};
+#[doc(inline)]
+pub use node::internal::{Archive, ArchiveRange, ArchiveSurvey};
