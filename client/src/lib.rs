@@ -13,6 +13,7 @@
 //!   can implement your own.
 //! * [`AdminClient`]: changes the membership, reads the members' status and takes backups, through
 //!   the same listeners.
+//! * [`Archiver`]: keeps a continuous archive of a cluster, through an [`AdminClient`].
 //! * [`ClientListener`]: the server side of [`Remote`], for a node or for all groups of a host.
 //!   Limits connections, requests, memory and time. `docs/wire-format.md` specifies the protocol.
 //! * [`Extension`] and [`ExtensionClient`]: requests of your own type over the same port, with its
@@ -40,9 +41,10 @@
 //! # Modules
 //!
 //! `protocol` has the messages and their encoding. `client` and `server` implement the two sides
-//! and do not import each other. `admin` builds on `client`.
+//! and do not import each other. `admin` builds on `client`, and `archive` on `admin`.
 
 mod admin;
+mod archive;
 mod client;
 mod compat;
 mod legacy;
@@ -52,6 +54,7 @@ mod query;
 mod server;
 
 pub use admin::AdminClient;
+pub use archive::{Archiver, ArchiverConfig, ArchiverError, ArchiverEvent};
 pub use client::Client;
 pub use client::config::ClientConfig;
 pub use client::credentials::ClientCredentials;

@@ -1,5 +1,6 @@
 //! [`AdminClient`]: administers a cluster through the client listeners of its members.
 
+mod archive;
 mod backup;
 mod comparison;
 mod streaming;
@@ -14,6 +15,7 @@ use futures::future::join_all;
 use node::{Health, PlacementStatus, Status};
 use tokio::time::timeout;
 
+pub(crate) use self::archive::MemberClient;
 use crate::client::credentials::ClientCredentials;
 use crate::client::remote::Remote;
 use crate::protocol::admin_call::AdminCall;

@@ -5,7 +5,8 @@
 
 use bytes::{Bytes, BytesMut};
 use consensus_api::internal::{Encoding, Padded, Rest, Unused};
-use consensus_api::{Membership, NodeId, Wire, wire};
+use consensus_api::{ClusterId, Membership, NodeId, Wire, wire};
+use node::internal::{ArchiveReport, ArchiveTail};
 
 use crate::protocol::permission::Permission;
 use crate::protocol::wire::WireError;
@@ -61,6 +62,17 @@ pub(crate) enum AdminCall {
     Digest {
         marker: [u8; 16],
     },
+    /// Requests the committed entries after the end of an archive.
+    ReadEntries {
+        tail: Option<ArchiveTail>,
+    },
+    /// Reports the lag of an archive of `cluster`.
+    ReportArchive {
+        cluster: ClusterId,
+        report: ArchiveReport,
+    },
+    /// Ends the monitoring of the archives.
+    ForgetArchives,
 }
 
 impl AdminCall {
@@ -112,6 +124,9 @@ wire!(enum AdminCall {
     17 + NoNode => Health {},
     18 + NoNode => Extensions {},
     19 + NoNode => Digest { marker as Marker },
+    21 + NoNode => ReadEntries { tail },
+    22 + NoNode => ReportArchive { cluster, report },
+    23 + NoNode => ForgetArchives {},
 } put(out) {
     Self::Remove { node, forced } => {
         RequiredNode::put(node, out);
@@ -241,7 +256,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn decode_arbitrary_bytes_never_panics(kind in 0..21_u8, noise: Vec<u8>) {
+        fn decode_arbitrary_bytes_never_panics(kind in 0..25_u8, noise: Vec<u8>) {
             let _ = AdminCall::take_all([&[kind], &noise[..]].concat().into());
         }
     }

@@ -2,6 +2,7 @@
 //! use.
 
 pub(crate) mod admin_call;
+pub(crate) mod archive;
 pub(crate) mod digest;
 pub(crate) mod extension;
 pub(crate) mod groups;

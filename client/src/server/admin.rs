@@ -17,6 +17,7 @@ use crate::protocol::admin_call::AdminCall;
 use crate::protocol::digest::ReplicaDigest;
 use crate::protocol::status;
 use crate::protocol::wire::{self, CHUNK_BYTES_MAX, HEARTBEAT_INTERVAL};
+use crate::server::archive;
 use crate::server::budget::{Outgoing, Reservation};
 use crate::server::connection::Caller;
 
@@ -96,6 +97,11 @@ pub(crate) async fn execute_admin_call(
         AdminCall::Digest { marker } => {
             return send_digest(node, marker, caller.number, caller.replies).await;
         }
+        AdminCall::ReadEntries { tail } => return archive::read_entries(node, tail).await,
+        AdminCall::ReportArchive { cluster, report } => {
+            return archive::record_report(node, cluster, report);
+        }
+        AdminCall::ForgetArchives => node.forget_archives().await,
         // The byte is a Boolean. Only a `RestoreListener` waits for a backup.
         AdminCall::AwaitsBackup => return Ok(Bytes::from_static(&[0])),
         AdminCall::Groups | AdminCall::Extensions => {

@@ -16,6 +16,7 @@ use crate::protocol::permission::Permission;
 use crate::protocol::wire::{Call, OVERHEAD_BYTES};
 use crate::server::access::ClientAccess;
 use crate::server::admin::{AnyHost, execute_admin_call, no_leader_reason};
+use crate::server::archive::NO_COMMON_POSITION;
 use crate::server::connection::{Caller, Handled, Handler, Service};
 
 /// A function that returns the current node of a group.
@@ -63,6 +64,10 @@ impl ManagedGroup {
         let group = self.group;
         let call = match call {
             Call::Admin(call) if keeps_state_and_members(&call) => call,
+            Call::Admin(AdminCall::ReadEntries { .. }) => {
+                let reason = NO_COMMON_POSITION.to_owned();
+                return Err(Error::Refused { reason });
+            }
             _ => {
                 let reason = format!(
                     "group {group} is managed by an extension, and this request would bypass the extension; use its client, or `quorate partitions` for partitions"

@@ -3,6 +3,7 @@
 mod accept;
 pub(crate) mod access;
 pub(crate) mod admin;
+mod archive;
 pub(crate) mod budget;
 pub(crate) mod config;
 mod connection;

@@ -102,7 +102,8 @@ impl Handler for GroupService {
     }
 
     async fn handle(&self, call: Call, caller: Caller<'_>) -> Handled {
-        let is_read_only = call.permission() == Some(Permission::Read);
+        let is_read_only = call.permission() == Some(Permission::Read)
+            || matches!(call, Call::Admin(AdminCall::ReadEntries { .. }));
         let (reply, reserved) = handle_call(self, call, caller).await;
         let leader = self.node.known_leader();
         Handled {

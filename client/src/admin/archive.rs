@@ -1,0 +1,99 @@
+//! The admin client's side of an archiver's calls.
+
+use bytes::Bytes;
+use consensus_api::{ClusterId, Error};
+use futures::future::join_all;
+use node::internal::{ArchiveReport, ArchiveSource, ArchiveTail};
+use tokio::time::timeout;
+
+use crate::admin::{AdminClient, READ_TIMEOUT, call_local, invalid, no_member, send_call};
+use crate::client::remote::Remote;
+use crate::protocol::admin_call::AdminCall;
+use crate::protocol::archive::Supply;
+
+impl AdminClient {
+    /// Ends the monitoring of the cluster's archives, and with it the problem
+    /// [`ArchiveLag`](consensus_api::health::ProblemKind::ArchiveLag). An archive whose
+    /// [`Archiver`](crate::Archiver) runs is monitored again at once. No file changes.
+    ///
+    /// # Errors
+    /// The error of the first member, if no member has accepted the request. [`Error::Refused`] if
+    /// this client may not administer.
+    pub async fn forget_archives(&self) -> Result<(), Error> {
+        let calls = self.members.iter().map(async |(address, remote)| {
+            let call = send_recent_call(address, remote, &AdminCall::ForgetArchives);
+            let hung = |_| Err(Error::unreachable(address, "it does not respond"));
+            timeout(READ_TIMEOUT, call).await.unwrap_or_else(hung)
+        });
+        let results = join_all(calls).await.into_iter();
+        let first_success = results.min_by_key(Result::is_err);
+        first_success.ok_or_else(no_member)?.map(drop)
+    }
+
+    /// Returns a client for each member, in the order of the configured addresses.
+    pub(crate) fn into_members(self) -> Vec<MemberClient> {
+        let alone = |member: (String, Remote)| MemberClient {
+            admin: Self {
+                members: vec![member],
+            },
+        };
+        self.members.into_iter().map(alone).collect()
+    }
+}
+
+/// An admin client for exactly one member.
+#[derive(Debug)]
+pub(crate) struct MemberClient {
+    admin: AdminClient,
+}
+
+impl MemberClient {
+    pub(crate) const fn admin(&self) -> &AdminClient {
+        &self.admin
+    }
+
+    pub(crate) fn address(&self) -> &str {
+        &self.admin.members[0].0
+    }
+
+    fn remote(&self) -> &Remote {
+        &self.admin.members[0].1
+    }
+
+    /// Returns the member's entries after `tail`, or only its state. Has no timeout.
+    pub(crate) async fn read_entries(&self, tail: Option<ArchiveTail>) -> Result<Supply, Error> {
+        let call = AdminCall::ReadEntries { tail };
+        let response = send_recent_call(self.address(), self.remote(), &call).await?;
+        Supply::decode(response).map_err(invalid)
+    }
+
+    /// Sends the report about an archive of `cluster`, and returns the member's state.
+    pub(crate) async fn report_archive(
+        &self,
+        cluster: ClusterId,
+        report: ArchiveReport,
+    ) -> Result<ArchiveSource, Error> {
+        let call = AdminCall::ReportArchive { cluster, report };
+        let supply = call_local(self.address(), self.remote(), &call, Supply::decode).await?;
+        Ok(supply.source)
+    }
+}
+
+/// Sends an idempotent call that older members do not know. Such a member closes the connection
+/// each time, although it serves other calls.
+async fn send_recent_call(
+    address: &str,
+    remote: &Remote,
+    call: &AdminCall,
+) -> Result<Bytes, Error> {
+    for _ in 0..2 {
+        match send_call(remote, call).await {
+            Err(Error::OutcomeUnknown { .. }) => {}
+            response => return response,
+        }
+        call_local(address, remote, &AdminCall::Status, Ok).await?;
+    }
+    Err(Error::Refused {
+        reason: "it closes the connection; a member before version 0.1.3 cannot be archived, so upgrade it".to_owned(),
+    })
+}

@@ -1,0 +1,346 @@
+//! [`Members`]: reads entries from any member of a cluster, and reports the archive's lag to all
+//! members.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicI64, AtomicU64};
+use std::time::Duration;
+
+use consensus_api::internal::Backoff;
+use consensus_api::{Clock, ClusterId, Entry, Error, Index, LogTime};
+use node::SystemClock;
+use node::internal::{ArchiveReport, ArchiveSource, ArchiveTail, Continuation};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::admin::{AdminClient, MemberClient};
+use crate::archive::error::ArchiverError;
+use crate::archive::event::{ArchiverEvent, Events};
+
+/// Timeout of a read. It grows while all members time out, because the network may be slow.
+const READ_TIMEOUT: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(120));
+/// Interval of the reports to each member, and of the attempts to make the first contact.
+const REPORT_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The time at which the archive last had all committed entries.
+#[derive(Debug)]
+pub(super) struct Lag {
+    zero: Instant,
+    /// That time, in milliseconds after `zero`.
+    current_at_ms: AtomicI64,
+}
+
+impl Lag {
+    pub(super) fn new(lag_ms: u64) -> Self {
+        Self {
+            zero: Instant::now(),
+            current_at_ms: AtomicI64::new(0_i64.saturating_sub_unsigned(lag_ms)),
+        }
+    }
+
+    /// Returns the time `age_ms` ago, as an argument for [`confirm`](Self::confirm).
+    pub(super) fn ago(&self, age_ms: u64) -> i64 {
+        let now = i64::try_from(self.zero.elapsed().as_millis()).unwrap_or(i64::MAX);
+        now.saturating_sub_unsigned(age_ms)
+    }
+
+    /// Records that the archive has all entries that were committed at `at_ms`.
+    pub(super) fn confirm(&self, at_ms: i64) {
+        self.current_at_ms.fetch_max(at_ms, Relaxed);
+    }
+
+    fn millis(&self) -> u64 {
+        let lag = self.ago(0).saturating_sub(self.current_at_ms.load(Relaxed));
+        u64::try_from(lag).unwrap_or(0)
+    }
+}
+
+/// A member, with what the archiver knows about it.
+#[derive(Debug)]
+pub(super) struct Member {
+    pub(super) client: MemberClient,
+    /// The applied index in the response to the last report, or 0 if that report has failed.
+    applied: AtomicU64,
+}
+
+impl Member {
+    /// Returns the member's state and its entries after `tail`. Fails unless the member belongs to
+    /// `cluster`, or to any cluster with an ID if that is `None`.
+    pub(super) async fn read(
+        &self,
+        cluster: Option<ClusterId>,
+        tail: Option<ArchiveTail>,
+        failed_rounds: u32,
+    ) -> Result<Batch, Miss> {
+        let reading = self.client.read_entries(tail);
+        let supply = match timeout(READ_TIMEOUT.delay(failed_rounds), reading).await {
+            Ok(Ok(supply)) => supply,
+            Ok(Err(error)) => return Err(Miss::of(&error)),
+            Err(_) => return Err(Miss::Unavailable("it does not respond".to_owned())),
+        };
+        let source = supply.source;
+        let Some(own) = source.cluster else {
+            let cause = "its cluster has no ID yet, because it is starting, or because a member runs a version before 0.1.2";
+            return Err(Miss::Unavailable(cause.to_owned()));
+        };
+        if let Some(archived) = cluster.filter(|archived| *archived != own) {
+            return Err(Miss::OtherHistory(format!(
+                "it belongs to cluster ID {own}, and the archive to cluster ID {archived}"
+            )));
+        }
+        match supply.continuation {
+            Continuation::Entries(entries) => Ok(Batch {
+                cluster: own,
+                source,
+                entries,
+                is_current: false,
+            }),
+            Continuation::Compacted => Err(Miss::Compacted),
+            Continuation::Diverged => Err(Miss::OtherHistory(
+                "its log differs from the archive's last entry, so its disk was restored from a copy"
+                    .to_owned(),
+            )),
+        }
+    }
+
+    /// Reports the lag without end, and records how far the member has applied.
+    async fn report(self: Arc<Self>, cluster: ClusterId, mut report: ArchiveReport, lag: Arc<Lag>) {
+        loop {
+            sleep(REPORT_INTERVAL).await;
+            report.reported_at = SystemClock::new().wall();
+            report.lag_ms = lag.millis();
+            let applied = match self.client.report_archive(cluster, report.clone()).await {
+                Ok(source) if source.cluster == Some(cluster) => source.applied,
+                _ => Index::ZERO,
+            };
+            self.applied.store(applied.0, Relaxed);
+        }
+    }
+}
+
+/// A member's response to a read.
+#[derive(Debug)]
+pub(super) struct Batch {
+    pub(super) cluster: ClusterId,
+    pub(super) source: ArchiveSource,
+    pub(super) entries: Vec<Entry>,
+    /// Whether no member is known to have had further entries.
+    pub(super) is_current: bool,
+}
+
+/// The reason why a member has not continued the archive.
+#[derive(Debug)]
+pub(super) enum Miss {
+    Compacted,
+    Unavailable(String),
+    Refused(String),
+    OtherHistory(String),
+}
+
+impl Miss {
+    fn of(error: &Error) -> Self {
+        match error {
+            Error::Refused { reason } => Self::Refused(reason.clone()),
+            _ if error.is_handshake_failure() => Self::Refused(error.to_string()),
+            _ => Self::Unavailable(error.to_string()),
+        }
+    }
+
+    pub(super) fn cause(&self) -> &str {
+        match self {
+            Self::Compacted => "it has compacted the next entry",
+            Self::Unavailable(cause) | Self::Refused(cause) | Self::OtherHistory(cause) => cause,
+        }
+    }
+}
+
+/// The result of asking the members for the next entries.
+pub(super) enum Fetched {
+    Batch(Batch),
+    /// No member has supplied the next entry, and some member has compacted it.
+    Gap,
+    /// No member has supplied the next entry, for the reasons in the text.
+    Nothing(String),
+}
+
+/// The members that an archiver knows.
+#[derive(Debug)]
+pub(super) struct Members {
+    all: Vec<Arc<Member>>,
+    /// The position in `all` of the member that is asked first.
+    current: usize,
+    /// The position of the member in the last `Following` event.
+    followed: Option<usize>,
+    /// The highest applied index that was known at the end of the previous read. A member that is
+    /// still below it at the next read lags.
+    highest: Index,
+    /// Number of consecutive reads in which all members have failed.
+    failed_rounds: u32,
+    /// The wall-clock time of the last member that has responded, and the time of that response.
+    wall: (LogTime, Instant),
+    reporters: JoinSet<()>,
+}
+
+impl Members {
+    pub(super) fn new(admin: AdminClient) -> Result<Self, ArchiverError> {
+        let member = |client| {
+            let applied = AtomicU64::new(0);
+            Arc::new(Member { client, applied })
+        };
+        let all: Vec<_> = admin.into_members().into_iter().map(member).collect();
+        if all.is_empty() {
+            let problem = "the archiver knows no member; configure at least 1 address";
+            return Err(ArchiverError::Refused(problem.to_owned()));
+        }
+        Ok(Self {
+            all,
+            current: 0,
+            followed: None,
+            highest: Index::ZERO,
+            failed_rounds: 0,
+            wall: (LogTime::ZERO, Instant::now()),
+            reporters: JoinSet::new(),
+        })
+    }
+
+    /// Waits for the first response of a member of `cluster`, or of any cluster if that is `None`.
+    /// Fails if all members refuse, because the operator has probably made a mistake.
+    pub(super) async fn connect(
+        &mut self,
+        cluster: Option<ClusterId>,
+        events: &mut Events<'_>,
+    ) -> Result<Batch, ArchiverError> {
+        loop {
+            let misses = match self.ask_all(cluster, None, events).await {
+                Ok(batch) => return Ok(batch),
+                Err(misses) => misses,
+            };
+            let causes = self.describe(&misses)?;
+            let is_final = |(_, miss): &(usize, Miss)| !matches!(miss, Miss::Unavailable(_));
+            if misses.iter().all(is_final) {
+                return Err(ArchiverError::Refused(causes));
+            }
+            events.lasting_fault(causes);
+            sleep(REPORT_INTERVAL).await;
+        }
+    }
+
+    /// Begins to send `report`, with the current `lag`, to each member.
+    pub(super) fn begin_reports(
+        &mut self,
+        cluster: ClusterId,
+        report: &ArchiveReport,
+        lag: &Arc<Lag>,
+    ) {
+        for member in &self.all {
+            let reporting = member.clone().report(cluster, report.clone(), lag.clone());
+            self.reporters.spawn(reporting);
+        }
+    }
+
+    /// Returns the member `skipped` positions after the current member.
+    pub(super) fn member(&self, skipped: usize) -> Arc<Member> {
+        self.all[(self.current + skipped) % self.all.len()].clone()
+    }
+
+    /// Returns the time of the cluster's clocks or of this machine's clock, whichever is earlier.
+    pub(super) fn earliest_wall(&self) -> LogTime {
+        let (wall, at) = self.wall;
+        let elapsed_ms = u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX);
+        LogTime(wall.0.saturating_add(elapsed_ms)).min(SystemClock::new().wall())
+    }
+
+    /// Asks one member after another for the entries after `tail`. The future may be dropped.
+    pub(super) async fn fetch(
+        &mut self,
+        cluster: ClusterId,
+        tail: ArchiveTail,
+        events: &mut Events<'_>,
+    ) -> Result<Fetched, ArchiverError> {
+        let asked = self.ask_all(Some(cluster), Some(tail), events).await;
+        let applied = self.all.iter().map(|member| member.applied.load(Relaxed));
+        self.highest = Index(applied.max().unwrap_or(0));
+        let misses = match asked {
+            Ok(batch) => return Ok(Fetched::Batch(batch)),
+            Err(misses) => misses,
+        };
+        let causes = self.describe(&misses)?;
+        match misses
+            .iter()
+            .find(|(_, miss)| matches!(miss, Miss::Compacted))
+        {
+            Some((position, _)) => {
+                self.current = *position;
+                self.failed_rounds = 0;
+                Ok(Fetched::Gap)
+            }
+            None => Ok(Fetched::Nothing(causes)),
+        }
+    }
+
+    /// Returns the first useful response, or else the miss of each member with its position.
+    async fn ask_all(
+        &mut self,
+        cluster: Option<ClusterId>,
+        tail: Option<ArchiveTail>,
+        events: &mut Events<'_>,
+    ) -> Result<Batch, Vec<(usize, Miss)>> {
+        let mut misses = Vec::new();
+        while misses.len() < self.all.len() {
+            let position = self.current;
+            let member = self.member(0);
+            let read = member.read(cluster, tail, self.failed_rounds).await;
+            let miss = match read {
+                Ok(mut batch) => {
+                    let archived = tail.map_or(Index::ZERO, |tail| tail.index);
+                    let last = batch.entries.last().map_or(archived, |entry| entry.index);
+                    let is_exhausted = last >= batch.source.applied;
+                    let lags = batch.source.applied.max(last) < self.highest
+                        || batch.source.applied < archived;
+                    batch.is_current = is_exhausted && !lags;
+                    if !lags || !batch.entries.is_empty() {
+                        self.accept(&batch, is_exhausted && lags, events);
+                        return Ok(batch);
+                    }
+                    Miss::Unavailable("it is behind the archive or another member".to_owned())
+                }
+                Err(miss) => miss,
+            };
+            misses.push((position, miss));
+            self.advance();
+        }
+        self.failed_rounds = self.failed_rounds.saturating_add(1);
+        Err(misses)
+    }
+
+    /// Records the response of the current member.
+    fn accept(&mut self, batch: &Batch, should_advance: bool, events: &mut Events<'_>) {
+        self.failed_rounds = 0;
+        self.wall = (batch.source.wall, Instant::now());
+        if self.followed.replace(self.current) != Some(self.current) {
+            let address = self.member(0).client.address().to_owned();
+            events.send(ArchiverEvent::Following { address });
+        }
+        if should_advance {
+            self.advance();
+        }
+    }
+
+    const fn advance(&mut self) {
+        self.current = (self.current + 1) % self.all.len();
+    }
+
+    /// Returns the causes of `misses` as one text. Fails if all members have another history.
+    fn describe(&self, misses: &[(usize, Miss)]) -> Result<String, ArchiverError> {
+        let describe = |(position, miss): &(usize, Miss)| {
+            let address = self.all[*position].client.address();
+            format!("member at {address}: {}", miss.cause())
+        };
+        let causes = misses.iter().map(describe).collect::<Vec<_>>().join("\n");
+        let is_other = |(_, miss): &(usize, Miss)| matches!(miss, Miss::OtherHistory(_));
+        if misses.iter().all(is_other) {
+            return Err(ArchiverError::OtherHistory(causes));
+        }
+        Ok(causes)
+    }
+}
