@@ -393,7 +393,7 @@ const TICK: Duration = Duration::from_millis(100);
 /// Timeout for a newly started node to open its port.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
 
-fn spinner(message: &'static str) -> ProgressBar {
+pub(crate) fn spinner(message: &'static str) -> ProgressBar {
     let bar = ProgressBar::new_spinner().with_message(message);
     bar.enable_steady_tick(TICK);
     bar

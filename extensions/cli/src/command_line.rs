@@ -8,7 +8,7 @@ use clap_complete::Shell;
 
 use crate::change::Change;
 use crate::options::Options;
-use crate::{bench, partitions, recover, restore, wait};
+use crate::{archive, bench, partitions, recover, restore, wait};
 
 /// Shows and changes a cluster that runs on quorate, whatever its service.
 #[derive(Parser, Debug)]
@@ -64,6 +64,8 @@ pub(crate) enum Command {
         #[arg(long, conflicts_with_all = ["overwrite", "local"])]
         check: bool,
     },
+    /// Keep a continuous archive in a directory, from which any position or time can be restored
+    Archive(archive::Settings),
     /// Bootstrap a new cluster from a backup: into a data directory with --into, or else on nodes
     /// that wait for a backup
     Restore(restore::Settings),

@@ -6,11 +6,16 @@ use crate::options::Options;
 
 /// Prints to standard output. On a broken pipe, as with `head`, exits with code 0 and no message.
 pub(crate) fn print(text: &str) -> Result<(), String> {
-    let mut out = io::stdout().lock();
-    match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
+    match try_print(text) {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => std::process::exit(0),
         written => written.map_err(|error| error.to_string()),
     }
+}
+
+/// Prints to standard output, and leaves every error to the caller.
+pub(crate) fn try_print(text: &str) -> io::Result<()> {
+    let mut out = io::stdout().lock();
+    out.write_all(text.as_bytes()).and_then(|()| out.flush())
 }
 
 /// Asks for confirmation on the terminal if there is a `warning` and `--yes` is absent.

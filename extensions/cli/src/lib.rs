@@ -13,11 +13,13 @@
 //! | `cluster_state`, `status`, `compare`, `groups`, `wait` | inspect a running cluster |
 //! | `members`, `change` | change the members and the leader |
 //! | `backup`, `target`, `paced` | write a backup |
+//! | `archive` | keep, list and check a continuous archive |
 //! | `restore`, `recover`, `new_member` | create a cluster from a backup or a survivor |
 //! | `partitions` | the commands for a cluster with partitions |
 //! | `bench` | measure a cluster |
 //! | `console`, `text`, `failure`, `exit_code` | print results and errors |
 
+mod archive;
 mod backup;
 mod bench;
 mod change;

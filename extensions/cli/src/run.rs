@@ -14,8 +14,8 @@ use crate::console::print;
 use crate::failure::Failure;
 use crate::options::Options;
 use crate::{
-    backup, bench, change, compare, exit_code, groups, members, partitions, recover, restore,
-    status, wait,
+    archive, backup, bench, change, compare, exit_code, groups, members, partitions, recover,
+    restore, status, wait,
 };
 
 /// Refresh interval of `watch`.
@@ -90,6 +90,7 @@ async fn execute(command: &Command, options: &Options) -> Result<ExitCode, Failu
         Command::Backup {
             file, check: true, ..
         } => backup::check(file, options).await?,
+        Command::Archive(settings) => return archive::run(settings, options).await,
         Command::Partitions(settings) => return partitions::run(settings, options).await,
         Command::Recover(settings) => recover::run(settings, options).await?,
         Command::Restore(settings) => match &settings.new.into {
