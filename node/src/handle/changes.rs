@@ -268,7 +268,7 @@ impl<S: StateMachine> Changes<S> {
 
     /// Returns consecutive applied entries, beginning with the entry `first`. Returns no entries if
     /// the caller has to try again.
-    async fn read_entries(&self, first: Index) -> Result<Vec<Entry>, ChangeError> {
+    pub(super) async fn read_entries(&self, first: Index) -> Result<Vec<Entry>, ChangeError> {
         let shared = self.node.shared();
         let (response, receiver) = oneshot::channel();
         shared.send(Request::ReadLog { first, response })?;
