@@ -63,10 +63,20 @@ impl ReplayStart {
             info,
             failed: None,
         };
+        let first = replay.position();
         if let Some(from) = from {
             replay.skip_until(from)?;
         }
-        Ok(replay)
+        match from {
+            Some(Until::Position(from)) if replay.position() < from => {
+                Err(ErrorOf::<S>::History(HistoryError::Unreachable {
+                    cause: format!("the replay ends before the position {from}"),
+                    ranges: vec![(first, replay.position())],
+                    remedy: None,
+                }))
+            }
+            _ => Ok(replay),
+        }
     }
 
     /// Restores the base, and returns the cursor after it.

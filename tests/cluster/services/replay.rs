@@ -9,7 +9,7 @@ use consensus_api::SessionOp;
 use quorate::changes::{Change, ChangePosition};
 use quorate::disk::OnDisk;
 use quorate::engine::Engine;
-use quorate::machine::Payload;
+use quorate::machine::{Index, Payload};
 use quorate::offline::{Replay, ReplayBuilder, ReplayError, Step, Until, replay};
 use quorate::runtime::SessionAnswer;
 use quorate::{ApplyContext, Error, Node, StateMachine};
@@ -165,6 +165,9 @@ pub(crate) async fn replay_in_memory_yields_what_the_cluster_applied<E: Engine>(
     let before = files(&directory);
     check(&replay(&directory), in_memory, &applied);
     assert!(files(&directory) == before);
+    let too_late = replay(&directory).from(ChangePosition::after_entry(Index(9999)));
+    let refused = too_late.open(Jobs::<false>::default()).unwrap_err();
+    assert!(refused.to_string().contains("ends before"), "{refused}");
 
     let file = setup.directory("backup");
     fs::write(&file, backup).unwrap();
