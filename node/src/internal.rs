@@ -27,3 +27,5 @@ pub use crate::replay::{
     wait_for_history,
 };
 pub use crate::start::launch::CompiledEngine;
+pub use crate::start::restore_history::{NewLog, Restore};
+pub use crate::worker::block_on::{block_on, run_on_thread};
