@@ -119,7 +119,7 @@ impl ReplayBuilder {
             let copy = DatabaseCopy::new(state.unwrap_or_else(|| self.path.join(STATE)), scratch);
             copy.check().map_err(unsuitable)?;
             tracing::info!("copying the database");
-            copy.run()?;
+            copy.run_or_undo()?;
         }
         Ok(start)
     }

@@ -78,7 +78,8 @@ where
         rehearsal = rehearsal.timers_for(log_time);
     }
     if let Some(path) = compare {
-        let file = File::open(&path).map_err(|error| format!("cannot read {path:?}: {error}"))?;
+        let file = File::open(&path)
+            .map_err(|error| format!("cannot read {}: {error}", path.display()))?;
         rehearsal = rehearsal.compare_with(file);
     }
     let report = replay.rehearse(rehearsal);
@@ -96,7 +97,7 @@ where
     S: StateMachine<Command: Debug>,
 {
     let file = File::create_new(path).map_err(|error| {
-        Explanation::new(format!("cannot create {path:?}: {error}"))
+        Explanation::new(format!("cannot create {}: {error}", path.display()))
             .with_remedy("name a new file with --record")
     })?;
     let from = replay.position();
@@ -105,7 +106,8 @@ where
     })?;
     let _ = writeln!(
         io::stdout(),
-        "Done: {path:?} has the responses to {count} commands, from {from} until {}. Pass it to the new program with --compare.",
+        "Done: {} has the responses to {count} commands, from {from} until {}. Pass it to the new program with --compare.",
+        path.display(),
         replay.position()
     );
     Ok(())

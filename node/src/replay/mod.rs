@@ -137,7 +137,7 @@ impl<S: StateMachine> Replay<S> {
         for (at, command, mut response) in trace.executed {
             // The state machine has consumed the command that the applier decoded.
             let command = S::Command::decode(command)
-                .map_err(|error| ReplayError::from(Failure(error.to_string())))?;
+                .map_err(|error| ErrorOf::<S>::from(Failure(error.to_string())))?;
             visit(Step {
                 position: at.into(),
                 time: at.time,

@@ -228,7 +228,7 @@ impl<S: StateMachine> Replay<S> {
             let mut trace = Trace::new(false);
             applier
                 .trace_all(&[entry], &mut trace)
-                .map_err(|failure| ReplayError::new(failure.into(), trace.failed))?;
+                .map_err(|failure| ErrorOf::<S>::new(failure.into(), trace.failed))?;
             report.timers += 1;
             if progress_shown.elapsed() >= PROGRESS_INTERVAL {
                 progress_shown = Instant::now();

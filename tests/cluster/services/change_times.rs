@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use quorate::changes::{Change, ChangePosition};
+use quorate::disk::OnDisk;
 use quorate::engine::Engine;
 use quorate::{ApplyContext, Node, StateMachine};
-use tests::jobs::{Command, Jobs};
+use tests::jobs::{Command, DiskJobs, Jobs};
 use tests::links::Links;
 use tests::{ClusterSetup, stop};
 use tokio::time::sleep;
@@ -32,7 +33,7 @@ where
     S: StateMachine<Command = Command>,
 {
     let mut stream = node.changes(ChangePosition::START);
-    let mut model = Jobs::default();
+    let mut model = <Jobs>::default();
     let mut changes = Vec::new();
     while model.numbers.len() < jobs.numbers.len() {
         let change = stream.next().await.unwrap();
@@ -83,10 +84,10 @@ where
 }
 
 pub(crate) async fn changes_in_memory_resume_with_time_of_apply<E: Engine>() {
-    check::<E, Jobs>(|_| Jobs::default(), Jobs::clone).await;
+    check::<E, Jobs>(|_| <Jobs>::default(), Jobs::clone).await;
 }
 
 pub(crate) async fn changes_on_disk_resume_with_time_of_apply<E: Engine>() {
     let site = Site::new(&[]);
-    check::<E, _>(|id| site.state(id), |state| state.jobs()).await;
+    check::<E, OnDisk<DiskJobs>>(|id| site.state(id), |state| state.jobs()).await;
 }

@@ -105,7 +105,7 @@ fn check<S: Service>(
     (changes, last_state): &(Vec<Change<Command>>, Jobs),
 ) {
     let mut replay = open(source.clone());
-    let mut model = Jobs::default();
+    let mut model = <Jobs>::default();
     let mut states = Vec::new();
     let mut steps = Vec::new();
     for change in changes {
@@ -149,24 +149,24 @@ fn check<S: Service>(
 }
 
 fn in_memory(source: ReplayBuilder) -> Replay<Jobs> {
-    source.open(Jobs::default()).unwrap()
+    source.open(<Jobs>::default()).unwrap()
 }
 
 pub(crate) async fn replay_in_memory_yields_what_the_cluster_applied<E: Engine>() {
     let setup = ClusterSetup::<E>::new("jobs", 1..=3).on_files();
-    let nodes = [1, 2, 3].map(|id| setup.start_node(id, Jobs::default()));
+    let nodes = [1, 2, 3].map(|id| setup.start_node(id, <Jobs>::default()));
     let applied = fill(&nodes[1]).await;
     let mut backup = Vec::new();
     nodes[0].backup(&mut backup).await.unwrap();
     let directory = setup.directory(2);
-    let in_use = replay(&directory).open(Jobs::<false>::default());
+    let in_use = replay(&directory).open(<Jobs>::default());
     assert!(in_use.unwrap_err().to_string().contains("in use"));
     stop(nodes).await;
     let before = files(&directory);
     check(&replay(&directory), in_memory, &applied);
     assert!(files(&directory) == before);
     let too_late = replay(&directory).from(ChangePosition::after_entry(Index(9999)));
-    let refused = too_late.open(Jobs::<false>::default()).unwrap_err();
+    let refused = too_late.open(<Jobs>::default()).unwrap_err();
     assert!(refused.to_string().contains("ends before"), "{refused}");
 
     let file = setup.directory("backup");
@@ -175,7 +175,7 @@ pub(crate) async fn replay_in_memory_yields_what_the_cluster_applied<E: Engine>(
     assert_eq!(of_backup.step().unwrap(), None);
     assert_eq!(of_backup.state(), &applied.1);
     let too_early = replay(&file).until(applied.0[0].position);
-    let refused = too_early.open(Jobs::<false>::default()).unwrap_err();
+    let refused = too_early.open(<Jobs>::default()).unwrap_err();
     assert!(refused.to_string().contains("holds only"), "{refused}");
 }
 
@@ -204,7 +204,7 @@ pub(crate) async fn replay_on_disk_yields_what_the_cluster_applied<E: Engine>() 
 pub(crate) async fn replay_of_hosted_group_yields_only_its_commands<E: Engine>() {
     let setup = ClusterSetup::<E>::new("jobs", [1]).for_hosts_on_files();
     let host = setup.start_host(1);
-    let nodes = [4, 5].map(|group| host.group(group, [1], Jobs::default()).start().unwrap());
+    let nodes = [4, 5].map(|group| host.group(group, [1], <Jobs>::default()).start().unwrap());
     nodes[0].propose(Command::Add(1)).await.unwrap();
     let applied = fill(&nodes[1]).await;
     host.shutdown().await;
@@ -247,7 +247,7 @@ pub(crate) async fn replay_of_panicking_command_names_it<E: Engine>() {
     const PANICS: Command = Command::Fire(0, 5);
     for is_in_session in [false, true] {
         let setup = ClusterSetup::<E>::new("jobs", [1]).on_files();
-        let node = setup.start_node(1, Jobs::<false>::default());
+        let node = setup.start_node(1, <Jobs>::default());
         if is_in_session {
             let session = open_session(&node).await;
             add_once(&node, session, 0, 1).await;

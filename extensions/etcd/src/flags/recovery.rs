@@ -99,7 +99,7 @@ impl RestoreFlags {
                     flags.revision_bump = value.trim().parse().map_err(invalid)?;
                 }
                 "until" => {
-                    let until = value()?
+                    let until: Until = value()?
                         .parse()
                         .map_err(|error| format!("--until: {error}"))?;
                     flags.until = Some(until);

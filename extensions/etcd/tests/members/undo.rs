@@ -94,7 +94,7 @@ async fn delete_of_prefix_is_undone_from_archive() {
     let mut old = Cluster::new("raft");
     (2..=3).for_each(|id| old.spawn(id, "new"));
     let address = old.address(1, "operator");
-    old.flags = vec![format!("--listen-operator-address={address}").leak()];
+    old.flags = vec![&*format!("--listen-operator-address={address}").leak()];
     old.spawn_until_logged(1, "new", "give --operator-secret-file");
     let secret = old.write_file("operator.secret", "the secret of the operators");
     old.flags

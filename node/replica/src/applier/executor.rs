@@ -114,8 +114,8 @@ impl<T: Target> Executor for T {
         interruption: Option<&Cancellation>,
         replies: &mut ReplySink<'_>,
     ) -> Result<u32, Failure> {
-        let offsets = current.get().offset..;
-        let commands = offsets.zip(entry.commands()).map(|(offset, command)| {
+        let first = current.get().offset;
+        let commands = (first..).zip(entry.commands()).map(|(offset, command)| {
             let at = ApplyContext {
                 offset,
                 ..current.get()
@@ -133,7 +133,7 @@ impl<T: Target> Executor for T {
         let applied = catch_panic(|| self.apply_commands(commands, reply));
         // `apply_batch` may read commands ahead of the command that it applies.
         current.set(ApplyContext {
-            offset: responded,
+            offset: first + responded,
             ..current.get()
         });
         applied.map(|()| responded)

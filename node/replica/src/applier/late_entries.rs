@@ -102,7 +102,7 @@ impl LateEntries {
                     time_after: LogTime(from.try_get_u64_le().ok()?),
                 })
             };
-            (0..count).map(range).collect()
+            (0..count).map(range).collect::<Option<Vec<_>>>()
         };
         let all = LateRange {
             first: Index(1),

@@ -310,9 +310,7 @@ impl AnyApplier {
             EntryKind::Commands if self.trace.is_some() => {
                 self.trace_commands(entry, transaction)?;
             }
-            EntryKind::Commands => {
-                self.apply_commands(entry, &Cell::new(at), transaction, replies)?;
-            }
+            EntryKind::Commands => self.apply_commands(entry, transaction, replies)?,
             EntryKind::Digest => self.divergence.record_report(entry, &self.membership)?,
             EntryKind::Noop => {}
         }
@@ -369,20 +367,19 @@ impl AnyApplier {
     }
 
     /// Applies an entry of commands outside sessions. Fails unless each command gets a response.
-    /// `current` is as for [`Executor::execute_entry`].
     fn apply_commands(
         &mut self,
         entry: &Entry,
-        current: &Cell<ApplyContext>,
         transaction: &mut OpenTransaction<'_>,
         replies: &mut ReplySink<'_>,
     ) -> Result<(), Failure> {
+        let current = Cell::new(self.context_at(entry, 0));
         let interruption = self.is_volatile().then_some(&self.cancellation);
         let executor: &mut dyn Executor = match transaction {
             Some(transaction) => *transaction,
             None => &mut self.machine,
         };
-        let applied = executor.execute_entry(entry, current, interruption, replies);
+        let applied = executor.execute_entry(entry, &current, interruption, replies);
         let responded = applied.map_err(|failure| self.fail_at(current.get(), &failure.0))?;
         if responded == entry.count {
             return Ok(());

@@ -4,7 +4,6 @@
 //! *Log time* is the timestamp of entries, which is equal on all nodes. The *agreed version* is the
 //! version that all members support, as the log records it.
 
-use std::cell::Cell;
 use std::fmt;
 
 use bytes::Bytes;
@@ -80,11 +79,8 @@ impl AnyApplier {
     ) -> Result<(), Failure> {
         let mut trace = self.trace.take().unwrap_or_default();
         let at = self.context_at(entry, 0);
-        let commands = || {
-            let contexts = (at.offset..).map(|offset| ApplyContext { offset, ..at });
-            contexts.zip(entry.commands().map_while(Result::ok))
-        };
-        let mut unanswered = commands();
+        let contexts = (at.offset..).map(|offset| ApplyContext { offset, ..at });
+        let mut unanswered = contexts.zip(entry.commands().map_while(Result::ok));
         let mut keep = |reply: AnyReply<'_>| {
             if let (Some((at, command)), Reply::Answer(response)) = (unanswered.next(), reply)
                 && trace.keeps_responses
@@ -92,11 +88,9 @@ impl AnyApplier {
                 trace.executed.push((at, command, response.take_boxed()));
             }
         };
-        let current = Cell::new(at);
-        let replies = &mut ReplySink::new(&mut keep);
-        let applied = self.apply_commands(entry, &current, transaction, replies);
+        let applied = self.apply_commands(entry, transaction, &mut ReplySink::new(&mut keep));
         if applied.is_err() {
-            trace.failed = commands().find(|(at, _)| at.offset == current.get().offset);
+            trace.failed = unanswered.next();
         }
         self.trace = Some(trace);
         applied
