@@ -134,7 +134,7 @@ impl<S: StateMachine> Replay<S> {
     ) -> Result<bool, E> {
         let mut trace = Trace::new(true);
         let has_advanced = self.advance(until, stride, &mut trace);
-        for (at, command, mut response) in trace.executed {
+        for (at, command, mut response) in trace.take_executed() {
             // The state machine has consumed the command that the applier decoded.
             let command = S::Command::decode(command)
                 .map_err(|error| ErrorOf::<S>::from(Failure(error.to_string())))?;

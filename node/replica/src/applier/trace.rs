@@ -5,8 +5,10 @@
 //! version that all members support, as the log records it.
 
 use std::fmt;
+use std::sync::Mutex;
 
 use bytes::Bytes;
+use consensus_api::internal::lock;
 use consensus_api::{ApplyContext, Entry, EntryKind, Failure, LogTime, ProposalId};
 
 use crate::applier::{AnyApplier, OpenTransaction};
@@ -14,11 +16,14 @@ use crate::cluster_version::ClusterVersion;
 use crate::legacy::agreement::Agreement;
 use crate::reply::{AnyReply, AnyResponse, Reply, ReplySink};
 
+/// A command with its context and its response.
+type Executed = (ApplyContext, Bytes, Box<dyn AnyResponse>);
+
 /// The commands that were executed for some entries.
 #[derive(Default)]
 pub struct Trace {
-    /// The commands that have a response, in log order.
-    pub executed: Vec<(ApplyContext, Bytes, Box<dyn AnyResponse>)>,
+    /// The mutex keeps the applier `Sync`, although a response may not be.
+    executed: Mutex<Vec<Executed>>,
     /// The command that has failed, if any.
     pub failed: Option<(ApplyContext, Bytes)>,
     /// Whether `executed` is filled.
@@ -32,6 +37,11 @@ impl Trace {
             keeps_responses,
             ..Self::default()
         }
+    }
+
+    /// Takes the commands that have a response, in log order.
+    pub fn take_executed(&mut self) -> Vec<Executed> {
+        std::mem::take(&mut *lock(&self.executed))
     }
 }
 
@@ -85,7 +95,7 @@ impl AnyApplier {
             if let (Some((at, command)), Reply::Answer(response)) = (unanswered.next(), reply)
                 && trace.keeps_responses
             {
-                trace.executed.push((at, command, response.take_boxed()));
+                lock(&trace.executed).push((at, command, response.take_boxed()));
             }
         };
         let applied = self.apply_commands(entry, transaction, &mut ReplySink::new(&mut keep));
@@ -112,7 +122,7 @@ impl AnyApplier {
         let (encoded, response) =
             executed.inspect_err(|_| trace.failed = Some((at, command.clone())))?;
         if trace.keeps_responses {
-            trace.executed.push((at, command, response));
+            lock(&trace.executed).push((at, command, response));
         }
         Ok(encoded)
     }
