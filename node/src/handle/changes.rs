@@ -251,8 +251,10 @@ impl<S: StateMachine> Changes<S> {
             next: index,
             time: LogTime::ZERO,
         };
-        let origin = self.node.shared().origin.get();
-        let first_entry = origin.map_or(Index(1), |origin| origin.first_entry());
+        let first_entry = match self.node.shared().origin.get() {
+            Some(origin) => origin.first_entry(),
+            None => Index(1),
+        };
         Ok(match late.await? {
             None => clock,
             Some(late) if late.time_before == late.time_after => Clock {

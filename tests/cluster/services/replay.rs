@@ -226,6 +226,7 @@ pub(crate) async fn replay_after_checkpoint_begins_at_copy_of_database<E: Engine
     replay.skip_until(Until::End).unwrap();
     assert_eq!(replay.state().jobs().numbers, [1, 2]);
     assert!(files(&site.state_directory(1)) == before);
+    drop(replay);
 
     // A flush moves the database beyond the checkpoint.
     let node = site.start::<E>(1).await;
