@@ -60,6 +60,7 @@
 //!   bytes. See [`NodeConfig`].
 
 mod any_log;
+mod archive;
 mod backup;
 mod compat;
 mod disk;
@@ -80,6 +81,7 @@ mod outbox;
 mod pool;
 mod prefetch;
 mod readiness;
+mod replay;
 mod shared_memory_log;
 mod start;
 #[cfg(all(test, target_os = "linux"))]

@@ -14,11 +14,13 @@
 //! | `members`, `change` | change the members and the leader |
 //! | `upgrade` | show and finalize an upgrade |
 //! | `backup`, `target`, `paced` | write a backup |
+//! | `archive` | keep, list and check a continuous archive |
 //! | `restore`, `recover`, `new_member`, `until` | create a cluster from a backup, a survivor or a past state |
 //! | `partitions` | the commands for a cluster with partitions |
 //! | `bench` | measure a cluster |
 //! | `console`, `text`, `failure`, `exit_code` | print results and errors |
 
+mod archive;
 mod backup;
 mod bench;
 mod change;

@@ -14,6 +14,7 @@ mod executor;
 mod failure;
 pub(crate) mod identity;
 pub(crate) mod initial_snapshot;
+pub(crate) mod late_entries;
 pub(crate) mod machine;
 pub(crate) mod point_in_time;
 mod responses;
@@ -21,6 +22,7 @@ pub(crate) mod sessions;
 pub(crate) mod skipped;
 #[cfg(test)]
 mod tests;
+pub(crate) mod trace;
 mod typed;
 pub(crate) mod verification;
 
@@ -41,10 +43,12 @@ use crate::applier::control::ControlState;
 use crate::applier::disk::DiskState;
 use crate::applier::divergence::DivergenceDetector;
 use crate::applier::executor::Executor;
+use crate::applier::late_entries::{LateEntries, LateRange};
 use crate::applier::machine::{AnyMachine, AnySnapshot};
 pub use crate::applier::point_in_time::PointInTime;
 use crate::applier::sessions::{Limits, Lookup, Sessions};
 use crate::applier::skipped::Skipped;
+use crate::applier::trace::Trace;
 pub use crate::applier::typed::Applier;
 use crate::applier::verification::Verifier;
 use crate::cluster_version::ClusterVersion;
@@ -74,6 +78,7 @@ pub struct AnyApplier<M: ?Sized = dyn AnyMachine> {
     /// The replicated state of timers and labels.
     control: ControlState,
     skipped: Skipped,
+    late: LateEntries,
     /// The position after the last applied command, or a later position.
     commands_end: ChangePosition,
     /// The gap before the end of the newest snapshot.
@@ -103,6 +108,10 @@ pub struct AnyApplier<M: ?Sized = dyn AnyMachine> {
     failed_at: Option<ChangePosition>,
     /// Ends the applier's work once the node has stopped.
     cancellation: Cancellation,
+    /// Set while an offline replay applies entries.
+    trace: Option<Box<Trace>>,
+    /// The offset of an entry's first command: 0, unless a replay applies a part of the entry.
+    first_offset: u32,
     /// The state machine. It is the last field, so that a reference to the applier coerces to the
     /// default of `M`.
     machine: M,
@@ -137,6 +146,7 @@ impl<S: StateMachine> AnyApplier<S> {
             sessions: Sessions::new(&Limits::CURRENT),
             control: ControlState::default(),
             skipped: Skipped::default(),
+            late: LateEntries::default(),
             commands_end: ChangePosition::START,
             snapshot_gap: CommandGap {
                 from: ChangePosition::START,
@@ -144,6 +154,8 @@ impl<S: StateMachine> AnyApplier<S> {
             },
             have_members_changed: true,
             disk: None,
+            trace: None,
+            first_offset: 0,
         }
     }
 }
@@ -212,9 +224,15 @@ impl AnyApplier {
         &self.skipped
     }
 
+    /// Returns the entries around `index` whose timestamps may be below their log time, if any.
+    pub fn late_range(&self, index: Index) -> Option<LateRange> {
+        self.late.range_of(index)
+    }
+
     /// Reports that the log is compacted up to `index`.
     pub fn log_compacted(&mut self, index: Index) {
         self.skipped.forget_upto(index.min(self.applied));
+        self.late.forget_upto(index);
     }
 
     /// Returns whether the state ends with the node, so that an entry may be left incomplete.
@@ -264,13 +282,17 @@ impl AnyApplier {
                 entry.index, self.applied
             )));
         }
-        self.time = self.time.max(entry.time);
+        if entry.time < self.time {
+            self.late.push(entry.index, self.time);
+        } else {
+            self.time = entry.time;
+        }
         self.sync_with_origin()?;
         let at = self.context_at(entry, 0);
         if entry.kind == EntryKind::Commands {
             self.commands_end = ChangePosition {
                 index: entry.index,
-                offset: entry.count,
+                offset: at.offset + entry.count,
             };
         }
         match entry.kind {
@@ -285,6 +307,9 @@ impl AnyApplier {
                     .map_err(|failure| self.fail_at(at, &failure.0))?;
             }
             _ if self.is_persisted(entry.index) => {}
+            EntryKind::Commands if self.trace.is_some() => {
+                self.trace_commands(entry, transaction)?;
+            }
             EntryKind::Commands => self.apply_commands(entry, transaction, replies)?,
             EntryKind::Digest => self.divergence.record_report(entry, &self.membership)?,
             EntryKind::Noop => {}
@@ -390,7 +415,7 @@ impl AnyApplier {
     fn context_at(&self, entry: &Entry, offset: u32) -> ApplyContext {
         ApplyContext {
             index: entry.index,
-            offset,
+            offset: self.first_offset + offset,
             time: self.time,
         }
     }
@@ -449,7 +474,11 @@ impl AnyApplier {
         self.record_position(at, lookup == Lookup::New);
         Ok(match lookup {
             Lookup::New => {
-                let bytes = self.executor(transaction).execute_in_session(at, command)?;
+                let bytes = if self.trace.is_some() {
+                    self.trace_command(at, command, transaction)?
+                } else {
+                    self.executor(transaction).execute_in_session(at, command)?
+                };
                 if !mutated("node/answers-not-remembered") {
                     self.sessions
                         .cache_response(session, sequence, bytes.clone());
@@ -614,6 +643,7 @@ impl AnyApplier {
             Sessions::new(limits)
         };
         if self.disk.is_some() {
+            self.late.split_after(mark.index, header.time);
             return self.restore_database(mark, &header, sessions, from);
         }
         if header.is_on_disk {
@@ -641,10 +671,12 @@ impl AnyApplier {
             control,
             skipped,
             commands_end,
+            late,
         } = Extension::decode(header, mark.index)?;
         self.control = control;
         self.skipped = skipped;
         self.commands_end = commands_end;
+        self.late = late;
         if mark.generation == Generation::ZERO {
             // The snapshot begins a new cluster, whose members announce their own labels.
             self.control.labels.clear();
@@ -673,6 +705,7 @@ struct Extension {
     control: ControlState,
     skipped: Skipped,
     commands_end: ChangePosition,
+    late: LateEntries,
 }
 
 impl Extension {
@@ -691,6 +724,7 @@ impl Extension {
             control,
             skipped,
             commands_end: get_commands_end(&mut from, index),
+            late: LateEntries::decode(&mut from, index, header.time),
         })
     }
 }

@@ -161,8 +161,8 @@ impl MemberReport {
         self.append_upgrade(postcard::to_stdvec(self).unwrap_or_default())
     }
 
-    /// Decodes a report. Ignores further bytes, which later releases may append.
-    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, MessageError> {
+    /// Decodes a report. Also returns the further bytes, which earlier releases ignore.
+    pub(crate) fn decode(bytes: &[u8]) -> Result<(Self, &[u8]), MessageError> {
         let (report, rest) = postcard::take_from_bytes::<Self>(bytes)
             .map_err(|_| MessageError("an invalid health report"))?;
         Ok(report.with_upgrade(rest))

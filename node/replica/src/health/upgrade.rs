@@ -22,16 +22,16 @@ impl MemberReport {
 
     /// Appends the fields about upgrades to the encoded report.
     pub(super) fn append_upgrade(&self, mut encoded: Vec<u8>) -> Vec<u8> {
-        if let Some(fields) = self.upgrade_fields() {
-            encoded.extend(postcard::to_stdvec(&fields).unwrap_or_default());
-        }
+        encoded.extend(postcard::to_stdvec(&self.upgrade_fields()).unwrap_or_default());
         encoded
     }
 
     /// Adds the fields about upgrades from the bytes after the encoded report, if they have them.
-    pub(super) fn with_upgrade(mut self, rest: &[u8]) -> Self {
-        self.set_upgrade_fields(postcard::from_bytes(rest).ok());
-        self
+    /// Also returns the bytes after those fields.
+    pub(super) fn with_upgrade(mut self, rest: &[u8]) -> (Self, &[u8]) {
+        let (fields, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
+        self.set_upgrade_fields(fields);
+        (self, rest)
     }
 }
 
