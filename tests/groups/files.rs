@@ -102,6 +102,11 @@ impl Disk for Files {
         true
     }
 
+    fn limit_free_space(&mut self, bytes: u64) -> bool {
+        self.plan.set_room(Some(bytes));
+        true
+    }
+
     fn calm(&mut self) {
         self.disk.set_faults(Faults::default());
         self.plan.clear();

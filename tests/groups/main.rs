@@ -13,6 +13,7 @@ macro_rules! with_leaders {
     };
 }
 
+mod degraded;
 mod files;
 mod incarnations;
 #[cfg(any(feature = "raft", feature = "multi-paxos"))]

@@ -11,12 +11,21 @@ use testkit::simulator::Plan;
 
 /// Returns a function that gives the engine options of each node for `plan`.
 pub(crate) fn of<E: Engine>(plan: &Plan) -> impl FnMut(NodeId) -> E::Options + use<E> {
+    draw::<E>(plan, false)
+}
+
+/// Like [`of`], but also for a degraded run. Such a run has no priorities, because they move
+/// leadership.
+pub(crate) fn draw<E: Engine>(
+    plan: &Plan,
+    is_degraded: bool,
+) -> impl FnMut(NodeId) -> E::Options + use<E> {
     let faults = plan.faults();
     let mut rng = Random::new(plan.seed).stream("engine options", 0);
     // Leases need the same timing on all members, and a bound on clock drift.
     let lease_drift_ppm_max =
         (faults.retime_one_in == 0).then_some(faults.drift_max_permille as u32 * 1000);
-    let priorities = if rng.one_in(3) { 3 } else { 1 };
+    let priorities = if rng.one_in(3) && !is_degraded { 3 } else { 1 };
     let window = [4, 32, 1024][Random::new(plan.seed).stream("window", 0).below(3) as usize];
     move |_| {
         let mut options = E::Options::default();

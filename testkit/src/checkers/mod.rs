@@ -19,6 +19,7 @@ mod leaders;
 mod leases;
 mod levels;
 mod linearizability;
+pub(crate) mod liveness;
 mod log_time;
 mod matching;
 mod memberships;

@@ -250,6 +250,13 @@ impl Disk {
         self.snapshot.as_ref()
     }
 
+    /// Returns the size in bytes of the durable entries and the snapshot.
+    pub(crate) fn used_bytes(&self) -> u64 {
+        let entries = self.image().entries().values().map(Entry::record_len);
+        let snapshot = self.snapshot.iter().map(|(_, bytes)| bytes.len());
+        entries.chain(snapshot).sum::<usize>() as u64
+    }
+
     /// Returns the durable contents of the log.
     pub const fn image(&self) -> &Image {
         &self.writes.durable

@@ -193,6 +193,10 @@ impl History {
         self.end(op, now, result);
     }
 
+    pub(crate) fn get(&self, op: OpId) -> Option<&Operation> {
+        self.operations.get(&op)
+    }
+
     /// Returns the node that received the operation.
     pub(crate) fn receiver_of(&self, op: OpId) -> Option<NodeId> {
         self.operations.get(&op).map(|operation| operation.asked.0)

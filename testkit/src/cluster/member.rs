@@ -8,13 +8,14 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use consensus_api::{
-    ClusterName, Engine, EngineStatus, Identity, Incarnation, Index, LogSummary, LogTime,
-    Membership, NodeId, SnapshotMark, StateMachine, StoreId, Time,
+    ClusterName, DiskSpace, Engine, EngineStatus, Identity, Incarnation, Index, LogSummary,
+    LogTime, Membership, NodeId, SnapshotMark, StateMachine, StoreId, Time,
 };
 use node::NodeConfig;
 use node::low_level::{Applier, ApplyWork, Replica, ReplicaSetup};
 
 use super::disk::{Disk, StartFailure};
+use super::limits::Limits;
 use super::machine::Ledger;
 use super::split_snapshot;
 use crate::Random;
@@ -38,6 +39,7 @@ pub struct Member<E: Engine> {
     pub(crate) running: Option<Running<E>>,
     /// The durable state.
     pub disk: Disk,
+    pub(crate) limits: Limits,
     /// End of the current pause.
     pub(crate) paused_until: Time,
     /// Whether the node is permanently down: its disk is corrupt, or it was removed and shut down.
@@ -74,6 +76,8 @@ pub(crate) struct Running<E: Engine> {
     pub(crate) apply: VecDeque<ApplyWork<OpId>>,
     /// Partially received snapshots, by sender.
     pub(crate) receiving: BTreeMap<NodeId, (SnapshotMark, Vec<u8>)>,
+    /// The snapshots that are open for a transfer, by receiver.
+    pub(crate) sending: BTreeMap<NodeId, (SnapshotMark, Bytes)>,
     /// Time of the next scheduled wake-up.
     pub(crate) wake_at: Time,
     /// The engine status after the last step.
@@ -99,6 +103,7 @@ impl<E: Engine> Member<E> {
             incarnation: 0,
             running: None,
             disk,
+            limits: Limits::default(),
             paused_until: Time::ZERO,
             lost: false,
             wiped: false,
@@ -129,6 +134,18 @@ impl<E: Engine> Member<E> {
         self.disk
             .images()
             .any(|image| image.covers(index, fingerprint))
+    }
+
+    /// Returns the level of free space on the node's disk.
+    pub(crate) fn disk_space(&self) -> DiskSpace {
+        let size = self.limits.disk_size;
+        size.map_or(DiskSpace::Ample, |size| size.space(self.disk.used_bytes()))
+    }
+
+    /// Returns whether a snapshot or an export of `bytes` bytes fits on the node's disk.
+    pub(crate) fn has_room_for(&self, bytes: u64) -> bool {
+        let size = self.limits.disk_size;
+        bytes == 0 || size.is_none_or(|size| size.fits(self.disk.used_bytes(), bytes))
     }
 
     /// Converts simulated time to the node's drifting monotonic clock.
@@ -219,6 +236,7 @@ impl<E: Engine> Member<E> {
             applier,
             apply: VecDeque::new(),
             receiving: BTreeMap::new(),
+            sending: BTreeMap::new(),
             wake_at: Time::MAX,
         });
         Ok(())

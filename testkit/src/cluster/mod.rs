@@ -7,6 +7,7 @@
 mod admin_requests;
 mod disk;
 mod history;
+mod limits;
 mod machine;
 mod medium;
 mod member;
@@ -16,6 +17,7 @@ pub use admin_requests::{AdminRequestRecord, AdminRequests};
 pub use disk::Disk;
 pub(crate) use disk::StartFailure;
 pub use history::{History, Kind as OperationKind, Operation, Result as OperationResult};
+pub(crate) use limits::Limits;
 pub use machine::{KEYS, Ledger};
 pub use medium::Medium;
 pub use member::Member;

@@ -5,12 +5,13 @@
 //! faults of machines and of single replicas. In the recovery phase that follows, all groups must
 //! converge and quiesce. A [`Cluster`] runs the same simulation under a script. Both check every
 //! [`Property`] continuously. [`shrink`] simplifies a failing plan, and [`run_recorded`] records a
-//! run for the HTML viewer.
+//! run for the HTML viewer. [`run_degraded`] checks liveness on thin links and small disks.
 
 mod audit;
 mod clients;
 mod cluster;
 mod coverage;
+mod degraded;
 mod history;
 mod leadership;
 mod machine;
@@ -27,6 +28,7 @@ mod view;
 
 pub use cluster::Cluster;
 pub use coverage::absent;
+pub use degraded::run_degraded;
 pub use nemesis::{Failed, Report, run, run_recorded};
 pub use plan::{GroupFault, Plan};
 pub use property::Property;

@@ -107,8 +107,16 @@ impl LoadPeriod {
 
 impl<E: Engine> Cluster<E> {
     fn run_plan(&mut self) -> Result<Report, Failed> {
+        self.run_phases(Self::run_fault_phase)
+    }
+
+    /// Runs `fault_phase`, and then the recovery phase.
+    pub(super) fn run_phases(
+        &mut self,
+        fault_phase: impl FnOnce(&mut Self),
+    ) -> Result<Report, Failed> {
         let result = self.run(|cluster| {
-            cluster.run_fault_phase();
+            fault_phase(cluster);
             cluster.finish();
         });
         let simulated = self.simulation.now();

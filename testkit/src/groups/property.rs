@@ -19,7 +19,8 @@ pub enum Property {
     Answers,
     /// Writes, linearizable reads and lease reads are linearizable.
     Linearizability,
-    /// Every request gets a response within its timeout.
+    /// Every request gets a response within its timeout. In a [degraded run](super::run_degraded),
+    /// writes on healthy hosts also succeed in time.
     Deadlines,
     /// A reopened log contains all batches that it reported durable, followed by a prefix of the
     /// other batches. A removed log stays removed, and its successor has another id.

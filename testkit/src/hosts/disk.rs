@@ -47,6 +47,13 @@ pub trait Disk: 'static {
     /// Injects a fault. Returns false if this disk does not support the fault.
     fn strike(&mut self, fault: DiskFault, rng: &mut Random) -> bool;
 
+    /// Limits the free space to `bytes`, until [`calm`](Self::calm). Returns false if this disk has
+    /// no size, which is the default.
+    fn limit_free_space(&mut self, bytes: u64) -> bool {
+        let _ = bytes;
+        false
+    }
+
     /// Cancels all pending faults.
     fn calm(&mut self);
 }

@@ -13,6 +13,7 @@ use super::scheduler::Event;
 use super::setup::NetworkFaults;
 use super::simulation::Simulation;
 use crate::Random;
+use crate::kernel::bandwidth::Bandwidth;
 use crate::kernel::delay::{Resolution, skewed};
 use crate::kernel::disk::DiskFault;
 use crate::kernel::partition::{self, DirectedLink};
@@ -191,6 +192,43 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         self.sockets.lock().network.set_model(faults.link_model());
     }
 
+    /// Limits the bandwidth between two machines, in each direction. A frame then delays the later
+    /// frames of its connection. Snapshots and large frames have connections of their own.
+    pub fn limit_bandwidth(
+        &mut self,
+        one: impl Into<NodeId>,
+        other: impl Into<NodeId>,
+        bytes_per_second: u64,
+    ) {
+        let one = one.into();
+        let other = other.into();
+        self.log_event(
+            Kind::Link,
+            one,
+            format_args!("the link of nodes {one} and {other} has {bytes_per_second} bytes/s"),
+        );
+        let bandwidth = Bandwidth::new(bytes_per_second);
+        self.sockets
+            .lock()
+            .network
+            .set_bandwidth(one, other, bandwidth);
+    }
+
+    /// Leaves `bytes` of free space on a disk. Returns false if the disk has no size.
+    pub fn limit_free_space(&mut self, node: impl Into<NodeId>, bytes: u64) -> bool {
+        let node = node.into();
+        self.log_event(
+            Kind::Fault,
+            node,
+            format_args!("the disk of node {node} has {bytes} bytes free"),
+        );
+        let machine = self.machine(node);
+        let mut disk_state = machine.disk_state.lock();
+        disk_state.had_fault = true;
+        disk_state.faulty_until = Duration::MAX;
+        machine.installation.limit_free_space(bytes)
+    }
+
     /// Injects a disk fault. Returns false if the disk does not support the fault.
     pub fn inject_disk_fault(&mut self, node: impl Into<NodeId>, fault: DiskFault) -> bool {
         self.inject_disk_fault_until(node.into(), fault, Duration::MAX)
@@ -229,6 +267,7 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         self.log("faults stop");
         self.heal();
         self.set_network_faults(self.setup.weather.clone());
+        self.sockets.lock().network.clear_bandwidths();
         for node in self.nodes() {
             self.crash_if_pending(node);
             let machine = self.machine(node);

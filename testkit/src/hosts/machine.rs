@@ -44,6 +44,7 @@ pub(super) trait Installation<A> {
     fn let_power_fail_after(&mut self, operations: u64);
     fn end(&mut self, end: End);
     fn inject(&mut self, fault: DiskFault, rng: &mut Random) -> bool;
+    fn limit_free_space(&mut self, bytes: u64) -> bool;
     fn cancel_faults(&mut self);
 }
 
@@ -86,6 +87,10 @@ where
 
     fn inject(&mut self, fault: DiskFault, rng: &mut Random) -> bool {
         self.disk.strike(fault, rng)
+    }
+
+    fn limit_free_space(&mut self, bytes: u64) -> bool {
+        self.disk.limit_free_space(bytes)
     }
 
     fn cancel_faults(&mut self) {

@@ -13,6 +13,7 @@ use consensus_api::{
 };
 
 use super::scheduler::{Event, Scheduler};
+use crate::kernel::bandwidth::Route;
 use crate::kernel::delay::skewed;
 use crate::kernel::network::{DropCause, Network, Outgoing, Packet};
 use crate::kernel::partition::{DirectedLink, links_where};
@@ -247,7 +248,7 @@ impl Sockets {
         &mut self,
         from: NodeId,
         to: NodeId,
-        lane: Lane,
+        route: Route,
         frame: Frame,
     ) -> Result<(), SendError> {
         let reached = self.reaches(from, to);
@@ -266,7 +267,7 @@ impl Sockets {
             Outgoing {
                 from,
                 to,
-                lane,
+                route,
                 frame,
                 is_connected,
             },
@@ -285,6 +286,17 @@ pub struct SimulatedTransport {
 }
 
 impl SimulatedTransport {
+    fn send_on(&self, to: NodeId, route: Route, frame: Frame) -> Result<(), SendError> {
+        let mut sockets = self.sockets.lock();
+        if frame.len() > FRAME_BYTES_MAX {
+            return Err(SendError::TooLarge);
+        }
+        if !self.is_open(&sockets) {
+            return Err(SendError::Unreachable);
+        }
+        sockets.send(self.node, to, route, frame)
+    }
+
     fn is_open(&self, sockets: &Sockets) -> bool {
         sockets
             .ports
@@ -307,14 +319,11 @@ impl Transport for SimulatedTransport {
     }
 
     fn send(&mut self, to: NodeId, lane: Lane, frame: Frame) -> Result<(), SendError> {
-        let mut sockets = self.sockets.lock();
-        if frame.len() > FRAME_BYTES_MAX {
-            return Err(SendError::TooLarge);
-        }
-        if !self.is_open(&sockets) {
-            return Err(SendError::Unreachable);
-        }
-        sockets.send(self.node, to, lane, frame)
+        self.send_on(to, Route::Lane(lane), frame)
+    }
+
+    fn send_large(&mut self, to: NodeId, frame: Frame) -> Result<(), SendError> {
+        self.send_on(to, Route::LargePath, frame)
     }
 
     fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<TransportEvent> {

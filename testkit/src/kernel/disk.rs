@@ -1,4 +1,4 @@
-//! The disk model: write latency, kinds of faults, and the writes that a crash may lose.
+//! The disk model: write latency, size, kinds of faults, and the writes that a crash may lose.
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use consensus_api::{Batch, WriteSeq};
+use consensus_api::{Batch, DiskSpace, WriteSeq};
 
 use super::delay::Resolution;
 use super::image::Image;
@@ -70,6 +70,29 @@ impl DiskLatency {
             latency += self.resolution.below(random, self.stall_max);
         }
         latency
+    }
+}
+
+/// The size of a disk in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct DiskSize(pub(crate) u64);
+
+impl DiskSize {
+    /// The space that the log keeps for the entries in flight, and again for its hard state.
+    const LOG_RESERVE_BYTES: u64 = 1 << 10;
+
+    /// Returns the level of free space that a log reports, if `used_bytes` are in use.
+    pub(crate) const fn space(self, used_bytes: u64) -> DiskSpace {
+        match self.0.saturating_sub(used_bytes) / Self::LOG_RESERVE_BYTES {
+            0 => DiskSpace::Spent,
+            1 => DiskSpace::Scarce,
+            _ => DiskSpace::Ample,
+        }
+    }
+
+    /// Returns whether a further file of `bytes` bytes fits.
+    pub(crate) const fn fits(self, used_bytes: u64, bytes: u64) -> bool {
+        used_bytes + bytes <= self.0
     }
 }
 

@@ -8,7 +8,8 @@
 //! | [`queue`] | virtual time and the event queue |
 //! | [`delay`] | distributions of random durations |
 //! | [`network`], [`partition`] | delay, loss, duplication, reordering and partitions |
-//! | [`disk`], [`image`] | disk latency, disk faults, and the model of what survives a crash |
+//! | [`bandwidth`] | the time that frames take on a thin link |
+//! | [`disk`], [`image`] | disk latency and size, disk faults, and the model of what survives a crash |
 //! | [`schedule`] | the times and numbers of faults, and the start of the recovery phase |
 //! | [`coverage`] | counters of coverage marks |
 //! | [`shrink`] | the search for a simpler failing plan |
@@ -16,6 +17,7 @@
 //!
 //! Regression seeds depend on the number and the order of random draws in these modules.
 
+pub(crate) mod bandwidth;
 pub(crate) mod coverage;
 pub(crate) mod delay;
 pub(crate) mod disk;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use consensus_api::{Frame, Lane, NodeId};
 
+use super::bandwidth::{Bandwidth, Route};
 use super::delay::{Resolution, skewed};
 use super::journal::Journal;
 use super::partition::{DirectedLink, links_where};
@@ -69,8 +70,12 @@ struct Link {
     connection: u64,
     in_flight: u64,
     is_slow: bool,
+    /// Set while the link is thin.
+    bandwidth: Option<Bandwidth>,
     /// For each lane of a FIFO link, the arrival time of its last frame.
     last_arrivals: [Duration; 3],
+    /// The arrival time of the last frame on the path for large frames of a thin FIFO link.
+    last_large_arrival: Duration,
 }
 
 /// Counters of the frames and partitions of a run.
@@ -98,7 +103,7 @@ pub struct NetworkCounts {
 pub(crate) struct Outgoing {
     pub(crate) from: NodeId,
     pub(crate) to: NodeId,
-    pub(crate) lane: Lane,
+    pub(crate) route: Route,
     pub(crate) frame: Frame,
     /// False if the sender writes to a connection whose other end is gone.
     pub(crate) is_connected: bool,
@@ -182,6 +187,20 @@ impl Network {
     ) {
         self.extra_delays
             .extend([(a, b), (b, a)].map(|link| (link, delay.clone())));
+    }
+
+    /// Limits the bandwidth between two nodes, in each direction.
+    pub(crate) fn set_bandwidth(&mut self, a: NodeId, b: NodeId, bandwidth: Bandwidth) {
+        for link in [(a, b), (b, a)] {
+            self.links.entry(link).or_default().bandwidth = Some(bandwidth);
+        }
+    }
+
+    /// Removes all limits of bandwidth. The frames in flight keep their arrival times.
+    pub(crate) fn clear_bandwidths(&mut self) {
+        self.links
+            .values_mut()
+            .for_each(|link| link.bandwidth = None);
     }
 
     /// Replaces the model, and any temporary model, for the frames that are sent from now on. No
@@ -275,6 +294,9 @@ impl Network {
             counts.overflowed += 1;
             return Err(DropCause::QueueFull);
         }
+        let now = link.bandwidth.as_mut().map_or(now, |bandwidth| {
+            bandwidth.transmit(now, outgoing.route, outgoing.frame.len())
+        });
         let extra_delay = self.extra_delays.get(&(outgoing.from, outgoing.to));
         let now = now
             + extra_delay.map_or(Duration::ZERO, |delay| {
@@ -303,7 +325,11 @@ impl Network {
                 )
             }
             FrameOrder::FifoPerLane => {
-                let last = &mut link.last_arrivals[outgoing.lane as usize];
+                let last = match outgoing.route {
+                    Route::Lane(lane) => &mut link.last_arrivals[lane as usize],
+                    Route::LargePath if link.bandwidth.is_some() => &mut link.last_large_arrival,
+                    Route::LargePath => &mut link.last_arrivals[Lane::Data as usize],
+                };
                 *last = (now + Resolution::Nanos.uniform(random, &model.delay)).max(*last);
                 let in_order = *last;
                 let is_late = random.one_in(model.late_one_in);

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus_api::{Frame, Lane, NodeId};
 
+use super::bandwidth::{Bandwidth, Route};
 use super::journal::Journal;
 use super::network::{DropCause, FrameOrder, LinkModel, Network, Outgoing, Packet};
 use super::queue::EventQueue;
@@ -41,14 +42,18 @@ impl Fixture {
     }
 
     fn send(&mut self, number: u8) -> Result<(), DropCause> {
+        self.send_on(Route::Lane(Lane::Data), number, 1)
+    }
+
+    fn send_on(&mut self, route: Route, number: u8, bytes: usize) -> Result<(), DropCause> {
         let frame = Frame {
-            head: vec![number].into(),
+            head: vec![number; bytes].into(),
             body: Bytes::new(),
         };
         let outgoing = Outgoing {
             from: FROM,
             to: TO,
-            lane: Lane::Data,
+            route,
             frame,
             is_connected: true,
         };
@@ -124,4 +129,19 @@ fn schedule_skipping_one_fault_leaves_others_unchanged() {
     };
     let [first, _, third] = draws(0);
     assert_eq!(draws(0b10), [first, None, third]);
+}
+
+#[test]
+fn heartbeat_on_thin_link_waits_for_data_lane_and_not_for_large_path() {
+    for (route, order) in [
+        (Route::Lane(Lane::Data), [1, 2]),
+        (Route::LargePath, [2, 1]),
+    ] {
+        let mut fixture = Fixture::new(FrameOrder::FifoPerLane, 0);
+        fixture.network.set_bandwidth(FROM, TO, Bandwidth::new(1));
+        fixture.send_on(route, 1, 100).unwrap();
+        fixture.send_on(Route::Lane(Lane::Control), 2, 2).unwrap();
+        assert_eq!(fixture.receive_all(), order);
+        assert!(fixture.queue.elapsed() >= 100 * SECOND);
+    }
 }

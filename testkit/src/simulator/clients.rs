@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use consensus_api::{Engine, Error, Index, Payload};
 use node::ReadLevel;
 
@@ -49,16 +49,9 @@ impl<E: Engine> Simulation<E> {
             .client
             .one_in(10)
             .then(|| self.rngs.client.between(1_000, 500_000));
-        let member = &mut self.members[at];
-        let local = member.local(now);
-        let receiver = (member.id, member.incarnation);
-        let Some(running) = member
-            .running
-            .as_mut()
-            .filter(|_| now >= member.paused_until)
-        else {
+        if !self.takes_requests(at) {
             return Ok(());
-        };
+        }
         let mut given_up = None;
         for _ in 0..count {
             let kind = if write {
@@ -70,34 +63,50 @@ impl<E: Engine> Simulation<E> {
                     &self.history,
                 )
             };
-            let op: OpId = self.history.begin(receiver, now, kind);
-            self.journal.record(|| {
-                Event::when(now, Kind::Request)
-                    .on(receiver.0)
-                    .numbered(op)
-                    .saying(describe_request(op, kind))
-            });
-            if let Operation::Read { level, .. } = kind {
-                running.replica.read_at(local, level, op);
-            } else {
-                let mut command = BytesMut::new();
-                let encoded = (op, vec![7_u8; padding]).encode(&mut command);
-                encoded.map_err(|error| Violation {
-                    property: "commands encode",
-                    what: error.0,
-                })?;
-                running.replica.propose(local, command.freeze(), op);
-            }
+            let op = self.submit(at, kind, padding)?;
             given_up = gives_up.map(|wait| (op, wait));
         }
         let what = if write { "writes" } else { "reads" };
         self.journal.line(now, || {
-            format!("{count} {what} are asked of node {}", receiver.0)
+            format!("{count} {what} are asked of node {}", self.members[at].id)
         });
         if let Some((op, wait)) = given_up {
             self.schedule_at(now + Duration::from_micros(wait), SimEvent::GiveUp { op });
         }
         self.advance_replica(at)
+    }
+
+    /// Returns whether a node is running, and not paused.
+    pub(super) fn takes_requests(&self, at: usize) -> bool {
+        let member = &self.members[at];
+        member.running.is_some() && self.queue.now() >= member.paused_until
+    }
+
+    /// Passes a request to a replica, without advancing the replica. A write has `padding` bytes.
+    pub(super) fn submit(
+        &mut self,
+        at: usize,
+        kind: Operation,
+        padding: usize,
+    ) -> Result<OpId, Violation> {
+        let now = self.queue.now();
+        let member = &mut self.members[at];
+        let local = member.local(now);
+        let receiver = (member.id, member.incarnation);
+        let op = self.history.begin(receiver, now, kind);
+        self.journal.record(|| {
+            Event::when(now, Kind::Request)
+                .on(receiver.0)
+                .numbered(op)
+                .saying(describe_request(op, kind))
+        });
+        if let Some(running) = &mut member.running {
+            match kind {
+                Operation::Read { level, .. } => running.replica.read_at(local, level, op),
+                Operation::Write => running.replica.propose(local, command(op, padding)?, op),
+            }
+        }
+        Ok(op)
     }
 
     /// Abandons an open request. Its outcome is unknown.
@@ -129,6 +138,17 @@ impl<E: Engine> Simulation<E> {
             self.schedule_at(now + Duration::from_millis(5), SimEvent::Retry { write });
         }
     }
+}
+
+/// Returns the encoded command `op`, with `padding` bytes.
+pub(super) fn command(op: OpId, padding: usize) -> Result<Bytes, Violation> {
+    let mut command = BytesMut::new();
+    let encoded = (op, vec![7_u8; padding]).encode(&mut command);
+    encoded.map_err(|error| Violation {
+        property: "commands encode",
+        what: error.0,
+    })?;
+    Ok(command.freeze())
 }
 
 /// Describes a request for the recording.

@@ -5,6 +5,7 @@ use node::low_level::OutgoingFrame;
 
 use super::run::Checked;
 use super::{Simulation, mix, position};
+use crate::kernel::bandwidth::Route;
 use crate::kernel::network::{DropCause, Outgoing, Packet};
 
 impl<E: Engine> Simulation<E> {
@@ -14,15 +15,22 @@ impl<E: Engine> Simulation<E> {
         let now = self.queue.now();
         let from = self.members[at].id;
         let node_count = self.members.len();
-        for OutgoingFrame {
-            to, lane, frame, ..
-        } in frames.filter(|frame| position(frame.to) < node_count)
-        {
+        for frame in frames.filter(|frame| position(frame.to) < node_count) {
+            if self.refuse_as_too_large(at, &frame) {
+                continue;
+            }
+            let route = if frame.uses_large_path {
+                self.count("frames on the path for large frames");
+                Route::LargePath
+            } else {
+                Route::Lane(frame.lane)
+            };
+            let OutgoingFrame { to, frame, .. } = frame;
             self.report.trace = mix(self.report.trace, frame.len() as u64 ^ to.0 << 32);
             let outgoing = Outgoing {
                 from,
                 to,
-                lane,
+                route,
                 frame,
                 is_connected: true,
             };

@@ -8,12 +8,16 @@
 //! In the recovery phase, faults stop and every node that can start is started. Then a leader must
 //! be elected soon, every request must get a response, and the replicas must converge.
 //!
+//! In a [degraded run](Run::degraded), members are also slow or short of resources, and requests
+//! must succeed in time during the fault phase.
+//!
 //! The state machine is the [`Ledger`]. A [`Workload`] adds your own state machine, with its
 //! clients and checkers.
 
 mod admin_requests;
 mod clients;
 mod coverage;
+mod degraded;
 mod disk_faults;
 mod faults;
 mod frames;
@@ -42,6 +46,7 @@ pub use crate::cluster::{
 };
 pub use crate::kernel::network::{Network, NetworkCounts};
 pub use coverage::absent;
+pub use degraded::{DEGRADED_CASES, absent_when_degraded};
 pub use faults::{Faults, KINDS as FAULT_KINDS, NetworkFaults};
 pub use run::{Run, run};
 pub use shrink::{Shrunk, shrink};
@@ -130,6 +135,8 @@ pub struct Simulation<E: Engine> {
     committed: Index,
     /// The generation of the last move by leader placement that was counted.
     last_move: Generation,
+    /// The end of the fault phase of a degraded run. `None` in any other run.
+    degraded_until: Option<Time>,
     rngs: RandomStreams,
     journal: Journal,
     /// The node that handles the current event. A violation is recorded on this node.
@@ -229,6 +236,8 @@ enum SimEvent {
         node: NodeId,
     },
     Heal,
+    /// A poll of the clients and checkers of a degraded run.
+    Episode(Box<degraded::Episode>),
     Fault(nemesis::Fault),
 }
 
@@ -322,6 +331,7 @@ impl<E: Engine> Simulation<E> {
             checkers: Checkers::new(initial_members.clone(), ids.len(), enabled_checkers),
             committed: Index::ZERO,
             last_move: Generation::ZERO,
+            degraded_until: None,
             rngs: RandomStreams::new(&random),
             journal: Journal::default(),
             report: Report::default(),

@@ -410,6 +410,7 @@ impl<E: Engine> Simulation<E> {
         self.network
             .set_model(self.faults.network.reliable_link_model());
         self.disk_latency.stall_one_in = 0;
+        self.end_episode();
         self.journal.log(self.queue.now(), Kind::Heal, None, || {
             "faults stop".to_owned()
         });

@@ -22,6 +22,8 @@ use crate::recording::{Event, Kind};
 
 /// Interval at which a log retries a write while its disk is full.
 const FULL_DISK_RETRY: Duration = Duration::from_millis(50);
+/// The cause of the failure of a snapshot or an export that does not fit on the disk.
+const NO_ROOM: &str = "no room for a copy of the state";
 
 impl<E: Engine> Simulation<E> {
     pub(super) fn handle_node_event(
@@ -37,6 +39,8 @@ impl<E: Engine> Simulation<E> {
             return Ok(());
         }
         let local = member.local(now);
+        let lacks_room = matches!(&what, NodeEvent::SnapshotKept { bytes, .. }
+            if !member.has_room_for(bytes.len() as u64 + member.limits.snapshot_bytes));
         let Some(running) = &mut member.running else {
             return Ok(());
         };
@@ -60,7 +64,7 @@ impl<E: Engine> Simulation<E> {
                     return Ok(());
                 }
             },
-            NodeEvent::Apply => return self.apply(at),
+            NodeEvent::Apply => return self.apply_when_due(at),
             NodeEvent::Load(load) => {
                 let entries = match member.disk.read(load.range.clone(), load.bytes_max) {
                     Ok(entries) => entries,
@@ -76,28 +80,12 @@ impl<E: Engine> Simulation<E> {
                     "entries reloaded for a peer"
                 });
             }
-            NodeEvent::ReadChunk(ChunkRead { to, index, offset }) => {
-                let found = member
-                    .disk
-                    .snapshot()
-                    .filter(|(mark, _)| index.is_none_or(|it| it == mark.index));
-                let chunk = found.map(|(mark, bytes)| {
-                    let upto = bytes.len().min(offset as usize + CHUNK_BYTES);
-                    let piece = bytes.slice(offset as usize..upto);
-                    Chunk {
-                        mark: mark.clone(),
-                        total: bytes.len() as u64,
-                        offset,
-                        bytes: piece,
-                    }
-                });
-                running.replica.chunk_read(
-                    local,
-                    to,
-                    chunk.ok_or_else(|| "a newer snapshot has replaced it".to_owned()),
-                );
-            }
+            NodeEvent::ReadChunk(read) => self.read_chunk(at, &read),
             NodeEvent::WriteChunk(write) => return self.write_chunk(at, write),
+            NodeEvent::SnapshotKept { .. } if lacks_room => {
+                running.replica.snapshot_taken(local, Err(NO_ROOM.into()));
+                self.count("snapshots without room");
+            }
             NodeEvent::SnapshotKept { mark, bytes } => {
                 if let Err(error) = member.disk.store_snapshot(mark.clone(), bytes) {
                     self.disk_failed(at, &error);
@@ -120,7 +108,47 @@ impl<E: Engine> Simulation<E> {
         self.stopped_by_disk(at, &cause);
     }
 
+    fn read_chunk(&mut self, at: usize, &ChunkRead { to, index, offset }: &ChunkRead) {
+        let is_refused = index.is_none() && self.refuse_export(at, to);
+        let member = &mut self.members[at];
+        let local = member.local(self.queue.now());
+        let Some(running) = &mut member.running else {
+            return;
+        };
+        if is_refused {
+            return running.replica.chunk_read(local, to, Err(NO_ROOM.into()));
+        }
+        // A degraded run keeps the snapshot of a transfer open, as a driver does. In other runs, a
+        // newer snapshot makes the read fail.
+        if index.is_none() || self.degraded_until.is_none() {
+            let newest = member.disk.snapshot().cloned();
+            running.sending.extend(newest.map(|newest| (to, newest)));
+        }
+        let found = running
+            .sending
+            .get(&to)
+            .filter(|(mark, _)| index.is_none_or(|it| it == mark.index));
+        let chunk = found.map(|(mark, bytes)| {
+            let upto = bytes.len().min(offset as usize + CHUNK_BYTES);
+            Chunk {
+                mark: mark.clone(),
+                total: bytes.len() as u64,
+                offset,
+                bytes: bytes.slice(offset as usize..upto),
+            }
+        });
+        running.replica.chunk_read(
+            local,
+            to,
+            chunk.ok_or_else(|| "a newer snapshot has replaced it".to_owned()),
+        );
+    }
+
     fn write_chunk(&mut self, at: usize, ChunkWrite { from, chunk, .. }: ChunkWrite) -> Checked {
+        if !self.members[at].has_room_for(chunk.total + self.members[at].limits.snapshot_bytes) {
+            self.count("snapshots refused by a receiver without room");
+            return Ok(());
+        }
         let now = self.queue.now();
         let member = &mut self.members[at];
         let local = member.local(now);
@@ -165,7 +193,7 @@ impl<E: Engine> Simulation<E> {
     }
 
     /// Executes the next item in the node's apply queue.
-    fn apply(&mut self, at: usize) -> Checked {
+    pub(super) fn apply(&mut self, at: usize) -> Checked {
         let now = self.queue.now();
         let member = &mut self.members[at];
         let local = member.local(now);
@@ -251,6 +279,9 @@ impl<E: Engine> Simulation<E> {
             Some(ApplyWork::Snapshot) => {
                 let (mark, bytes) = self.snapshot(at)?;
                 let wait = Duration::from_micros(self.rngs.apply.between(100, 50_000));
+                let limits = &mut self.members[at].limits;
+                limits.has_slow_snapshot = !limits.snapshot_time.is_zero();
+                let wait = wait + limits.snapshot_time;
                 self.schedule_for_node(at, wait, NodeEvent::SnapshotKept { mark, bytes });
             }
             Some(ApplyWork::Bootstrapped(members)) => running.applier.bootstrapped(members),
@@ -303,6 +334,7 @@ impl<E: Engine> Simulation<E> {
 
     /// Advances a replica, runs the checkers, and executes the replica's outputs.
     pub(super) fn advance_replica(&mut self, at: usize) -> Checked {
+        self.report_limits(at);
         let now = self.queue.now();
         let member = &mut self.members[at];
         let id = member.id;
@@ -418,7 +450,11 @@ impl<E: Engine> Simulation<E> {
             self.failed(op, &error, false);
         }
         if let Some((seq, batch)) = out.write.take() {
-            let wait = self.disk_latency();
+            let delay = self.members[at].limits.write_time;
+            if !delay.is_zero() {
+                self.count("slow writes");
+            }
+            let wait = self.disk_latency() + delay;
             let summary = self.members[at].disk.outline();
             let overwrites = |op: &Op| match op {
                 Op::TruncateFrom(from) => *from <= summary.last(),
@@ -458,7 +494,11 @@ impl<E: Engine> Simulation<E> {
                     self.schedule_for_node(at, soon, NodeEvent::ReadChunk(read));
                 }
                 Action::WriteChunk(write) => {
-                    self.schedule_for_node(at, soon, NodeEvent::WriteChunk(write));
+                    let delay = self.members[at].limits.chunk_time;
+                    if !delay.is_zero() {
+                        self.count("slow chunks");
+                    }
+                    self.schedule_for_node(at, soon + delay, NodeEvent::WriteChunk(write));
                 }
                 Action::AnswerSnapshot(..) | Action::SetAddress(..) | Action::SetStore(..) => {}
             }
@@ -498,7 +538,7 @@ impl<E: Engine> Simulation<E> {
         }
     }
 
-    fn schedule_for_node(&mut self, at: usize, wait: Duration, what: NodeEvent) {
+    pub(super) fn schedule_for_node(&mut self, at: usize, wait: Duration, what: NodeEvent) {
         let node = self.members[at].id;
         let incarnation = self.members[at].incarnation;
         self.queue.schedule_in(

@@ -42,6 +42,7 @@ pub struct Run {
     disks: Box<dyn FnMut(NodeId, u64) -> Disk>,
     watch: Enabled,
     workload: Option<Box<dyn Workload>>,
+    is_degraded: bool,
     lines_max: usize,
     /// The last lines of the run's log. Filled by [`go`](Self::go) if [`logging`](Self::logging)
     /// was called.
@@ -62,6 +63,7 @@ impl Run {
             disks,
             watch,
             workload,
+            is_degraded: false,
             lines_max: 0,
             told: Vec::new(),
             recorded: None,
@@ -81,6 +83,19 @@ impl Run {
     #[must_use]
     pub fn serving(mut self, workload: impl Workload + 'static) -> Self {
         self.workload = Some(Box::new(workload));
+        self
+    }
+
+    /// Makes some members slow or short of resources for the last 15 simulated seconds of the fault
+    /// phase. The seed selects a [case](super::DEGRADED_CASES), such as a leader with a stuck state
+    /// machine. A [`Workload`] is not supported.
+    ///
+    /// Most plans of [`Plan::degraded`] have no other faults. In such a run, requests to the
+    /// healthy members must succeed in time, and only the degradation may move leadership. So the
+    /// engines must have no options that move leadership.
+    #[must_use]
+    pub const fn degraded(mut self) -> Self {
+        self.is_degraded = true;
         self
     }
 
@@ -135,6 +150,9 @@ impl Run {
             Some(workload) => simulation.serve(workload),
             None => simulation.draw_initial_state(),
         }
+        if self.is_degraded {
+            simulation.schedule_episode();
+        }
         // Engines assert their invariants, so a panic counts as a violation.
         let caught_result = catch_unwind(AssertUnwindSafe(|| simulation.run_phases()));
         let ended = caught_result.unwrap_or_else(|panic| {
@@ -181,7 +199,8 @@ pub fn run<E: Engine>(plan: Plan) -> Result<Report, Failed> {
 
 impl<E: Engine> Simulation<E> {
     fn run_phases(&mut self) -> Checked {
-        while self.report.steps < self.plan.steps {
+        let end = self.degraded_until.unwrap_or(Time::MAX);
+        while self.report.steps < self.plan.steps && self.queue.now() < end {
             self.step()?;
         }
         self.start_recovery()?;
@@ -264,6 +283,7 @@ impl<E: Engine> Simulation<E> {
                     "the partition heals".to_owned()
                 });
             }
+            SimEvent::Episode(episode) => self.poll_episode(episode)?,
             SimEvent::Down { node, peer } => self.peer_down(node, peer)?,
             SimEvent::Reconnect { a, b } => self.reconnect(a, b)?,
             SimEvent::Fault(fault) => self.inject(fault)?,

@@ -1,0 +1,56 @@
+//! The coverage marks that a campaign of degraded runs must hit.
+//!
+//! A *coverage mark* is a named counter of one kind of event. A *campaign* is a series of runs with
+//! different seeds.
+
+use std::collections::BTreeMap;
+
+use consensus_api::Capabilities;
+
+use crate::kernel::coverage::missing;
+
+/// Marks that occur on every engine.
+const ALWAYS: [&str; 14] = [
+    "slow entries",
+    "slow restores",
+    "slow chunks",
+    "slow writes",
+    "snapshots without room",
+    "snapshots refused by a receiver without room",
+    "exports without room",
+    "frames on the path for large frames",
+    "requests in time",
+    "requests to a restoring member",
+    "internal commands ahead of a backlog",
+    "full disks reported",
+    "stalled snapshots reported",
+    "unavailable snapshots reported",
+];
+
+/// Marks that need an engine with a leader.
+const WITH_LEADERS: [&str; 5] = [
+    "large commands in time on thin links",
+    "leaders kept among equally slow members",
+    "large commands refused",
+    "unsendable entries reported",
+    "stalled commits reported",
+];
+
+/// Marks that need leadership transfer.
+const WITH_TRANSFERS: [&str; 2] = ["degraded leaders replaced", "unfit successors passed over"];
+
+/// Returns the coverage marks that a campaign of [degraded runs](crate::simulator::Run::degraded)
+/// must hit and that `counts` lacks. [A seed of each case](super::DEGRADED_CASES) usually suffices.
+pub fn absent_when_degraded(
+    counts: &BTreeMap<&'static str, u64>,
+    engine: Capabilities,
+) -> Vec<&'static str> {
+    missing(
+        counts,
+        &[
+            (true, &ALWAYS),
+            (engine.leader, &WITH_LEADERS),
+            (engine.leadership_transfer, &WITH_TRANSFERS),
+        ],
+    )
+}
