@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
 use quorate::engine::Engine;
-use testkit::simulator::{Report, Violation, absent};
+use testkit::simulator::{DEGRADED_CASES, Report, Violation, absent, absent_when_degraded};
 
-use crate::{Arguments, failure, options, page};
+use crate::{Arguments, failure, page};
 
 /// The totals of all seeds.
 #[derive(Default)]
@@ -92,6 +92,9 @@ pub(crate) fn run<E: Engine>(arguments: &Arguments) -> bool {
 /// Returns the kinds of event that should have occurred by now, but have not.
 fn missing_events<E: Engine>(arguments: &Arguments, totals: &Mutex<Totals>) -> Vec<&'static str> {
     match totals.lock() {
+        Ok(totals) if arguments.degraded && totals.seeds >= DEGRADED_CASES => {
+            absent_when_degraded(&totals.counts, E::CAPABILITIES)
+        }
         Ok(totals) if totals.seeds >= SEEDS_FOR_COVERAGE && arguments.without.is_empty() => {
             absent(&totals.counts, E::CAPABILITIES, totals.on_files > 0)
         }
@@ -106,13 +109,13 @@ fn run_seed<E: Engine>(arguments: &Arguments, seed: u64) -> Result<Report, Viola
         run = run.logging();
     }
     let report = run
-        .go_with::<E>(options::of::<E>(&plan))
+        .go_with::<E>(arguments.options::<E>(&plan))
         .map_err(|failed| failed.0)?;
     run.told.iter().for_each(|line| println!("{line}"));
     if arguments.twice {
         let again = arguments
             .run(&plan)
-            .go_with::<E>(options::of::<E>(&plan))
+            .go_with::<E>(arguments.options::<E>(&plan))
             .map_err(|failed| failed.0)?;
         if (again.trace, again.steps) != (report.trace, report.steps) {
             let what = format!("{:x} and {:x}", report.trace, again.trace);

@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use quorate::engine::Engine;
 use testkit::simulator::{Plan, Violation, shrink};
 
-use crate::{Arguments, options, page};
+use crate::{Arguments, page};
 
 /// Maximum number of runs for shrinking the schedule.
 const RUNS_MAX: u64 = 300;
@@ -25,7 +25,7 @@ pub(crate) fn report<E: Engine>(arguments: &Arguments, seed: u64, violation: Vio
     let fails = |plan: Plan| {
         arguments
             .run(&plan)
-            .go_with::<E>(options::of::<E>(&plan))
+            .go_with::<E>(arguments.options::<E>(&plan))
             .err()
             .map(|failed| failed.0)
     };
@@ -43,7 +43,7 @@ pub(crate) fn report<E: Engine>(arguments: &Arguments, seed: u64, violation: Vio
     );
     println!("  what happened there, towards its end:");
     let mut run = page::recorded(arguments, arguments.run(&shrunk.plan).logging());
-    drop(run.go_with::<E>(options::of::<E>(&shrunk.plan)));
+    drop(run.go_with::<E>(arguments.options::<E>(&shrunk.plan)));
     let from = run.told.len().saturating_sub(LINES_MAX);
     run.told[from..]
         .iter()
@@ -68,6 +68,8 @@ pub(crate) fn command<E: Engine>(arguments: &Arguments, plan: &Plan, without: &[
         " --{}",
         if arguments.on_files(plan.seed) {
             "files"
+        } else if arguments.degraded {
+            "degraded"
         } else {
             "model"
         }

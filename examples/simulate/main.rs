@@ -9,6 +9,7 @@ mod failure;
 #[path = "../../tests/simulation/files.rs"]
 mod files;
 #[path = "../../tests/simulation/options.rs"]
+#[allow(dead_code, reason = "the tests use the rest")]
 mod options;
 mod page;
 
@@ -16,6 +17,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, ValueEnum};
+use quorate::NodeId;
 use quorate::engine::{DefaultEngine, Engine};
 use testkit::simulator::{FAULT_KINDS, Plan, Run};
 
@@ -29,9 +31,9 @@ struct Arguments {
     /// The first seed.
     #[arg(long, default_value_t = 0)]
     from: u64,
-    /// Events per seed before faults stop.
-    #[arg(long, default_value_t = 20_000)]
-    steps: u64,
+    /// Events per seed before faults stop. By default 20,000, or as many as a degraded run needs.
+    #[arg(long)]
+    steps: Option<u64>,
     /// Start no new seed after this time. The run takes longer if a required kind of event has not
     /// occurred yet.
     #[arg(long)]
@@ -52,6 +54,9 @@ struct Arguments {
     /// Never use the real file log.
     #[arg(long)]
     model: bool,
+    /// Make members slow or short of resources, and check that the other members serve meanwhile.
+    #[arg(long, conflicts_with = "files")]
+    degraded: bool,
     /// Kinds of fault to leave out.
     #[arg(long, value_delimiter = ',', value_parser = FAULT_KINDS)]
     without: Vec<String>,
@@ -80,12 +85,18 @@ enum EngineChoice {
 
 impl Arguments {
     fn plan(&self, seed: u64) -> Plan {
-        let mut plan = Plan {
-            seed,
-            steps: self.steps,
-            nodes: self.nodes,
-            faults: None,
+        let mut plan = if self.degraded {
+            Plan::degraded(seed)
+        } else {
+            Plan {
+                seed,
+                steps: 20_000,
+                nodes: None,
+                faults: None,
+            }
         };
+        plan.steps = self.steps.unwrap_or(plan.steps);
+        plan.nodes = self.nodes.or(plan.nodes);
         if self.skip != 0 || !self.without.is_empty() {
             let mut faults = self
                 .without
@@ -99,14 +110,22 @@ impl Arguments {
 
     /// Returns whether `seed` uses the real file log.
     fn on_files(&self, seed: u64) -> bool {
-        self.files || (!self.model && seed % 2 == 1)
+        self.files || (!self.model && !self.degraded && seed % 2 == 1)
     }
 
     fn run(&self, plan: &Plan) -> Run {
         if self.on_files(plan.seed) {
             return Run::of(*plan).on(|_, seed| files::Files::new(seed));
         }
+        if self.degraded {
+            return Run::of(*plan).degraded();
+        }
         Run::of(*plan)
+    }
+
+    /// Returns a function that gives the engine options of each node.
+    fn options<E: Engine>(&self, plan: &Plan) -> impl FnMut(NodeId) -> E::Options + use<E> {
+        options::draw::<E>(plan, self.degraded)
     }
 }
 

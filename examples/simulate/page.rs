@@ -6,7 +6,7 @@ use quorate::engine::Engine;
 use testkit::recording::Recording;
 use testkit::simulator::{Plan, Run};
 
-use crate::{Arguments, failure, options};
+use crate::{Arguments, failure};
 
 /// Enables recording on `run` if `--html` is given.
 pub(crate) fn recorded(arguments: &Arguments, run: Run) -> Run {
@@ -23,7 +23,7 @@ pub(crate) fn write_first_seed<E: Engine>(arguments: &Arguments) {
     if arguments.html.is_some() {
         let plan = arguments.plan(arguments.from);
         let mut run = recorded(arguments, arguments.run(&plan));
-        drop(run.go_with::<E>(options::of::<E>(&plan)));
+        drop(run.go_with::<E>(arguments.options::<E>(&plan)));
         write::<E>(arguments, &plan, &[], &mut run);
     }
 }

@@ -27,6 +27,7 @@ pub(crate) fn sample(project: &Project) -> Result<()> {
         &build.sh,
         build.programs.join("examples/simulate").as_str(),
         "16",
+        "23",
     )
 }
 
@@ -38,12 +39,13 @@ pub(crate) fn long(project: &Project) -> Result<()> {
         &sh,
         project.target().join("proof/examples/simulate").as_str(),
         "400",
+        "460",
     )?;
     set_default(&sh, "QUORATE_SEEDS", "0..40");
     run_optimised(&sh, &["groups"], Which::Named("all_properties"))
 }
 
-fn simulate(sh: &Shell, simulator: &str, seeds: &str) -> Result<()> {
+fn simulate(sh: &Shell, simulator: &str, seeds: &str, degraded_seeds: &str) -> Result<()> {
     let directory = sh.create_temp_dir()?;
     let page = directory.path().join("run.html");
     cmd!(
@@ -59,6 +61,11 @@ fn simulate(sh: &Shell, simulator: &str, seeds: &str) -> Result<()> {
         cmd!(
             sh,
             "{simulator} --engine {engine} --seeds {seeds} --steps 10000"
+        )
+        .run()?;
+        cmd!(
+            sh,
+            "{simulator} --engine {engine} --seeds {degraded_seeds} --degraded"
         )
         .run()?;
     }
