@@ -4,6 +4,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
+use consensus_api::internal::mutation::mutated;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -50,7 +51,7 @@ impl RequestCharge {
         }
         let (half, missing) = self.missing(bytes);
         let acquired = half.try_acquire_many_owned(missing);
-        acquired.map(|permit| self.add(permit)).is_ok()
+        acquired.map(|permit| self.add(permit)).is_ok() || mutated("port/request-beyond-budget")
     }
 
     /// Changes the charge to `bytes`, and waits for room in FIFO order. Cancel safe.

@@ -19,6 +19,7 @@ use std::sync::{Arc, Weak};
 use async_trait::async_trait;
 use bytes::Bytes;
 use consensus_api::internal::database::ExportFn;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{
     IncomingSnapshot, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotMark, SnapshotReader, SnapshotStorage,
     SnapshotWriter, StorageError,
@@ -212,7 +213,9 @@ impl SnapshotReader for ExportReader {
     async fn read_at(&self, offset: u64, bytes_max: usize) -> Result<Bytes, StorageError> {
         let export = self.0.clone();
         run(&self.0.pool, self.0.directory.path(), move || {
-            check_reserve(export.directory.path())?;
+            if !mutated("node/copy-ignores-reserve") {
+                check_reserve(export.directory.path())?;
+            }
             export.archive.read_at(offset, bytes_max)
         })
         .await

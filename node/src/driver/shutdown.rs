@@ -7,6 +7,7 @@ use std::any::Any;
 use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
 
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{Engine, Error, Time};
 use futures::FutureExt;
 use replica::internal::{SHUT_DOWN, caught, panic_message};
@@ -37,7 +38,9 @@ impl<E: Engine> Driver<E> {
     ///
     /// Nothing enforces deadlines any more, so every request must fail before the first wait.
     async fn end(mut self: Box<Self>, cause: String) {
-        self.worker.cancel();
+        if !mutated("node/shutdown-cancels-nothing") {
+            self.worker.cancel();
+        }
         self.deadlines.fail_all(&cause);
         if let Some(hosted) = &mut self.hosted {
             hosted.end();

@@ -10,6 +10,7 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex};
 
 use consensus_api::internal::lock;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{Error, Index, Member, Queryable, StateMachine, Time};
 use futures::future::{Either, select};
 use replica::ReadLevel;
@@ -154,7 +155,7 @@ pub(super) fn on_state<A: Send + 'static>(
 ) -> (ReadFn, oneshot::Receiver<Result<A, Error>>) {
     let (sender, receiver) = oneshot::channel();
     let read = move |state: Result<&dyn Any, Error>| {
-        if sender.is_closed() {
+        if sender.is_closed() && !mutated("node/abandoned-read-runs") {
             // Dropping the closure may panic.
             let _ = catch_unwind(AssertUnwindSafe(|| drop(read)));
             return;

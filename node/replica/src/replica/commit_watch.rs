@@ -4,6 +4,7 @@
 //! *generation* is a term or a ballot.
 
 use consensus_api::health::{Condition, ProblemKind};
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{Generation, Index, Time};
 
 use crate::health::text::approximate;
@@ -46,6 +47,9 @@ impl CommitWatch {
     /// Returns the condition of a commit index that has stood still for as long as a request may
     /// take.
     pub(crate) fn condition(&self, now: Time, cx: &Context) -> Option<Condition> {
+        if mutated("node/stalled-commit-unreported") {
+            return None;
+        }
         let position = Position::of(cx)?;
         let stalled_for = now.since(self.since);
         if self.position != Some(position) || stalled_for < cx.config.request_deadline {

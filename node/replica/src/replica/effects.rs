@@ -187,7 +187,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             self.members.query_store(to, &mut self.cx);
         } else if first == Index(1) && self.needs_a_snapshot(to) {
             self.apply.queue.replace_first_entry();
-        } else if !self.cx.large_paths.is_in_transit(to, first) {
+        } else if !self.cx.large_paths.is_in_transit(to, first)
+            || mutated("node/entry-in-transit-sent-again")
+        {
             self.record_assertion(to, &outgoing.message);
             self.cx
                 .send_with(to, &PeerMessage::Engine(outgoing.message), attachment, None);

@@ -5,6 +5,7 @@
 //! rolling change, so a node may be unable to send the entries of another member.
 
 use consensus_api::health::{Condition, ProblemKind};
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{Engine, Entry, Error, NodeId, Time};
 
 use crate::config::{FRAME_OVERHEAD_BYTES, NodeConfig};
@@ -55,6 +56,7 @@ impl FrameLimit {
         self.refused
             .iter()
             .filter(|frame| frame.is_current(now, config))
+            .filter(|_| !mutated("node/unsendable-entry-unreported"))
             .map(|frame| self.condition(frame))
             .collect()
     }
@@ -116,7 +118,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub(super) fn refusal_of_size(&mut self, entry: &Entry) -> Option<ForwardRefusal> {
         let bytes = entry.body.len() + HEAD_BYTES_MAX;
         let bytes_max = self.frame_limit.bytes_max;
-        if bytes <= bytes_max {
+        if bytes <= bytes_max || mutated("node/forwarded-entry-of-any-size") {
             return None;
         }
         let from = entry.proposal.node;

@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use consensus_api::health::{Condition, ProblemKind};
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{Engine, Index, Time};
 
 use crate::config::NodeConfig;
@@ -68,6 +69,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Returns the condition of a stalled restore, or else of a stalled snapshot.
     pub(crate) fn snapshot_stall(&self, now: Time) -> Option<Condition> {
+        if mutated("node/stalled-snapshot-unreported") {
+            return None;
+        }
         let times = &self.apply.snapshot_times;
         let (start, work) = match times.restore_start {
             Some(start) if self.apply.queue.is_restoring() => (start, "restoring"),

@@ -17,6 +17,7 @@
 #[cfg(test)]
 mod tests;
 
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{Frame, Index, NodeId, Time};
 
 use crate::config::NodeConfig;
@@ -99,8 +100,8 @@ impl Path {
     }
 }
 
-const fn on_large_path(mut frame: OutgoingFrame) -> OutgoingFrame {
-    frame.uses_large_path = true;
+fn on_large_path(mut frame: OutgoingFrame) -> OutgoingFrame {
+    frame.uses_large_path = !mutated("node/large-frame-ahead-of-heartbeats");
     frame
 }
 

@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{EntryKind, Time};
 
 use crate::replica::requests::queue::{ProposalBatch, Queue};
@@ -90,7 +91,8 @@ impl<P> Backlog<P> {
 
     /// Removes the batch of the next source that has work. Commands fill up to `bytes_max` bytes.
     pub(super) fn next(&mut self, bytes_max: usize) -> Option<ProposalBatch<P>> {
-        if !self.has_internal_work() {
+        let is_starved = mutated("node/clients-go-first") && !self.client_commands.is_empty();
+        if !self.has_internal_work() || is_starved {
             self.turn = 0;
             return self.client_commands.next(bytes_max);
         }

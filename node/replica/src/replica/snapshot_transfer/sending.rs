@@ -114,7 +114,7 @@ impl OutgoingTransfers {
 
     /// Returns whether a new transfer would have to wait for the backoff after a failed read.
     pub(crate) fn is_backing_off(&self, now: Time) -> bool {
-        now < self.readable_at
+        now < self.readable_at && !mutated("node/copy-retried-without-backoff")
     }
 
     /// Postpones the `first` read of a transfer until the backoff ends, or returns it if it is due.

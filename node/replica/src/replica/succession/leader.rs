@@ -3,6 +3,7 @@
 //!
 //! An *impairment* is a reason why a voter would be a poor leader.
 
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{Engine, NodeId, Time};
 
 use crate::message::impairment::Impairment;
@@ -82,6 +83,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Passes the impairments of the voters to the engine.
     pub(crate) fn order_successors(&mut self) {
         for (voter, impairment) in self.successors() {
+            let impairment = impairment.filter(|_| !mutated("node/successor-by-log-alone"));
             self.engine
                 .record_impairment(voter, Impairment::severity(impairment));
         }
@@ -105,13 +107,16 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Begins a transfer if this leader has a lasting impairment, and a voter is less impaired.
     pub(super) fn hand_over_if_impaired(&mut self) {
+        if mutated("node/impaired-leader-stays") {
+            return;
+        }
         let Some(cause) = self.lasting_impairment() else {
             return;
         };
         let is_better = |(_, impairment): &(NodeId, Option<Impairment>)| *impairment < Some(cause);
         if self.members.admin.is_transferring
             || !self.succession.handovers.is_due(cause, self.cx.now)
-            || !self.successors().iter().any(is_better)
+            || !(self.successors().iter().any(is_better) || mutated("node/hands-over-to-equal"))
         {
             return;
         }

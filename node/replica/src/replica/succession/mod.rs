@@ -24,6 +24,7 @@ mod snapshot_failures;
 use std::time::Duration;
 
 use consensus_api::internal::Backoff;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{Engine, Error, Generation, Index, NodeId, Time, WriteSeq};
 
 use crate::log_field::log_field;
@@ -218,6 +219,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// ask another member. A restore that ends within a round fails no request.
     #[inline]
     pub(crate) fn is_in_long_restore(&self, now: Time) -> bool {
+        if mutated("node/restoring-member-holds-requests") {
+            return false;
+        }
         let is_long = |since| now.since(since) >= rounds(1, &self.cx);
         self.apply.queue.is_restoring() && self.succession.restoring_since.is_some_and(is_long)
     }

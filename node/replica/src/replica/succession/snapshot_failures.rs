@@ -1,6 +1,7 @@
 //! [`SnapshotFailures`]: the failures to read or export a snapshot that another member needs.
 
 use consensus_api::health::{Condition, ProblemKind};
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{NodeId, Time};
 
 use crate::replica::context::Context;
@@ -55,17 +56,23 @@ impl SnapshotFailures {
 
     /// Returns whether retries have not helped.
     pub(super) fn are_lasting(&self, cx: &Context) -> bool {
-        self.lasting(cx.now, cx).is_some()
+        self.lasting(cx.now, cx).is_some() && !mutated("node/leader-without-snapshot-stays")
     }
 
     /// Returns whether retries have not helped, and a member has just asked for a snapshot again.
     pub(super) fn block_member(&self, cx: &Context) -> bool {
+        if mutated("node/leader-without-snapshot-stays") {
+            return false;
+        }
         self.lasting(cx.now, cx)
             .is_some_and(|series| cx.now.since(series.last_at) < rounds(LASTING_ROUNDS, cx))
     }
 
     /// Returns the condition of lasting failures, for a health report at `now`.
     pub(crate) fn condition(&self, now: Time, cx: &Context) -> Option<Condition> {
+        if mutated("node/unavailable-snapshot-unreported") {
+            return None;
+        }
         let Series {
             receiver, cause, ..
         } = self.lasting(now, cx)?;
