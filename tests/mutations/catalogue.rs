@@ -1,6 +1,8 @@
 //! The catalogue of seeded bugs: each name as in the code, and the defect. A name begins with the
 //! affected component.
 
+use crate::degraded;
+
 /// A seeded bug.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Mutation {
@@ -37,7 +39,25 @@ pub(crate) const OF_SERVICES: [&str; 4] = [
     "node/timer-fires-again",
 ];
 
+/// The bugs that need threads, sockets or a real file system, with their parts.
+const BEYOND_SIMULATORS: [(&str, &str); 4] = [
+    ("node/abandoned-read-runs", "abandoned reads"),
+    ("node/copy-ignores-reserve", "disk reserve"),
+    ("node/shutdown-cancels-nothing", "shutdown"),
+    ("port/request-beyond-budget", "port"),
+];
+
 impl Mutation {
+    /// Returns whether a simulator runs the code with this bug, on its model of a disk.
+    pub(crate) fn is_simulated(self) -> bool {
+        self.part() != "file" && BEYOND_SIMULATORS.iter().all(|(name, _)| *name != self.name)
+    }
+
+    /// Returns whether degraded runs search for this bug.
+    pub(crate) fn is_of_degraded_runs(self) -> bool {
+        degraded::seed_for(self.name, 0).is_some()
+    }
+
     /// Returns whether the simulation of a service searches for this bug.
     pub(crate) fn is_of_services(self) -> bool {
         OF_SERVICES.contains(&self.name)
@@ -56,10 +76,17 @@ impl Mutation {
 
     /// Returns the component whose test suites run against this bug. See `tested::suites`.
     pub(crate) fn part(self) -> &'static str {
+        if let Some((_, part)) = BEYOND_SIMULATORS
+            .iter()
+            .find(|(name, _)| *name == self.name)
+        {
+            return part;
+        }
         match self.name.split('/').next().expect("a name has two halves") {
             "file" if self.is_of_groups() => "files of groups",
             _ if self.is_of_groups() => "host",
             _ if self.is_of_services() => "services",
+            _ if self.is_of_degraded_runs() => "degraded runs",
             _ if self.name == "node/promoted-before-applied" => "slow state machines",
             of_crate => of_crate,
         }
@@ -96,6 +123,7 @@ pub(crate) const ALL: &[Mutation] = &[
     mutation("host/quiesces-at-any-index", "a follower quiesces although its state differs from its leader's quiescence record"),
     mutation("host/quiesces-without-host-heartbeats", "a leader quiesces although a member's host does not support host heartbeats"),
     mutation("host/silence-unnoticed", "followers stay quiescent after the heartbeats of their leader's host stop"),
+    mutation("node/abandoned-read-runs", "a read runs although its caller has left"),
     mutation("node/another-disk-takes-part", "a disk votes though the membership records another one for its node"),
     mutation("node/answers-not-remembered", "a repeated command of a session is applied again"),
     mutation("node/any-cluster-id", "a node with another cluster ID passes the handshake"),
@@ -107,13 +135,22 @@ pub(crate) const ALL: &[Mutation] = &[
     mutation("node/bootstrap-without-all-members", "a disk votes before every initial member has connected"),
     mutation("node/cache-never-shrinks", "entries never leave memory"),
     mutation("node/checkpoint-without-flush", "the log is compacted although the database is not flushed"),
+    mutation("node/clients-go-first", "internal proposals wait until no command of a client is queued"),
+    mutation("node/copy-ignores-reserve", "an export keeps its disk space although less than the reserve is free"),
+    mutation("node/copy-retried-without-backoff", "a snapshot that could not be read or exported is tried again at once"),
     mutation("node/cursor-of-any-cluster", "a change stream continues at the cursor of an earlier incarnation"),
     mutation("node/duplicates-not-recorded", "a change stream includes the retries of sessions"),
+    mutation("node/entry-in-transit-sent-again", "a large entry is retransmitted while it is still on its way"),
+    mutation("node/forwarded-entry-of-any-size", "a leader appends a forwarded entry that it cannot send"),
     mutation("node/forwarded-twice", "a duplicate of a forwarded proposal is proposed again"),
     mutation("node/full-log-takes-commands", "a node whose disk is full writes commands into the space that is reserved for its votes"),
+    mutation("node/hands-over-to-equal", "an impaired leader hands over although no voter is less impaired"),
     mutation("node/held-message-sent-though-overwritten", "a message that waited for its write is sent though the write was replaced"),
     mutation("node/hint-overtakes-writes", "a hint handed to the log counts the writes before it as durable"),
+    mutation("node/impaired-leader-stays", "a leader with a stuck state machine or a full disk does not hand over"),
+    mutation("node/large-frame-ahead-of-heartbeats", "a large frame takes the connection of the heartbeats"),
     mutation("node/last-in-first-out", "the newest queued command is proposed first"),
+    mutation("node/leader-without-snapshot-stays", "a leader that cannot send the snapshot that a member needs does not hand over"),
     mutation("node/leaves-without-handing-over", "a leader that is shut down leaves the others to elect another"),
     mutation("node/log-time-not-restored", "a snapshot does not bring back the log's time"),
     mutation("node/nothing-is-held-back", "a message that depends on a write is sent before the write is durable"),
@@ -129,16 +166,23 @@ pub(crate) const ALL: &[Mutation] = &[
     mutation("node/removed-for-ever", "a node that was removed, and added again, still takes itself for removed"),
     mutation("node/requests-never-expire", "requests have no deadline"),
     mutation("node/response-to-earlier-incarnation", "an answer meant for a read before a restart answers a later read"),
+    mutation("node/restoring-member-holds-requests", "a member that restores a snapshot holds requests until they time out"),
     mutation("node/session-id-is-a-position", "a session ID is a log position, which a later incarnation gives out again"),
     mutation("node/sessions-not-journaled", "a state on disk does not commit the changes of the sessions with its commands"),
     mutation("node/settled-too-early", "a request goes again though its entry is committed and not yet applied"),
+    mutation("node/shutdown-cancels-nothing", "a shutdown waits for the state machine's backlog and for long work"),
     mutation("node/snapshot-of-the-wrong-index", "a snapshot's mark is one short of what it holds"),
     mutation("node/snapshot-without-sessions", "a snapshot does not bring back the sessions"),
     mutation("node/stale-block-shipped", "entries that were encoded before they were replaced go out"),
     mutation("node/stale-without-bound", "a read that may lag is answered however old the state is"),
+    mutation("node/stalled-commit-unreported", "a commit index that stands still is no health problem"),
+    mutation("node/stalled-snapshot-unreported", "a snapshot or a restore that does not end is no health problem"),
+    mutation("node/successor-by-log-alone", "a successor is chosen by its log, whatever its impairments"),
     mutation("node/timer-fires-again", "every proposal of a timer's command is applied"),
     mutation("node/truncated-entries-stay-cached", "entries that were truncated stay in memory"),
+    mutation("node/unavailable-snapshot-unreported", "a snapshot that cannot be read or exported is no health problem"),
     mutation("node/unknown-proposed-again", "a proposal with an unknown outcome is proposed again"),
+    mutation("node/unsendable-entry-unreported", "an entry that the transport cannot send is no health problem"),
     mutation("paxos/accept-below-the-promise", "an acceptor obeys a ballot lower than its promise"),
     mutation("paxos/acceptance-promises-nothing", "accepting at a higher ballot does not raise the promise"),
     mutation("paxos/ack-before-sync", "an acceptance is sent before it is durable"),
@@ -185,6 +229,7 @@ pub(crate) const ALL: &[Mutation] = &[
     mutation("paxos/snapshot-ends-a-lease", "a snapshot's ballot is promised though a lease holds that was granted at a lower one"),
     mutation("paxos/votes-not-voters", "a second acknowledgement of one member counts as another's"),
     mutation("paxos/window-frees-slots", "slots that enter the window later count as free, even if values were reported for them"),
+    mutation("port/request-beyond-budget", "a client's request is accepted although the memory budget has no room for it"),
     mutation("quorum/one-short", "half of an even number counts as a majority, and one less of an odd one"),
     mutation("raft/ack-before-sync", "a follower acknowledges entries before they are durable"),
     mutation("raft/ack-of-another-term", "an acknowledgement of an earlier term counts"),

@@ -10,6 +10,7 @@
 
 mod alone;
 mod catalogue;
+mod degraded;
 mod hosted;
 mod incarnations;
 #[cfg(feature = "file")]
@@ -63,6 +64,7 @@ fn catalogue_matches_code_and_page() {
     let mut in_code = BTreeSet::new();
     for directory in [
         "consensus-api",
+        "credentials",
         "raft",
         "paxos",
         "node",

@@ -6,7 +6,7 @@ use quorate::{MultiPaxos, Raft};
 use testkit::simulator::{Plan, Run};
 
 use crate::catalogue::Mutation;
-use crate::{hosted, incarnations, options, services};
+use crate::{degraded, hosted, incarnations, options, services};
 
 /// Number of events in the fault phase of each seed.
 const STEPS: u64 = 3000;
@@ -24,7 +24,7 @@ pub(crate) struct SearchResult {
 pub(crate) fn search_seeds(mutation: Mutation, least: u64, most: u64) -> SearchResult {
     let mut result = SearchResult::default();
     while result.seeds < least || (result.caught == 0 && result.seeds < most) {
-        let seed = result.seeds;
+        let seed = degraded::seed_for(mutation.name, result.seeds).unwrap_or(result.seeds);
         result.seeds += 1;
         let found = if mutation.is_of_groups() {
             shows_on_hosts(mutation, seed)
@@ -33,6 +33,9 @@ pub(crate) fn search_seeds(mutation: Mutation, least: u64, most: u64) -> SearchR
         } else if mutation.is_of_services() {
             services::failure(mutation.name, seed)
                 .map(|property| (Raft::NAME.0, property.to_owned()))
+        } else if mutation.is_of_degraded_runs() {
+            degraded::failure(mutation.name, seed)
+                .map(|(engine, property)| (engine, property.to_owned()))
         } else if mutation.name.starts_with("raft/") {
             shows::<Raft>(mutation, seed)
         } else if mutation.name.starts_with("paxos/") {

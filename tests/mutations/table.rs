@@ -28,6 +28,7 @@ ordinary builds contain none of them), and each must be caught by at least one l
 * *Simulator*: the number of seeds, of 3,000 events each, that caught the bug; and the first seed, engine and property that caught it. Bugs
   that need several groups are looked for by the [simulator of hosts](testing.md#hosts-with-many-groups), on Raft. So are bugs that need
   [several incarnations](testing.md#incarnations), and bugs that need [a service](../testing-a-service.md) with a database or timers.
+  Bugs that need a slow or full member are looked for by [degraded runs](testing.md#slow-and-full-members), in the seeds of one case.
 * *Tests*: how many tests of the crate with the bug fail. For a bug of the host, how many [incidents of groups](incidents.md#many-groups-in-one-process).
 
 The simulator misses most bugs of leases, though it asks at every step whether a leader that has been succeeded would still answer from its
@@ -174,10 +175,10 @@ pub(crate) fn write() {
 }
 
 fn row(bug: Mutation) -> String {
-    let (least, most) = if bug.part() == "file" {
-        (0, 0)
-    } else {
+    let (least, most) = if bug.is_simulated() {
         (SEEDS, SEEDS_MAX)
+    } else {
+        (0, 0)
     };
     let most = std::env::var("QUORATE_SEEDS")
         .ok()

@@ -73,20 +73,22 @@ pub(crate) fn suites(part: &str) -> &'static [(&'static str, &'static [&'static 
             "incidents::raft::",
         ],
     );
-    const SLOW_APPLY: (&str, &[&str]) = (
-        "cluster tests",
-        &[
-            "-p",
-            "quorate-tests",
-            ROOT_ON,
-            "--test",
-            "cluster",
-            "slow_apply::",
-        ],
-    );
+    const PORT: (&str, &[&str]) = ("unit tests", &["-p", "quorate-credentials", ON, "--lib"]);
+    macro_rules! cluster {
+        ($filter:literal) => {
+            &[(
+                "cluster tests",
+                &["-p", "quorate-tests", ROOT_ON, "--test", "cluster", $filter],
+            )]
+        };
+    }
     match part {
-        "services" => &[],
-        "slow state machines" => &[SLOW_APPLY],
+        "services" | "degraded runs" => &[],
+        "slow state machines" => cluster!("slow_apply::"),
+        "abandoned reads" => cluster!("abandoned_reads::"),
+        "disk reserve" => cluster!("export_is_abandoned_once_only_reserve_is_left"),
+        "shutdown" => cluster!("shutdown_during_command_fails_requests_and_skips_backlog"),
+        "port" => &[PORT],
         "host" => &[HOST],
         "files of groups" => &[FILES_OF_GROUPS],
         "raft" => &[RAFT],
