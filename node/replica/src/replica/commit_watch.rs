@@ -4,6 +4,7 @@
 //! and no election ends it. A *generation* is a term or a ballot.
 
 use consensus_api::health::{Condition, ProblemKind};
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{Engine, Generation, Index, Time};
 
 use crate::health::text::approximate;
@@ -57,6 +58,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Returns the condition of a commit index that has stood still for as long as a request may
     /// take.
     pub(super) fn commit_stall(&self, now: Time) -> Option<Condition> {
+        if mutated("node/stalled-commit-unreported") {
+            return None;
+        }
         let position = self.waiting_position()?;
         let watch = &self.commit_watch;
         let stalled_for = now.since(watch.since);

@@ -26,6 +26,7 @@ mod snapshot_failures;
 use std::time::Duration;
 
 use consensus_api::internal::Backoff;
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{Engine, Error, Generation, Index, NodeId, Time, WriteSeq};
 
 use crate::log_field::log_field;
@@ -223,6 +224,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// ask another member. A transfer and a restore that end within a round fail no request.
     #[inline]
     pub(crate) fn is_in_long_restore(&self, now: Time) -> bool {
+        if mutated("node/restoring-member-holds-requests") {
+            return false;
+        }
         self.succession.restoring_since.is_some_and(|since| {
             // A node that fetches its state needs a round for each request, and a peer may first
             // have to take a snapshot.

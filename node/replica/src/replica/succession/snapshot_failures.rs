@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use consensus_api::health::{Condition, ProblemKind};
+use consensus_api::internal::mutation::mutated;
 use consensus_api::{NodeId, Time};
 
 use crate::replica::context::Context;
@@ -97,7 +98,7 @@ impl SnapshotFailures {
 
     /// Returns whether retries have not helped.
     pub(crate) fn are_lasting(&self, cx: &Context) -> bool {
-        self.lasting(cx.now, cx).is_some()
+        self.lasting(cx.now, cx).is_some() && !mutated("node/leader-without-snapshot-stays")
     }
 
     /// Returns whether the failures make this member a poor leader.
@@ -108,6 +109,9 @@ impl SnapshotFailures {
 
     /// Returns whether retries have not helped, and a member has just asked for a snapshot again.
     pub(super) fn block_member(&self, cx: &Context) -> bool {
+        if mutated("node/leader-without-snapshot-stays") {
+            return false;
+        }
         self.lasting(cx.now, cx)
             .is_some_and(|series| cx.now.since(series.last_at) < rounds(LASTING_ROUNDS, cx))
     }
@@ -120,6 +124,9 @@ impl SnapshotFailures {
         is_retrying: bool,
         cx: &Context,
     ) -> Option<Condition> {
+        if mutated("node/unavailable-snapshot-unreported") {
+            return None;
+        }
         let Series {
             receiver,
             cause,
