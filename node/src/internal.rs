@@ -1,8 +1,8 @@
 //! Items that only quorate's own crates use. They may change in any release.
 
 pub use replica::internal::{
-    Activity, ArchiveReport, CauseWithRemedy, ForcibleRefusal, Incompatibility, UNIQUE_SESSION, WritePipeline,
-    approximate, byte_size, caught, outline_of_engine, sentence,
+    Activity, ArchiveReport, CauseWithRemedy, ForcibleRefusal, Incompatibility, UNIQUE_SESSION,
+    WritePipeline, approximate, byte_size, caught, outline_of_engine, sentence,
 };
 
 pub use crate::archive::entry_file::{ArchiveTail, EntryFile};

@@ -23,7 +23,8 @@ use members::{addresses, joining, leadership, membership};
 use recovery::{backups, identity, initial_states, scrub, snapshot_transfer, unsafe_recovery};
 use requests::{batching, distance, encodings, reads, sessions, writes};
 use services::{
-    abandoned_reads, change_times, rehearsal, replay, disk, disk_recovery, disk_reserve, events, export_costs, retention, shutdown, slow_apply,
+    abandoned_reads, change_times, disk, disk_recovery, disk_reserve, events, export_costs,
+    rehearsal, replay, retention, shutdown, slow_apply,
 };
 use state_machines::{machines, placement};
 

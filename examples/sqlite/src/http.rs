@@ -131,7 +131,7 @@ async fn page(
 /// Returns the changes of `page` as JSON, without the transactions that the database rejected.
 fn without_rejected(
     database: &Sqlite,
-    page: Vec<(ChangePosition, LogTime, Value)>,
+    page: Vec<(ChangePosition, Option<LogTime>, Value)>,
 ) -> Result<Vec<Value>, (StatusCode, String)> {
     let mut committed = Vec::new();
     for (position, time, statements) in page {
@@ -142,8 +142,9 @@ fn without_rejected(
             Some(true) => {}
             Some(false) => {
                 let position = position.to_string();
+                let time_ms = time.map(|time| time.0);
                 committed.push(
-                    json!({ "position": position, "time_ms": time.0, "statements": statements }),
+                    json!({ "position": position, "time_ms": time_ms, "statements": statements }),
                 );
             }
             None => {

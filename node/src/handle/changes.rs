@@ -30,8 +30,9 @@ pub struct Change<C> {
     /// The position of the command. Resume at [`position.next()`](ChangePosition::next).
     pub position: ChangePosition,
     /// The log time at which the command was applied, as in
-    /// [`ApplyContext::time`](consensus_api::ApplyContext::time).
-    pub time: LogTime,
+    /// [`ApplyContext::time`](consensus_api::ApplyContext::time). `None` for the oldest retained
+    /// commands, if their time depends on entries that this node has compacted.
+    pub time: Option<LogTime>,
     /// The command.
     pub command: C,
 }
@@ -83,6 +84,8 @@ struct Clock {
     next: Index,
     /// The log time before `next`, or zero if the timestamp of `next` is its log time.
     time: LogTime,
+    /// The last entry whose log time depends on compacted entries, or zero.
+    unknown_upto: Index,
 }
 
 impl<S: StateMachine, D> Node<S, D> {
@@ -210,11 +213,15 @@ impl<S: StateMachine> Changes<S> {
         }
         let mut clock = match self.clock {
             Some(clock) => clock,
-            None => self.start_clock().await?,
+            None => self.start_clock(true).await?,
         };
         let entries = match self.read_entries(clock.next).await {
             // The log may have been compacted during the read.
             Err(ChangeError::Node(_)) => self.read_entries(clock.next).await?,
+            Err(ChangeError::Compacted { .. }) if clock.next < first => {
+                self.clock = Some(self.start_clock(false).await?);
+                return Ok(());
+            }
             entries => entries?,
         };
         let Some(last) = entries.last().map(|entry| entry.index) else {
@@ -225,12 +232,13 @@ impl<S: StateMachine> Changes<S> {
             .on_applier(move |applier| applier.skipped().within(first..=last))
             .await?;
         if skipped.known_after() >= first {
-            return Err(self.compacted(skipped.known_after()).await);
+            return Err(self.compacted(skipped.known_after()));
         }
         for entry in &entries {
             clock.time = clock.time.max(entry.time);
             if entry.index >= first {
-                let changes = applied_commands(entry, clock.time, &skipped)?.into_iter();
+                let time = (entry.index > clock.unknown_upto).then_some(clock.time);
+                let changes = applied_commands(entry, time, &skipped)?.into_iter();
                 self.buffer
                     .extend(changes.filter(|change| change.position >= self.unread));
                 self.unread = ChangePosition::after_entry(entry.index);
@@ -242,7 +250,8 @@ impl<S: StateMachine> Changes<S> {
     }
 
     /// Returns a clock at the latest entry, up to that of `unread`, whose log time is known.
-    async fn start_clock(&self) -> Result<Clock, Error> {
+    /// Without `may_go_back`, the clock is at the entry of `unread`.
+    async fn start_clock(&self, may_go_back: bool) -> Result<Clock, Error> {
         let index = self.unread.index;
         let late = self
             .node
@@ -250,6 +259,7 @@ impl<S: StateMachine> Changes<S> {
         let clock = Clock {
             next: index,
             time: LogTime::ZERO,
+            unknown_upto: Index::ZERO,
         };
         let first_entry = match self.node.shared().origin.get() {
             Some(origin) => origin.first_entry(),
@@ -261,9 +271,15 @@ impl<S: StateMachine> Changes<S> {
                 time: late.time_before,
                 ..clock
             },
-            Some(late) => Clock {
+            Some(late) if may_go_back => Clock {
                 next: late.first.max(first_entry),
                 time: late.time_before,
+                ..clock
+            },
+            Some(late) => Clock {
+                time: late.time_after,
+                unknown_upto: late.last,
+                ..clock
             },
         })
     }
@@ -279,7 +295,7 @@ impl<S: StateMachine> Changes<S> {
         };
         let reading = match log_read {
             LogRead::Entries(reading) => reading,
-            LogRead::Compacted(upto) => return Err(self.compacted(upto).await),
+            LogRead::Compacted(upto) => return Err(self.compacted(upto)),
             LogRead::NotReadableYet => {
                 // After a restart, Paxos may write an earlier slot again. The log is readable
                 // beyond that slot once the write is durable.
@@ -298,16 +314,7 @@ impl<S: StateMachine> Changes<S> {
         Ok(entries)
     }
 
-    /// Returns the error for a log that is compacted up to `upto`. The entries whose log time
-    /// depends on compacted entries count as compacted too.
-    async fn compacted(&self, upto: Index) -> ChangeError {
-        let late = self
-            .node
-            .on_applier(move |applier| applier.late_range(upto));
-        let upto = match late.await {
-            Ok(Some(late)) if late.time_before != late.time_after => late.last,
-            _ => upto,
-        };
+    const fn compacted(&self, upto: Index) -> ChangeError {
         ChangeError::Compacted {
             wanted: self.unread,
             first: ChangePosition::after_entry(upto),
@@ -319,7 +326,7 @@ impl<S: StateMachine> Changes<S> {
 /// the entry's log time.
 fn applied_commands(
     entry: &Entry,
-    time: LogTime,
+    time: Option<LogTime>,
     skipped: &Skipped,
 ) -> Result<Vec<Change<Bytes>>, Error> {
     let mut commands = Vec::new();

@@ -40,7 +40,7 @@ where
         let at = ApplyContext {
             index: change.position.index,
             offset: change.position.offset,
-            time: change.time,
+            time: change.time.unwrap(),
         };
         model.apply(at, change.command.clone());
         changes.push(change);
