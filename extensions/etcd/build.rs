@@ -5,13 +5,12 @@ use std::error::Error;
 use std::path::Path;
 use std::{env, fs};
 
-const FILES: [&str; 6] = [
+const FILES: [&str; 5] = [
     "etcdserver.proto",
     "auth.proto",
     "lock.proto",
     "election.proto",
     "health.proto",
-    "quorate.proto",
 ];
 /// Messages that contain passwords or tokens. `src/wire.rs` gives them a redacted `Debug`
 /// implementation.

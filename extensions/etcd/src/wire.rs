@@ -39,11 +39,6 @@ pub mod v3electionpb {
     include!(concat!(env!("OUT_DIR"), "/v3electionpb.rs"));
 }
 
-/// The calls that this server adds to etcd's API.
-pub mod quoratepb {
-    include!(concat!(env!("OUT_DIR"), "/quoratepb.rs"));
-}
-
 /// The standard gRPC health API.
 pub mod health {
     include!(concat!(env!("OUT_DIR"), "/grpc.health.v1.rs"));

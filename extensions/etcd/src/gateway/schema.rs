@@ -102,7 +102,6 @@ pub(super) const ROUTES: &[(&str, &str, &str)] = &[
         "etcdserverpb.Auth",
         "RoleRevokePermission",
     ),
-    ("upgrade/finalize", "quoratepb.Upgrade", "Finalize"),
     ("lock/lock", "v3lockpb.Lock", "Lock"),
     ("lock/unlock", "v3lockpb.Lock", "Unlock"),
     ("election/campaign", "v3electionpb.Election", "Campaign"),

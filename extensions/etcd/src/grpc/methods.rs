@@ -1,7 +1,7 @@
 //! [`methods`]: the gRPC methods of the API, with the labels of their metrics.
 
 /// The names of each service's methods.
-const SERVICES: [(&str, &str); 10] = [
+const SERVICES: [(&str, &str); 9] = [
     (
         "etcdserverpb.Auth",
         "AuthEnable AuthDisable AuthStatus Authenticate UserAdd UserGet UserList UserDelete UserChangePassword UserGrantRole \
@@ -25,7 +25,6 @@ const SERVICES: [(&str, &str); 10] = [
     ),
     ("etcdserverpb.Watch", "Watch"),
     ("grpc.health.v1.Health", "Check Watch"),
-    ("quoratepb.Upgrade", "Finalize"),
     (
         "v3electionpb.Election",
         "Campaign Proclaim Leader Observe Resign",
@@ -61,7 +60,6 @@ mod tests {
             "lock.proto",
             "election.proto",
             "health.proto",
-            "quorate.proto",
         ];
         let mut declared = BTreeSet::new();
         for file in protox::compile(files, [concat!(env!("CARGO_MANIFEST_DIR"), "/proto")])

@@ -66,7 +66,6 @@ use crate::wire::health::health_server::HealthServer;
 use crate::wire::kv_server::KvServer;
 use crate::wire::lease_server::LeaseServer;
 use crate::wire::maintenance_server::MaintenanceServer;
-use crate::wire::quoratepb::upgrade_server::UpgradeServer;
 use crate::wire::v3electionpb::election_server::ElectionServer;
 use crate::wire::v3lockpb::lock_server::LockServer;
 
@@ -499,7 +498,6 @@ async fn route_grpc(
             hashed_password::handle::<UserChangePassword>(as_caller, request).await
         }
         "etcdserverpb.Auth" => dispatch!(AuthServer),
-        "quoratepb.Upgrade" => dispatch!(UpgradeServer),
         "v3lockpb.Lock" => dispatch!(LockServer),
         "v3electionpb.Election" => dispatch!(ElectionServer),
         "grpc.health.v1.Health" => dispatch!(HealthServer),

@@ -7,5 +7,4 @@ pub(crate) mod kv;
 mod lease;
 mod lock;
 mod maintenance;
-mod upgrade;
 pub(crate) mod watch;

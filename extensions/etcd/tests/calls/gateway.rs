@@ -232,24 +232,6 @@ async fn replay(address: SocketAddr, version: Version, table: &str) -> String {
 }
 
 #[tokio::test]
-async fn upgrade_finalize_needs_root_and_returns_agreed_version() {
-    let requests = r#"/v3/auth/user/add {"name":"root","password":"secret"}
-/v3/auth/user/grant {"user":"root","role":"root"}
-/v3/auth/enable
-/v3/auth/authenticate {"name":"root","password":"secret"}
-/v3/upgrade/finalize
-root | /v3/upgrade/finalize"#;
-    let expected = r#"/v3/upgrade/finalize
-  400 {"code":3,"message":"etcdserver: user name is empty"}
-root | /v3/upgrade/finalize
-  200 {"agreed_version":3}
-"#;
-    let address = serve(ServerConfig::default()).await;
-    let actual = replay(address, Version::HTTP_11, requests).await;
-    assert!(actual.ends_with(expected), "{actual}");
-}
-
-#[tokio::test]
 async fn gateway_matches_recorded_etcd_responses() {
     let expected = fs::read_to_string(table_file("gateway.txt")).unwrap();
     let servers = match std::env::var("ETCD") {
