@@ -1,1 +1,380 @@
-//! Tests of the files of archives.
+//! Tests of the files of archives: their encoding, their damage, and their pruning.
+
+use std::fs;
+
+use bytes::{BufMut, Bytes};
+use consensus_api::internal::PayloadSchema;
+use consensus_api::{
+    ChangePosition, ClusterName, EntryKind, Generation, GroupId, LogTime, Membership, NodeId, Prng,
+    ProposalId,
+};
+use futures::FutureExt;
+use replica::ClusterVersion;
+use tempfile::TempDir;
+
+use super::entry_file::{ArchiveTail, EntryFile};
+use super::writer::ArchiveWriter;
+use super::*;
+use crate::backup::BackupInfo;
+use crate::backup::format::BackupWriter;
+use crate::history::entries_until;
+
+const CLUSTER: ClusterId = ClusterId(*b"0123456789abcdef");
+const OTHER_CLUSTER: ClusterId = ClusterId([9; 16]);
+/// An index shortly before the end of a subdirectory.
+const START: u64 = layout::DIRECTORY_ENTRIES - 20;
+
+/// Returns the entry `index`, whose log time equals its index.
+fn entry(index: u64) -> Entry {
+    let body = Bytes::from(vec![index as u8; index as usize % 7]);
+    let proposal = ProposalId::default();
+    Entry {
+        index: Index(index),
+        ..Entry::new(EntryKind::Digest, 0, proposal, LogTime(index), body)
+    }
+}
+
+fn tail(index: u64, is_linked: bool) -> ArchiveTail {
+    ArchiveTail {
+        index: Index(index),
+        checksum: is_linked.then(|| entry(index).checksum),
+        time: LogTime(index),
+    }
+}
+
+fn file(cluster: ClusterId, tail: ArchiveTail, last: u64) -> EntryFile {
+    let mut file = EntryFile::after(cluster, GroupId(7), tail);
+    assert!((tail.index.0 + 1..=last).all(|index| file.push(entry(index))));
+    file
+}
+
+/// Returns a backup whose state spans two chunks if `is_large`.
+fn backup(cluster: ClusterId, index: u64, is_large: bool) -> Vec<u8> {
+    let mut state = Vec::new();
+    state.put_u64_le(3);
+    state.put_u64_le(index);
+    state.put_u32_le(25);
+    state.put_u64_le(1);
+    state.put_slice(&cluster.0);
+    state.resize(if is_large { 1_100_000 } else { 99 }, 0);
+    let info = BackupInfo {
+        cluster: ClusterName::new("x").unwrap(),
+        engine: "raft".to_owned(),
+        service: "x".to_owned(),
+        index: Index(index),
+        log_time: LogTime(index),
+        taken_at: LogTime(index),
+        membership: Membership::of_voters([NodeId(1)]).unwrap(),
+        version: ClusterVersion::default(),
+        state_bytes: state.len() as u64,
+        checksum: 0,
+    };
+    let mut bytes = Vec::new();
+    let writing = async {
+        let schema = PayloadSchema::decode(&Bytes::new());
+        let mut writer = BackupWriter::begin(&mut bytes, &info, &schema).await?;
+        writer.append(&state).await?;
+        writer.finish().await
+    };
+    writing.now_or_never().unwrap().unwrap();
+    bytes
+}
+
+/// An archive in a temporary directory.
+struct Fixture {
+    writer: ArchiveWriter,
+    layout: Layout,
+    _directory: TempDir,
+}
+
+impl Fixture {
+    fn new() -> Self {
+        let directory = TempDir::new().unwrap();
+        let root = directory.path().join("archive");
+        Self {
+            writer: ArchiveWriter::open(&root).unwrap(),
+            layout: Layout {
+                root,
+                cluster: CLUSTER,
+            },
+            _directory: directory,
+        }
+    }
+
+    /// Returns an archive with bases at 10, 25 and 40, and files of 10 entries up to 50.
+    fn regular() -> Self {
+        let fixture = Self::new();
+        for index in [10, 25, 40] {
+            fixture.add_base(index, true);
+        }
+        for after in [10, 20, 30, 40] {
+            fixture.add(&file(CLUSTER, tail(after, after > 10), after + 10));
+        }
+        fixture
+    }
+
+    fn add_base(&self, index: u64, is_large: bool) -> PathBuf {
+        let path = self.layout.base(Index(index));
+        fs::write(&path, backup(CLUSTER, index, is_large)).unwrap();
+        path
+    }
+
+    /// Writes a file without the syncs of the writer.
+    fn add(&self, file: &EntryFile) -> PathBuf {
+        let path = self.layout.entries(&file.header.span);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(&path, file.encode()).unwrap();
+        path
+    }
+
+    fn path(&self, after: u64, last: u64) -> PathBuf {
+        let file = file(CLUSTER, tail(after, true), last);
+        self.layout.entries(&file.header.span)
+    }
+
+    fn open(&self) -> Archive {
+        Archive::open(&self.layout.root).unwrap()
+    }
+
+    /// Restores the state after the entry `last`, and returns the index of its base.
+    fn restore(&self, last: u64) -> Result<u64, HistoryError> {
+        let mut archive = self.open();
+        let until = Until::Position(ChangePosition::after_entry(Index(last)));
+        let base = archive.base(until)?.index();
+        let pieces: Result<Vec<_>, _> = entries_until(archive, base, until).collect();
+        let expected: Vec<_> = (base.0 + 1..=last).map(entry).collect();
+        assert_eq!(pieces?.concat(), expected);
+        Ok(base.0)
+    }
+
+    fn check(&self) -> ArchiveSurvey {
+        self.open().check(|_| ()).unwrap()
+    }
+
+    fn prune(&self, cutoff: u64) -> usize {
+        let cancellation = Cancellation::default();
+        self.writer.prune(LogTime(cutoff), &cancellation).unwrap()
+    }
+}
+
+/// Returns the last entry of the first state and of the last state in each range.
+fn ranges(survey: &ArchiveSurvey) -> Vec<(u64, u64)> {
+    let ends = |range: &ArchiveRange| (range.first.index.0 - 1, range.last.index.0 - 1);
+    survey.ranges.iter().map(ends).collect()
+}
+
+fn damage_end(path: &Path) {
+    let mut bytes = fs::read(path).unwrap();
+    *bytes.last_mut().unwrap() ^= 1;
+    fs::write(path, bytes).unwrap();
+}
+
+#[test]
+fn entry_file_has_documented_bytes() {
+    let mut expected = b"QRMARCH\n\x01\0\0\x000123456789abcdef\x07\0\0\0".to_vec();
+    [5, 6, 6].map(|number| expected.put_u64_le(number));
+    expected.put_u8(1);
+    expected.put_u32_le(entry(4).checksum);
+    [5, 6].map(|index| consensus_api::record::encode(&entry(index), &mut expected));
+    expected.put_u32_le(crc32c::crc32c(&expected));
+    let file = file(CLUSTER, tail(4, true), 6);
+    assert_eq!(file.encode(), expected);
+    let name = "00000000000000000005-00000000000000000006-6.entries";
+    assert_eq!(file.header.span.name(), name);
+}
+
+#[test]
+fn entry_file_round_trips_and_rejects_any_damage() {
+    for seed in 0..500 {
+        let mut random = Prng(seed);
+        let after = random.below(1 << 40);
+        let last = after + 1 + random.below(5);
+        let file = file(CLUSTER, tail(after, seed % 2 == 0), last);
+        let bytes = file.encode();
+        assert_eq!(EntryFile::decode(bytes.clone()), Ok(file), "seed {seed}");
+        let at = random.below(bytes.len() as u64) as usize;
+        assert!(EntryFile::decode(bytes.slice(..at)).is_err(), "seed {seed}");
+        let mut damaged = bytes.to_vec();
+        damaged[at] ^= 1 << random.below(8);
+        let decoded = EntryFile::decode(damaged.clone().into());
+        assert!(decoded.is_err(), "seed {seed}");
+        // With a matching checksum, the damage reaches the parser.
+        damaged.truncate(damaged.len() - 4);
+        damaged.put_u32_le(crc32c::crc32c(&damaged));
+        drop(EntryFile::decode(damaged.into()));
+    }
+}
+
+#[test]
+fn names_with_random_edits_parse_only_if_canonical() {
+    let name = file(CLUSTER, tail(4, true), 6).header.span.name();
+    for seed in 0..2000 {
+        let mut random = Prng(seed);
+        let mut edited = name.clone();
+        let at = random.below(name.len() as u64) as usize;
+        let inserted = ["", "0", "9", "+", "-", "é", " (1)"][random.below(7) as usize];
+        edited.replace_range(at..at + random.below(2) as usize, inserted);
+        assert!(Span::parse(&edited).is_none_or(|span| span.name() == edited));
+        assert_eq!(layout::parse_base(&edited), None);
+    }
+}
+
+/// The listed ranges are exactly the positions that a restore reaches, whatever a copy lacks.
+#[test]
+fn random_partial_copy_restores_exactly_its_listed_ranges() {
+    for seed in 0..40 {
+        let mut random = Prng(seed);
+        let fixture = Fixture::new();
+        let mut paths = Vec::new();
+        let mut end = tail(START, false);
+        fixture.add_base(START, false);
+        for _ in 0..12 {
+            let last = end.index.0 + 1 + random.below(5);
+            if random.below(5) == 0 {
+                paths.push(fixture.add_base(last, false));
+                end = tail(last, false);
+                continue;
+            }
+            paths.push(fixture.add(&file(CLUSTER, end, last)));
+            if random.below(4) == 0 {
+                let index = end.index.0 + 1 + random.below(last - end.index.0);
+                paths.push(fixture.add_base(index, false));
+            }
+            end = tail(last, true);
+        }
+        assert_eq!(fixture.check().faults, [""; 0], "seed {seed}");
+        for path in paths.iter().filter(|_| random.below(6) == 0) {
+            fs::remove_file(path).unwrap();
+        }
+        let listed = fixture.open().list().unwrap();
+        assert_eq!(listed, fixture.check(), "seed {seed}");
+        for last in START - 1..end.index.0 + 2 {
+            let is_listed = ranges(&listed)
+                .iter()
+                .any(|(from, to)| (*from..=*to).contains(&last));
+            let restored = fixture.restore(last);
+            assert_eq!(restored.is_ok(), is_listed, "seed {seed}, entry {last}");
+        }
+    }
+}
+
+#[test]
+fn damaged_missing_or_foreign_file_names_last_reachable_position() {
+    let forked = ArchiveTail {
+        checksum: Some(1),
+        ..tail(30, true)
+    };
+    let faults: [(&str, &dyn Fn(&Fixture)); 4] = [
+        ("is damaged", &|fixture| damage_end(&fixture.path(30, 40))),
+        ("is missing", &|fixture| {
+            fs::remove_file(fixture.path(30, 40)).unwrap();
+        }),
+        ("belongs to cluster ID 0909", &|fixture| {
+            fixture.add(&file(OTHER_CLUSTER, tail(30, true), 40));
+        }),
+        ("continues another history", &|fixture| {
+            fixture.add(&file(CLUSTER, forked, 40));
+        }),
+    ];
+    for (cause, inject) in faults {
+        let fixture = Fixture::regular();
+        inject(&fixture);
+        let survey = fixture.check();
+        assert_eq!(ranges(&survey), [(10, 30), (40, 50)], "{cause}");
+        assert!(matches!(&survey.faults[..], [fault] if fault.contains(cause)));
+        let error = fixture.restore(35).unwrap_err().to_string();
+        let reachable = "from 11.0 to 31.0, or a position from 41.0 to 51.0";
+        assert!(
+            error.contains(cause) && error.contains(reachable),
+            "{error}"
+        );
+        assert_eq!(fixture.restore(30).unwrap(), 25);
+    }
+}
+
+#[test]
+fn damaged_base_is_bridged_and_keeps_older_base_from_pruning() {
+    let fixture = Fixture::regular();
+    damage_end(&fixture.layout.base(Index(40)));
+    assert_eq!(fixture.restore(50).unwrap(), 25);
+    assert_eq!(fixture.check().faults.len(), 1);
+    assert_eq!(fixture.prune(u64::MAX), 1);
+    assert_eq!(fixture.restore(50).unwrap(), 25);
+}
+
+#[test]
+fn prune_keeps_every_time_from_cutoff_and_newest_base() {
+    let fixture = Fixture::regular();
+    assert_eq!(fixture.prune(25), 0);
+    assert_eq!(fixture.prune(26), 1);
+    assert_eq!(ranges(&fixture.check()), [(25, 50)]);
+    assert!(!fixture.path(10, 20).exists());
+    // A crash has left the entries of a removed base.
+    fs::remove_file(fixture.layout.base(Index(25))).unwrap();
+    assert_eq!(fixture.check().faults, [""; 0]);
+    assert_eq!(fixture.prune(u64::MAX), 0);
+    assert!(!fixture.path(30, 40).exists());
+    assert_eq!(fixture.restore(50).unwrap(), 40);
+}
+
+#[test]
+fn stray_and_overlapping_files_with_other_generations_are_harmless() {
+    let fixture = Fixture::regular();
+    let entries = fixture.path(10, 20);
+    for directory in [&fixture.layout.root, entries.parent().unwrap()] {
+        fs::write(directory.join(".DS_Store"), "x").unwrap();
+    }
+    for path in [entries.clone(), fixture.layout.base(Index(99))] {
+        fs::write(path.with_extension("entries.partial"), "x").unwrap();
+    }
+    let mut overlap = file(CLUSTER, tail(42, true), 55);
+    overlap.entries[0].generation = Generation::new(9, NodeId(2));
+    fixture.add(&overlap);
+    let survey = fixture.check();
+    assert_eq!((ranges(&survey), survey.faults), (vec![(10, 55)], vec![]));
+    assert_eq!(fixture.restore(55).unwrap(), 40);
+}
+
+#[test]
+fn bases_of_two_clusters_are_refused() {
+    let fixture = Fixture::regular();
+    let other = backup(OTHER_CLUSTER, 60, false);
+    let mut staged = fixture.writer.stage_base(0).unwrap();
+    staged.write(&other).unwrap();
+    let refused = fixture.writer.commit_staged(CLUSTER, Index(60));
+    assert!(refused.unwrap_err().contains("is not a backup of cluster"));
+    let committed = fixture.writer.commit_staged(OTHER_CLUSTER, Index(60));
+    committed.unwrap();
+    let error = Archive::open(&fixture.layout.root).unwrap_err().to_string();
+    assert!(error.contains("has bases of the cluster IDs"), "{error}");
+}
+
+#[test]
+fn staged_entries_appear_with_their_base_or_not_at_all() {
+    let mut fixture = Fixture::regular();
+    for is_committed in [false, true] {
+        let mut staged = fixture.writer.stage_base(0).unwrap();
+        staged.write(&backup(CLUSTER, 60, false)).unwrap();
+        let entries = file(CLUSTER, tail(60, false), 70);
+        let written = fixture.writer.write_entries(CLUSTER, &entries, true);
+        written.unwrap();
+        if is_committed {
+            fixture.writer.commit_staged(CLUSTER, Index(60)).unwrap();
+        }
+        drop(fixture.writer);
+        fixture.writer = ArchiveWriter::open(&fixture.layout.root).unwrap();
+        let survey = fixture.check();
+        assert_eq!(survey.faults, [""; 0]);
+        assert_eq!(ranges(&survey).contains(&(60, 70)), is_committed);
+        assert!(!fixture.layout.root.join("staging.tmp").exists());
+    }
+}
+
+#[test]
+fn writer_continues_before_damaged_last_file() {
+    let fixture = Fixture::regular();
+    let end = || fixture.writer.end().unwrap().unwrap();
+    assert_eq!((end().tail, end().weight), (tail(50, true), 2 * 4096));
+    damage_end(&fixture.path(40, 50));
+    assert_eq!(end().tail, tail(40, true));
+}

@@ -692,3 +692,12 @@ fn page_shows_keys_as_text_and_filters_partitions() {
     browser.wait_for(&rows(2));
     assert_eq!(browser.value("document.querySelectorAll('b').length"), 0);
 }
+
+#[tokio::test]
+async fn archive_of_partitions_is_refused_with_reason() {
+    let hosts = Hosts::<Tablet>::start(1, 0, &[]).await;
+    let directory = tempfile::tempdir().unwrap();
+    let archive = format!("archive {}", directory.path().display());
+    let refused = json_error(&hosts.endpoint(), &archive, "no common position").await;
+    assert_eq!(refused, (1, false));
+}

@@ -1,6 +1,7 @@
 //! Every procedure of an operator, on every kind of state, in every place. `docs/guarantees.md`
 //! names the cells that are refused.
 
+mod archive;
 mod cluster;
 mod procedures;
 mod service;
