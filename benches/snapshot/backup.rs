@@ -59,7 +59,7 @@ pub(crate) fn measure(plan: &Plan) -> Result<(), Failure> {
 }
 
 /// Starts three members and fills the state. The first member is the leader, and has a snapshot.
-fn start(plan: &Plan, directory: &Path) -> Result<Vec<Process>, Failure> {
+pub(crate) fn start(plan: &Plan, directory: &Path) -> Result<Vec<Process>, Failure> {
     let peers = (1..)
         .zip(free_ports::<3>())
         .map(|(id, port)| format!("{id}=127.0.0.1:{port}"));

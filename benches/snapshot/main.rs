@@ -15,8 +15,10 @@
 //! default. For 1 GiB, pass `-- --mebibytes 1024 --rate 64 --rounds 3`. `--rate` is in MiB/s, and 0
 //! means no limit. `--value` is the size of a value in bytes.
 //!
-//! `--backup` measures a [backup](backup) of the leader instead.
+//! `--backup` measures a [backup](backup) of the leader instead, and `--archive` a continuous
+//! [archive](archive).
 
+mod archive;
 mod backup;
 mod cluster;
 mod file_transfer;
@@ -75,6 +77,9 @@ fn main() -> Result<(), Failure> {
         Some(arguments) => process::run(&arguments),
         None if std::env::args().any(|argument| argument == "--backup") => {
             backup::measure(&Plan::parse()?)
+        }
+        None if std::env::args().any(|argument| argument == "--archive") => {
+            archive::measure(&Plan::parse()?)
         }
         None => measure(&Plan::parse()?),
     }

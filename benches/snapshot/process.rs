@@ -4,9 +4,10 @@
 use std::fs::File;
 use std::io::stdin;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use futures::{StreamExt, stream};
 use quorate::client::{ClientAccess, Permission};
 use quorate::config::{ClientListenerConfig, TcpConfig};
 use quorate::machine::{Index, LogTime, Snapshot};
@@ -25,6 +26,8 @@ use benches::process::{memory, peers as peers_of, requests, respond};
 
 /// Number of commands in flight while the state is filled.
 const FILL_IN_FLIGHT: usize = 16;
+/// Number of writes in flight while the highest rate is measured.
+const SATURATING_IN_FLIGHT: usize = 512;
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Runs the child process that the first argument selects.
@@ -183,6 +186,10 @@ impl MemberServer {
                 )?);
                 "begun".to_owned()
             }
+            ["saturate", seconds, state] => {
+                let duration = Duration::from_secs(seconds.parse()?);
+                self.saturate(duration, state.parse()?).await.to_string()
+            }
             ["lap"] => self.load.as_ref().map_or(0.0, Load::lap).to_string(),
             ["written"] => self.load.as_ref().map_or(0, Load::written).to_string(),
             ["end"] => {
@@ -236,6 +243,18 @@ impl MemberServer {
             }
             join_all(batch.into_iter().map(|command| self.propose(command))).await;
         }
+    }
+
+    /// Overwrites keys as fast as the cluster allows, and returns the writes per second.
+    async fn saturate(&self, duration: Duration, state: State) -> u128 {
+        let begun = Instant::now();
+        let numbers = (0..).take_while(|_| begun.elapsed() < duration);
+        let written = stream::iter(numbers)
+            .map(|number| self.propose(state.overwrite(number)))
+            .buffer_unordered(SATURATING_IN_FLIGHT)
+            .count()
+            .await;
+        written as u128 * 1000 / begun.elapsed().as_millis().max(1)
     }
 
     /// Proposes no-op commands until `entries` entries have been applied since the last snapshot.
