@@ -199,6 +199,17 @@ tests:
           - { labels: '{alertname="QuorateReplicationLag",node="3"}', value: 1 }
           - { labels: '{alertname="QuorateApplyLag",node="1"}', value: 1 }
 
+  - name: dead archiver
+    interval: 1m
+    input_series:
+      - { series: 'quorate_failures_tolerated{cluster="kv",node="1"}', values: 1x90 }
+      - { series: 'quorate_problems{cluster="kv",node="1",kind="archive_lag",severity="warning"}', values: 1x5 }
+    promql_expr_test:
+      - eval_time: 3m
+        expr: *firing
+        exp_samples:
+          - { labels: '{alertname="QuorateArchiveLag"}', value: 1 }
+
   - name: disk nearly full
     interval: 1m
     input_series:

@@ -85,6 +85,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The state machine of node {{ $labels.node }} of {{ $labels.cluster }} is too slow. Reduce the load."
+      - alert: QuorateArchiveLag
+        expr: max by (cluster) (quorate_problems{kind="archive_lag"}) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "An archive of {{ $labels.cluster }} lacks recent writes. Start its archiver, or read the archiver's output."
       - alert: QuorateDiskSpaceLow
         expr: quorate_disk_free_bytes / quorate_disk_capacity_bytes < 0.1
         for: 5m
