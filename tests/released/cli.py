@@ -5,6 +5,7 @@ import json
 import os
 import subprocess
 import tempfile
+import time
 from pathlib import Path
 from urllib.request import ProxyHandler, Request, build_opener
 
@@ -247,6 +248,39 @@ def write_backup(quorate, operated, directory):
 def open_backup(quorate, operated, directory, described):
     with operating(quorate, operated, directory) as operator:
         restore(operator, directory / described["file"], described)
+
+
+def write_archive(quorate, kv, directory):
+    """An archive with two bases. `archive` has each position at which the key `count` got a value."""
+    archive = directory / "archive"
+    with tempfile.TemporaryDirectory() as of_service, operating_kv(quorate, kv, Path(of_service), "--engine", "raft") as (operator, cluster):
+        def end():
+            return operator.json({"ranges": [dict]}, "archive", archive, "--list")["ranges"][0]["last"]
+
+        def applied():
+            return max(each["status"]["applied_index"] for each in operator.json(list, "status"))
+
+        counts = {}
+        for keep in ("1d", "3s"):  # the second archiver takes a base at once, and is stopped before it prunes
+            with operator.start(["archive", archive, "--keep", keep]) as archiver:
+                next(line for line in archiver.stdout if "took a base" in line)
+                for _ in range(4 if keep == "1d" else 1):
+                    count = cluster.connect(1).patiently("INCR", "count")
+                    wait_for("the archive", lambda: expect("its end", f"{applied() + 1}.0", end()))
+                    counts[end()] = str(count)
+                archiver.terminate()
+            time.sleep(3)
+    return {"archive": counts}
+
+
+def open_archive(quorate, kv, directory, counts):
+    operator = Operator(quorate, {"endpoints": []}, directory)
+    operator.json({"cluster": "kv", "faults": [], "ranges": [{"last": list(counts)[-1], "bases": 2}]}, "archive", directory / "archive", "--check")
+    for position in (list(counts)[1], list(counts)[-1]):
+        (directory / position).mkdir()
+        operator.text("restore", directory / "archive", "--until", position, "--new-cluster", "new", "--into", directory / position / "node-1", "--yes")
+        with operating_kv(quorate, kv, directory / position, "--cluster", "new", ids=(1,)) as (_, cluster):
+            expect(f"the count before {position}", counts[position], cluster.connect(1).patiently("GET", "count"))
 
 
 def bench(operator, directory):
