@@ -8,7 +8,7 @@
 //! | Guides: a service | [Writing a state machine](state_machine), [A state on disk](disk_state), [Writes, reads and errors](requests), [Clients](clients), [Timers, events and changes](events), [Testing a service](testing_a_service), [Sharing the service's port](own_port), [Engines](engines) |
 //! | Guides: many logs | [Groups](groups), [Partitions](partitions), [Transactions](transactions) |
 //! | Guides: extending | [Coordination](coordination), [Custom storage](custom_storage), [Custom transport](custom_transport), [Custom engine](custom_engine) |
-//! | Operations | [Deployment](deployment), [Membership](membership), [Discovery](discovery), [Health](health), [Monitoring](monitoring), [Troubleshooting](faq), [Rotation](rotation), [Upgrading](upgrading), [Backup and recovery](recovery), [Scrub and repair](scrub), [Tuning](tuning), [quorate-etcd](etcd) |
+//! | Operations | [Deployment](deployment), [Membership](membership), [Discovery](discovery), [Health](health), [Monitoring](monitoring), [Troubleshooting](faq), [Rotation](rotation), [Upgrading](upgrading), [Backup and recovery](recovery), [Continuous archive](archive), [Scrub and repair](scrub), [Tuning](tuning), [quorate-etcd](etcd) |
 //! | Reference | [Guarantees](guarantees), [Configuration](configuration), [Storage errors](storage_errors), [Performance](performance), [Comparison](comparison), [Log format](log_format), [Wire format](wire_format) |
 
 /// Declares a module for each page, and appends the script that adapts the page's links to rustdoc.
@@ -61,6 +61,7 @@ pages! {
     rotation "rotation",
     upgrading "upgrading",
     recovery "recovery",
+    archive "archive",
     scrub "scrub",
     tuning "tuning",
     etcd "etcd",
