@@ -14,7 +14,7 @@
 //! | `members`, `change` | change the members and the leader |
 //! | `backup`, `target`, `paced` | write a backup |
 //! | `archive` | keep, list and check a continuous archive |
-//! | `restore`, `recover`, `new_member` | create a cluster from a backup or a survivor |
+//! | `restore`, `recover`, `new_member`, `until` | create a cluster from a backup, a survivor or a past state |
 //! | `partitions` | the commands for a cluster with partitions |
 //! | `bench` | measure a cluster |
 //! | `console`, `text`, `failure`, `exit_code` | print results and errors |
@@ -44,4 +44,5 @@ mod run;
 mod status;
 mod target;
 mod text;
+mod until;
 mod wait;
