@@ -15,12 +15,12 @@ use quorate::machine::LogTime;
 use quorate::offline::{History, Until};
 use serde_json::{Value, json};
 
-use crate::backup::{interruption, spinner};
+use crate::backup::{interruption, spinner, with_spinner};
 use crate::console::{print, try_print};
-use crate::exit_code;
 use crate::failure::Failure;
 use crate::options::Options;
 use crate::text::{printable, table};
+use crate::{exit_code, restore};
 
 /// The options of `archive`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -65,6 +65,19 @@ pub(crate) async fn run(settings: &Settings, options: &Options) -> Result<ExitCo
         None => forget(options).await?,
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Executes `restore` with the directory of an archive.
+pub(crate) async fn restore(
+    settings: &restore::Settings,
+    options: &Options,
+) -> Result<(), Failure> {
+    let mut archive = Archive::open(&settings.file).map_err(Explanation::from)?;
+    // The first use of a base verifies it, which takes long.
+    let verifying = async { archive.base(settings.until.unwrap_or_default()) };
+    let verified = with_spinner("the base is verified", verifying).await;
+    verified.map_err(Explanation::from)?;
+    restore::from_history(archive, settings, options).await
 }
 
 fn admin(options: &Options) -> Result<AdminClient, Failure> {

@@ -22,7 +22,7 @@ use crate::until::{self, PastState, WithProgress};
 /// The options of `restore`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Settings {
-    /// The file with the backup, or - for standard input
+    /// The file with the backup, - for standard input, or the directory of an archive
     pub(crate) file: PathBuf,
     #[command(flatten)]
     pub(crate) new: NewMemberOptions,
@@ -31,7 +31,7 @@ pub(crate) struct Settings {
     #[arg(long, value_parser = engine, requires = "into")]
     engine: Option<EngineKind>,
     #[arg(long, value_name = "POSITION|TIME", requires = "destination", help = until::HELP)]
-    until: Option<Until>,
+    pub(crate) until: Option<Until>,
 }
 
 fn engine(name: &str) -> Result<EngineKind, String> {

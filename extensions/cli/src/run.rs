@@ -93,6 +93,9 @@ async fn execute(command: &Command, options: &Options) -> Result<ExitCode, Failu
         Command::Archive(settings) => return archive::run(settings, options).await,
         Command::Partitions(settings) => return partitions::run(settings, options).await,
         Command::Recover(settings) => recover::run(settings, options).await?,
+        Command::Restore(settings) if settings.file.is_dir() => {
+            archive::restore(settings, options).await?;
+        }
         Command::Restore(settings) if settings.new.replace_in_host.is_some() => {
             restore::into_host(settings, options).await?;
         }
