@@ -249,7 +249,7 @@ async fn dead_archiver_is_problem_on_every_member_until_forgotten() {
     archiver.reach(Index(1)).await;
     all_see("the archive", |seen| seen == [0, 1, 0]).await;
     archiver.stop().await;
-    all_see("the lag", |seen| matches!(seen, [1, 1, 2..])).await;
+    all_see("the lag", |seen| seen[..2] == [1, 1] && seen[2] >= 2).await;
     let (code, status) = quorate(&addresses[2], "status --check").await;
     let is_shown = status.contains("may lack the writes") && status.contains("archive --forget");
     assert!(code == 3 && is_shown, "{status}");
