@@ -33,7 +33,16 @@ impl Chain {
     }
 
     /// Returns the next entry, and the rest of its file. Fails if no intact file has that entry.
+    /// A repeated call then tries the same files, and checks the same link.
     pub(super) fn read(&mut self) -> Result<Vec<Entry>, String> {
+        let read = self.read_next_file();
+        if read.is_err() {
+            self.spans = self.layout.spans(self.next())?;
+        }
+        read
+    }
+
+    fn read_next_file(&mut self) -> Result<Vec<Entry>, String> {
         let next = self.next();
         let mut fault = None;
         while let Some(span) = self.spans.next_upto(next)? {

@@ -156,13 +156,10 @@ impl Archive {
 
     /// Returns the entries of one file, from `first` on.
     fn read_file(&mut self, first: Index) -> Result<Vec<Entry>, String> {
-        let mut chain = match self.chain.take() {
-            Some(chain) if chain.next() == first => chain,
-            _ => Chain::new(&self.layout, first)?,
-        };
-        let entries = chain.read()?;
-        self.chain = Some(chain);
-        Ok(entries)
+        match &mut self.chain {
+            Some(chain) if chain.next() == first => chain.read(),
+            other => other.insert(Chain::new(&self.layout, first)?).read(),
+        }
     }
 }
 

@@ -172,10 +172,14 @@ fn damage_end(path: &Path) {
 #[test]
 fn entry_file_has_documented_bytes() {
     let mut expected = b"QRMARCH\n\x01\0\0\x000123456789abcdef\x07\0\0\0".to_vec();
-    [5, 6, 6].map(|number| expected.put_u64_le(number));
+    for number in [5, 6, 6] {
+        expected.put_u64_le(number);
+    }
     expected.put_u8(1);
     expected.put_u32_le(entry(4).checksum);
-    [5, 6].map(|index| consensus_api::record::encode(&entry(index), &mut expected));
+    for index in [5, 6] {
+        consensus_api::record::encode(&entry(index), &mut expected);
+    }
     expected.put_u32_le(crc32c::crc32c(&expected));
     let file = file(CLUSTER, tail(4, true), 6);
     assert_eq!(file.encode(), expected);
@@ -377,4 +381,19 @@ fn writer_continues_before_damaged_last_file() {
     assert_eq!((end().tail, end().weight), (tail(50, true), 2 * 4096));
     damage_end(&fixture.path(40, 50));
     assert_eq!(end().tail, tail(40, true));
+}
+
+/// `quorate archive` of the commit in the directory's name wrote it, while a counter added 1 twice.
+#[test]
+fn stored_archive_of_format_1_opens_with_all_commands() {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/archive/data/d8936416");
+    let mut archive = Archive::open(directory).unwrap();
+    let survey = archive.check(|_| ()).unwrap();
+    assert_eq!((ranges(&survey), survey.faults), (vec![(2, 4)], vec![]));
+    let id = archive.cluster_id().to_string();
+    assert_eq!(id, "747356cdb11a3bcff2e85c5a9aa82cc5");
+    let base = archive.base(Until::End).unwrap().index();
+    let entries = archive.entries(base.next()).unwrap();
+    let commands: Vec<_> = entries.iter().flat_map(Entry::commands).flatten().collect();
+    assert_eq!(commands, [[1].as_slice(); 2]);
 }

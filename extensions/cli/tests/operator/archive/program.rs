@@ -44,7 +44,7 @@ async fn archive_survives_kill_and_restores_position_and_time() {
     let (mistake, sum) = write(&nodes[0]).await;
     let (archiver, _secret) = start(&directory, &addresses);
     reach(&directory, mistake).await;
-    archiver.signal("TERM");
+    archiver.signal("-TERM");
     let status = eventually("the exit", async || archiver.exit_status()).await;
     let output = archiver.output();
     let last: Value = from_str(output.lines().next_back().unwrap()).unwrap();
