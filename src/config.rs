@@ -3,7 +3,7 @@
 
 #[cfg(feature = "client")]
 #[doc(inline)]
-pub use client::{ClientConfig, ClientListenerConfig};
+pub use client::{ArchiverConfig, ClientConfig, ClientListenerConfig};
 #[doc(inline)]
 pub use consensus_api::{OptionError, Timing};
 #[doc(inline)]

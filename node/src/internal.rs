@@ -5,13 +5,13 @@ pub use replica::internal::{
     WritePipeline, approximate, byte_size, caught, outline_of_engine, sentence,
 };
 
-pub use crate::archive::entry_file::{ArchiveTail, EntryFile};
+pub use crate::archive::entry_file::EntryFile;
 pub use crate::archive::writer::{ArchiveEnd, ArchiveWriter, StagedBase};
 pub use crate::archive::{Archive, ArchiveRange, ArchiveSurvey};
 pub use crate::backup::Utc;
 pub use crate::backup::format::CheckedReader;
 pub use crate::disk::usage::{StateFiles, UsageMonitor};
-pub use crate::handle::archive::{ArchiveSource, Continuation};
+pub use crate::handle::archive::{ArchiveSource, ArchiveTail, Continuation};
 pub use crate::handle::erased::{AnyNode, Erased};
 pub use crate::handle::log_position::LogPosition;
 pub use crate::history::{

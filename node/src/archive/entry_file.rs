@@ -8,9 +8,10 @@ use std::io::Read;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use consensus_api::internal::Padded;
-use consensus_api::{ClusterId, Entry, GroupId, Index, LogTime, Wire, record, wire};
+use consensus_api::{ClusterId, Entry, GroupId, Index, Wire, record, wire};
 
 use crate::archive::layout::{DIRECTORY_ENTRIES, Layout, Span, cannot};
+use crate::handle::archive::ArchiveTail;
 
 const MAGIC: &[u8; 8] = b"QRMARCH\n";
 const VERSION: u32 = 1;
@@ -20,19 +21,6 @@ const FULL_BYTES: usize = 4 << 20;
 const FILE_BYTES_MAX: usize = FULL_BYTES + record::BODY_BYTES_MAX + 1024;
 
 const _: () = assert!(((FULL_BYTES / record::HEADER_BYTES) as u64) < DIRECTORY_ENTRIES);
-
-/// The last entry that an archive has.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ArchiveTail {
-    /// The index of the entry.
-    pub index: Index,
-    /// The checksum of the entry. `None` if only a base includes the entry.
-    pub checksum: Option<u32>,
-    /// The highest log time up to the entry.
-    pub time: LogTime,
-}
-
-wire!(ArchiveTail { index, checksum as Padded, time });
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Header {

@@ -12,11 +12,12 @@ use futures::FutureExt;
 use replica::ClusterVersion;
 use tempfile::TempDir;
 
-use super::entry_file::{ArchiveTail, EntryFile};
+use super::entry_file::EntryFile;
 use super::writer::ArchiveWriter;
 use super::*;
 use crate::backup::BackupInfo;
 use crate::backup::format::BackupWriter;
+use crate::handle::archive::ArchiveTail;
 use crate::history::entries_until;
 
 const CLUSTER: ClusterId = ClusterId(*b"0123456789abcdef");

@@ -16,9 +16,10 @@ use durable::Access;
 use durable::internal::{Claim, Purpose};
 
 use crate::archive::base_file;
-use crate::archive::entry_file::{ArchiveTail, EntryFile};
+use crate::archive::entry_file::EntryFile;
 use crate::archive::layout::{LOCK, Layout, cannot};
 use crate::backup::BackupInfo;
+use crate::handle::archive::ArchiveTail;
 
 /// The directory of the staged files.
 const STAGING: &str = "staging.tmp";

@@ -1,14 +1,27 @@
 //! The methods of [`Node`] that serve an archiver.
 
+use consensus_api::internal::Padded;
 use consensus_api::{
     ChangePosition, ClusterId, Entry, Error, GroupId, Index, LogTime, StateMachine, wire,
 };
 use replica::internal::ArchiveReport;
 
-use crate::archive::entry_file::ArchiveTail;
 use crate::handle::Node;
 use crate::handle::changes::ChangeError;
 use crate::handle::request::{HealthRequest, Request};
+
+/// The last entry that an archive has.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ArchiveTail {
+    /// The index of the entry.
+    pub index: Index,
+    /// The checksum of the entry. `None` if only a base includes the entry.
+    pub checksum: Option<u32>,
+    /// The highest log time up to the entry.
+    pub time: LogTime,
+}
+
+wire!(ArchiveTail { index, checksum as Padded, time });
 
 /// A member's cluster, and how far the member can supply an archive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
