@@ -18,7 +18,7 @@ fn writes_on_healthy_hosts_succeed_in_time<E: Engine>() {
     let mut failures = Vec::new();
     // A known limit: leaderless proposers preempt a large command while it crosses a thin link.
     let has_thin_links = E::CAPABILITIES.leader;
-    let seeds = requested_seeds().unwrap_or(0..2);
+    let seeds = requested_seeds().unwrap_or(2..4);
     for seed in seeds.filter(|seed| has_thin_links || seed % 2 == 1) {
         let mut plan = Plan::quiet(seed, 3, 3);
         plan.setup.tells = std::env::var_os("QUORATE_TELL").is_some();

@@ -81,9 +81,10 @@ fn degraded_hosts_detect_blocked_link_and_full_leader() {
     // Even seeds have thin links, and odd seeds a small disk.
     for (bug, seed) in [
         ("node/large-frame-ahead-of-heartbeats", 0),
-        ("node/impaired-leader-stays", 1),
+        ("node/impaired-leader-stays", 3),
     ] {
-        let plan = groups::Plan::quiet(seed, 3, 3);
+        let mut plan = groups::Plan::quiet(seed, 3, 3);
+        plan.config = plan.config.snapshot_every_entries(40).keep_bytes(2 << 10);
         mutate(Some(bug));
         let ran = groups::run_degraded::<Raft, _>(&plan, Files::new, RaftConfig::default());
         mutate(None);

@@ -51,7 +51,9 @@ impl RequestCharge {
         }
         let (half, missing) = self.missing(bytes);
         let acquired = half.try_acquire_many_owned(missing);
-        acquired.map(|permit| self.add(permit)).is_ok() || mutated("port/request-beyond-budget")
+        let mut has_room = acquired.map(|permit| self.add(permit)).is_ok();
+        has_room |= mutated("port/request-beyond-budget");
+        has_room
     }
 
     /// Changes the charge to `bytes`, and waits for room in FIFO order. Cancel safe.

@@ -155,7 +155,9 @@ pub(super) fn on_state<A: Send + 'static>(
 ) -> (ReadFn, oneshot::Receiver<Result<A, Error>>) {
     let (sender, receiver) = oneshot::channel();
     let read = move |state: Result<&dyn Any, Error>| {
-        if sender.is_closed() && !mutated("node/abandoned-read-runs") {
+        let mut is_abandoned = sender.is_closed();
+        is_abandoned &= !mutated("node/abandoned-read-runs");
+        if is_abandoned {
             // Dropping the closure may panic.
             let _ = catch_unwind(AssertUnwindSafe(|| drop(read)));
             return;

@@ -187,9 +187,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             self.members.query_store(to, &mut self.cx);
         } else if first == Index(1) && self.needs_a_snapshot(to) {
             self.apply.queue.replace_first_entry();
-        } else if !self.cx.large_paths.is_in_transit(to, first)
-            || mutated("node/entry-in-transit-sent-again")
-        {
+        } else if !self.cx.large_paths.is_in_transit(to, first) {
             self.record_assertion(to, &outgoing.message);
             self.cx
                 .send_with(to, &PeerMessage::Engine(outgoing.message), attachment, None);

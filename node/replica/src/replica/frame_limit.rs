@@ -53,10 +53,12 @@ impl Default for FrameLimit {
 impl FrameLimit {
     /// Returns a condition for each peer that needs an entry which this node cannot send to it.
     pub(crate) fn conditions(&self, now: Time, config: &NodeConfig) -> Vec<Condition> {
+        if mutated("node/unsendable-entry-unreported") {
+            return Vec::new();
+        }
         self.refused
             .iter()
             .filter(|frame| frame.is_current(now, config))
-            .filter(|_| !mutated("node/unsendable-entry-unreported"))
             .map(|frame| self.condition(frame))
             .collect()
     }
@@ -116,9 +118,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Returns the response to a forwarded entry that this leader could not replicate. Returns
     /// `None` if the entry fits into a frame.
     pub(super) fn refusal_of_size(&mut self, entry: &Entry) -> Option<ForwardRefusal> {
+        if mutated("node/forwarded-entry-of-any-size") {
+            return None;
+        }
         let bytes = entry.body.len() + HEAD_BYTES_MAX;
         let bytes_max = self.frame_limit.bytes_max;
-        if bytes <= bytes_max || mutated("node/forwarded-entry-of-any-size") {
+        if bytes <= bytes_max {
             return None;
         }
         let from = entry.proposal.node;

@@ -104,7 +104,8 @@ impl Path {
 }
 
 fn on_large_path(mut frame: OutgoingFrame) -> OutgoingFrame {
-    frame.uses_large_path = !mutated("node/large-frame-ahead-of-heartbeats");
+    frame.uses_large_path = true;
+    frame.uses_large_path &= !mutated("node/large-frame-ahead-of-heartbeats");
     frame
 }
 
@@ -158,6 +159,9 @@ impl LargePaths {
     /// retransmit within a few heartbeats, and each copy would delay the later entries further.
     #[inline]
     pub(crate) fn is_in_transit(&self, peer: NodeId, index: Index) -> bool {
+        if mutated("node/entry-in-transit-sent-again") {
+            return false;
+        }
         let has_index = |range: &Range| (range.first..=range.last).contains(&index);
         self.paths
             .iter()

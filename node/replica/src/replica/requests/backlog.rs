@@ -91,8 +91,10 @@ impl<P> Backlog<P> {
 
     /// Removes the batch of the next source that has work. Commands fill up to `bytes_max` bytes.
     pub(super) fn next(&mut self, bytes_max: usize) -> Option<ProposalBatch<P>> {
-        let is_starved = mutated("node/clients-go-first") && !self.client_commands.is_empty();
-        if !self.has_internal_work() || is_starved {
+        if mutated("node/clients-go-first") {
+            self.turn = ROUND.len() - 1;
+        }
+        if !self.has_internal_work() {
             self.turn = 0;
             return self.client_commands.next(bytes_max);
         }

@@ -114,7 +114,10 @@ impl OutgoingTransfers {
 
     /// Returns whether a new transfer would have to wait for the backoff after a failed read.
     pub(crate) fn is_backing_off(&self, now: Time) -> bool {
-        now < self.readable_at && !mutated("node/copy-retried-without-backoff")
+        if mutated("node/copy-retried-without-backoff") {
+            return false;
+        }
+        now < self.readable_at
     }
 
     /// Returns whether this node waits for the first chunk of a transfer, or for the backoff after

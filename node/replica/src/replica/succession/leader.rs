@@ -82,8 +82,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Passes the impairments of the voters to the engine.
     pub(crate) fn order_successors(&mut self) {
+        if mutated("node/successor-by-log-alone") {
+            return;
+        }
         for (voter, impairment) in self.successors() {
-            let impairment = impairment.filter(|_| !mutated("node/successor-by-log-alone"));
             self.engine
                 .record_impairment(voter, Impairment::severity(impairment));
         }
@@ -113,6 +115,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let Some(cause) = self.lasting_impairment() else {
             return;
         };
+        if mutated("node/hands-over-to-equal") {
+            self.try_transfer(None);
+        }
         let is_better = |(voter, impairment): &(NodeId, Option<Impairment>)| {
             let is_known = cause != Impairment::SnapshotUnavailable
                 || self
@@ -123,7 +128,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         };
         if self.members.admin.is_transferring
             || !self.succession.handovers.is_due(cause, self.cx.now)
-            || !(self.successors().iter().any(is_better) || mutated("node/hands-over-to-equal"))
+            || !self.successors().iter().any(is_better)
         {
             return;
         }

@@ -98,7 +98,10 @@ impl SnapshotFailures {
 
     /// Returns whether retries have not helped.
     pub(crate) fn are_lasting(&self, cx: &Context) -> bool {
-        self.lasting(cx.now, cx).is_some() && !mutated("node/leader-without-snapshot-stays")
+        if mutated("node/leader-without-snapshot-stays") {
+            return false;
+        }
+        self.lasting(cx.now, cx).is_some()
     }
 
     /// Returns whether the failures make this member a poor leader.
