@@ -157,7 +157,7 @@ async fn read_requests(
             None => {
                 in_flight
                     .wait_for_capacity(limits.config.requests_max)
-                    .await
+                    .await;
             }
         }
         let Ok((number, call)) = wire::decode_call(contents) else {

@@ -26,6 +26,8 @@ pub struct Loss {
     pub times: Option<(LogTime, LogTime)>,
     /// The error that ended the count, if the history continues after a gap or after damage.
     pub unreadable: Option<HistoryError>,
+    /// The log time of the restored state.
+    pub state_time: LogTime,
     /// The highest index that the history knows to be committed.
     committed: Index,
     /// The kind of the item at `from`, if the operator has named that position.
@@ -50,14 +52,22 @@ impl Loss {
     /// # Errors
     /// [`HistoryError`] if the history does not reach `until`.
     pub fn of(history: &mut dyn History, until: Until) -> Result<Self, HistoryError> {
-        let base = history.base(until)?.index();
-        let from = entries_until(&mut *history, base, until).find_end()?;
+        let base = history.base(until)?;
+        let mut state_time = base.time();
+        let mut kept = entries_until(&mut *history, base.index(), until);
+        for piece in &mut kept {
+            let times = piece?.into_iter().map(|entry| entry.time);
+            state_time = times.fold(state_time, LogTime::max);
+        }
+        let from = kept.next_position();
+        drop(base);
         let mut loss = Self {
             from,
             entries: 0,
             commands: 0,
             times: None,
             unreadable: None,
+            state_time,
             committed: history.info().committed,
             first: None,
         };
@@ -157,6 +167,8 @@ impl fmt::Display for Loss {
             ..
         } = self;
         write!(f, "If the state before position {from} is restored:")?;
+        let time = Until::Time(self.state_time);
+        write!(f, "\n* its newest entry is of {time}")?;
         write!(
             f,
             "\n* everything from there on is lost; this source has {commands} commands of it, in {entries} entries"

@@ -265,7 +265,7 @@ impl DiskStateMachine for FaultyMigration {
 
     fn apply(&self, batch: ApplyBatch<'_, Self>) -> Result<(), DiskError> {
         assert_eq!(batch.version(), 0, "the migration fails");
-        Ok(batch.apply(|_, _| Ok(())).map(drop)?)
+        batch.apply(|_, _| Ok(())).map(drop)
     }
 
     fn record(&self, key: u32) -> Result<Option<Vec<u8>>, DiskError> {

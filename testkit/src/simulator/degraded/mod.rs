@@ -91,13 +91,9 @@ impl<E: Engine> Simulation<E> {
             .retain(|event| !matches!(event, SimEvent::ClientRequest { client: 1.. }));
         let start = Time::ZERO + START + Duration::from_micros(random.below(1_000_000));
         self.degraded_until = Some(start + LENGTH);
-        // A known limit: leaderless proposers preempt a large command while it crosses a thin link.
-        let is_preempted = !E::CAPABILITIES.leader
-            && case.kind == Degradation::ThinLinks
-            && case.includes_leader();
         let episode = Episode {
             case,
-            is_checked: self.faults.are_harmless() && !is_preempted,
+            is_checked: self.faults.are_harmless(),
             bound: Bound::of(&self.members[0].config),
             stage: Stage::Before,
             victims: Vec::new(),
