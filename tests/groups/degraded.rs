@@ -10,16 +10,16 @@ use testkit::requested_seeds;
 use crate::files::Files;
 use crate::options;
 
-const MARKS: [&str; 2] = ["requests in time", "writes refused by a full disk"];
-const THIN_LINKS_MARK: &str = "large commands in time on thin links";
+const MARKS: [&str; 3] = [
+    "requests in time",
+    "large commands in time on thin links",
+    "writes refused by a full disk",
+];
 
 fn writes_on_healthy_hosts_succeed_in_time<E: Engine>() {
     let mut marks = BTreeSet::new();
     let mut failures = Vec::new();
-    // A known limit: leaderless proposers preempt a large command while it crosses a thin link.
-    let has_thin_links = E::CAPABILITIES.leader;
-    let seeds = requested_seeds().unwrap_or(2..4);
-    for seed in seeds.filter(|seed| has_thin_links || seed % 2 == 1) {
+    for seed in requested_seeds().unwrap_or(2..4) {
         let mut plan = Plan::quiet(seed, 3, 3);
         plan.setup.tells = std::env::var_os("QUORATE_TELL").is_some();
         // Snapshots free the segments of the shared log.
@@ -30,8 +30,7 @@ fn writes_on_healthy_hosts_succeed_in_time<E: Engine>() {
         }
     }
     assert!(failures.is_empty(), "these seeds fail: {failures:?}");
-    let is_covered = MARKS.iter().all(|mark| marks.contains(mark))
-        && (marks.contains(THIN_LINKS_MARK) || !has_thin_links);
+    let is_covered = MARKS.iter().all(|mark| marks.contains(mark));
     assert!(is_covered || requested_seeds().is_some(), "{marks:?}");
 }
 

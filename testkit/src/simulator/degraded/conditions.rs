@@ -24,6 +24,8 @@ const STALLED_INTERVALS: u64 = 4;
 #[derive(Default, Debug)]
 pub(super) struct Conditions {
     restores: BTreeMap<usize, Start>,
+    /// The members that receive or restore a snapshot.
+    catch_ups: BTreeMap<usize, Start>,
     snapshots: BTreeMap<usize, Start>,
     /// The leaders that wait for the commit of their next entry.
     commits: BTreeMap<usize, Start>,
@@ -38,7 +40,7 @@ struct Start {
 
 impl Conditions {
     pub(super) fn restoring_since(&self, at: usize) -> Option<Time> {
-        self.restores.get(&at).map(|start| start.time)
+        self.catch_ups.get(&at).map(|start| start.time)
     }
 
     fn observe<E: Engine>(&mut self, now: Time, at: usize, member: &Member<E>) {
@@ -47,11 +49,14 @@ impl Conditions {
         };
         let status = running.status;
         let is_restoring = matches!(running.apply.front(), Some(ApplyWork::Restore(_)));
+        let mut incoming = running.receiving.values();
+        let is_receiving = incoming.any(|(mark, _)| mark.index > status.commit);
         let is_waiting = status.role == Role::Leader && status.last > status.commit;
         self.commits
             .retain(|leader, start| *leader != at || start.commit == status.commit);
         for (starts, is_in_progress) in [
             (&mut self.restores, is_restoring),
+            (&mut self.catch_ups, is_receiving || is_restoring),
             (&mut self.snapshots, member.limits.has_slow_snapshot),
             (&mut self.commits, is_waiting),
         ] {

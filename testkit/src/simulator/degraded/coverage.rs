@@ -10,7 +10,7 @@ use consensus_api::Capabilities;
 use crate::kernel::coverage::missing;
 
 /// Marks that occur on every engine.
-const ALWAYS: [&str; 14] = [
+const ALWAYS: [&str; 15] = [
     "slow entries",
     "slow restores",
     "slow chunks",
@@ -20,6 +20,7 @@ const ALWAYS: [&str; 14] = [
     "exports without room",
     "frames on the path for large frames",
     "requests in time",
+    "large commands in time on thin links",
     "requests to a restoring member",
     "internal commands ahead of a backlog",
     "full disks reported",
@@ -28,8 +29,7 @@ const ALWAYS: [&str; 14] = [
 ];
 
 /// Marks that need an engine with a leader.
-const WITH_LEADERS: [&str; 5] = [
-    "large commands in time on thin links",
+const WITH_LEADERS: [&str; 4] = [
     "leaders kept among equally slow members",
     "large commands refused",
     "unsendable entries reported",

@@ -99,9 +99,8 @@ impl<E: Engine> Simulation<E> {
             Degradation::StuckApply
             | Degradation::SlowApply
             | Degradation::SlowDisk
-            | Degradation::FullDisk => case.scope != Scope::All,
-            // A member learns that it has no room only when it has to export.
-            Degradation::NoRoomForExport => true,
+            | Degradation::FullDisk
+            | Degradation::NoRoomForExport => case.scope != Scope::All,
             _ => false,
         };
         require(

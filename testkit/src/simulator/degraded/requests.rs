@@ -2,8 +2,8 @@
 //!
 //! * A request to a member that must serve is repeated until it succeeds, and must succeed within
 //!   the [bound](crate::checkers::liveness::Bound).
-//! * A member that has been restoring a snapshot for a while refuses a request at once, so that the
-//!   client can ask another member.
+//! * A member that has been receiving or restoring a snapshot for a while refuses a request at
+//!   once, so that the client can ask another member.
 //! * An internal command does not wait behind the queued commands of clients.
 //!
 //! A parameter `at` is a node's position in `members`.
