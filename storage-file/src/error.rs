@@ -7,6 +7,11 @@ use std::path::PathBuf;
 use consensus_api::internal::{Corruption, CorruptionRemedy, Explain};
 use consensus_api::{StorageError, StoreId};
 
+/// The error for a group that a log does not hold.
+pub(crate) const NO_GROUP: StorageError = StorageError::Unsupported {
+    what: "this group has no log in this directory; `verify` lists the groups that have a log",
+};
+
 /// The error of a function that reads and verifies a part of the log. It becomes a
 /// [`StorageError`] when it leaves this crate.
 #[derive(Debug)]

@@ -17,6 +17,7 @@ use consensus_api::{
 
 use crate::disk::read_only::ReadOnlyFolder;
 use crate::disk::{Folder, Lock};
+use crate::error::NO_GROUP;
 use crate::error::ReadError;
 use crate::format::copy_guard;
 use crate::format::identity::{self, Owner};
@@ -338,9 +339,6 @@ impl Inspection {
     }
 }
 
-pub(crate) const NO_GROUP: StorageError = StorageError::Unsupported {
-    what: "this group has no log in this directory; `verify` lists the groups that have a log",
-};
 const NO_LOG: StorageError = StorageError::Unsupported {
     what: "there is no log in this directory",
 };

@@ -12,12 +12,12 @@ use consensus_api::{
 
 use crate::config::FileLogConfig;
 use crate::disk::read_only::ReadOnlyFolder;
+use crate::error::NO_GROUP;
 use crate::format::copy_guard;
 use crate::format::identity::{self, Owner};
 use crate::format::operation::LogId;
 use crate::format::segment;
 use crate::format::stop_file::{SUBDIRECTORY, StopFile};
-use crate::inspect::NO_GROUP;
 use crate::legacy::DirectoryOfHost;
 use crate::log::FileLog;
 use crate::reader::FileReader;

@@ -21,6 +21,9 @@ use crate::archive::event::{ArchiverEvent, Events};
 const READ_TIMEOUT: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(120));
 /// Interval of the reports to each member, and of the attempts to make the first contact.
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
+/// Time to wait for an unavailable member that may still have an entry, before the archive gets a
+/// gap. It covers a restart, and delays the new base by as much.
+const GAP_DELAY: Duration = Duration::from_secs(10);
 
 /// The time at which the archive last had all committed entries.
 #[derive(Debug)]
@@ -146,6 +149,11 @@ impl Miss {
         }
     }
 
+    /// Returns whether asking the member again would give the same result.
+    const fn is_final(&self) -> bool {
+        !matches!(self, Self::Unavailable(_))
+    }
+
     pub(super) fn cause(&self) -> &str {
         match self {
             Self::Compacted => "it has compacted the next entry",
@@ -176,6 +184,8 @@ pub(super) struct Members {
     highest: Index,
     /// Number of consecutive reads in which all members have failed.
     failed_rounds: u32,
+    /// The time at which a member first reported that it has compacted the next entry.
+    compacted_since: Option<Instant>,
     /// The wall-clock time of the last member that has responded, and the time of that response.
     wall: (LogTime, Instant),
     reporters: JoinSet<()>,
@@ -198,6 +208,7 @@ impl Members {
             followed: None,
             highest: Index::ZERO,
             failed_rounds: 0,
+            compacted_since: None,
             wall: (LogTime::ZERO, Instant::now()),
             reporters: JoinSet::new(),
         })
@@ -216,8 +227,7 @@ impl Members {
                 Err(misses) => misses,
             };
             let causes = self.describe(&misses)?;
-            let is_final = |(_, miss): &(usize, Miss)| !matches!(miss, Miss::Unavailable(_));
-            if misses.iter().all(is_final) {
+            if misses.iter().all(|(_, miss)| miss.is_final()) {
                 return Err(ArchiverError::Refused(causes));
             }
             events.lasting_fault(causes);
@@ -265,17 +275,18 @@ impl Members {
             Err(misses) => misses,
         };
         let causes = self.describe(&misses)?;
-        match misses
-            .iter()
-            .find(|(_, miss)| matches!(miss, Miss::Compacted))
-        {
-            Some((position, _)) => {
-                self.current = *position;
-                self.failed_rounds = 0;
-                Ok(Fetched::Gap)
-            }
-            None => Ok(Fetched::Nothing(causes)),
+        let is_compacted = |(_, miss): &&(usize, Miss)| matches!(miss, Miss::Compacted);
+        let Some((position, _)) = misses.iter().find(is_compacted) else {
+            return Ok(Fetched::Nothing(causes));
+        };
+        let since = *self.compacted_since.get_or_insert_with(Instant::now);
+        if since.elapsed() < GAP_DELAY && !misses.iter().all(|(_, miss)| miss.is_final()) {
+            return Ok(Fetched::Nothing(causes));
         }
+        self.current = *position;
+        self.failed_rounds = 0;
+        self.compacted_since = None;
+        Ok(Fetched::Gap)
     }
 
     /// Returns the first useful response, or else the miss of each member with its position.
@@ -316,6 +327,7 @@ impl Members {
     /// Records the response of the current member.
     fn accept(&mut self, batch: &Batch, should_advance: bool, events: &mut Events<'_>) {
         self.failed_rounds = 0;
+        self.compacted_since = None;
         self.wall = (batch.source.wall, Instant::now());
         if self.followed.replace(self.current) != Some(self.current) {
             let address = self.member(0).client.address().to_owned();

@@ -19,8 +19,8 @@ options! {
         /// [`request_timeout`](Self::request_timeout).
         deadline: Duration = [30 s] in [1 ms ..],
         /// Timeout of a single attempt. Should be a little longer than the nodes' own
-        /// `request_timeout`. After half of this time, the client also asks the next member. Set
-        /// by [`attempt_timeout`](Self::attempt_timeout).
+        /// `request_timeout`. After half of this time, the client also sends a command of up to
+        /// 64 KiB to the next member. Set by [`attempt_timeout`](Self::attempt_timeout).
         attempt_max: Duration = [7 s] in [1 ms ..],
         /// Initial backoff after a failed attempt; doubles up to 1 s. There is no backoff after an
         /// unreachable or removed member, unless all members are unavailable. Set by

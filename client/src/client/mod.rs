@@ -400,7 +400,7 @@ impl Shared {
     }
 
     /// Sends `request` to the current member of `attempts`. After half of the attempt's timeout
-    /// without a reply, also sends it to the next member.
+    /// without a reply, also sends a small command to the next member.
     async fn attempt(&self, request: Request, attempts: &mut Attempts) -> Result<Reply, Error> {
         if let Some(reason) = self.config_error.clone() {
             return Err(Error::Refused { reason });
@@ -419,7 +419,7 @@ impl Shared {
         let delay = self.config.attempt_max / 2;
         let began = self.members.now();
         let mut first = pin!(self.ask(&member, &request, limit));
-        if limit <= delay {
+        if limit <= delay || !hedge::is_allowed(&request) {
             return first.await;
         }
         if let Ok(reply) = timeout(delay, &mut first).await {
@@ -435,9 +435,7 @@ impl Shared {
                 self.members
                     .record_attempt(member.0, began, Some(&UNANSWERED));
                 // `next` may have named the slow member as the leader.
-                if matches!(request, Request::Session { .. }) {
-                    self.members.record_accepted(&next);
-                }
+                self.members.record_accepted(&next);
                 Ok(reply)
             }
         }

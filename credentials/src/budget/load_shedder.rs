@@ -4,8 +4,8 @@
 //! the queue holds more work than fits into the request timeout. The member then works only for
 //! writes that have already timed out, and no write succeeds.
 //!
-//! Each successful write shows the rate at which the queue drains: the bytes that were in flight at
-//! its arrival, divided by its latency. The limit is the amount that drains in half the timeout.
+//! Each successful write shows the rate at which the queue drains: the load that was in flight at
+//! its arrival, divided by its latency. The limit is the load that drains in half the timeout.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -30,19 +30,50 @@ pub struct LoadShedder {
 /// The writes in flight, and the latency of the recent writes.
 #[derive(Default, Debug)]
 struct Queue {
+    load: Load,
+    /// The limit of `load`, or `None` while writes do not wait for each other.
+    limit: Option<Load>,
+    slow: Option<SlowPeriod>,
+}
+
+/// A period in which all successful writes have been slow.
+#[derive(Debug)]
+struct SlowPeriod {
+    since: Instant,
+    lowest_latency: Duration,
+}
+
+/// An amount of work. It is unknown whether a member spends its time per write or per byte.
+#[derive(Clone, Copy, Default, Debug)]
+struct Load {
+    writes: usize,
     bytes: usize,
-    /// The limit of `bytes`, or `None` while writes are fast.
-    bytes_max: Option<usize>,
-    /// The time since which all successful writes have been slow.
-    slow_since: Option<Instant>,
+}
+
+impl Load {
+    const fn reaches(self, limit: Self) -> bool {
+        self.writes >= limit.writes && self.bytes >= limit.bytes
+    }
+
+    /// Returns the load that drains in `target`, if this load drains in `latency`.
+    fn scaled(self, target: Duration, latency: Duration) -> Self {
+        let scale = |amount: usize| {
+            let scaled = amount as u128 * target.as_nanos() / latency.as_nanos().max(1);
+            usize::try_from(scaled).unwrap_or(usize::MAX)
+        };
+        Self {
+            writes: scale(self.writes),
+            bytes: scale(self.bytes),
+        }
+    }
 }
 
 /// A write in flight. Dropping the value ends the write.
 struct Admitted<'a> {
     shedder: &'a LoadShedder,
     bytes: usize,
-    /// The bytes in flight at the arrival, including this write.
-    queue_bytes: usize,
+    /// The load at the arrival, including this write.
+    load: Load,
     arrived: Instant,
     has_succeeded: bool,
 }
@@ -77,14 +108,16 @@ impl LoadShedder {
     fn admit(&self, bytes: usize) -> Result<Admitted<'_>, Error> {
         let arrived = Instant::now();
         let mut queue = lock(&self.queue);
-        if let Some(bytes_max) = queue.bytes_max.filter(|limit| queue.bytes >= *limit) {
+        if let Some(limit) = queue.limit.filter(|limit| queue.load.reaches(*limit)) {
+            let bytes_max = limit.bytes;
             return Err(Error::Busy { bytes_max });
         }
-        queue.bytes += bytes;
+        queue.load.writes += 1;
+        queue.load.bytes += bytes;
         Ok(Admitted {
             shedder: self,
             bytes,
-            queue_bytes: queue.bytes,
+            load: queue.load,
             arrived,
             has_succeeded: false,
         })
@@ -98,16 +131,22 @@ impl Drop for Admitted<'_> {
         let now = Instant::now();
         let latency = now - self.arrived;
         let mut queue = lock(&self.shedder.queue);
-        queue.bytes -= self.bytes;
-        if queue.bytes == 0 || (self.has_succeeded && latency <= slow) {
-            queue.bytes_max = None;
-            queue.slow_since = None;
+        queue.load.writes -= 1;
+        queue.load.bytes -= self.bytes;
+        if queue.load.writes == 0 || (self.has_succeeded && latency <= slow) {
+            queue.limit = None;
+            queue.slow = None;
         } else if self.has_succeeded {
+            let period = queue.slow.get_or_insert(SlowPeriod {
+                since: now,
+                lowest_latency: latency,
+            });
+            period.lowest_latency = period.lowest_latency.min(latency);
+            // A constant latency is that of the network. A queue makes the latency grow.
+            let has_grown = latency >= period.lowest_latency.saturating_mul(2).min(timeout / 4);
             // After an election, many slow writes succeed at once. That is no overload.
-            if now - *queue.slow_since.get_or_insert(now) >= slow {
-                let drained = self.queue_bytes as u128 * (timeout / 2).as_nanos();
-                queue.bytes_max = usize::try_from(drained / latency.as_nanos()).ok();
-            }
+            let is_lasting = now - period.since >= slow;
+            queue.limit = (has_grown && is_lasting).then(|| self.load.scaled(timeout / 2, latency));
         }
     }
 }
@@ -183,6 +222,21 @@ mod tests {
             let outcomes = offer(10 * MS, move || Instant::now() + latency * MS).await;
             assert_eq!((outcomes.succeeded, outcomes.refused), (2000, 0));
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn burst_at_constant_latency_is_admitted() {
+        let shedder = Arc::new(LoadShedder::new(TIMEOUT));
+        let mut writes = JoinSet::new();
+        for count in [1; 20].into_iter().chain([500]) {
+            for _ in 0..count {
+                let shedder = shedder.clone();
+                let write = || timeout_at(Instant::now() + TIMEOUT, sleep(300 * MS));
+                writes.spawn(async move { shedder.run(100, write).await });
+            }
+            sleep(100 * MS).await;
+        }
+        assert!(writes.join_all().await.iter().all(Result::is_ok));
     }
 
     #[tokio::test(start_paused = true)]

@@ -13,7 +13,7 @@ use quorate::offline::{self, BackupHistory, ENGINES, History, Loss, Until};
 use serde_json::json;
 
 use crate::backup;
-use crate::console::print;
+use crate::console::{confirm, print};
 use crate::failure::Failure;
 use crate::new_member::{self, NewMemberOptions};
 use crate::options::Options;
@@ -109,7 +109,19 @@ pub(crate) async fn from_history(
         options,
     };
     match (&settings.new.replace_in_host, &settings.new.into) {
-        (Some(host), _) => past.into_host(host, &settings.new).await,
+        (Some(host), _) => {
+            // `recover` has `--accept-loss-of` for the same purpose.
+            let warning = options.group.map(|group| {
+                format!(
+                    "This deletes the log of group {group} in {}, and replaces it with {} of cluster {}. Check that the source is of that group.",
+                    host.display(),
+                    settings.file.display(),
+                    info.cluster
+                )
+            });
+            confirm(warning.as_deref(), options)?;
+            past.into_host(host, &settings.new).await
+        }
         (None, Some(into)) => {
             let engine = settings.engine_or(&info.engine)?;
             let member = settings

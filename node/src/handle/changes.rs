@@ -215,9 +215,12 @@ impl<S: StateMachine> Changes<S> {
             Some(clock) => clock,
             None => self.start_clock(true).await?,
         };
-        let entries = match self.read_entries(clock.next).await {
+        let mut read = self.read_entries(clock.next).await;
+        if matches!(read, Err(ChangeError::Node(_))) {
             // The log may have been compacted during the read.
-            Err(ChangeError::Node(_)) => self.read_entries(clock.next).await?,
+            read = self.read_entries(clock.next).await;
+        }
+        let entries = match read {
             Err(ChangeError::Compacted { .. }) if clock.next < first => {
                 self.clock = Some(self.start_clock(false).await?);
                 return Ok(());

@@ -17,7 +17,8 @@ use consensus_api::{Entry, GroupId, StartError, StorageError};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 
 pub use self::repair::Repair;
-use crate::inspect::{Inspection, NO_GROUP, Part, Verdict, entries_in};
+use crate::error::NO_GROUP;
+use crate::inspect::{Inspection, Part, Verdict, entries_in};
 use crate::stopped::StoppedLog;
 
 /// All subcommands of `quorate-log`.

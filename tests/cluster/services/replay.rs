@@ -113,13 +113,13 @@ fn check<S: Service>(
         let at = ApplyContext {
             index: change.position.index,
             offset: change.position.offset,
-            time: change.time,
+            time: change.time.unwrap(),
         };
         let response = model.apply(at, change.command.clone());
         let step = replay.step().unwrap().unwrap();
         assert_eq!(
             (step.position, step.time, &step.command, &step.response),
-            (change.position, change.time, &change.command, &response)
+            (change.position, at.time, &change.command, &response)
         );
         assert_eq!(replay.state().to_jobs(), model);
         steps.push(step);

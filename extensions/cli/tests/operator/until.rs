@@ -435,7 +435,7 @@ async fn recover_group_replaces_only_that_group_on_each_host() {
     std::fs::write(&file, backup).unwrap();
     let restore = |id: u64, until: u64| {
         format!(
-            "--group 7 restore {} --until {until} --replace-in-host {} --initial-members 1,2,3",
+            "--yes --group 7 restore {} --until {until} --replace-in-host {} --initial-members 1,2,3",
             file.display(),
             setup.directory(id).display()
         )
@@ -452,6 +452,8 @@ async fn recover_group_replaces_only_that_group_on_each_host() {
         &remedy,
     )
     .await;
+    let unconfirmed = restore(1, backed_up + 1).replace("--yes ", "");
+    expect(&unconfirmed, 1, "add --yes").await;
     for id in 1..=3 {
         expect(&restore(id, backed_up + 1), 0, "Done: ").await;
     }

@@ -11,7 +11,7 @@ use crate::cluster_version::ClusterVersion;
 impl AnyApplier {
     /// Returns the position at which the state machine has failed, after applying has returned a
     /// [`Failure`]. No command from that position on has got a response. Returns `None` for any
-    /// other cause, such as a cancellation or a failed commit.
+    /// other cause, such as a cancellation or a failed commit without a migration.
     pub fn failed_at(&self) -> Option<ChangePosition> {
         self.failed_at.filter(|_| !self.cancellation.is_cancelled())
     }

@@ -680,6 +680,8 @@ impl AnyApplier {
         if mark.generation == Generation::ZERO {
             // The snapshot begins a new cluster, whose members announce their own labels.
             self.control.labels.clear();
+            // The log of the new cluster has no entry before the snapshot.
+            self.late = LateEntries::default();
         }
         self.version = header.version;
         self.time = header.time;
