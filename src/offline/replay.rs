@@ -36,7 +36,7 @@ pub fn replay(path: impl Into<PathBuf>) -> ReplayBuilder {
         path: path.into(),
         group: None,
         state_directory: None,
-        from: None,
+        start: Start::Earliest,
         until: Until::End,
     }
 }
@@ -48,15 +48,31 @@ pub struct ReplayBuilder {
     path: PathBuf,
     group: Option<GroupId>,
     state_directory: Option<PathBuf>,
-    from: Option<Until>,
+    start: Start,
     until: Until,
+}
+
+/// The point at which a replay begins.
+#[derive(Clone, Copy, Debug)]
+enum Start {
+    Earliest,
+    At(Until),
+    /// Like `At`, except that a time before the oldest state is no error.
+    Since(Until),
 }
 
 impl ReplayBuilder {
     /// Begins with the command at this position or time. The replay restores the newest state
-    /// before it, and skips the commands in between. By default it begins as early as it can.
+    /// before it, and skips the commands in between. By default it begins as early as it can,
+    /// which is after the last gap of an archive.
     pub fn from(mut self, point: impl Into<Until>) -> Self {
-        self.from = Some(point.into());
+        self.start = Start::At(point.into());
+        self
+    }
+
+    /// Like [`from`](Self::from), for a caller that wants the commands, not the state at `point`.
+    pub(super) fn since(mut self, point: Until) -> Self {
+        self.start = Start::Since(point);
         self
     }
 
@@ -139,7 +155,11 @@ impl ReplayBuilder {
         } else {
             Box::new(wait_for_history(Survivor::open(path)).map_err(unsuitable)?)
         };
-        ReplayStart::find(history, self.from, self.until)
+        match self.start {
+            Start::Earliest => ReplayStart::find(history, None, self.until),
+            Start::At(from) => ReplayStart::find(history, Some(from), self.until),
+            Start::Since(since) => ReplayStart::find_since(history, since, self.until),
+        }
     }
 }
 

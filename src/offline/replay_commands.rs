@@ -16,7 +16,7 @@ use crate::offline::replay::{ReplayBuilder, replay};
 /// Returns the replay that the flags `--from` and `--until` select.
 pub fn select_replay(path: &Path, from: Option<Until>, until: Option<Until>) -> ReplayBuilder {
     let selected = replay(path).until(until.unwrap_or_default());
-    from.into_iter().fold(selected, ReplayBuilder::from)
+    from.into_iter().fold(selected, ReplayBuilder::since)
 }
 
 /// The reason why a list of commands has ended early.

@@ -145,10 +145,15 @@ impl Survivor {
             Err(HistoryError::Unreachable { cause, .. }) => cause,
             loss => return loss,
         };
+        let end = ChangePosition::after_entry(self.log.last());
+        // The end of the log undoes nothing, so it is no remedy.
+        let range = (earliest < end).then_some((earliest, end));
+        let remedy =
+            "restore a backup or an archive, or try another member that has no checkpoint yet";
         Err(HistoryError::Unreachable {
             cause,
-            ranges: vec![(earliest, ChangePosition::after_entry(self.log.last()))],
-            remedy: Some("restore a backup or an archive".to_owned()),
+            ranges: range.into_iter().collect(),
+            remedy: Some(remedy.to_owned()),
         })
     }
 

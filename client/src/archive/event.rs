@@ -101,7 +101,8 @@ impl fmt::Display for ArchiverEvent {
             ),
             Self::Pruned { bases } => write!(f, "pruned old bases with their entries: {bases}"),
             Self::Retrying { cause } => {
-                write!(f, "retrying: {}", cause.replace(char::is_control, " "))
+                let line = cause.replace('\n', "; ").replace(char::is_control, " ");
+                write!(f, "retrying: {line}")
             }
         }
     }

@@ -152,7 +152,13 @@ fn event_json(event: &ArchiverEvent) -> Value {
 
 /// Prints the ranges and the faults of an archive. Returns whether it has no fault.
 fn survey(directory: &Path, reads_all: bool, options: &Options) -> Result<bool, Explanation> {
-    let archive = Archive::open(directory)?;
+    let archive = match Archive::open(directory) {
+        Err(fault) if reads_all && Archive::exists(directory) => {
+            print_unreadable(directory, &fault.to_string(), options)?;
+            return Ok(false);
+        }
+        archive => archive?,
+    };
     let cluster = archive.info().cluster.as_str();
     if !options.cluster.is_empty() && options.cluster != cluster {
         let cause = format!(
@@ -189,6 +195,20 @@ fn survey(directory: &Path, reads_all: bool, options: &Options) -> Result<bool, 
         print(&format!("{head}\n\n{}", survey_text(&survey, reads_all)))?;
     }
     Ok(survey.faults.is_empty())
+}
+
+/// Prints the result of a check that has found no readable base.
+fn print_unreadable(directory: &Path, fault: &str, options: &Options) -> Result<(), Explanation> {
+    let text = if options.json {
+        let directory = directory.display().to_string();
+        json!({ "directory": directory, "ranges": [], "faults": [fault] }).to_string()
+    } else {
+        format!(
+            "Fault: {}\nNothing can be restored without a base. Take it from another copy.",
+            printable(fault)
+        )
+    };
+    Ok(print(&format!("{text}\n"))?)
 }
 
 /// Returns the earliest and the latest time for `--until` in `range`. A restore stops before the

@@ -27,7 +27,6 @@ use crate::until::{self, PastState};
 const STATE: &str = "state";
 /// The file beside the log of a member of `quorate-etcd`.
 const ETCD_ORIGIN: &str = "origin.json";
-const ETCD_REMEDY: &str = "start quorate-etcd on it with --force-new-cluster";
 
 /// The options of `recover`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -66,10 +65,11 @@ pub(crate) async fn run(settings: &Settings, options: &Options) -> Result<(), Fa
     let description = printable_lines(&survivor.to_string());
     let (Some(into), Some(accepted)) = (&settings.new.into, &settings.accept_loss_of) else {
         let description = description + &stop_advice(&survivor, settings);
-        let flags = acceptance_flags(&survivor);
-        return print_nothing_done(&survivor, &description, &flags, json, options);
+        let remedy = etcd_remedy(&survivor, None);
+        let remedy = remedy.unwrap_or_else(|| acceptance_flags(&survivor));
+        return print_nothing_done(&description, &remedy, json, options);
     };
-    check_not_of_etcd(&survivor)?;
+    check_not_of_etcd(&survivor, None)?;
     let (log, state) = settings.layout(&survivor, into)?;
     let engine = survivor.engine();
     let last = survivor.log().last().0;
@@ -122,11 +122,11 @@ async fn recover_until(
     let host = settings.new.replace_in_host.as_ref();
     let destination = host.or(settings.new.into.as_ref());
     let (Some(destination), Some(accepted)) = (destination, &settings.accept_loss_of) else {
-        let command = complete_command(&survivor, &loss, settings);
-        let description = printable_lines(&description);
-        return print_nothing_done(&survivor, &description, &command, json, options);
+        let remedy = etcd_remedy(&survivor, Some(&loss));
+        let remedy = remedy.unwrap_or_else(|| complete_command(&survivor, &loss, settings));
+        return print_nothing_done(&printable_lines(&description), &remedy, json, options);
     };
-    check_not_of_etcd(&survivor)?;
+    check_not_of_etcd(&survivor, Some(&loss))?;
     survivor
         .check_acceptance(accepted)
         .map_err(Explanation::from)?;
@@ -209,17 +209,11 @@ fn complete_command(survivor: &Survivor, loss: &Loss, settings: &Settings) -> St
 
 /// Prints the description of the survivor, and the `remedy` that bootstraps a cluster from it.
 fn print_nothing_done(
-    survivor: &Survivor,
     description: &str,
     remedy: &str,
     json: Value,
     options: &Options,
 ) -> Result<(), Failure> {
-    let remedy = if is_of_etcd(survivor) {
-        ETCD_REMEDY
-    } else {
-        remedy
-    };
     Ok(print(&if options.json {
         format!("{}\n", options.json_in_group(json))
     } else {
@@ -227,13 +221,25 @@ fn print_nothing_done(
     })?)
 }
 
-fn check_not_of_etcd(survivor: &Survivor) -> Result<(), Explanation> {
-    if !is_of_etcd(survivor) {
+/// Returns how `quorate-etcd` recovers its own directory, or `None` for any other directory.
+fn etcd_remedy(survivor: &Survivor, loss: Option<&Loss>) -> Option<String> {
+    is_of_etcd(survivor).then(|| match loss {
+        // `--force-new-cluster` would keep the commands that the operator wants to undo.
+        Some(loss) => format!(
+            "run `quorate-etcd restore` on it with --until {} --bump-revision 1000000000 --mark-compacted, and a new --data-dir",
+            loss.from
+        ),
+        None => "start quorate-etcd on it with --force-new-cluster".to_owned(),
+    })
+}
+
+fn check_not_of_etcd(survivor: &Survivor, loss: Option<&Loss>) -> Result<(), Explanation> {
+    let Some(remedy) = etcd_remedy(survivor, loss) else {
         return Ok(());
-    }
+    };
     let directory = survivor.directory().display();
-    let cause = format!("{directory} belongs to quorate-etcd, which recovers in place");
-    Err(Explanation::new(cause).with_remedy(ETCD_REMEDY))
+    let cause = format!("{directory} belongs to quorate-etcd, which has its own recovery");
+    Err(Explanation::new(cause).with_remedy(remedy))
 }
 
 /// Refuses to replace the log that is being read, which would be lost after a failure.

@@ -71,7 +71,10 @@ struct Restore<'a> {
 impl Restore<'_> {
     async fn run(&self) -> Result<(), Explanation> {
         match self.flags.until {
-            None if !self.file.is_dir() => self.convert()?,
+            None if !self.file.is_dir() => match self.convert() {
+                Err(_) if self.is_plain_backup().await => self.convert_past_state(Until::End)?,
+                converted => converted?,
+            },
             until => self.convert_past_state(until.unwrap_or_default())?,
         }
         if self.flags.revision_bump > 0 {
@@ -82,6 +85,14 @@ impl Restore<'_> {
         wal_directory::check(&self.settings.data, &self.settings.log)?;
         fs::remove_file(self.directory.restoring()).map_err(|error| self.write_error(&error))?;
         Ok(self.directory.sync()?)
+    }
+
+    /// Returns whether the file is an intact file of `quorate backup`, which is no snapshot.
+    async fn is_plain_backup(&self) -> bool {
+        match tokio::fs::File::open(self.file).await {
+            Ok(file) => BackupInfo::read(file).await.is_ok(),
+            Err(_) => false,
+        }
     }
 
     /// Converts the snapshot into the backup.

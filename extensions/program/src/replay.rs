@@ -22,7 +22,7 @@ pub struct ReplayOptions<P: Point> {
     #[arg(value_name = "SOURCE")]
     pub source: PathBuf,
     /// Begins at this position or time, such as 17.2, 2027-01-02T08:58:44Z or '5m ago'. By default
-    /// as early as possible.
+    /// as early as possible, which is after the last gap of an archive.
     #[arg(long, value_name = "POINT", value_parser = P::from_str)]
     pub from: Option<P>,
     /// Ends before this position or time.

@@ -70,7 +70,7 @@ impl Archive {
 
     fn read(root: &Path) -> Result<Self, String> {
         let mut fault = format!(
-            "{} has no base of an archive; name the directory of `quorate archive`, and wait until its first base, or the copy, is complete",
+            "{} has no base of an archive; name the directory of `quorate archive`, and wait until its first base, or the copy, is complete. For the directory of a stopped member, use `quorate recover`",
             root.display()
         );
         let Some((layout, bases)) = Layout::find(root)? else {

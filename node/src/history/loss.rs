@@ -169,10 +169,14 @@ impl fmt::Display for Loss {
         write!(f, "If the state before position {from} is restored:")?;
         let time = Until::Time(self.state_time);
         write!(f, "\n* its newest entry is of {time}")?;
-        write!(
-            f,
-            "\n* everything from there on is lost; this source has {commands} commands of it, in {entries} entries"
-        )?;
+        f.write_str("\n* everything from there on is lost; this source ")?;
+        match (commands, entries) {
+            (_, 0) => f.write_str("ends there"),
+            (1, 1) => f.write_str("has 1 command of it"),
+            (1, _) => write!(f, "has 1 command of it, in {entries} entries"),
+            (_, 1) => write!(f, "has {commands} commands of it, in 1 entry"),
+            _ => write!(f, "has {commands} commands of it, in {entries} entries"),
+        }?;
         if let Some((first, last)) = self.times {
             write!(
                 f,

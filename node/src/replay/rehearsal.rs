@@ -288,7 +288,11 @@ impl<C: Debug, R: Debug> fmt::Display for RehearsalReport<C, R> {
         }
         let commands = before + self.commands_after;
         let equal = self.equal_responses;
-        writeln!(f, "responses compared and equal: {equal} of {commands}")?;
+        if equal > 0 || self.difference.is_some() {
+            writeln!(f, "responses compared and equal: {equal} of {commands}")?;
+        } else {
+            writeln!(f, "responses: not compared")?;
+        }
         if let Some(Difference { position, step }) = &self.difference {
             write!(f, "first difference: the command at {position} ")?;
             match step {

@@ -44,6 +44,36 @@ impl ReplayStart {
         })
     }
 
+    /// Like [`find`](Self::find), but begins as early as it can if `since` is a time before the
+    /// oldest base. Blocks.
+    ///
+    /// # Errors
+    /// As for [`find`](Self::find).
+    pub fn find_since(
+        mut history: Box<dyn History>,
+        since: Until,
+        until: Until,
+    ) -> Result<Self, HistoryError> {
+        let (base, from) = match history.base(since) {
+            Err(error @ HistoryError::Unreachable { .. }) if matches!(since, Until::Time(_)) => {
+                let base = oldest_base(&mut *history, until)?;
+                if since.includes(base.index(), base.time()) {
+                    return Err(error);
+                }
+                let first = Until::Time(base.time());
+                tracing::warn!("the replay begins at {first}; the source has no state of {since}");
+                (base, None)
+            }
+            base => (base?, Some(since)),
+        };
+        Ok(Self {
+            history,
+            base,
+            from,
+            until,
+        })
+    }
+
     /// Returns whether the state machine must be opened on a copy of the member's database.
     pub const fn needs_database(&self) -> bool {
         self.base.needs_database()
@@ -113,9 +143,14 @@ fn oldest_base(history: &mut dyn History, until: Until) -> Result<Base, HistoryE
         Err(HistoryError::Unreachable { ranges, .. }) => ranges,
         base => return base,
     };
-    for (first, _) in ranges.into_iter().rev() {
-        let base = history.base(first.into())?;
+    for (position, (first, _)) in ranges.iter().enumerate().rev() {
+        let base = history.base((*first).into())?;
         if until.includes(base.index(), base.time()) {
+            for (first, last) in ranges.iter().take(position) {
+                tracing::warn!(
+                    "the commands from {first} to {last} precede a gap, and are left out; replay them until {last}"
+                );
+            }
             return Ok(base);
         }
     }

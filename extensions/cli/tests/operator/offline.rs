@@ -250,4 +250,9 @@ async fn recover_unsuitable_directory_names_cause_and_changes_nothing() {
         "start quorate-etcd on it with --force-new-cluster",
     )
     .await;
+    refused(
+        &format!("{accepted} etcd --until 2100-01-01T00:00:00Z"),
+        "run `quorate-etcd restore` on it with --until",
+    )
+    .await;
 }

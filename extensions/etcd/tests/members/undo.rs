@@ -110,7 +110,16 @@ async fn delete_of_prefix_is_undone_from_archive() {
     .await;
     let (revision, newest) = make_mistake(&old).await;
     let until = find_mistake(&archive).await;
+    let mut since_yesterday = Command::new(PROGRAM);
+    since_yesterday.arg("replay").arg(&archive);
+    let listed = output_of(since_yesterday.arg("--from=1d ago")).unwrap();
+    assert!(listed.contains("Delete"), "{listed}");
+    let arguments = "--secret-file operator.secret --endpoint {host}:{operator} backup backup";
+    output_of(&mut old.command_for(1, operator_tool(), arguments)).unwrap();
     old.kill_all();
+    Cluster::new("raft")
+        .restore(1, &old.path("backup"))
+        .unwrap();
 
     let flags = vec![until, "--bump-revision=1000000000", "--mark-compacted"];
     let new = restore(&old, &archive, flags, revision).await;

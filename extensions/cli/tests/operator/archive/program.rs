@@ -108,6 +108,13 @@ async fn damaged_file_fails_check_and_restore_with_reachable_position() {
         .reach(last)
         .await;
     assert_eq!(quorate("", &format!("archive {path} --check")).await.0, 0);
+
+    let is_base = |file: &&std::path::PathBuf| file.extension().is_some_and(|it| it == "base");
+    for base in files(&directory).iter().filter(is_base) {
+        fs::write(base, "a partial copy").unwrap();
+    }
+    let (code, output) = quorate("", &format!("archive {path} --check")).await;
+    assert!(code == 3 && output.contains("without a base"), "{output}");
 }
 
 #[tokio::test]
