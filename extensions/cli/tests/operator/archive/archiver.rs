@@ -293,7 +293,7 @@ async fn full_disk_keeps_its_reserve_and_archive_continues_later() {
     archiver.reach(Index(1)).await;
     disk.leave_free(64 << 10);
     let last = write(&nodes[0]).await;
-    let is_refused = |event: &ArchiverEvent| event.to_string().contains("beside the reserve");
+    let is_refused = |event: &ArchiverEvent| event.to_string().contains("must stay free");
     archiver.wait_for("the refusal", is_refused).await;
     assert_eq!(read_sum(&nodes[0]).await, last.1);
     disk.clear();
