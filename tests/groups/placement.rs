@@ -297,14 +297,15 @@ fn distant_leader_moves_to_writers_within_10_seconds<E: Engine>() {
     let leader = cluster.await_leader(&[2, 3], 8 * SECOND);
     cluster.simulation.run_for(SECOND);
     // Multi-Paxos cannot tell the outcome of the writes that were on their way to the former
-    // leader.
+    // leader. That period has up to 2 round trips of 80 ms: the successor catches up, and is then
+    // told to campaign. Each of the 2 clients begins at most 2 writes in that time.
     let during = std::mem::take(&mut *cluster.latencies.lock().unwrap());
     let failed = during
         .iter()
         .filter(|latency| **latency == Duration::MAX)
         .count();
     assert!(
-        failed <= if E::CAPABILITIES.holes { 2 } else { 0 },
+        failed <= if E::CAPABILITIES.holes { 4 } else { 0 },
         "{failed} writes have failed"
     );
     cluster.assert_stable(45 * SECOND);
