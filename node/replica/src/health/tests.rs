@@ -265,7 +265,10 @@ fn report_encoding_is_stable_and_ignores_appended_fields() {
         });
     });
     let mut bytes = report.encode();
-    assert_eq!((bytes.len(), crc32c::crc32c(&bytes)), (86, 3_485_870_762));
+    let (released, upgrade) = bytes.split_at(86);
+    assert_eq!(crc32c::crc32c(released), 3_485_870_762);
+    assert_eq!(upgrade, [0]);
+    assert_eq!(MemberReport::decode(released).unwrap().0, report);
     bytes.push(7);
     assert_eq!(MemberReport::decode(&bytes).unwrap().0, report);
 }
