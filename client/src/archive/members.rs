@@ -100,7 +100,7 @@ impl Member {
             }),
             Continuation::Compacted => Err(Miss::Compacted),
             Continuation::Diverged => Err(Miss::OtherHistory(
-                "its log differs from the archive's last entry, so its disk was restored from a copy"
+                "its log differs from the archive's last entry, so the log was truncated, or its disk was restored from a copy"
                     .to_owned(),
             )),
         }

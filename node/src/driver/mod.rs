@@ -269,7 +269,7 @@ impl<E: Engine> Driver<E> {
             .expire(*now, self.replica.config().request_deadline);
         self.stop_if_quiet(*now);
         if let Some(snapshot_io) = &mut self.snapshot_io {
-            snapshot_io.close(*now, self.replica.applied_index(), |to| {
+            snapshot_io.close(*now, self.replica.obsolete_snapshot_index(), |to| {
                 self.replica.is_sending_snapshot(to)
             });
         }

@@ -79,6 +79,13 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.apply.queue.applied()
     }
 
+    /// Returns the highest index of a snapshot that this node does not need. After a restart, a
+    /// state on disk may be ahead of the log, which then still needs a snapshot.
+    #[doc(hidden)]
+    pub fn obsolete_snapshot_index(&self) -> Index {
+        self.applied_index().min(self.log.commit)
+    }
+
     /// Returns the last index of the newest snapshot.
     pub const fn snapshot_index(&self) -> Index {
         self.apply.snapshot

@@ -56,8 +56,13 @@ impl SnapshotIoHandle {
     }
 
     /// Closes the snapshots whose transfers have ended, whose senders have timed out, or whose
-    /// entries this node has `applied`.
-    pub(crate) fn close(&mut self, now: Time, applied: Index, is_sending: impl Fn(NodeId) -> bool) {
+    /// index is at most `obsolete`.
+    pub(crate) fn close(
+        &mut self,
+        now: Time,
+        obsolete: Index,
+        is_sending: impl Fn(NodeId) -> bool,
+    ) {
         if self.sending.is_empty() && self.receiving.is_empty() {
             return;
         }
@@ -75,7 +80,7 @@ impl SnapshotIoHandle {
             is_active
         });
         receiving.retain(|from, (last, index)| {
-            let is_active = now < *last + IDLE_TIMEOUT && *index > applied;
+            let is_active = now < *last + IDLE_TIMEOUT && *index > obsolete;
             if !is_active {
                 let _ = requests.unbounded_send(ChunkRequest::CloseIncoming(*from));
             }
