@@ -20,8 +20,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if self.transfers.delegations.is_delegated(to) {
             return;
         }
+        let follower = self.best_follower(to);
+        let failures = &self.succession.snapshot_failures;
+        if follower.is_some_and(|by| failures.is_turn_of(by, &self.cx)) {
+            // No follower may have been up to date when this node's own transfer was postponed.
+            self.transfers.sending.cancel_postponed(to);
+        }
         // A transfer in flight from this node continues, even if a former leader delegated it.
-        if let Some(by) = self.best_follower(to)
+        if let Some(by) = follower
             && !self.transfers.sending.is_sending(to)
         {
             self.transfers

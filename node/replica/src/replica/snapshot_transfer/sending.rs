@@ -135,6 +135,14 @@ impl OutgoingTransfers {
         None
     }
 
+    /// Removes the transfer to `to`, if it only waits for the backoff.
+    pub(crate) fn cancel_postponed(&mut self, to: NodeId) {
+        let transfer = self.sending.get(&to);
+        if transfer.is_some_and(OutgoingTransfer::is_postponed) {
+            self.sending.remove(&to);
+        }
+    }
+
     /// Updates the backoff for the transfer to `to`, which is about to end.
     pub(crate) fn record_outcome(&mut self, now: Time, to: NodeId, is_complete: bool) {
         let is_reading = |sending: &OutgoingTransfer| sending.retry_at == Time::MAX;

@@ -73,6 +73,14 @@ impl SnapshotFailures {
             .copied()
     }
 
+    /// Returns whether the failures are lasting, and `follower` was not asked since the last one.
+    pub(crate) fn is_turn_of(&self, follower: NodeId, cx: &Context) -> bool {
+        self.lasting(cx.now, cx).is_some_and(|series| {
+            let asked_at = series.delegated_at.get(&follower);
+            asked_at.is_none_or(|at| *at < series.last_at)
+        })
+    }
+
     /// Returns whether `follower` was asked to send a snapshot. If its read has failed too, it has
     /// reported that by now.
     pub(super) fn has_tried(&self, follower: NodeId, cx: &Context) -> bool {
