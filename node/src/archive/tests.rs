@@ -269,7 +269,8 @@ fn damaged_missing_or_foreign_file_names_last_reachable_position() {
         checksum: Some(1),
         ..tail(30, true)
     };
-    let faults: [(&str, &dyn Fn(&Fixture)); 4] = [
+    type Fault<'a> = &'a dyn Fn(&Fixture);
+    let faults: [(&str, Fault<'_>); 4] = [
         ("is damaged", &|fixture| damage_end(&fixture.path(30, 40))),
         ("is missing", &|fixture| {
             fs::remove_file(fixture.path(30, 40)).unwrap();
