@@ -265,11 +265,11 @@ fn random_partial_copy_restores_exactly_its_listed_ranges() {
 
 #[test]
 fn damaged_missing_or_foreign_file_names_last_reachable_position() {
+    type Fault<'a> = &'a dyn Fn(&Fixture);
     let forked = ArchiveTail {
         checksum: Some(1),
         ..tail(30, true)
     };
-    type Fault<'a> = &'a dyn Fn(&Fixture);
     let faults: [(&str, Fault<'_>); 4] = [
         ("is damaged", &|fixture| damage_end(&fixture.path(30, 40))),
         ("is missing", &|fixture| {
