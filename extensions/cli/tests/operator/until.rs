@@ -234,8 +234,7 @@ async fn recover_until_position_that_database_has_passed_is_refused() {
     let second = add_twice(&node).await;
     node.shutdown().await;
     let recover = format!("recover {} --until {second}", new.display());
-    let remedy = format!("position {}.0, or restore a backup", second + 1);
-    expect(&recover, 1, &remedy).await;
+    expect(&recover, 1, "remedy: restore a backup or an archive").await;
 }
 
 #[tokio::test]
