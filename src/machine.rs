@@ -9,6 +9,6 @@ pub use consensus_api::Json;
 pub use consensus_api::Protobuf;
 #[doc(inline)]
 pub use consensus_api::{
-    Failure, Index, LogTime, Member, Payload, PayloadError, Raw, SerdeForm, SerdeSnapshot,
-    SessionId, Snapshot,
+    Failure, Index, LogTime, Member, Payload, PayloadError, Raw, SerdeForm, SerdePayload,
+    SerdeSnapshot, SessionId, Snapshot,
 };

@@ -109,6 +109,10 @@ problem_kinds! {
     CommitStalled = "commit_stalled",
     /// An archive lacks recent entries, or its archiver no longer reports.
     ArchiveLag = "archive_lag",
+    /// The oldest event of the outbox has not been delivered for a long time.
+    OutboxStuck = "outbox_stuck",
+    /// The command of a timer neither removes nor postpones the timer, so the timer keeps firing.
+    TimerLoop = "timer_loop",
 }
 
 impl ProblemKind {

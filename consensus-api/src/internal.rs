@@ -13,7 +13,7 @@ pub use crate::explanation::{Explain, Explanation};
 pub use crate::health::DirectoryUsage;
 pub use crate::legacy::{Corruption, CorruptionRemedy, LostResponse};
 pub use crate::mutation;
-pub use crate::options::{Amount, check_amount};
+pub use crate::options::{Amount, OptionField, check_amount};
 pub use crate::poison::{ignore_poison, lock};
 pub use crate::primitives::decimal::Decimal;
 pub use crate::primitives::display::{are_node_ids_hexadecimal, show_node_ids_in_hexadecimal};

@@ -129,6 +129,7 @@ pub use compat::{
 #[cfg(feature = "json")]
 pub use encoding::json::Json;
 pub use encoding::payload::{Payload, PayloadError, Raw};
+pub use encoding::serde_payload::SerdePayload;
 #[cfg(feature = "protobuf")]
 pub use encoding::protobuf::Protobuf;
 #[doc(hidden)] // for `snapshot_with_serde!`

@@ -1,6 +1,7 @@
 //! The [`options!`](crate::options) macro, which declares a configuration struct with the default
 //! and the valid range of each option, and [`OptionError`].
 
+use std::any::Any;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Mutex;
@@ -159,6 +160,20 @@ pub fn check_amount<T: Amount>(
     ))
 }
 
+/// An option of the configuration struct `C`, for a program that offers the option as a setting.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct OptionField<C> {
+    /// The name of the field.
+    pub name: &'static str,
+    /// The documentation in Markdown. Each of its lines begins with a space, and has no line break.
+    pub description: &'static str,
+    /// The range and the default, in words.
+    pub values: &'static str,
+    /// Returns the field.
+    pub value: fn(&mut C) -> &mut dyn Any,
+}
+
 /// Declares a configuration struct. Each option has a description, a default and a valid range.
 /// From these, the macro generates the field, a setter of the same name, `Default`, `check`, and a
 /// sentence about range and default in the documentation.
@@ -207,7 +222,7 @@ macro_rules! options {
     (
         $(#[$about:meta])*
         pub struct $name:ident {
-            $($(#[$doc:meta])* $option:ident: $type:ty = $default:tt in $range:tt,)*
+            $($(#[$($doc:tt)*])* $option:ident: $type:ty = $default:tt in $range:tt,)*
         }
         $(ignored { $($ignored:ident: $ignored_type:ty = $ignored_default:expr,)* })?
         $(fits $fits:path;)?
@@ -216,7 +231,7 @@ macro_rules! options {
         #[non_exhaustive]
         pub struct $name {
             $(
-                $(#[$doc])*
+                $(#[$($doc)*])*
                 #[doc = ""]
                 #[doc = concat!("**", $crate::option_words!($default $range), ".**")]
                 pub $option: $type,
@@ -236,6 +251,17 @@ macro_rules! options {
         }
 
         impl $name {
+            /// All options, in the order of their declaration.
+            #[doc(hidden)]
+            pub const FIELDS: &'static [$crate::internal::OptionField<Self>] = &[$(
+                $crate::internal::OptionField {
+                    name: stringify!($option),
+                    description: concat!($($crate::option_description!($($doc)*)),*),
+                    values: $crate::option_words!($default $range),
+                    value: |config| &mut config.$option,
+                },
+            )*];
+
             $(
                 #[doc = concat!("Sets [`", stringify!($option), "`](Self#structfield.", stringify!($option), ").")]
                 #[must_use]
@@ -302,6 +328,18 @@ macro_rules! released_options {
                 Self { $($option,)+ ..Self::default() }
             }
         }
+    };
+}
+
+/// Expands to the text of a documentation line, and to an empty string for any other attribute.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! option_description {
+    (doc = $line:literal) => {
+        $line
+    };
+    ($($other:tt)*) => {
+        ""
     };
 }
 

@@ -8,4 +8,5 @@ pub(crate) mod payload_schema;
 #[cfg(feature = "protobuf")]
 pub(crate) mod protobuf;
 mod round_trip;
+pub(crate) mod serde_payload;
 pub(crate) mod serde_snapshot;

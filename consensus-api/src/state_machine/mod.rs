@@ -60,6 +60,7 @@ use crate::{ApplyContext, ClusterId, Index, LogTime, Member, Payload};
 /// |---|---|
 /// | apply commands without a thread, with failures, or in batches | [`may_block`](Self::may_block), [`try_apply`](Self::try_apply), [`apply_batch`](Self::apply_batch) |
 /// | get a command when a timer fires or the members change | [`next_timer`](Self::next_timer), [`members_changed`](Self::members_changed) |
+/// | keep clients from sending such commands | [`is_internal_command`](Self::is_internal_command) |
 /// | change commands or the state in a [rolling upgrade](#upgrades) | [`machine_version`](Self::machine_version), [`version_needed`](Self::version_needed), [`version_agreed`](Self::version_agreed), [`snapshot_at`](Self::snapshot_at), [`restore_at`](Self::restore_at) |
 /// | detect unreadable snapshots and diverged replicas | [`proofread`](Self::proofread), [`digest`](Self::digest) |
 /// | persist the state without `DiskStateMachine` | [`applied`](Self::applied), [`cluster_id`](Self::cluster_id), [`set_cluster_id`](Self::set_cluster_id) |
@@ -205,6 +206,17 @@ pub trait StateMachine: Send + 'static {
     fn members_changed(members: &[Member]) -> Option<Self::Command> {
         let _ = members;
         None
+    }
+
+    /// Returns whether only the service itself may send `command`; `false` by default. Return
+    /// `true` for the commands of timers, of the outbox and of
+    /// [`members_changed`](Self::members_changed), so that no client can forge them.
+    ///
+    /// A node refuses an internal command from a remote client. The node's own process may propose
+    /// any command.
+    fn is_internal_command(command: &Self::Command) -> bool {
+        let _ = command;
+        false
     }
 
     // Rolling upgrades.

@@ -132,6 +132,13 @@ pub trait DiskStateMachine: Send + Sync + Sized + 'static {
         None
     }
 
+    /// Returns whether only the service itself may send `command`. See
+    /// [`StateMachine::is_internal_command`](consensus_api::StateMachine::is_internal_command).
+    fn is_internal_command(command: &Self::Command) -> bool {
+        let _ = command;
+        false
+    }
+
     /// Returns the newest version of the commands and the schema that this program supports. See
     /// [`StateMachine::machine_version`](consensus_api::StateMachine::machine_version) and
     /// [`ApplyBatch::version`].

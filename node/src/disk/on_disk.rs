@@ -187,6 +187,10 @@ impl<D: DiskStateMachine> StateMachine for OnDisk<D> {
         D::members_changed(members)
     }
 
+    fn is_internal_command(command: &D::Command) -> bool {
+        D::is_internal_command(command)
+    }
+
     fn database(&self) -> Option<Arc<dyn Database<Self>>> {
         Some(Arc::new(Handle(self.store.clone())))
     }
