@@ -3,5 +3,7 @@
 #![cfg(feature = "__engine")]
 
 mod servable;
+mod state;
 
 pub use servable::Servable;
+pub use state::State;
