@@ -15,7 +15,6 @@ mod replay;
 mod restore;
 mod run;
 mod self_signed;
-mod systemd;
 mod wal_directory;
 
 use std::io::{self, Write};

@@ -16,7 +16,6 @@ use crate::flags::Settings;
 use crate::lifecycle::Lifecycle;
 use crate::operators::OperatorPort;
 use crate::peers::PeerPorts;
-use crate::systemd;
 
 /// Backoff after a failed attempt to publish this member's name and URLs.
 const ANNOUNCE_BACKOFF: Duration = Duration::from_millis(200);
@@ -77,7 +76,7 @@ async fn run_member(settings: &Settings) -> Result<(), Explanation> {
             id.0,
             settings.announcement.client_urls.join(", ")
         );
-        systemd::notify_ready();
+        program::systemd::notify_ready();
         while ports.join_next().await.is_some() {}
     };
     let mut serve = pin!(serve);

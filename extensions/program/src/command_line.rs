@@ -11,7 +11,7 @@ use std::any::TypeId;
 use std::env;
 use std::ffi::OsString;
 
-use clap::{Arg, Command, Parser};
+use clap::{Arg, ArgMatches, Command, Parser};
 
 use crate::list;
 
@@ -24,16 +24,25 @@ pub fn parse<P: Parser>() -> P {
 /// Parses `words`, which begin with the program's name, and the environment of this process.
 /// `command` must be derived from `P`.
 pub fn try_parse<P: Parser>(
-    command: Command,
+    mut command: Command,
     words: impl IntoIterator<Item = impl Into<OsString>>,
 ) -> Result<P, clap::Error> {
-    let mut command = with_clean_environment(command);
+    let matches = try_match(command.clone(), words)?;
+    P::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
+}
+
+/// Parses `words` and the environment as [`try_parse`] does, for a `command` that is assembled at
+/// run time.
+pub fn try_match(
+    command: Command,
+    words: impl IntoIterator<Item = impl Into<OsString>>,
+) -> Result<ArgMatches, clap::Error> {
+    let command = with_clean_environment(command);
     // Building copies global flags into the subcommands.
     let mut built = command.clone();
     built.build();
     let words = clean_words(&built, words.into_iter().map(Into::into));
-    let matches = command.try_get_matches_from_mut(words)?;
-    P::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
+    command.try_get_matches_from(words)
 }
 
 /// Returns `command` with the values of its environment variables cleaned, also in its subcommands.
@@ -45,9 +54,8 @@ fn with_clean_environment(command: Command) -> Command {
         match clean_value(&arg, value.trim()) {
             clean if clean.is_empty() => arg.env(None),
             clean if clean == value => arg,
-            // clap cannot be given another value of a variable. A default has the same precedence,
-            // and must be static.
-            clean => arg.env(None).default_value(&*clean.leak()).required(false),
+            // clap cannot be given another value of a variable. A default has the same precedence.
+            clean => arg.env(None).default_value(clean).required(false),
         }
     };
     command
@@ -117,7 +125,7 @@ fn clean_word(arg: &Arg, word: OsString) -> OsString {
 }
 
 /// Normalizes a list, and trims an integer or a choice. Returns any other value unchanged.
-fn clean_value(arg: &Arg, value: &str) -> String {
+pub fn clean_value(arg: &Arg, value: &str) -> String {
     let integers = [
         TypeId::of::<u8>(),
         TypeId::of::<u16>(),

@@ -6,6 +6,7 @@ use std::io::{self, Write};
 use consensus_api::internal::Explanation;
 
 use crate::escape::escaped;
+use crate::logging::LogFormat;
 
 /// Prints `error` to standard error: its cause and its outcome on one line, and its remedy on the
 /// next line. Each line begins with the name of the `program`.
@@ -21,6 +22,16 @@ pub fn print_error(program: &str, error: &(dyn Error + 'static)) {
     let lines = exit_message(program, Explanation::of(error));
     // The exit code still reports the failure if standard error is full or closed.
     let _ = io::stderr().write_all(lines.as_bytes());
+}
+
+/// Reports the error with which the process exits, as [`print_error`] does. A JSON log gets a log
+/// line instead, so that all its lines parse.
+pub fn report_error(program: &str, error: &(dyn Error + 'static)) {
+    if LogFormat::installed() == Some(LogFormat::Json) && tracing::enabled!(tracing::Level::ERROR) {
+        tracing::error!("{error}");
+    } else {
+        print_error(program, error);
+    }
 }
 
 fn exit_message(program: &str, mut explanation: Explanation) -> String {

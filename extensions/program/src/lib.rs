@@ -35,7 +35,8 @@
 //!
 //! Every parser ignores surrounding whitespace, and its error shows an accepted form. [`resources`]
 //! has the memory limit and the resource usage of the process. [`replay`] has the flags of the
-//! commands that replay a history.
+//! commands that replay a history, `signals` has the handlers of signals, and `systemd` notifies the
+//! service manager.
 
 pub mod address;
 pub mod command_line;
@@ -47,12 +48,16 @@ mod logging;
 pub mod name;
 pub mod replay;
 pub mod resources;
+#[cfg(all(unix, feature = "signals"))]
+pub mod signals;
 pub mod size;
+#[cfg(unix)]
+pub mod systemd;
 #[cfg(test)]
 mod tests;
 
 #[doc(inline)]
 pub use consensus_api::internal::{Explain, Explanation};
 pub use escape::escaped;
-pub use exit_message::print_error;
+pub use exit_message::{print_error, report_error};
 pub use logging::{LogFormat, LogOptions, Logging};

@@ -107,7 +107,8 @@ impl MetricsText {
         Self(Arc::new(render))
     }
 
-    pub(crate) fn render(&self) -> String {
+    /// Calls the function.
+    pub fn render(&self) -> String {
         (self.0)()
     }
 }

@@ -1,0 +1,45 @@
+//! [`Termination`]: the signals that stop a program, and the signal that reloads its files.
+
+use consensus_api::internal::Explanation;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+/// The handlers of SIGINT (Ctrl-C) and SIGTERM.
+#[derive(Debug)]
+pub struct Termination([Signal; 2]);
+
+impl Termination {
+    /// Installs the handlers. From then on, these signals no longer end the process by themselves.
+    pub fn new() -> Result<Self, Explanation> {
+        Ok(Self([
+            handler(SignalKind::interrupt())?,
+            handler(SignalKind::terminate())?,
+        ]))
+    }
+
+    /// Waits for the next signal.
+    pub async fn requested(&mut self) {
+        let [interrupt, terminate] = &mut self.0;
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+        }
+    }
+
+    /// Runs `work` until it ends, or until the next signal. Returns `None` after a signal.
+    pub async fn unless_requested<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            output = work => Some(output),
+            () = self.requested() => None,
+        }
+    }
+}
+
+/// Installs the handler of SIGHUP, which asks a server to reload its files.
+pub fn hangups() -> Result<Signal, Explanation> {
+    handler(SignalKind::hangup())
+}
+
+fn handler(kind: SignalKind) -> Result<Signal, Explanation> {
+    signal(kind).map_err(|error| format!("cannot install a signal handler: {error}").into())
+}
