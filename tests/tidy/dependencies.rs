@@ -150,7 +150,7 @@ const ALLOWED: [(&str, &[&str], &[&str]); 20] = [
 
 /// Programs, tests and benchmarks. No crate builds on them, so they may depend on any workspace
 /// crate.
-const LEAVES: [&str; 17] = [
+const LEAVES: [&str; 19] = [
     "quorate-tests",
     "tidy",
     "nemesis",
@@ -160,7 +160,9 @@ const LEAVES: [&str; 17] = [
     "examples",
     "quorate-kv",
     "quorate-cli",
+    "quorate-service",
     "quorate-etcd",
+    "reminders",
     "http-port",
     "http-service",
     "own-port",

@@ -4,7 +4,7 @@
 use std::fmt::Display;
 use std::io::{Write, stderr, stdout};
 
-use program::{Explanation, LogFormat, escaped, print_error};
+use program::{Explanation, LogFormat, escaped, report_error};
 
 /// The name at the beginning of each line on standard error.
 const PROGRAM: &str = "kv";
@@ -24,15 +24,7 @@ pub(crate) fn warn(message: impl Display) {
     }
 }
 
-/// Prints the error with which the process exits. A JSON log gets a log line, so that all its lines
-/// parse.
+/// Prints the error with which the process exits.
 pub(crate) fn fail(error: impl Into<Explanation>) {
-    let error: Explanation = error.into();
-    if LogFormat::installed() == Some(LogFormat::Json)
-        && tracing::enabled!(target: "quorate_kv", tracing::Level::ERROR)
-    {
-        tracing::error!(target: "quorate_kv", "{error}");
-    } else {
-        print_error(PROGRAM, &error);
-    }
+    report_error(PROGRAM, &error.into());
 }

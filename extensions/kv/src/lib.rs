@@ -7,8 +7,8 @@
 //! redis-cli -p 6403 get greeting               a GET sees every acknowledged SET
 //! ```
 //!
-//! `kv node` runs a member of a cluster of several machines, and `kv join` runs a member that is
-//! added later. `kv admin` (or `redis-cli ADMIN`) changes the membership, as docs/membership.md
+//! `kv serve` runs a member of a cluster of several machines. `kv node` and `kv join` do the same
+//! with flags alone, for an initial member and for a member that is added later. `kv admin` (or `redis-cli ADMIN`) changes the membership, as docs/membership.md
 //! describes. `kv restore` bootstraps a cluster from a backup. `kv unsafely-recover` is for the
 //! permanent loss of a majority of the disks, as docs/recovery.md describes. `kv --help` lists the
 //! options.
@@ -49,7 +49,7 @@
 //! | `state` | the state machine and its commands, without network or disk |
 //! | `protocol` | RESP, and the translation of Redis commands to commands of the state machine |
 //! | `server` | the Redis listener and its connections |
-//! | `member` | a node with its listeners, on a dedicated thread |
+//! | `member` | a member of `quorate-service` with the Redis listeners, on a dedicated thread |
 //! | `cli` | the command line and its subcommands |
 
 // The root package has this crate as a dev-dependency under any combination of features.
@@ -63,16 +63,15 @@
 mod cli;
 mod clock;
 mod console;
-mod credentials;
 #[doc(hidden)]
 pub mod internal;
 mod member;
 mod protocol;
-mod reload;
 mod server;
 // Public only because its path is released. Import its items from `internal`.
 #[doc(hidden)]
 pub mod state;
+mod tls;
 mod units;
 
 pub use cli::run;

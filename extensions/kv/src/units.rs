@@ -6,6 +6,7 @@ use std::time::Duration;
 
 pub(crate) use program::address::{connect as connect_address, listen as listen_address};
 use program::{duration, size};
+pub(crate) use quorate_service::internal::member_id;
 
 /// Parses a size in bytes, such as 64k, 1mb or 512Mi.
 pub(crate) fn bytes(text: &str) -> Result<usize, String> {
@@ -46,13 +47,6 @@ fn whole_units(
     let unit = unit.as_nanos();
     let units = u64::try_from(nanos.div_ceil(unit)).ok()?;
     (range.contains(&units) && nanos >= u128::from(*range.start()) * unit).then_some(units)
-}
-
-/// Parses a member ID.
-pub(crate) fn member_id(text: &str) -> Result<u64, &'static str> {
-    text.trim()
-        .parse()
-        .map_err(|_| "a member is named by its number, such as 1")
 }
 
 /// Parses the name of a cluster or a zone.

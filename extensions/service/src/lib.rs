@@ -1,9 +1,37 @@
-//! Turns a state machine into a server program.
-
+#![doc = include_str!("../README.md")]
+// The example kv of the root package has this crate as a dependency under any combination of features.
 #![cfg(feature = "__engine")]
 
+#[cfg(feature = "program")]
+mod commands;
+mod configs;
+mod credentials;
+mod engine;
+#[cfg(feature = "gateway")]
+pub mod gateway;
+#[doc(hidden)]
+pub mod internal;
+mod member;
 mod servable;
+#[cfg(feature = "program")]
+mod service;
+pub mod settings;
 mod state;
 
-pub use servable::Servable;
-pub use state::State;
+#[cfg(feature = "gateway")]
+pub use axum;
+pub use clap;
+pub use program::Explanation;
+pub use program::signals::Termination;
+
+pub use crate::configs::Configs;
+pub use crate::credentials::{ClientSecretOptions, CredentialOptions, Credentials, Reloader};
+pub use crate::engine::Engine;
+pub use crate::member::{
+    BoundMember, CommonOptions, DiscoveryOptions, Member, MemberOptions, MemberSetup, PageOptions,
+    Peer, Placement,
+};
+pub use crate::servable::Servable;
+#[cfg(feature = "program")]
+pub use crate::service::{Context, NoFlags, Service, ServiceError};
+pub use crate::state::State;

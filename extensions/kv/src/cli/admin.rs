@@ -10,9 +10,9 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWrite
 use tokio::net::TcpStream;
 
 use crate::cli::options::AdminOptions;
-use crate::credentials::client_tls_from;
 use crate::protocol::admin_request::AdminRequest;
 use crate::server::passwords;
+use crate::tls::client_tls_from;
 
 /// Maximum size of a reply, in bytes.
 const REPLY_BYTES_MAX: usize = 1 << 20;

@@ -19,9 +19,8 @@ use quorate::{Client, Error};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use crate::cli::options::{ClientOptions, unique_peers};
+use crate::cli::options::ClientOptions;
 use crate::clock::wall_time;
-use crate::credentials::client_tls_from;
 use crate::protocol::inline;
 use crate::protocol::limits::Limits;
 use crate::protocol::reply::{Reply, truncated};
@@ -30,6 +29,8 @@ use crate::protocol::transaction::{Transaction, exec_reply};
 use crate::server::query::{TimedQuery, advance_log_time};
 use crate::state::command::{Command, Query, Response, Step};
 use crate::state::store::Store;
+use crate::tls::client_tls_from;
+use quorate_service::internal::unique_peers;
 
 /// Timeout for closing the session. An unclosed session expires later.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);

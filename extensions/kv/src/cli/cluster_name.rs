@@ -19,8 +19,8 @@ pub(crate) async fn resolve(options: &mut Options) {
         None => {
             resolve_in_directory(&mut options.common.cluster, &options.data.join("node-1")).await;
         }
-        Some(Subcommand::Node(node) | Subcommand::Join(node)) => {
-            resolve_in_directory(&mut node.common.cluster, &node.data).await;
+        Some(Subcommand::Serve(node) | Subcommand::Node(node) | Subcommand::Join(node)) => {
+            resolve_in_directory(&mut node.member.common.cluster, &node.member.data).await;
         }
         Some(Subcommand::UnsafelyRecover(recovery)) => {
             resolve_in_directory(&mut recovery.cluster, &recovery.data).await;

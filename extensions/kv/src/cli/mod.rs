@@ -25,14 +25,21 @@ use options::{Options, Subcommand};
 #[tokio::main(flavor = "current_thread")]
 pub async fn run(program: &str) -> ExitCode {
     let mut options = Options::read(program, env::args_os()).unwrap_or_else(|error| error.exit());
-    if let Some(member) = options.member_options() {
-        member.log.init();
+    if let Some(store) = options.store_options() {
+        store.log.init();
     }
     cluster_name::resolve(&mut options).await;
     let outcome = match options.subcommand {
         None => serve::run_three(options).await,
-        Some(Subcommand::Node(node)) => serve::run_one(node, false).await,
-        Some(Subcommand::Join(node)) => serve::run_one(node, true).await,
+        Some(Subcommand::Serve(node)) => serve::run_one(node).await,
+        Some(Subcommand::Node(node)) => match node.check_listed() {
+            Ok(()) => serve::run_one(node).await,
+            Err(error) => Err(error),
+        },
+        Some(Subcommand::Join(mut node)) => {
+            node.member.join = true;
+            serve::run_one(node).await
+        }
         Some(Subcommand::Admin(options)) => admin::run(&options).await.map_err(Explanation::from),
         Some(Subcommand::Client(options)) => client::run(options).await.map_err(Explanation::from),
         Some(Subcommand::UnsafelyRecover(options)) => recover::run(&options).await,

@@ -2,22 +2,21 @@
 
 use std::ffi::OsString;
 use std::path::PathBuf;
-use std::str::FromStr;
 use std::time::Duration;
 
-use clap::{ArgGroup, Args, CommandFactory, Parser};
+use clap::{ArgGroup, ArgMatches, Args, CommandFactory, FromArgMatches, Parser};
 use program::replay::{RehearseOptions, ReplayOptions};
-use program::{Explanation, address, command_line, duration};
+use program::{Explanation, duration};
 use quorate::offline::Until;
-use quorate::transport::Peers;
+use quorate_service::{CommonOptions, Configs, MemberOptions, Peer, settings};
 
 use crate::cli::restore::Restore;
-use crate::credentials::Credentials;
-use crate::member::discovery::DiscoveryOptions;
-use crate::member::http::Http;
-use crate::member::options::MemberOptions;
+use crate::member::options::{StoreOptions, cluster_flag, engine_flag};
 use crate::protocol::admin_request::AdminRequest;
 use crate::units::{connect_address, listen_address, member_id, name};
+
+/// The prefix of the environment variables of `kv serve`.
+const SETTINGS_PREFIX: &str = "kv";
 
 /// A replicated key-value store for clients of the Redis protocol. Without a subcommand, runs 3
 /// nodes on this machine, with clients at the ports 6401 to 6403.
@@ -26,7 +25,10 @@ use crate::units::{connect_address, listen_address, member_id, name};
     name = "kv",
     version,
     args_conflicts_with_subcommands = true,
-    args_override_self = true
+    args_override_self = true,
+    max_term_width = 100,
+    mut_arg("cluster", cluster_flag),
+    mut_arg("engine", engine_flag)
 )]
 pub(crate) struct Options {
     #[command(subcommand)]
@@ -46,7 +48,9 @@ pub(crate) struct Options {
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=65533))]
     pub http_port: Option<u16>,
     #[command(flatten)]
-    pub common: MemberOptions,
+    pub common: CommonOptions,
+    #[command(flatten)]
+    pub store: StoreOptions,
 }
 
 impl Options {
@@ -55,14 +59,29 @@ impl Options {
         program: &str,
         words: impl IntoIterator<Item = impl Into<OsString>>,
     ) -> Result<Self, clap::Error> {
-        command_line::try_parse(Self::command().display_name(program), words)
+        let serve = |command: clap::Command| {
+            settings::configurable(command.args(Configs::default().flags()), SETTINGS_PREFIX)
+        };
+        let command = Self::command().display_name(program.to_owned());
+        let matches = settings::parse(
+            command.mut_subcommand("serve", serve),
+            SETTINGS_PREFIX,
+            words,
+        )?;
+        let mut options = Self::from_arg_matches(&matches)?;
+        if let Some(Subcommand::Serve(node)) = &mut options.subcommand {
+            node.settings = matches.subcommand_matches("serve").cloned();
+        }
+        Ok(options)
     }
 
     /// Returns the options of the members that this command runs, if it runs any.
-    pub(crate) const fn member_options(&self) -> Option<&MemberOptions> {
+    pub(crate) const fn store_options(&self) -> Option<&StoreOptions> {
         match &self.subcommand {
-            None => Some(&self.common),
-            Some(Subcommand::Node(node) | Subcommand::Join(node)) => Some(&node.common),
+            None => Some(&self.store),
+            Some(Subcommand::Serve(node) | Subcommand::Node(node) | Subcommand::Join(node)) => {
+                Some(&node.store)
+            }
             Some(_) => None,
         }
     }
@@ -70,6 +89,9 @@ impl Options {
 
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(crate) enum Subcommand {
+    /// Runs a member, with settings from flags, environment variables and a file. The same command
+    /// line starts, joins and restarts the member.
+    Serve(NodeOptions),
     /// Runs an initial member of a cluster. The initial members bootstrap the cluster together.
     Node(NodeOptions),
     /// Runs a new member of a running cluster. The member waits until it is added with
@@ -177,16 +199,15 @@ pub(crate) struct AdminOptions {
     pub admin_request: AdminRequest,
 }
 
-/// The options of `kv node` and `kv join`.
+/// The options of `kv serve`, `kv node` and `kv join`.
 #[derive(Clone, Debug, Args)]
-#[command(group = ArgGroup::new("encrypted").args(["tls_listen", "client_listen", "https"]).multiple(true))]
+#[command(
+    group = ArgGroup::new("encrypted").args(["tls_listen", "client_listen", "https"]).multiple(true),
+    mut_arg("client_tls_cert", |flag| flag.requires("encrypted")),
+    mut_arg("cluster", cluster_flag),
+    mut_arg("engine", engine_flag)
+)]
 pub(crate) struct NodeOptions {
-    /// The ID of this member.
-    #[arg(long, value_parser = member_id, required_unless_present = "seeds")]
-    pub id: Option<u64>,
-    /// The data directory.
-    #[arg(long, value_name = "DIR")]
-    pub data: PathBuf,
     /// The address for Redis clients, such as 0.0.0.0:6379.
     #[arg(long, alias = "client", value_name = "ADDR", value_parser = listen_address)]
     pub listen: String,
@@ -194,93 +215,28 @@ pub(crate) struct NodeOptions {
     /// and may then be a loopback address.
     #[arg(long, value_name = "ADDR", value_parser = listen_address, requires = "client_tls_cert")]
     pub tls_listen: Option<String>,
-    /// The address for `kv client`, such as 0.0.0.0:7401. Off by default.
-    #[arg(long, alias = "sessions", value_name = "ADDR", value_parser = listen_address)]
-    pub client_listen: Option<String>,
-    /// The address for the other members, such as 0.0.0.0:7000.
-    #[arg(long, value_name = "ADDR", value_parser = listen_address)]
-    pub peer_listen: String,
-    /// The members and the addresses at which this member reaches them, such as
-    /// 1=10.0.0.1:7000,2=10.0.0.2:7000. May be repeated. An initial member also lists itself.
-    #[arg(
-        long = "peer",
-        alias = "peers",
-        value_name = "ID=ADDR",
-        value_delimiter = ',',
-        required_unless_present = "seeds"
-    )]
-    pub peers: Vec<Peer>,
     #[command(flatten)]
-    pub discovery: DiscoveryOptions,
+    pub member: MemberOptions,
     #[command(flatten)]
-    pub http: Http,
-    #[command(flatten)]
-    pub credentials: Credentials,
-    #[command(flatten)]
-    pub common: MemberOptions,
+    pub store: StoreOptions,
+    /// All flags of `kv serve`, which include those of the library.
+    #[arg(skip)]
+    pub settings: Option<ArgMatches>,
 }
 
 impl NodeOptions {
-    /// Returns the addresses from `--peer`. Validates them strictly, because they bootstrap the
-    /// cluster. An error states the remedy.
-    pub(crate) fn members(&self, joins: bool) -> Result<Peers, Explanation> {
-        let members = unique_peers(&self.peers, "--peer")?;
-        if !joins
-            && let Some(id) = self.id
-            && members.address(id).is_none()
-        {
-            return Err(Explanation::new(format!("--peer does not name this member, {id}")).with_remedy(
+    /// Checks that `--peer` lists this member, as it must for an initial member.
+    pub(crate) fn check_listed(&self) -> Result<(), Explanation> {
+        match self.member.id {
+            Some(id) if !self.member.is_listed() => Err(Explanation::new(format!(
+                "node {id}: --peer does not name this member, {id}"
+            ))
+            .with_remedy(
                 "list an initial member in its own --peer, and a member that was added later starts with \
                  `kv join`",
-            ));
+            )),
+            _ => Ok(()),
         }
-        Ok(members)
-    }
-}
-
-/// Converts the list of the command-line `option` to [`Peers`]. Fails if the list names a member
-/// twice.
-pub(crate) fn unique_peers(listed: &[Peer], option: &str) -> Result<Peers, Explanation> {
-    let mut members = Peers::default();
-    for Peer { id, address } in listed {
-        if let Some(before) = members.address(*id) {
-            return Err(Explanation::new(format!(
-                "{option} names member {id} twice, at {before} and at {address}"
-            ))
-            .with_remedy("name each member once"));
-        }
-        members.set(*id, address);
-    }
-    Ok(members)
-}
-
-/// A member and its address.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Peer {
-    pub id: u64,
-    pub address: String,
-}
-
-impl FromStr for Peer {
-    type Err = &'static str;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        const FORM: &str =
-            "write it as ID=ADDR, such as 1=10.0.0.1:7000, with commas between the members";
-        let (id, address) = text.split_once('=').ok_or(FORM)?;
-        let id = member_id(id)?;
-        let address = address.trim();
-        // A list with another separator would otherwise parse as a single member with an odd
-        // address.
-        if address.is_empty()
-            || address.contains(|sign: char| sign.is_whitespace() || "=;,".contains(sign))
-        {
-            return Err(FORM);
-        }
-        Ok(Self {
-            id,
-            address: address::connect_or_verbatim(address),
-        })
     }
 }
 
@@ -296,6 +252,8 @@ fn deadline(text: &str) -> Result<Duration, String> {
 #[cfg(test)]
 mod tests {
     use clap::ValueEnum;
+    use quorate::transport::Peers;
+    use quorate_service::internal::unique_peers;
 
     use super::*;
     use crate::member::options::EngineChoice;
@@ -337,7 +295,11 @@ mod tests {
         ];
         for form in forms {
             let node = node(1, form).expect("each entry is valid");
-            assert_eq!(node.members(false), Ok(all.clone()), "{form:?}");
+            assert_eq!(
+                unique_peers(&node.member.peers, "--peer"),
+                Ok(all.clone()),
+                "{form:?}"
+            );
         }
     }
 
@@ -355,13 +317,13 @@ mod tests {
             panic!("a node")
         };
         assert_eq!(
-            (node.listen.as_str(), node.peer_listen.as_str()),
-            ("0.0.0.0:6401", "0.0.0.0:7000")
+            (node.listen.as_str(), node.member.peer_listen.as_deref()),
+            ("0.0.0.0:6401", Some("0.0.0.0:7000"))
         );
         assert_eq!(
             (
-                node.common.limits.value_bytes_max,
-                node.common.election_timeout_ms
+                node.store.limits.value_bytes_max,
+                node.store.election_timeout_ms
             ),
             (1 << 20, 2000)
         );
@@ -411,9 +373,8 @@ mod tests {
             let message = node(1, &[wrong]).expect_err(wrong);
             assert!(message.contains("such as 1"), "{wrong}: {message}");
         }
-        let twice = node(1, &["1=a:7000,2=b:7000,2=c:7000"])
-            .expect("each entry is valid")
-            .members(false);
+        let twice = node(1, &["1=a:7000,2=b:7000,2=c:7000"]).expect("each entry is valid");
+        let twice = unique_peers(&twice.member.peers, "--peer");
         assert!(twice.is_err_and(|error| {
             error
                 .cause
@@ -422,12 +383,8 @@ mod tests {
         let others = node(4, &["1=a:7000,2=b:7000"]).expect("each entry is valid");
         assert!(
             others
-                .members(false)
+                .check_listed()
                 .is_err_and(|error| error.cause.contains("does not name this member, 4"))
-        );
-        assert!(
-            others.members(true).is_ok(),
-            "a member that joins is in no list yet"
         );
     }
 }

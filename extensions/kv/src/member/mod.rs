@@ -1,89 +1,46 @@
-//! [`MemberConfig`]: runs a node and its listeners on a dedicated thread.
+//! [`RedisPorts`]: runs a member with its listeners for Redis clients, on a dedicated thread.
 
-mod client_port;
-pub(crate) mod discovery;
-pub(crate) mod http;
 pub(crate) mod options;
-pub(crate) mod ports;
-pub(crate) mod waiting;
 
-use std::error::Error;
 use std::io;
-use std::mem;
-use std::path::PathBuf;
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
 
 use program::Explanation;
-use quorate::client::ClientAccess;
-use quorate::transport::{Peers, TcpListener as PeerListener};
-use quorate::{FileLog, Node, NodeId, StartError};
+use quorate::{Node, NodeId};
+use quorate_service::{
+    BoundMember, Configs, MemberOptions, MemberSetup, Placement, Reloader, State,
+};
+use status_page::PagePassword;
 use tokio::net::{TcpListener, TcpSocket, lookup_host};
 use tokio::runtime;
 use tokio::sync::{oneshot, watch};
-use tokio::time::sleep;
 
 use crate::console;
-use crate::credentials::LoadedCredentials;
-use crate::member::http::Http;
-use crate::member::options::{EngineChoice, MemberOptions};
-use crate::member::waiting::Waiting;
+use crate::member::options::{EngineChoice, StoreOptions};
+use crate::protocol::limits::Limits;
 use crate::server::passwords::Passwords;
 use crate::server::serve;
 use crate::state::store::Store;
 use crate::units::is_loopback;
 
-/// Everything that a member needs to start: its identity, addresses, options and credentials.
-pub(crate) struct MemberConfig {
-    pub id: NodeId,
-    pub common: MemberOptions,
-    /// The data directory. Created if it does not exist.
-    pub data: PathBuf,
-    /// The address for Redis clients.
-    pub listen: String,
-    /// The address for Redis clients with TLS.
-    pub tls_listen: Option<String>,
-    /// The address for `kv client` and `quorate`.
-    pub client_listen: Option<String>,
-    pub http: Http,
-    /// The listener for the other members.
-    pub peer_listener: PeerListener,
-    /// The addresses at which this member reaches the members.
-    pub peers: Peers,
-    /// The initial members. Unused if `joins` is set.
-    pub members: Vec<NodeId>,
-    /// The secret and the certificates of this member.
-    pub credentials: LoadedCredentials,
-    pub clients: ClientAuthentication,
-    /// Whether the member waits to be added to a running cluster, instead of bootstrapping a
-    /// cluster.
-    pub joins: bool,
-    /// The listeners that hold the member's ports until its node has started.
-    pub waiting: Waiting,
-}
-
-/// The passwords and secrets that clients authenticate with. Clones share them, so a reload reaches
-/// all listeners.
-#[derive(Clone)]
-pub(crate) struct ClientAuthentication {
+/// The ports of a member for Redis clients, with their limits and passwords.
+pub(crate) struct RedisPorts {
+    listen: String,
+    tls_listen: Option<String>,
+    limits: Limits,
+    /// The warnings about limits that were lowered.
+    warnings: Vec<String>,
     passwords: Passwords,
-    access: ClientAccess,
+    has_page_password: bool,
 }
 
-impl ClientAuthentication {
-    /// Reads the files, and registers them for reloading. An error names the file and the fault.
-    pub(crate) fn load(
-        options: &MemberOptions,
-        credentials: &LoadedCredentials,
-    ) -> Result<Self, String> {
-        let passwords = options.passwords.load()?;
-        let access = options.client_secrets.load(&credentials.reloader)?;
-        passwords.add_to(&credentials.reloader);
-        Ok(Self {
-            passwords,
-            access: credentials.secure_clients(access),
-        })
-    }
+/// The progress of a process towards its exit.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Phase {
+    Serving,
+    /// A signal has arrived. The members still serve while discovery announces the stop.
+    Leaving,
+    Stopping,
 }
 
 /// A handle to a started member.
@@ -95,48 +52,100 @@ pub(crate) struct RunningMember {
 /// The backlog of `listen`: the number of connections that the system queues until they are
 /// accepted.
 const LISTEN_BACKLOG: u32 = 1024;
-/// Time that clients get to receive their last replies after the node has stopped.
-const DRAIN_TIME: Duration = Duration::from_millis(100);
 
 /// Stops all members of the process when dropped, also on a panic. A process that serves no client
 /// must exit, so that its supervisor notices.
-struct StopOnDrop(watch::Sender<bool>);
+struct StopOnDrop(watch::Sender<Phase>);
 
 impl Drop for StopOnDrop {
     fn drop(&mut self) {
-        self.0.send_replace(true);
+        self.0.send_replace(Phase::Stopping);
     }
 }
 
-impl MemberConfig {
+impl RedisPorts {
+    /// Reads the passwords and the credentials. `configure` may change the library's options. An
+    /// error names the file and the fault.
+    pub(crate) fn load(
+        listen: String,
+        tls_listen: Option<String>,
+        member: MemberOptions,
+        store: &StoreOptions,
+        configure: impl FnOnce(&mut Configs),
+    ) -> Result<(Self, MemberSetup), Explanation> {
+        #[cfg(feature = "__paxos")]
+        if store.lease_drift_ppm.is_some()
+            && member.common.engine == Some(EngineChoice::Paxos.into())
+        {
+            return Err(quorate::StartError::Options {
+                field: "lease_drift_ppm",
+                problem: "is for engines with a leader, which may hold a lease; leave it out",
+            }
+            .into());
+        }
+        let (limits, warnings) = store.limits.effective();
+        let passwords = store.passwords.load()?;
+        let mut configs = store.configs(&limits);
+        configure(&mut configs);
+        // The page uses the same passwords as the port for Redis clients.
+        let known = passwords.clone();
+        let page_password = PagePassword::verified_by(move |given| known.is_known(given));
+        configs.status_page.password = passwords.protect_page().then_some(page_password);
+        configs.status_page.password_option = Some("--requirepass-file".to_owned());
+        let reloader = Reloader::announcing(|message| console::print(message));
+        let mut setup = MemberSetup::load(member, configs, reloader)?;
+        passwords.add_to(setup.credentials.reloader());
+        if let Some(engine) = EngineChoice::default_of_features() {
+            setup.default_engine = engine.into();
+        }
+        setup.own_ports.push(("--listen", listen.clone()));
+        setup
+            .own_ports
+            .extend(tls_listen.clone().map(|address| ("--tls-listen", address)));
+        let ports = Self {
+            listen,
+            tls_listen,
+            limits,
+            warnings,
+            passwords,
+            has_page_password: store.passwords.http_password_file.is_some(),
+        };
+        Ok((ports, setup))
+    }
+
     /// Starts the member, and returns once it serves clients. An error states the cause and the
     /// remedy.
     ///
-    /// The member stops when `stop` is set. A member that fails sets `stop`, so that a cluster in a
-    /// single process stops as a whole.
+    /// The member follows `phase`. A member that ends sets it to [`Phase::Stopping`], so that a
+    /// cluster in a single process stops as a whole.
     pub(crate) async fn start(
         self,
-        stop: watch::Sender<bool>,
+        mut member: BoundMember,
+        phase: watch::Sender<Phase>,
     ) -> Result<RunningMember, Explanation> {
-        let id = self.id;
-        let message = move |error: &(dyn Error + 'static)| {
-            Explanation::of(error).with_context(format!("node {id}"))
-        };
+        let placement = member.placement().await?;
+        let id = placement.id;
+        let of_node = move |error: Explanation| error.with_context(format!("node {id}"));
+        for message in &self.warnings {
+            console::warn(format_args!("node {id}: {message}"));
+        }
+        self.check_open_ports(id, &member).map_err(of_node)?;
+        let admin_command = self.admin_command(&member.setup.options, &placement);
+        member.setup.configs.status_page.admin_command = Some(admin_command);
         let runtime = runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(|error| message(&error))?;
+        let runtime = runtime.map_err(|error| of_node(Explanation::new(error)))?;
         let (serving, served) = oneshot::channel();
         let run = move || {
-            let stopping = StopOnDrop(stop);
-            runtime
-                .block_on(self.run(serving, &stopping.0))
-                .map_err(|error| message(&*error))
+            let phase = StopOnDrop(phase);
+            let outcome = runtime.block_on(self.run(member, serving, &phase.0));
+            outcome.map_err(of_node)
         };
         let thread = thread::Builder::new().name(format!("node-{id}")).spawn(run);
-        let thread = thread.map_err(|error| message(&error))?;
+        let thread = thread.map_err(|error| of_node(Explanation::new(error)))?;
         match served.await {
             Ok(node) => Ok(RunningMember { node, thread }),
             Err(_) => Err(join(thread).err().unwrap_or_else(|| {
-                message(&Explanation::new(
+                of_node(Explanation::new(
                     "the member was stopped before it served clients",
                 ))
             })),
@@ -144,106 +153,66 @@ impl MemberConfig {
     }
 
     /// Starts the node and its listeners, sends the node to `serving`, and serves clients until
-    /// `stop` is set or the node stops.
+    /// `phase` ends that or the node stops.
     async fn run(
-        mut self,
+        self,
+        member: BoundMember,
         serving: oneshot::Sender<Node<Store>>,
-        stop: &watch::Sender<bool>,
-    ) -> Result<(), Box<dyn Error>> {
-        let ClientAuthentication { passwords, access } = self.clients.clone();
-        self.credentials.reloader.set_node(self.id);
-        let credentials_check = self.credentials.health_check();
-        let (limits, warnings) = self.common.limits.effective();
-        for message in &warnings {
-            console::warn(format_args!("node {}: {message}", self.id));
-        }
+        phase: &watch::Sender<Phase>,
+    ) -> Result<(), Explanation> {
         let socket = reserve(&self.listen).await?;
-        let encrypted = match self
-            .tls_listen
-            .as_ref()
-            .zip(self.credentials.client_tls.clone())
-        {
+        let tls = member.setup.credentials.client_tls().cloned();
+        let encrypted = match self.tls_listen.as_ref().zip(tls) {
             Some((address, tls)) => Some((reserve(address).await?, tls)),
             None => None,
         };
-        let page_tls = self.credentials.client_tls.clone();
-        self.check_open_ports(passwords.are_required())?;
-        let admin_command = self.admin_command();
-        let client_address = self.client_listen.clone();
-        let http = self.http.clone();
-        let waiting = mem::take(&mut self.waiting);
-        let node = self.start_node()?;
-        let _credentials_check = node.add_health_check(credentials_check);
-        waiting.close().await;
-        let client_listener = match client_address {
-            Some(address) => {
-                Some(client_port::open(&address, node.clone(), &limits, access).await?)
-            }
-            None => None,
-        };
-        let _pages = http
-            .open(&admin_command, node.clone(), passwords.clone(), page_tls)
-            .await?;
+        let member = member.start(&State::in_memory(Store::default)).await?;
+        let node = member.node().clone();
         let listener = listen(socket)?;
         let encrypted =
             encrypted.map(|(socket, tls)| listen(socket).map(|listener| (listener, tls)));
         let _ = serving.send(node.clone());
-        let mut stopping = stop.subscribe();
-        let mut status = node.watch();
+        let left = async {
+            reached(phase, Phase::Leaving).await;
+            member.prepare_stop().await;
+        };
         let stopped = async {
             tokio::select! {
-                _ = stopping.wait_for(|stopping| *stopping) => {}
-                _ = status.wait_for(|status| status.stopped.is_some()) => {}
+                () = left => {}
+                () = reached(phase, Phase::Stopping) => {}
+                () = member.failed() => {}
             }
         };
+        let encrypted = encrypted.transpose()?;
         let clients = serve(
             listener,
-            encrypted.transpose()?,
-            node.clone(),
-            limits,
-            passwords,
+            encrypted,
+            node,
+            self.limits,
+            self.passwords,
             stopped,
-        )
-        .await?;
-        let cause = node.status().stopped;
-        // The shutdown completes the requests in flight. Their replies then need time to be sent.
-        node.shutdown().await;
-        sleep(DRAIN_TIME).await;
-        drop((clients, client_listener));
-        match cause {
-            Some(cause) => Err(cause.as_ref().into()),
-            None => Ok(()),
-        }
+        );
+        // The connections stay open until they have the replies to the requests in flight.
+        let _connections = clients.await.map_err(Explanation::new)?;
+        member.stop().await
     }
 
     /// Returns the start of the commands that the status page suggests. The reader of the page may
     /// be on another machine.
-    fn admin_command(&self) -> String {
-        let (program, address) = match &self.client_listen {
-            Some(address)
-                if self
-                    .common
-                    .client_secrets
-                    .client_admin_secret_file
-                    .is_some() =>
-            {
-                ("quorate", address)
-            }
+    fn admin_command(&self, options: &MemberOptions, placement: &Placement) -> String {
+        let has_admin_secret = options
+            .common
+            .client_secrets
+            .client_admin_secret_file
+            .is_some();
+        let (program, address) = match &options.client_listen {
+            Some(address) if has_admin_secret => ("quorate", address),
             _ => ("kv admin", &self.listen),
         };
-        let own_address = self
-            .peers
-            .address(self.id)
-            .and_then(|address| address.rsplit_once(':'));
-        match address.rsplit_once(':') {
-            Some(("0.0.0.0" | "[::]", port)) => {
-                format!(
-                    "{program} --endpoint {}:{port}",
-                    own_address.map_or("127.0.0.1", |(host, _)| host)
-                )
-            }
-            _ => format!("{program} --endpoint {address}"),
-        }
+        format!(
+            "{program} --endpoint {}",
+            placement.reachable_address(address)
+        )
     }
 
     /// Warns about ports that other machines can reach without authentication.
@@ -252,9 +221,11 @@ impl MemberConfig {
     /// If clients need a password or secret on some port while another port is open. That includes
     /// the peer port, where a client could impersonate a member. If clients need neither, as in
     /// version 0.1.0, an open port causes only a warning.
-    fn check_open_ports(&self, requires_password: bool) -> Result<(), Explanation> {
-        let requires_secret = self.common.client_secrets.are_required();
-        let peers = self.peer_listener.local_addr().to_string();
+    fn check_open_ports(&self, id: NodeId, member: &BoundMember) -> Result<(), Explanation> {
+        let options = &member.setup.options;
+        let requires_password = self.passwords.are_required();
+        let requires_secret = options.common.client_secrets.are_required();
+        let peers = member.peer_address().to_string();
         let open_password_port =
             |address| open_port(address, requires_password, "--requirepass-file");
         let mut open: Vec<_> = [Some(&self.listen), self.tls_listen.as_ref()]
@@ -263,17 +234,17 @@ impl MemberConfig {
             .collect();
         open.extend(open_port(
             Some(&peers),
-            self.credentials.are_required(),
+            member.setup.credentials.are_required(),
             "--secret-file",
         ));
         // The libraries log their own warnings about these ports.
         let mut library_ports = Vec::new();
-        if self.common.passwords.http_password_file.is_none() {
-            library_ports.extend(open_password_port(self.http.address.as_ref()));
-            library_ports.extend(open_password_port(self.http.https.as_ref()));
+        if !self.has_page_password {
+            library_ports.extend(open_password_port(options.page.http.as_ref()));
+            library_ports.extend(open_password_port(options.page.https.as_ref()));
         }
         library_ports.extend(open_port(
-            self.client_listen.as_ref(),
+            options.client_listen.as_ref(),
             requires_secret,
             "--client-secret-file",
         ));
@@ -289,66 +260,18 @@ impl MemberConfig {
         options.dedup();
         if !addresses.is_empty() {
             console::warn(format_args!(
-                "node {}: any client that reaches {} can change all data: set {}, or restrict access with a firewall",
-                self.id,
+                "node {id}: any client that reaches {} can change all data: set {}, or restrict access with a firewall",
                 addresses.join(" or "),
                 options.join(" and ")
             ));
         }
         Ok(())
     }
+}
 
-    /// Builds and starts the node.
-    fn start_node(self) -> Result<Node<Store>, StartError> {
-        let config = self.common.node_config();
-        let log = self.common.log_config();
-        let builder = Node::builder(self.common.cluster, self.id, self.members, Store::default())
-            .config(config)
-            .storage(FileLog::open_with_config(&self.data, log)?)
-            .transport(
-                self.credentials
-                    .secure(self.peer_listener.with_peers(self.id, self.peers)),
-            );
-        let builder = if self.joins { builder.join() } else { builder };
-        let lease_drift_ppm_max = self.common.lease_drift_ppm;
-        let is_new = builder.engine_of_log()?.is_none();
-        // Without a choice, an existing log keeps its engine.
-        let engine = match self.common.engine {
-            None if is_new => EngineChoice::default_of_features(),
-            chosen => chosen,
-        };
-        match engine {
-            None => builder.start(),
-            #[cfg(feature = "__raft")]
-            Some(EngineChoice::Raft) => {
-                let options =
-                    quorate::config::RaftConfig::default().lease_drift_ppm_max(lease_drift_ppm_max);
-                builder
-                    .engine::<quorate::Raft>()
-                    .engine_options(options)
-                    .start()
-            }
-            #[cfg(feature = "__multi-paxos")]
-            Some(EngineChoice::MultiPaxos) => {
-                let options = quorate::config::MultiPaxosConfig::default()
-                    .lease_drift_ppm_max(lease_drift_ppm_max);
-                builder
-                    .engine::<quorate::MultiPaxos>()
-                    .engine_options(options)
-                    .start()
-            }
-            #[cfg(feature = "__paxos")]
-            Some(EngineChoice::Paxos) if lease_drift_ppm_max.is_some() => {
-                let problem = "is for engines with a leader, which may hold a lease; leave it out";
-                Err(StartError::Options {
-                    field: "lease_drift_ppm",
-                    problem,
-                })
-            }
-            #[cfg(feature = "__paxos")]
-            Some(EngineChoice::Paxos) => builder.engine::<quorate::Paxos>().start(),
-        }
-    }
+/// Waits until `phase` is at least `awaited`.
+pub(crate) async fn reached(phase: &watch::Sender<Phase>, awaited: Phase) {
+    let _ = phase.subscribe().wait_for(|phase| *phase >= awaited).await;
 }
 
 impl RunningMember {
@@ -421,12 +344,15 @@ mod tests {
 
     #[test]
     fn member_thread_panic_stops_other_members() {
-        let (stop, stopping) = watch::channel(false);
+        let (stop, stopping) = watch::channel(Phase::Serving);
         let ended = thread::spawn(move || {
             let _stopping = StopOnDrop(stop);
             panic!("on purpose");
         });
         assert!(ended.join().is_err());
-        assert!(*stopping.borrow(), "a process that serves nobody must end");
+        assert!(
+            *stopping.borrow() == Phase::Stopping,
+            "a process that serves nobody must end"
+        );
     }
 }

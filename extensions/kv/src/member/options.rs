@@ -1,13 +1,13 @@
-//! [`MemberOptions`]: the command-line options that configure a member's node, log and ports.
+//! [`StoreOptions`]: the flags that kv adds to those of every member.
 
 use std::time::Duration;
 
-use clap::{Args, ValueEnum};
+use clap::builder::{EnumValueParser, TypedValueParser};
+use clap::{Arg, Args, ValueEnum, value_parser};
 use program::LogOptions;
-use quorate::NodeConfig;
-use quorate::config::{FileLogConfig, LeaderPlacement, RecoveryMode};
+use quorate::config::LeaderPlacement;
+use quorate_service::{Configs, Engine};
 
-use crate::member::client_port::ClientSecrets;
 use crate::protocol::limits::Limits;
 use crate::server::passwords::PasswordOptions;
 use crate::units::{bytes, milliseconds, name, seconds};
@@ -31,28 +31,44 @@ impl EngineChoice {
     }
 }
 
-/// The options that apply to every member, whether it runs alone or in a 3-node process.
+impl From<EngineChoice> for Engine {
+    fn from(choice: EngineChoice) -> Self {
+        match choice {
+            #[cfg(feature = "__raft")]
+            EngineChoice::Raft => Self::Raft,
+            #[cfg(feature = "__multi-paxos")]
+            EngineChoice::MultiPaxos => Self::MultiPaxos,
+            #[cfg(feature = "__paxos")]
+            EngineChoice::Paxos => Self::Paxos,
+        }
+    }
+}
+
+/// Limits `--engine` to the engines of kv's own features.
+pub(crate) fn engine_flag(flag: Arg) -> Arg {
+    flag.value_parser(EnumValueParser::<EngineChoice>::new().map(Engine::from))
+        .help("The consensus engine. By default the engine of the log, or for a new log the last of the possible values")
+}
+
+/// Gives `--cluster` its default. The module `cluster_name` parses the name.
+pub(crate) fn cluster_flag(flag: Arg) -> Arg {
+    flag.required(false)
+        .default_value("kv")
+        .value_parser(value_parser!(String))
+}
+
+/// kv's own flags for every member, whether it runs alone or in a three-node process.
 #[derive(Clone, Debug, Args)]
-pub(crate) struct MemberOptions {
-    /// The consensus engine. By default the engine of the log, or for a new log the last of the
-    /// possible values.
-    #[arg(long, value_enum, ignore_case = true)]
-    pub engine: Option<EngineChoice>,
+#[command(next_help_heading = "Leadership and scrub")]
+pub(crate) struct StoreOptions {
     /// Lets a leader serve queries at the read level LEASE locally. The value bounds the clock
     /// drift between any 2 members, in parts per million; 1000 is ample. The same on every member.
     /// Without this option, such a query contacts a majority.
     #[arg(long, value_name = "PPM", requires = "engine")]
     pub lease_drift_ppm: Option<u32>,
-    /// The cluster's name. Nodes of different clusters reject each other.
-    #[arg(long, default_value = "kv", value_name = "NAME")]
-    pub cluster: String,
     /// The maximum election timeout. The minimum is half of it. The same on every member.
     #[arg(long, default_value_t = 2000, value_name = "MS", value_parser = election_timeout)]
     pub election_timeout_ms: u64,
-    /// This member's zone, for --preferred-zone. With --seeds, the voters are spread over the
-    /// zones.
-    #[arg(long, value_name = "NAME", value_parser = name)]
-    pub zone: Option<String>,
     /// The zone that should have the leader. The same on every member.
     #[arg(long, value_name = "NAME", value_parser = name)]
     pub preferred_zone: Option<String>,
@@ -64,16 +80,6 @@ pub(crate) struct MemberOptions {
     /// writes are quickest. The same on every member.
     #[arg(long, default_value = "rank", value_name = "RULE", value_parser = |text: &str| text.trim().parse::<LeaderPlacement>())]
     pub leader_placement: LeaderPlacement,
-    /// Quarantines a damaged log and rejoins the cluster. The member does not vote until it has
-    /// been readmitted and has caught up. Without this option, a member with a damaged log does not
-    /// start.
-    #[arg(long, alias = "quarantine")]
-    pub rejoin_if_damaged: bool,
-    /// Confirms that the data directory was copied or moved here, that it has the member's newest
-    /// state, and that the original will never be used again. Not for a backup if the member has
-    /// run since: the backup lacks its later votes and acknowledgements.
-    #[arg(long, alias = "moved", conflicts_with = "rejoin_if_damaged")]
-    pub accept_moved_data: bool,
     /// The bytes per second that the scrub reads to find damage in the log and the snapshot. 0
     /// disables the scrub.
     #[arg(long, default_value = "8MiB", value_name = "BYTES", value_parser = bytes)]
@@ -84,42 +90,41 @@ pub(crate) struct MemberOptions {
     #[command(flatten)]
     pub passwords: PasswordOptions,
     #[command(flatten)]
-    pub client_secrets: ClientSecrets,
-    #[command(flatten)]
     pub limits: Limits,
-    #[command(flatten)]
+    #[command(flatten, next_help_heading = "Logging")]
     pub log: LogOptions,
 }
 
-impl MemberOptions {
-    /// Returns the configuration of the log.
-    pub(crate) fn log_config(&self) -> FileLogConfig {
-        let confirmed = match (self.rejoin_if_damaged, self.accept_moved_data) {
-            (true, _) => RecoveryMode::Quarantine,
-            (_, true) => RecoveryMode::AcceptMoved,
-            _ => RecoveryMode::Strict,
-        };
-        FileLogConfig::default()
-            .confirmed(confirmed)
-            .scrub_bytes_per_second(self.scrub_rate as u64)
-            .scrub_interval(Duration::from_secs(self.scrub_interval))
-    }
-
-    /// Returns the configuration of the node. The request deadline is longer than an election.
-    pub(crate) fn node_config(&self) -> NodeConfig {
+impl StoreOptions {
+    /// Returns the library's options for these flags and the effective `limits`. The request
+    /// deadline is longer than an election.
+    pub(crate) fn configs(&self, limits: &Limits) -> Configs {
+        let mut configs = Configs::default();
         let election_timeout_max = Duration::from_millis(self.election_timeout_ms);
-        let mut config = NodeConfig::default();
-        let request_deadline = config.request_deadline.max(election_timeout_max * 5 / 2);
-        if let Some(zone) = &self.zone {
-            config = config.zone(zone);
-        }
-        config
+        let request_deadline = configs
+            .node
+            .request_deadline
+            .max(election_timeout_max * 5 / 2);
+        configs.node = configs
+            .node
             .preferred_zone(self.preferred_zone.clone())
             .leader_priority(self.leader_priority)
             .leader_placement(self.leader_placement)
             .election_timeout_max(election_timeout_max)
             .election_timeout_min(election_timeout_max / 2)
-            .request_deadline(request_deadline)
+            .request_deadline(request_deadline);
+        configs.log.scrub_bytes_per_second = self.scrub_rate as u64;
+        configs.log.scrub_interval = Duration::from_secs(self.scrub_interval);
+        configs.client_port.connections_max = limits.connections_max;
+        #[cfg(feature = "__raft")]
+        {
+            configs.raft.lease_drift_ppm_max = self.lease_drift_ppm;
+        }
+        #[cfg(feature = "__multi-paxos")]
+        {
+            configs.multi_paxos.lease_drift_ppm_max = self.lease_drift_ppm;
+        }
+        configs
     }
 }
 

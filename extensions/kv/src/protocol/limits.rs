@@ -9,6 +9,7 @@ use crate::units::bytes;
 
 /// The limits of a member, as command-line options.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Args)]
+#[command(next_help_heading = "Limits")]
 pub(crate) struct Limits {
     /// Maximum size of a key, in bytes.
     #[arg(long, default_value_t = Self::default().key_bytes_max, value_name = "BYTES", value_parser = positive_bytes)]

@@ -7,7 +7,6 @@
 mod backlog;
 mod close_reason;
 mod connection;
-pub(crate) mod handshake;
 mod info;
 mod info_keyspace;
 mod input_charge;
@@ -31,6 +30,7 @@ use credentials::internal::{
 use credentials::{ByteStream, RefusalLog};
 use quorate::Node;
 use quorate::client::enable_keepalive;
+use quorate_service::internal::{ListenerTls, throttled};
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync;
@@ -38,12 +38,10 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::console;
-use crate::credentials::ListenerTls;
 use crate::protocol::limits::Limits;
 use crate::server::backlog::Backlog;
 use crate::server::close_reason::CloseReason;
 use crate::server::connection::{Connection, close};
-use crate::server::handshake::throttled;
 use crate::server::passwords::Passwords;
 use crate::server::session::Session;
 use crate::state::store::Store;

@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use credentials::internal::{PasswordFile, PasswordFormat, PasswordList};
 use quorate::client::Permission;
-
-use crate::reload::Reloader;
+use quorate_service::Reloader;
 
 /// The command-line options for passwords.
 #[derive(Clone, Default, Debug, Args)]
+#[command(next_help_heading = "Passwords")]
 pub(crate) struct PasswordOptions {
     /// The password for Redis clients. Other users of this machine can see a command line; prefer
     /// --requirepass-file.

@@ -5,21 +5,20 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use consensus_api::internal::lock;
 use credentials::{Secret, printable};
+use program::{Explanation, signals};
 use quorate::NodeId;
 use quorate::health::{Condition, Findings, ProblemKind};
-use tokio::signal::unix::{SignalKind, signal};
-
-use crate::console;
 
 /// The reloadable credentials of a member. Clones share them.
 ///
 /// Each credential is reloaded independently. A failure is a health problem until the next
 /// successful reload, because the next start would read the same file.
-#[derive(Clone, Default)]
-pub(crate) struct Reloader(Arc<Shared>);
+#[derive(Clone)]
+pub struct Reloader(Arc<Shared>);
 
-#[derive(Default)]
 struct Shared {
+    /// Tells the operator about a successful reload.
+    announce: fn(&str),
     /// Unset while discovery has not assigned an ID.
     node: OnceLock<NodeId>,
     credentials: Mutex<Vec<(&'static str, Box<Reload>)>>,
@@ -31,9 +30,27 @@ struct Shared {
 /// Reloads a credential. Returns the message for the operator.
 type Reload = dyn Fn() -> Result<String, String> + Send;
 
+/// Logs successful reloads.
+impl Default for Reloader {
+    fn default() -> Self {
+        Self::announcing(|message| tracing::info!("{message}"))
+    }
+}
+
 impl Reloader {
-    /// Adds a credential. `subject` names it in the message about a failure.
-    pub(crate) fn add(
+    /// Creates a reloader that passes the message about each successful reload to `announce`.
+    pub fn announcing(announce: fn(&str)) -> Self {
+        Self(Arc::new(Shared {
+            announce,
+            node: OnceLock::new(),
+            credentials: Mutex::default(),
+            failures: Mutex::default(),
+        }))
+    }
+
+    /// Adds a credential. `subject` names it in the message about a failure. `reload` returns the
+    /// message for the operator, and must keep the previous credential if it fails.
+    pub fn add(
         &self,
         subject: &'static str,
         reload: impl Fn() -> Result<String, String> + Send + 'static,
@@ -42,7 +59,7 @@ impl Reloader {
     }
 
     /// Adds the secret of the command-line `option`.
-    pub(crate) fn add_secret(&self, option: &'static str, secret: Secret) {
+    pub fn add_secret(&self, option: &'static str, secret: Secret) {
         self.add(option, move || {
             secret.reload().map_err(|error| error.to_string())?;
             Ok(format!(
@@ -66,9 +83,8 @@ impl Reloader {
 
     /// Spawns a task that reloads all credentials on every SIGHUP. Fails if the signal handler
     /// cannot be installed.
-    pub(crate) fn reload_on_sighup(&self) -> Result<(), String> {
-        let mut hangups = signal(SignalKind::hangup())
-            .map_err(|error| format!("cannot install a signal handler: {error}"))?;
+    pub fn reload_on_sighup(&self) -> Result<(), Explanation> {
+        let mut hangups = signals::hangups()?;
         let reloader = self.clone();
         tokio::spawn(async move {
             while hangups.recv().await.is_some() {
@@ -85,20 +101,21 @@ impl Reloader {
             .get()
             .map(|id| format!("node {id}: "))
             .unwrap_or_default();
+        let announce = self.0.announce;
         let credentials = lock(&self.0.credentials);
         if credentials.is_empty() {
-            console::print(format_args!(
+            announce(&format!(
                 "{node}there are no certificates, secrets or password files to reload"
             ));
         }
         let mut failures = Vec::new();
         for (subject, reload) in credentials.iter() {
             match reload().map_err(|error| printable(&error)) {
-                Ok(message) => console::print(format_args!("{node}{message}")),
+                Ok(message) => announce(&format!("{node}{message}")),
                 Err(error) => {
-                    console::warn(format_args!(
+                    tracing::warn!(
                         "{node}for {subject}: {error}; it keeps the previous credentials"
-                    ));
+                    );
                     let cause = format!("the reload for {subject} failed: {error}");
                     let remedy =
                         "correct the file, and send SIGHUP again before the member restarts";

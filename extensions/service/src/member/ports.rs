@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use program::Explanation;
 use tokio::net::lookup_host;
 
-/// Fails if 2 of the `listeners` cannot both be open. Each listener is an option and its address.
+/// Fails if two of the `listeners` cannot both be open. Each listener is an option and its address.
 /// The error names both options.
 pub(crate) async fn check_distinct(
     listeners: impl IntoIterator<Item = (&str, String)>,

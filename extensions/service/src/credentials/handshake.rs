@@ -1,4 +1,4 @@
-//! Throttles TLS handshakes, which run on the same thread as the node.
+//! Throttles TLS handshakes, which may run on the same thread as the node.
 //!
 //! A signature with a long RSA key takes milliseconds. Without throttling, 1,000 clients that
 //! connect at once would delay heartbeats.
@@ -12,7 +12,7 @@ use tokio::task::yield_now;
 
 /// Runs `handshake`. Before each poll, acquires `lock` and yields, so that other ready tasks run
 /// between any two handshake steps.
-pub(crate) async fn throttled<F: Future>(lock: &Mutex<()>, handshake: F) -> F::Output {
+pub async fn throttled<F: Future>(lock: &Mutex<()>, handshake: F) -> F::Output {
     let mut handshake = pin!(handshake);
     loop {
         let mut guard = Some(lock.lock().await);

@@ -1,28 +1,30 @@
 //! [`Credentials`]: the optional shared secret and certificates with which members authenticate
 //! each other, and the certificate for clients.
 
-use std::path::{Path, PathBuf};
-#[cfg(not(feature = "tls"))]
-use std::{future::Ready, io};
+mod client_secrets;
+pub(crate) mod handshake;
+mod reload;
+pub(crate) mod tls;
+
+use std::path::PathBuf;
 
 use clap::Args;
+use program::Explanation;
 use quorate::Tcp;
-#[cfg(not(feature = "tls"))]
-use quorate::client::Permission;
 use quorate::client::{ClientAccess, Secret};
 use quorate::health::Findings;
-#[cfg(not(feature = "tls"))]
-use quorate::transport::Address;
 #[cfg(feature = "tls")]
 use quorate::transport::{Tls, TransportError};
-#[cfg(not(feature = "tls"))]
-use tokio::net::TcpStream;
 
-use crate::reload::Reloader;
+pub use self::client_secrets::ClientSecretOptions;
+pub use self::reload::Reloader;
+use self::tls::ListenerTls;
 
-/// The command-line options for credentials.
-#[derive(Clone, Debug, Args)]
-pub(crate) struct Credentials {
+/// The flags for the members' credentials, and for the certificate that clients see.
+#[derive(Clone, Default, Debug, Args)]
+#[command(next_help_heading = "TLS and the members' secret")]
+#[non_exhaustive]
+pub struct CredentialOptions {
     /// This member's PEM certificate, for the name node-ID.CLUSTER.quorate. Enables TLS between
     /// members.
     #[arg(long, value_name = "FILE", requires_all = ["tls_key", "tls_ca"])]
@@ -46,7 +48,7 @@ pub(crate) struct Credentials {
     /// The PEM certificate for clients, for the name or IP address at which they reach this member.
     /// With it, --client-listen accepts only TLS. May be the file of --tls-cert, if that
     /// certificate also has this name. SIGHUP reloads the file.
-    #[arg(long, value_name = "FILE", requires_all = ["client_tls_key", "encrypted"])]
+    #[arg(long, value_name = "FILE", requires = "client_tls_key")]
     pub client_tls_cert: Option<PathBuf>,
     /// The private key of --client-tls-cert.
     #[arg(long, value_name = "FILE", requires = "client_tls_cert")]
@@ -57,77 +59,22 @@ pub(crate) struct Credentials {
     pub client_tls_issuer: Option<PathBuf>,
 }
 
-/// The loaded credentials of a member.
-#[derive(Clone, Default, Debug)]
-pub(crate) struct LoadedCredentials {
+/// The loaded credentials of a member. Clones share them, so a reload reaches all ports.
+#[derive(Clone, Debug)]
+pub struct Credentials {
     /// The secret that the members share.
-    pub secret: Option<Secret>,
+    pub(crate) secret: Option<Secret>,
     #[cfg(feature = "tls")]
     tls: Option<Tls>,
-    /// The TLS configuration of the ports for clients.
-    pub client_tls: Option<ListenerTls>,
-    /// Reloads these credentials, and the passwords and secrets for clients.
-    pub reloader: Reloader,
+    client_tls: Option<ListenerTls>,
+    reloader: Reloader,
 }
 
-#[cfg(feature = "tls")]
-pub(crate) use quorate::client::{ClientTls, ListenerTls};
-
-/// An uninhabited placeholder for `quorate::client::ListenerTls`, in builds without the feature
-/// `tls`.
-#[cfg(not(feature = "tls"))]
-#[derive(Clone, Debug)]
-pub(crate) enum ListenerTls {}
-
-#[cfg(not(feature = "tls"))]
-impl ListenerTls {
-    pub(crate) fn accept(
-        &self,
-        _: TcpStream,
-    ) -> Ready<io::Result<(TcpStream, Option<Permission>)>> {
-        match *self {}
-    }
-
-    pub(crate) const fn check_health(&self, _: &mut Findings) {
-        match *self {}
-    }
-
-    pub(crate) fn accept_http(self, _: TcpStream) -> Ready<io::Result<TcpStream>> {
-        match self {}
-    }
-}
-
-/// An uninhabited placeholder for `quorate::client::ClientTls`, in builds without the feature
-/// `tls`.
-#[cfg(not(feature = "tls"))]
-#[derive(Clone, Debug)]
-pub(crate) enum ClientTls {}
-
-#[cfg(not(feature = "tls"))]
-impl ClientTls {
-    pub(crate) fn connect(&self, _: TcpStream, _: &Address) -> Ready<Result<TcpStream, String>> {
-        match *self {}
-    }
-}
-
-/// Returns a client's TLS configuration that trusts the CA certificate in the file `authority`.
-/// Fails if the file is invalid, or if this build has no TLS.
-pub(crate) fn client_tls_from(authority: &Path) -> Result<ClientTls, String> {
-    #[cfg(feature = "tls")]
-    return ClientTls::from_file(authority).map_err(|error| error.to_string());
-    #[cfg(not(feature = "tls"))]
-    Err(format!(
-        "this kv was built without TLS, and cannot use {}",
-        authority.display()
-    ))
-}
-
-impl Credentials {
-    /// Reads the files. An error names the file and the fault.
-    pub(crate) fn load(&self) -> Result<LoadedCredentials, String> {
+impl CredentialOptions {
+    /// Reads the files, and adds them to `reloader`. An error names the file and the fault.
+    pub fn load(&self, reloader: Reloader) -> Result<Credentials, Explanation> {
         let secret = self.secret_file.as_ref().map(Secret::from_file).transpose();
         let secret = secret.map_err(|error| error.to_string())?;
-        let reloader = Reloader::default();
         if let Some(secret) = &secret {
             reloader.add_secret("--secret-file", secret.clone());
         }
@@ -139,7 +86,7 @@ impl Credentials {
             let client_tls = self
                 .load_client_tls(&reloader)
                 .map_err(|error| error.to_string())?;
-            Ok(LoadedCredentials {
+            Ok(Credentials {
                 secret,
                 tls,
                 client_tls,
@@ -154,20 +101,21 @@ impl Credentials {
         .into_iter()
         .find(|(_, file)| file.is_some())
         {
-            None => Ok(LoadedCredentials {
+            None => Ok(Credentials {
                 secret,
                 client_tls: None,
                 reloader,
             }),
-            Some((option, _)) => Err(format!(
-                "this kv was built without TLS; build it with the feature tls, or leave {option} out"
-            )),
+            Some((option, _)) => Err(Explanation::new("this program was built without TLS")
+                .with_remedy(format!(
+                    "build it with the feature tls, or leave {option} out"
+                ))),
         }
     }
 }
 
 #[cfg(feature = "tls")]
-impl Credentials {
+impl CredentialOptions {
     fn load_member_tls(&self, reloader: &Reloader) -> Result<Option<Tls>, TransportError> {
         let (Some(certificate), Some(key), Some(authority)) =
             (&self.tls_cert, &self.tls_key, &self.tls_ca)
@@ -217,9 +165,19 @@ fn add_certificate(
     });
 }
 
-impl LoadedCredentials {
+impl Credentials {
+    /// Returns the TLS configuration of the ports for clients.
+    pub const fn client_tls(&self) -> Option<&ListenerTls> {
+        self.client_tls.as_ref()
+    }
+
+    /// Returns the reloader of these credentials. Add the program's own secrets to it.
+    pub const fn reloader(&self) -> &Reloader {
+        &self.reloader
+    }
+
     /// Returns whether peers must authenticate.
-    pub(crate) const fn are_required(&self) -> bool {
+    pub const fn are_required(&self) -> bool {
         #[cfg(feature = "tls")]
         if self.tls.is_some() {
             return true;
@@ -228,9 +186,9 @@ impl LoadedCredentials {
     }
 
     /// Adds the secret and the certificates to `transport`.
-    pub(crate) fn secure(self, mut transport: Tcp) -> Tcp {
-        if let Some(secret) = self.secret {
-            transport = transport.with_secret(secret);
+    pub fn secure(&self, mut transport: Tcp) -> Tcp {
+        if let Some(secret) = &self.secret {
+            transport = transport.with_secret(secret.clone());
         }
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
@@ -240,7 +198,7 @@ impl LoadedCredentials {
     }
 
     /// Adds TLS to `access`, if there is a certificate for clients.
-    pub(crate) fn secure_clients(&self, access: ClientAccess) -> ClientAccess {
+    pub fn secure_clients(&self, access: ClientAccess) -> ClientAccess {
         match &self.client_tls {
             None => access,
             #[cfg(feature = "tls")]
@@ -252,7 +210,7 @@ impl LoadedCredentials {
 
     /// Returns the health check that reports failed reloads and the certificate for clients. The
     /// transport reports its own certificates.
-    pub(crate) fn health_check(&self) -> impl Fn(&mut Findings) + Send + Sync + use<> {
+    pub fn health_check(&self) -> impl Fn(&mut Findings) + Send + Sync + use<> {
         let reloader = self.reloader.clone();
         let client_tls = self.client_tls.clone();
         move |findings| {

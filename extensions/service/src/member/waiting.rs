@@ -5,14 +5,14 @@
 use std::sync::{Arc, OnceLock};
 
 use program::Explanation;
-use quorate::client::WaitingListener;
+use quorate::client::{ClientAccess, WaitingListener};
 use quorate_discovery::Discovery;
-use status_page::{MetricsText, StatusPage};
+use status_page::{StatusPage, StatusPageConfig};
 use tokio::net::TcpListener;
 
-use crate::credentials::LoadedCredentials;
-use crate::member::ClientAuthentication;
-use crate::member::http::Http;
+use crate::credentials::Credentials;
+use crate::member::options::MemberOptions;
+use crate::member::page::open_error;
 
 /// The status pages and the client port of a machine that has no node yet. They say what the
 /// machine waits for.
@@ -27,42 +27,26 @@ pub(crate) struct Waiting {
 impl Waiting {
     /// Opens the configured listeners. An error states the cause and the remedy.
     pub(crate) async fn open(
-        cluster: &str,
-        http: &Http,
-        client_listen: Option<&str>,
-        credentials: &LoadedCredentials,
-        clients: &ClientAuthentication,
+        options: &MemberOptions,
+        page: StatusPageConfig,
+        credentials: &Credentials,
+        access: ClientAccess,
     ) -> Result<Self, Explanation> {
         let mut waiting = Self::default();
+        let cluster = &options.common.cluster;
         let discovery = waiting.discovery.clone();
-        let reason = move || {
-            match discovery.get().map(Discovery::waiting_for) {
-            None => "This machine waits for DNS: it needs the seeds' addresses to determine its own address."
-                .to_owned(),
-            Some(Some(reason)) => format!("This machine waits to join its cluster: {reason}."),
-            Some(None) => "This machine starts its node, and reads its log.".to_owned(),
-        }
-        };
+        let reason = move || reason(discovery.get());
         let discovery = waiting.discovery.clone();
-        let metrics = MetricsText::new(move || {
-            discovery
-                .get()
-                .map(Discovery::metrics_text)
-                .unwrap_or_default()
-        });
-        for (address, config) in
-            http.listeners(clients.passwords.clone(), credentials.client_tls.clone())
-        {
-            let page = config
-                .metrics(Some(metrics.clone()))
-                .open_waiting(&address, cluster, reason.clone())
-                .await;
-            waiting
-                .pages
-                .push(page.map_err(|error| Http::open_error(&address, &error))?);
+        let gossip = move || discovery.get().cloned();
+        let listeners = options
+            .page
+            .listeners(page, credentials.client_tls(), gossip);
+        for (address, config) in listeners {
+            let page = config.open_waiting(&address, cluster, reason.clone()).await;
+            let page = page.map_err(|error| open_error(&address, &error))?;
+            waiting.pages.push(page);
         }
-        if let Some(address) = client_listen {
-            let access = clients.access.clone();
+        if let Some(address) = &options.client_listen {
             let listener = TcpListener::bind(address).await;
             let clients = listener
                 .and_then(|listener| WaitingListener::serve(listener, cluster, access, reason));
@@ -87,5 +71,15 @@ impl Waiting {
         if let Some(clients) = self.clients {
             clients.close().await;
         }
+    }
+}
+
+/// Returns the sentence that says what the machine waits for.
+fn reason(discovery: Option<&Discovery>) -> String {
+    match discovery.map(Discovery::waiting_for) {
+        None => "This machine waits for DNS: it needs the seeds' addresses to determine its own address."
+            .to_owned(),
+        Some(Some(reason)) => format!("This machine waits to join its cluster: {reason}."),
+        Some(None) => "This machine starts its node, and reads its log.".to_owned(),
     }
 }

@@ -1,0 +1,5 @@
+//! Items that only quorate's own crates use. They may change in any release.
+
+pub use crate::credentials::handshake::throttled;
+pub use crate::credentials::tls::ListenerTls;
+pub use crate::member::peer::{member_id, unique_peers};

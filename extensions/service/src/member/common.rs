@@ -1,0 +1,74 @@
+//! [`CommonOptions`]: the flags of a member that do not depend on its ID and its addresses.
+
+use clap::Args;
+use quorate::config::RecoveryMode;
+
+use crate::configs::Configs;
+use crate::credentials::ClientSecretOptions;
+use crate::engine::Engine;
+
+/// The flags that apply to every member, whether it runs alone or with others in one process.
+#[derive(Clone, Debug, Args)]
+#[command(next_help_heading = "Cluster")]
+#[non_exhaustive]
+pub struct CommonOptions {
+    /// The cluster's name. Nodes of different clusters reject each other.
+    #[arg(long, value_name = "NAME", value_parser = name)]
+    pub cluster: String,
+    /// The consensus engine of a new cluster, the same on every member. An existing log keeps its
+    /// engine.
+    #[arg(long, value_enum, ignore_case = true)]
+    pub engine: Option<Engine>,
+    /// This member's zone, for the placement of the leader. With --seeds, the voters are spread
+    /// over the zones.
+    #[arg(long, value_name = "NAME", value_parser = name)]
+    pub zone: Option<String>,
+    /// Labels of this member, which all members can read, such as rack=4,role=reports.
+    #[arg(long = "label", alias = "labels", value_name = "KEY=VALUE", value_delimiter = ',', value_parser = label)]
+    pub labels: Vec<(String, String)>,
+    /// Quarantines a damaged log and rejoins the cluster. The member does not vote until it has
+    /// been readmitted and has caught up. Without this option, a member with a damaged log does not
+    /// start.
+    #[arg(long, alias = "quarantine", help_heading = "Recovery")]
+    pub rejoin_if_damaged: bool,
+    /// Confirms that the data directory was copied or moved here, that it has the member's newest
+    /// state, and that the original will never be used again. Not for a backup if the member has
+    /// run since: the backup lacks its later votes and acknowledgements.
+    #[arg(
+        long,
+        alias = "moved",
+        conflicts_with = "rejoin_if_damaged",
+        help_heading = "Recovery"
+    )]
+    pub accept_moved_data: bool,
+    /// The secrets of the client port.
+    #[command(flatten)]
+    pub client_secrets: ClientSecretOptions,
+}
+
+impl CommonOptions {
+    /// Sets the library's options that these flags stand for.
+    pub(crate) fn apply_to(&self, configs: &mut Configs) {
+        configs.node.labels.extend(self.labels.iter().cloned());
+        if let Some(zone) = &self.zone {
+            configs.node = configs.node.clone().zone(zone);
+        }
+        if self.rejoin_if_damaged {
+            configs.log.confirmed = RecoveryMode::Quarantine;
+        } else if self.accept_moved_data {
+            configs.log.confirmed = RecoveryMode::AcceptMoved;
+        }
+    }
+}
+
+#[allow(clippy::unnecessary_wraps, reason = "the signature of a value parser")]
+fn name(text: &str) -> Result<String, String> {
+    Ok(program::name::parse(text))
+}
+
+fn label(text: &str) -> Result<(String, String), &'static str> {
+    match text.split_once('=') {
+        Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
+        _ => Err("write it as KEY=VALUE, such as rack=4"),
+    }
+}

@@ -1,0 +1,129 @@
+//! The command `dev`, which runs a cluster of three members on this machine.
+
+use std::io::{Write, stdout};
+use std::path::PathBuf;
+
+use clap::{Args, Command, value_parser};
+use program::{Explanation, LogOptions, escaped};
+use quorate::client::Permission;
+
+use crate::configs::Configs;
+use crate::credentials::Reloader;
+use crate::engine::Engine;
+use crate::member::{CommonOptions, MemberOptions, MemberSetup};
+use crate::servable::Servable;
+use crate::service::members::Members;
+
+const IDS: [u16; 3] = [1, 2, 3];
+/// The default endpoint of the operator's commands.
+const CLIENT_PORT: u16 = 6400;
+
+/// The flags of `dev`, without those of the library and of the service.
+#[derive(Debug, Args)]
+pub(super) struct DevOptions {
+    /// The parent of the members' data directories. Delete it to begin again.
+    #[arg(long, value_name = "DIR")]
+    data: PathBuf,
+    /// The client port of the first member. The other members use the next two ports.
+    #[arg(long, value_name = "PORT", default_value_t = CLIENT_PORT, value_parser = first_port())]
+    client_port: u16,
+    /// The port of the first member's gateway. The other members use the next two ports.
+    #[arg(long, value_name = "PORT", default_value_t = 8000, value_parser = first_port())]
+    gateway_port: u16,
+    /// The port of the first member's status page. The other members use the next two ports.
+    #[arg(long, value_name = "PORT", default_value_t = 8080, value_parser = first_port())]
+    http_port: u16,
+    #[command(flatten)]
+    common: CommonOptions,
+    #[command(flatten, next_help_heading = "Logging")]
+    pub(super) log: LogOptions,
+}
+
+fn first_port() -> clap::builder::RangedI64ValueParser<u16> {
+    value_parser!(u16).range(1..=65533)
+}
+
+/// Returns the address of member `id`, if the first member has the port `first`.
+fn address(first: u16, id: u16) -> String {
+    format!("127.0.0.1:{}", first + (id - 1))
+}
+
+/// Returns the definition of the command.
+pub(super) fn command(program: &str) -> Command {
+    let default = |text: String| |arg: clap::Arg| arg.required(false).default_value(text);
+    DevOptions::augment_args(Command::new("dev"))
+        .about("Run three members on this machine, with no configuration")
+        .long_about(None)
+        .mut_arg("cluster", default(program.to_owned()))
+        .mut_arg("data", default(format!("{program}-dev")))
+}
+
+/// Starts the members.
+pub(super) async fn start<S: Servable>(
+    options: &DevOptions,
+    configs: &Configs,
+    engine: Engine,
+    members: &mut Members<'_, S>,
+) -> Result<(), Explanation> {
+    let gateways = IDS.map(|id| address(options.gateway_port, id));
+    let mut setups = Vec::new();
+    for (id, gateway) in IDS.into_iter().zip(&gateways) {
+        let mut setup = options.setup(id, configs.clone())?;
+        setup.default_engine = engine;
+        members.prepare(&mut setup, Some(gateway))?;
+        setups.push(setup);
+    }
+    let bound = MemberSetup::bind_together(setups).await?;
+    for (member, gateway) in bound.into_iter().zip(&gateways) {
+        let started = members.start(member, Some(gateway)).await;
+        started.map_err(|error| {
+            error.with_further_remedy(
+                "`dev --help` shows how to choose other ports or another directory",
+            )
+        })?;
+    }
+    // The members are useful even if nobody reads standard output.
+    let _ = stdout().write_all(options.instructions(members.program()).as_bytes());
+    Ok(())
+}
+
+impl DevOptions {
+    fn setup(&self, id: u16, mut configs: Configs) -> Result<MemberSetup, Explanation> {
+        let data = self.data.join(format!("node-{id}"));
+        let mut options = MemberOptions::new(id.into(), data, self.common.clone());
+        options.client_listen = Some(address(self.client_port, id));
+        options.page.http = Some(address(self.http_port, id));
+        let others = IDS.into_iter().filter(|other| *other != id);
+        configs.status_page.pages = others
+            .map(|other| (u64::from(other).into(), self.page_url(other)))
+            .collect();
+        let mut setup = MemberSetup::load(options, configs, Reloader::default())?;
+        if !self.common.client_secrets.are_required() {
+            setup.access = setup.access.anonymous(Permission::Administer);
+        }
+        Ok(setup)
+    }
+
+    fn page_url(&self, id: u16) -> String {
+        format!("http://{}/", address(self.http_port, id))
+    }
+
+    /// Returns the text that shows how to use the cluster.
+    fn instructions(&self, program: &str) -> String {
+        let endpoint = match self.client_port {
+            CLIENT_PORT => String::new(),
+            port => format!(" --endpoint {}", address(port, 1)),
+        };
+        format!(
+            "Three members run, with their data in {}. Ctrl-C stops them. Try:
+  {program} status{endpoint}
+  {program} call{endpoint} JSON
+  curl -d JSON http://{}/v1/commands
+  {} (the status page)
+",
+            escaped(&self.data.display().to_string()),
+            address(self.gateway_port, 1),
+            self.page_url(1)
+        )
+    }
+}

@@ -1,0 +1,399 @@
+//! [`Service`]: the whole program of a state machine.
+
+mod dev;
+mod hooks;
+mod members;
+mod serve;
+
+use std::env;
+use std::ffi::OsString;
+use std::fmt::{self, Debug, Display};
+use std::io::{ErrorKind, Write, stdout};
+use std::marker::PhantomData;
+use std::path::Path;
+use std::process::ExitCode;
+
+use axum::Router;
+use clap::{ArgMatches, Args, Command, FromArgMatches};
+use program::{Explanation, report_error};
+use quorate::disk::{DiskError, DiskStateMachine, OnDisk};
+use quorate::outbox::{Delivery, Outbox};
+use tokio::runtime::Runtime;
+
+use self::dev::DevOptions;
+pub use self::hooks::{Context, ServiceError};
+use self::hooks::{Hooks, Work, explain};
+use self::members::Members;
+use self::serve::ServeOptions;
+use crate::configs::Configs;
+use crate::engine::Engine;
+use crate::member::MemberSetup;
+use crate::servable::Servable;
+use crate::state::State;
+use crate::{commands, settings};
+
+/// The flags of a service that has no flags of its own.
+#[derive(Clone, Copy, Debug, Args)]
+#[non_exhaustive]
+pub struct NoFlags {}
+
+/// Parses the flags of a service's own subcommand, and returns its work.
+type Subcommand = dyn FnOnce(&ArgMatches) -> Result<Work, clap::Error>;
+
+/// The program of a replicated service: its server, its client and its operator's commands.
+///
+/// ```no_run
+/// # use quorate::{ApplyContext, Queryable, StateMachine, snapshot_with_serde};
+/// # #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+/// # struct Counter(u64);
+/// # impl StateMachine for Counter {
+/// #     type Command = u64;
+/// #     type Response = u64;
+/// #     fn apply(&mut self, _: ApplyContext, add: u64) -> u64 { self.0 += add; self.0 }
+/// #     snapshot_with_serde!();
+/// # }
+/// # impl Queryable for Counter {
+/// #     type Query = ();
+/// #     type Answer = u64;
+/// #     fn query(&self, (): ()) -> u64 { self.0 }
+/// # }
+/// fn main() -> std::process::ExitCode {
+///     quorate_service::Service::in_memory("counter", Counter::default).run()
+/// }
+/// ```
+///
+/// `S` is the state machine, and `F` has the service's own [flags](Self::flags).
+#[must_use = "nothing happens before `run`"]
+pub struct Service<S: Servable, F = NoFlags> {
+    definition: Definition<S>,
+    flags: PhantomData<F>,
+}
+
+/// The parts of a [`Service`] that do not depend on the type of its flags.
+struct Definition<S: Servable> {
+    name: String,
+    /// The program without its subcommands.
+    root: Command,
+    state: State<S>,
+    engine: Engine,
+    configs: Configs,
+    hooks: Hooks<S>,
+    subcommands: Vec<(Command, Box<Subcommand>)>,
+}
+
+impl<S: Servable> Service<S> {
+    /// Creates the program of a state in memory. `create` returns the initial state.
+    ///
+    /// `name` is the name of the binary. It is also the default name of the cluster, and the prefix
+    /// of the environment variables.
+    pub fn in_memory(name: &str, create: impl Fn() -> S + Send + Sync + 'static) -> Self {
+        Self::new(name, State::in_memory(create))
+    }
+
+    fn new(name: &str, state: State<S>) -> Self {
+        let mut configs = Configs::default();
+        configs.node.manual_finalize = true;
+        let root = Command::new(name.to_owned())
+            .about("A replicated service")
+            .version(concat!("with quorate ", env!("CARGO_PKG_VERSION")));
+        let definition = Definition {
+            name: name.to_owned(),
+            root,
+            state,
+            engine: Engine::default(),
+            configs,
+            hooks: Hooks::default(),
+            subcommands: Vec::new(),
+        };
+        Self {
+            definition,
+            flags: PhantomData,
+        }
+    }
+
+    /// Adds the flags of `F` to `serve` and `dev`. Like all flags of `serve`, they are environment
+    /// variables and keys in the configuration file too. Tasks and routes that are added afterwards
+    /// get their values.
+    pub fn flags<F: Args>(self) -> Service<S, F> {
+        Service {
+            definition: self.definition,
+            flags: PhantomData,
+        }
+    }
+}
+
+impl<D: DiskStateMachine<Command: Debug>> Service<OnDisk<D>>
+where
+    OnDisk<D>: Servable,
+{
+    /// Creates the program of a state on disk. `open` opens or creates the database in a directory,
+    /// as for [`OnDisk::open`]. `name` is as for [`in_memory`](Self::in_memory).
+    pub fn on_disk(
+        name: &str,
+        open: impl Fn(&Path) -> Result<D, DiskError> + Send + Sync + 'static,
+    ) -> Self {
+        Self::new(name, State::on_disk(open))
+    }
+}
+
+impl<S: Servable, F: Args + Send + 'static> Service<S, F> {
+    /// Sets the first line of `--help`.
+    pub fn about(mut self, about: &str) -> Self {
+        self.definition.root = self.definition.root.about(about.to_owned());
+        self
+    }
+
+    /// Sets the version that `--version` prints, usually `env!("CARGO_PKG_VERSION")`.
+    pub fn version(mut self, version: &str) -> Self {
+        let version = format!("{version} with quorate {}", env!("CARGO_PKG_VERSION"));
+        self.definition.root = self.definition.root.version(version);
+        self
+    }
+
+    /// Sets the engine of a new cluster if the operator names none. It is Raft by default.
+    pub const fn engine(mut self, engine: Engine) -> Self {
+        self.definition.engine = engine;
+        self
+    }
+
+    /// Changes the defaults of the library's options. The operator's settings take precedence.
+    pub fn defaults(mut self, change: impl FnOnce(&mut Configs)) -> Self {
+        change(&mut self.definition.configs);
+        self
+    }
+
+    /// Calls `prepare` before each member starts, with all settings in place. It may check or change
+    /// them, or add a secret to the [reloader](crate::Credentials::reloader). An error ends the
+    /// program.
+    pub fn before_start(
+        mut self,
+        prepare: impl Fn(F, &mut MemberSetup) -> Result<(), ServiceError> + 'static,
+    ) -> Self {
+        self.definition
+            .hooks
+            .preparations
+            .push(Box::new(move |matches, setup| {
+                prepare(F::from_arg_matches(matches)?, setup)
+            }));
+        self
+    }
+
+    /// Adds routes to the gateway of each member. They get the gateway's TLS and limits. `GET` needs
+    /// the permission to read, and the other methods need the permission to write.
+    pub fn routes(mut self, routes: impl Fn(Context<S, F>) -> Router + 'static) -> Self {
+        self.definition
+            .hooks
+            .routes
+            .push(Box::new(move |node, matches| {
+                Context::new(node, matches).map(&routes)
+            }));
+        self
+    }
+
+    /// Runs a task on each member, from the start of its node. The task is dropped when the member
+    /// stops. If the task fails or panics, the member stops, and the program exits with an error
+    /// that has the task's `name`.
+    pub fn task<T>(
+        mut self,
+        name: &'static str,
+        task: impl Fn(Context<S, F>) -> T + 'static,
+    ) -> Self
+    where
+        T: Future<Output = Result<(), ServiceError>> + Send + 'static,
+    {
+        let start = move |node: &_, matches: &_| -> Result<Work, ServiceError> {
+            Ok(Box::pin(task(Context::new(node, matches)?)))
+        };
+        self.definition.hooks.tasks.push((name, Box::new(start)));
+        self
+    }
+
+    /// Passes the events of the outbox to `deliver`, at least once and in order, as
+    /// [`Node::deliver_outbox`](quorate::Node::deliver_outbox) does. A failed delivery is retried.
+    pub fn outbox<T, E>(
+        self,
+        deliver: impl Fn(F, Delivery<S::Event>) -> T + Clone + Send + 'static,
+    ) -> Self
+    where
+        S: Outbox<S::Command>,
+        F: Clone,
+        T: Future<Output = Result<(), E>> + Send,
+        E: Display + Send,
+    {
+        self.task("outbox", move |Context { node, flags }| {
+            let deliver = deliver.clone();
+            async move {
+                let deliver = move |delivery| deliver(flags.clone(), delivery);
+                Err(node.deliver_outbox(deliver).await.into())
+            }
+        })
+    }
+
+    /// Adds a subcommand with the flags `A`, whose doc comment is its description. It replaces a
+    /// built-in command of the same name. `run` gets a tokio runtime, and its error ends the program
+    /// with the exit code 1.
+    pub fn subcommand<A: Args, T>(mut self, name: &str, run: impl FnOnce(A) -> T + 'static) -> Self
+    where
+        T: Future<Output = Result<(), ServiceError>> + Send + 'static,
+    {
+        let command = A::augment_args(Command::new(name.to_owned()));
+        let start = move |matches: &ArgMatches| -> Result<Work, clap::Error> {
+            Ok(Box::pin(run(A::from_arg_matches(matches)?)))
+        };
+        self.definition.subcommands.push((command, Box::new(start)));
+        self
+    }
+
+    /// Runs the command that the arguments of this process name, and returns the exit code. Creates
+    /// its own tokio runtime, so the caller must not be inside a runtime.
+    pub fn run(self) -> ExitCode {
+        self.run_with(env::args_os())
+    }
+
+    /// Runs the program like [`run`](Self::run), with `words` in place of the arguments of this
+    /// process. The first word is the program's name.
+    pub fn run_with(self, words: impl IntoIterator<Item = impl Into<OsString>>) -> ExitCode {
+        let words = words.into_iter().map(Into::into).collect();
+        let add_flags = |command: Command| {
+            // `augment_args` would replace the description by the doc comment of `F`.
+            let about = command.get_about().cloned().unwrap_or_default();
+            let command = F::augment_args(command.next_help_heading("Service"));
+            command.about(about).long_about(None)
+        };
+        self.definition.run(add_flags, words)
+    }
+}
+
+impl<S: Servable, F> Debug for Service<S, F> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Service")
+            .field("name", &self.definition.name)
+            .finish_non_exhaustive()
+    }
+}
+
+impl<S: Servable> Definition<S> {
+    /// Returns the program with all its subcommands. `add_flags` adds the service's own flags.
+    fn command(&self, add_flags: fn(Command) -> Command) -> Command {
+        let name = &self.name;
+        let is_on_disk = self.state.is_on_disk();
+        let serve = add_flags(serve::command(name, is_on_disk)).args(self.configs.flags());
+        let library_flags = self.dev_configs().flags().into_iter();
+        let dev = add_flags(dev::command(name)).args(library_flags.map(|flag| flag.hide(true)));
+        let config = Command::new("config")
+            .about("Print a configuration file that has every setting of `serve` as a comment");
+        let own = self.subcommands.iter().map(|(command, _)| command.clone());
+        let is_kept = |command: &Command| !self.has_subcommand(command.get_name());
+        let running = [settings::configurable(serve, name), dev, config];
+        let operating = commands::subcommands(name, is_on_disk);
+        self.root
+            .clone()
+            .subcommands(running.into_iter().filter(is_kept))
+            .subcommands(own)
+            .subcommands(operating.into_iter().filter(is_kept))
+            .subcommand_required(true)
+            .arg_required_else_help(true)
+            .max_term_width(100)
+            .after_help(format!(
+                "Examples:\n  {name} dev\n  {name} status\n  {name} call JSON\n  {name} serve --help"
+            ))
+    }
+
+    fn has_subcommand(&self, name: &str) -> bool {
+        self.subcommands
+            .iter()
+            .any(|(own, _)| own.get_name() == name)
+    }
+
+    /// Returns the defaults of `dev`, in which a new version takes effect at once.
+    fn dev_configs(&self) -> Configs {
+        let mut configs = self.configs.clone();
+        configs.node.manual_finalize = false;
+        configs
+    }
+
+    fn run(mut self, add_flags: fn(Command) -> Command, words: Vec<OsString>) -> ExitCode {
+        let root = self.command(add_flags);
+        let matches = match settings::parse(root.clone(), &self.name, words) {
+            Ok(matches) => matches,
+            Err(error) => return usage(&error),
+        };
+        let Some((name, matches)) = matches.subcommand() else {
+            return ExitCode::from(USAGE);
+        };
+        let own = self
+            .subcommands
+            .extract_if(.., |(own, _)| own.get_name() == name)
+            .next();
+        let outcome = match (own, name) {
+            (Some((_, start)), _) => block_on(async {
+                let work = start(matches).map_err(Explanation::new)?;
+                work.await.map_err(explain)
+            }),
+            (None, "serve") => self.serve(matches),
+            (None, "dev") => self.dev(matches),
+            (None, "config") => print_template(&root),
+            (None, _) => return commands::run(&self.name, &self.state, root, name, matches),
+        };
+        match outcome {
+            Ok(()) => ExitCode::SUCCESS,
+            Err(error) => {
+                report_error(&self.name, &error);
+                ExitCode::FAILURE
+            }
+        }
+    }
+
+    fn serve(&self, matches: &ArgMatches) -> Result<(), Explanation> {
+        let options = ServeOptions::from_arg_matches(matches).map_err(Explanation::new)?;
+        options.log.init();
+        let mut configs = self.configs.clone();
+        configs.read(matches);
+        let members = Members::new(&self.name, &self.state, &self.hooks, matches);
+        block_on(
+            members.run(async |members| serve::start(options, configs, self.engine, members).await),
+        )
+    }
+
+    fn dev(&self, matches: &ArgMatches) -> Result<(), Explanation> {
+        let options = DevOptions::from_arg_matches(matches).map_err(Explanation::new)?;
+        options.log.init();
+        let mut configs = self.dev_configs();
+        configs.read(matches);
+        let members = Members::new(&self.name, &self.state, &self.hooks, matches);
+        block_on(
+            members.run(async |members| dev::start(&options, &configs, self.engine, members).await),
+        )
+    }
+}
+
+/// The exit code of an invalid command line.
+const USAGE: u8 = 2;
+
+/// Prints the help, the version or the error of an invalid command line.
+fn usage(error: &clap::Error) -> ExitCode {
+    // The exit code is the same if the reader has closed the pipe.
+    let _ = error.print();
+    ExitCode::from(if error.use_stderr() { USAGE } else { 0 })
+}
+
+fn print_template(root: &Command) -> Result<(), Explanation> {
+    let template = root.find_subcommand("serve").map(settings::template);
+    match stdout().write_all(template.unwrap_or_default().as_bytes()) {
+        Err(error) if error.kind() != ErrorKind::BrokenPipe => {
+            Err(format!("cannot print the file: {error}").into())
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Runs `work` on a new runtime.
+fn block_on(work: impl Future<Output = Result<(), Explanation>>) -> Result<(), Explanation> {
+    // The limits of connections must not leave the log without file descriptors.
+    let _ = rlimit::increase_nofile_limit(u64::MAX);
+    let runtime = Runtime::new().map_err(|error| format!("cannot start a runtime: {error}"))?;
+    let outcome = runtime.block_on(work);
+    // A thread that still reads a long log must not delay the exit.
+    runtime.shutdown_background();
+    outcome
+}

@@ -1,0 +1,168 @@
+//! The command `serve`, which runs a member.
+
+use std::path::PathBuf;
+
+use clap::{Args, Command};
+use program::{Explanation, LogOptions, address, systemd};
+use quorate::Node;
+use status_page::PagePassword;
+
+use crate::configs::Configs;
+use crate::credentials::Reloader;
+use crate::engine::Engine;
+use crate::member::{BoundMember, MemberOptions, MemberSetup};
+use crate::servable::Servable;
+use crate::service::members::Members;
+
+const PASSWORD_FLAG: &str = "--http-password-file";
+
+/// The flags of `serve`, without those of the library and of the service.
+#[derive(Debug, Args)]
+pub(super) struct ServeOptions {
+    #[command(flatten)]
+    member: MemberOptions,
+    /// The address of the JSON gateway, such as 0.0.0.0:8000. Off by default. The gateway has the
+    /// TLS and the secrets of the client port.
+    #[arg(long, value_name = "ADDR", value_parser = address::listen, help_heading = "Member")]
+    gateway_listen: Option<String>,
+    /// A directory with an existing, closed database that a new cluster begins with. All initial
+    /// members need the same files.
+    #[arg(
+        long,
+        value_name = "DIR",
+        conflicts_with = "join",
+        help_heading = "Cluster"
+    )]
+    initial: Option<PathBuf>,
+    /// A file with the password for the status page and /metrics. SIGHUP reloads the file.
+    #[arg(long, value_name = "FILE", help_heading = "Status page and metrics")]
+    http_password_file: Option<PathBuf>,
+    #[command(flatten, next_help_heading = "Logging")]
+    pub(super) log: LogOptions,
+}
+
+/// Returns the definition of the command.
+pub(super) fn command(program: &str, is_on_disk: bool) -> Command {
+    let examples = format!(
+        "Examples:
+  The first of three initial members:
+    {program} serve --id 1 --data /var/lib/{program} \\
+        --peer 1=10.0.0.1:7000,2=10.0.0.2:7000,3=10.0.0.3:7000 --secret-file members.secret \\
+        --client-listen 0.0.0.0:6400 --client-admin-secret-file operator.secret
+
+  A further member, which `{program} add 4 10.0.0.4:7000` then adds:
+    {program} serve --config {program}.toml --id 4 --peer-listen 0.0.0.0:7000
+
+  A file with all settings, also those of the library:
+    {program} config > {program}.toml"
+    );
+    ServeOptions::augment_args(Command::new("serve"))
+        .about("Run a member. The same command line starts, joins and restarts it")
+        .long_about(None)
+        .after_help(examples)
+        .mut_arg("cluster", |arg| {
+            arg.required(false).default_value(program.to_owned())
+        })
+        .mut_arg("client_listen", |arg| arg.default_value("127.0.0.1:6400"))
+        .mut_arg("initial", |arg| arg.hide(!is_on_disk))
+        .mut_group("http_ports", |group| group.arg("gateway_listen"))
+}
+
+/// Reads the files that the flags name.
+fn load(
+    options: ServeOptions,
+    mut configs: Configs,
+    is_on_disk: bool,
+) -> Result<MemberSetup, Explanation> {
+    if options.initial.is_some() && !is_on_disk {
+        let cause = "--initial is for a state on disk, and this service keeps its state in memory";
+        return Err(Explanation::new(cause).with_remedy("leave it out"));
+    }
+    let reloader = Reloader::default();
+    configs.status_page.password_option = Some(PASSWORD_FLAG.to_owned());
+    if let Some(path) = &options.http_password_file {
+        let password = PagePassword::from_file(path).map_err(Explanation::new)?;
+        configs.status_page.password = Some(password.clone());
+        reloader.add(PASSWORD_FLAG, move || {
+            password.reload().map_err(|error| error.to_string())?;
+            Ok(format!("{PASSWORD_FLAG} was read again"))
+        });
+    }
+    let mut setup = MemberSetup::load(options.member, configs, reloader)?;
+    setup.initial = options.initial;
+    Ok(setup)
+}
+
+/// Starts the member.
+pub(super) async fn start<S: Servable>(
+    options: ServeOptions,
+    configs: Configs,
+    engine: Engine,
+    members: &mut Members<'_, S>,
+) -> Result<(), Explanation> {
+    let gateway = options.gateway_listen.clone();
+    let gateway = gateway.as_deref();
+    let mut setup = load(options, configs, members.state().is_on_disk())?;
+    setup.default_engine = engine;
+    members.prepare(&mut setup, gateway)?;
+    setup.credentials.reloader().reload_on_sighup()?;
+    let member = setup.bind().await?;
+    warn_if_unprotected(&member);
+    let ports = ports(&member, gateway);
+    let options = member.setup.options.clone();
+    // A standby machine may wait for ever, and the service manager must not end it for that.
+    if options.uses_discovery() {
+        let seeds = options.discovery.seeds.join(", ");
+        tracing::info!("looking for cluster {} at {seeds}", options.common.cluster);
+        systemd::notify_ready();
+    }
+    let node = members.start(member, gateway).await?;
+    announce(members.program(), &node, &options, &ports);
+    systemd::notify_ready();
+    Ok(())
+}
+
+/// Warns about the port for the other members. The listeners of the other ports warn themselves.
+fn warn_if_unprotected(member: &BoundMember) {
+    let address = member.peer_address();
+    if !member.setup.credentials.are_required() && !address.ip().to_canonical().is_loopback() {
+        tracing::warn!(
+            "anybody who reaches {address} can pose as a member and change all data; set --secret-file or --tls-cert, or restrict access with a firewall"
+        );
+    }
+}
+
+/// Lists the addresses that the member listens on.
+fn ports(member: &BoundMember, gateway: Option<&str>) -> String {
+    let options = &member.setup.options;
+    let peers = member.peer_address().to_string();
+    let ports = [
+        ("members", Some(peers.as_str())),
+        ("clients", options.client_listen.as_deref()),
+        ("the gateway", gateway),
+        ("the status page", options.page.http.as_deref()),
+        ("the status page with TLS", options.page.https.as_deref()),
+    ];
+    let open = ports
+        .into_iter()
+        .filter_map(|(user, address)| Some(format!("{user} on {}", address?)));
+    open.collect::<Vec<_>>().join(", ")
+}
+
+fn announce<S: Servable>(program: &str, node: &Node<S>, options: &MemberOptions, ports: &str) {
+    let status = node.status();
+    let id = status.node;
+    tracing::info!(
+        "node {id} of cluster {} serves {ports} (engine {}, data in {})",
+        options.common.cluster,
+        status.engine,
+        options.data.display()
+    );
+    let joins = options.join || !options.is_listed();
+    let is_member = status.membership.members().any(|member| member == id);
+    if joins && !is_member && !options.uses_discovery() {
+        tracing::info!(
+            "node {id} waits to be added; run `{program} add {id} HOST:PORT` with its address for members"
+        );
+    }
+}
