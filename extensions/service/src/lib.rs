@@ -35,3 +35,12 @@ pub use crate::servable::Servable;
 #[cfg(feature = "program")]
 pub use crate::service::{Context, NoFlags, Service, ServiceError};
 pub use crate::state::State;
+
+/// The pages of the manual about this crate, whose code blocks are doctests.
+#[cfg(all(doctest, feature = "program"))]
+mod manual {
+    #[doc = include_str!("../../../docs/operating.md")]
+    struct Operating;
+    #[doc = include_str!("../../../docs/service.md")]
+    struct Service;
+}

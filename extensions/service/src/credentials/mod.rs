@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use clap::Args;
 use program::Explanation;
 use quorate::Tcp;
-use quorate::client::{ClientAccess, Secret};
+use quorate::client::{ClientAccess, Permission, Secret};
 use quorate::health::Findings;
 #[cfg(feature = "tls")]
 use quorate::transport::{Tls, TransportError};
@@ -57,6 +57,9 @@ pub struct CredentialOptions {
     /// this CA has not signed. By default --tls-ca, if --client-tls-cert is the file of --tls-cert.
     #[arg(long, value_name = "FILE", requires = "client_tls_cert")]
     pub client_tls_issuer: Option<PathBuf>,
+    /// The files with the CAs of clients' certificates, and the permission that each CA grants.
+    #[arg(skip)]
+    pub client_authorities: Vec<(Permission, PathBuf)>,
 }
 
 /// The loaded credentials of a member. Clones share them, so a reload reaches all ports.
@@ -146,6 +149,9 @@ impl CredentialOptions {
         let mut tls = ListenerTls::from_files(certificate, key)?;
         if let Some(issuer) = self.client_tls_issuer.as_ref().or(members_authority) {
             tls = tls.issued_by(issuer)?;
+        }
+        for (permission, authority) in &self.client_authorities {
+            tls = tls.admit(*permission, authority)?;
         }
         let shared = tls.clone();
         add_certificate(reloader, "clients", move || shared.reload());

@@ -145,8 +145,7 @@ impl<S: Servable, F: Args + Send + 'static> Service<S, F> {
 
     /// Sets the version that `--version` prints, usually `env!("CARGO_PKG_VERSION")`.
     pub fn version(mut self, version: &str) -> Self {
-        let version = format!("{version} with quorate {}", env!("CARGO_PKG_VERSION"));
-        self.definition.root = self.definition.root.version(version);
+        self.definition.root = self.definition.root.version(version.to_owned());
         self
     }
 

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Command};
 use program::{Explanation, LogOptions, address, systemd};
 use quorate::Node;
+use quorate::client::Permission;
 use status_page::PagePassword;
 
 use crate::configs::Configs;
@@ -37,8 +38,47 @@ pub(super) struct ServeOptions {
     /// A file with the password for the status page and /metrics. SIGHUP reloads the file.
     #[arg(long, value_name = "FILE", help_heading = "Status page and metrics")]
     http_password_file: Option<PathBuf>,
+    #[command(flatten)]
+    authorities: ClientAuthorities,
     #[command(flatten, next_help_heading = "Logging")]
     pub(super) log: LogOptions,
+}
+
+/// The flags that grant permissions to clients' certificates.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Certificates of clients")]
+struct ClientAuthorities {
+    /// The certificate of a CA whose clients may read. SIGHUP reloads the file.
+    #[arg(
+        long = "client-read-ca",
+        value_name = "FILE",
+        requires = "client_tls_cert"
+    )]
+    read: Option<PathBuf>,
+    /// The certificate of a CA whose clients may read and write.
+    #[arg(long = "client-ca", value_name = "FILE", requires = "client_tls_cert")]
+    write: Option<PathBuf>,
+    /// The certificate of a CA whose clients may also change the cluster.
+    #[arg(
+        long = "client-admin-ca",
+        value_name = "FILE",
+        requires = "client_tls_cert"
+    )]
+    administer: Option<PathBuf>,
+}
+
+impl ClientAuthorities {
+    fn by_permission(self) -> Vec<(Permission, PathBuf)> {
+        let files = [
+            (Permission::Read, self.read),
+            (Permission::Write, self.write),
+            (Permission::Administer, self.administer),
+        ];
+        let files = files.into_iter();
+        files
+            .filter_map(|(permission, file)| Some((permission, file?)))
+            .collect()
+    }
 }
 
 /// Returns the definition of the command.
@@ -88,7 +128,9 @@ fn load(
             Ok(format!("{PASSWORD_FLAG} was read again"))
         });
     }
-    let mut setup = MemberSetup::load(options.member, configs, reloader)?;
+    let mut member = options.member;
+    member.credentials.client_authorities = options.authorities.by_permission();
+    let mut setup = MemberSetup::load(member, configs, reloader)?;
     setup.initial = options.initial;
     Ok(setup)
 }
