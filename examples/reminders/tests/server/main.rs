@@ -1,0 +1,7 @@
+//! Tests of `quorate-service` with real processes, through the program of this example.
+
+#![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
+
+mod cluster;
+mod life_cycle;
+mod start;

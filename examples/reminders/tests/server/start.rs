@@ -1,0 +1,135 @@
+//! The start and the stop of `serve` and `dev`.
+
+use std::os::unix::net::UnixDatagram;
+use std::time::Duration;
+
+use serde_json::Value;
+use tests::http;
+use tests::ports::consecutive_ports;
+use tests::process::output_of;
+use tests::process_cluster::ProcessCluster;
+
+use crate::cluster::{Cluster, PROGRAM};
+
+const ALONE: &str =
+    "serve --id 1 --data {data} --peer 1={host}:{peer} --client-listen {host}:{client}";
+
+#[test]
+fn dev_after_restart_has_its_data() {
+    let mut process = ProcessCluster::default();
+    let client = consecutive_ports(9);
+    let [gateway, page] = [client + 3, client + 6];
+    let dev = format!("dev --client-port {client} --gateway-port {gateway} --http-port {page}");
+    for expected in ["1", "2"] {
+        let mut command = process.command_for(1, PROGRAM, &dev);
+        process.launch(1, &mut command).wait_for_output("Ctrl-C");
+        let mut call = process.command_for(1, PROGRAM, &format!("call -e {client}"));
+        let id = output_of(call.arg(r#"{"Add": {"after_ms": 86400000, "text": "tea"}}"#));
+        assert_eq!(id.as_deref(), Ok(expected));
+        let answer = http::send(
+            &format!("127.0.0.1:{}", gateway + 2),
+            "POST /v1/queries",
+            "",
+            "",
+        );
+        assert!(answer.unwrap().contains(&format!("\"id\":{expected}")));
+        let mut snapshot =
+            process.command_for(1, PROGRAM, &format!("--endpoint {client} snapshot"));
+        output_of(&mut snapshot).expect("every client may administer");
+        process.terminate(1);
+    }
+}
+
+#[test]
+fn serve_under_systemd_notifies_once_ports_are_open() {
+    let mut process = ProcessCluster::default();
+    let socket = UnixDatagram::bind(process.path("notify")).unwrap();
+    socket
+        .set_read_timeout(Some(Duration::from_secs(120)))
+        .unwrap();
+    let words = format!("{ALONE} --http {{host}}:{{page}} --log-format json");
+    let mut command = process.command_for(1, PROGRAM, &words);
+    process.launch(1, command.env("NOTIFY_SOCKET", "notify"));
+    let mut message = [0; 16];
+    let length = socket.recv(&mut message).unwrap();
+    assert_eq!(&message[..length], b"READY=1");
+    http::get(&process.address(1, "page"), "/health").unwrap();
+    process.terminate(1);
+    for line in process.log(1).lines() {
+        serde_json::from_str::<Value>(line).expect(line);
+    }
+}
+
+#[test]
+fn serve_with_unprotected_ports_warns_about_each() {
+    let mut process = ProcessCluster::default();
+    let words = format!(
+        "{ALONE} --peer-listen {{peer}} --client-listen {{client}} --gateway-listen {{gateway}} --http {{page}}"
+    );
+    let mut command = process.command_for(1, PROGRAM, &words);
+    let log = process
+        .launch(1, &mut command)
+        .wait_for_log(" serves members on ");
+    for name in ["peer", "client", "gateway", "page"] {
+        let address = format!("0.0.0.0:{}", process.port(1, name));
+        let warns =
+            |line: &str| line.contains("WARN") && line.contains(&address) && line.contains("--");
+        assert!(log.lines().any(warns), "{name}: {log}");
+    }
+}
+
+#[test]
+fn sighup_reloads_secret_of_operators() {
+    let mut cluster = Cluster::new("raft");
+    cluster.start(1, "--peer 1={host}:{peer}");
+    cluster
+        .members
+        .write_file("operator.secret", "the next secret of the operators");
+    assert!(cluster.operate(1, "members").is_err());
+    let process = cluster.members.process(1);
+    process.signal("-HUP");
+    process.wait_for_log("--client-admin-secret-file was read again");
+    cluster.operate(1, "wait").unwrap();
+}
+
+#[test]
+fn serve_with_mistake_fails_before_it_creates_data() {
+    let process = ProcessCluster::default();
+    for (flags, expected) in [
+        ("--gateway-listen {host}:{client}", "use the same port"),
+        ("--node.heartbeat 5s", "--node."),
+        ("--secret-file missing", "missing"),
+        ("--id 2", "--peer does not list this member, 2"),
+    ] {
+        let mut command = process.command_for(1, PROGRAM, &format!("{ALONE} {flags}"));
+        let message = output_of(&mut command).unwrap_err();
+        assert!(
+            message.starts_with("reminders: ") && message.contains(expected),
+            "{message}"
+        );
+        assert!(!process.data(1).exists(), "{flags}");
+    }
+}
+
+#[test]
+fn help_of_each_command_is_wrapped() {
+    let process = ProcessCluster::default();
+    for words in [
+        "--help",
+        "serve --help",
+        "serve -h",
+        "dev --help",
+        "restore --help",
+    ] {
+        let help = output_of(&mut process.command_for(1, PROGRAM, words)).unwrap();
+        let too_long = help.lines().find(|line| line.chars().count() > 100);
+        assert_eq!(too_long, None, "{words}");
+    }
+}
+
+#[test]
+fn program_without_domain_logic_has_at_most_40_lines() {
+    let lines = include_str!("../../src/main.rs").lines().map(str::trim);
+    let code = lines.filter(|line| !line.is_empty() && !line.starts_with("//"));
+    assert!(code.count() <= 40);
+}
