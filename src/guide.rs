@@ -4,7 +4,7 @@
 //!
 //! | part | pages |
 //! |---|---|
-//! | Tutorial | [Getting started](getting_started), [Operating a cluster](operating), [Concepts](concepts) |
+//! | Tutorial | [Getting started](getting_started), [Concepts](concepts) |
 //! | Guides: a service | [Writing a state machine](state_machine), [A state on disk](disk_state), [Writes, reads and errors](requests), [Clients](clients), [Timers, events and changes](events), [Testing a service](testing_a_service), [Sharing the service's port](own_port), [Engines](engines) |
 //! | Guides: many logs | [Groups](groups), [Partitions](partitions), [Transactions](transactions) |
 //! | Guides: extending | [Coordination](coordination), [Custom storage](custom_storage), [Custom transport](custom_transport), [Custom engine](custom_engine) |
@@ -32,7 +32,6 @@ macro_rules! pages {
 
 pages! {
     getting_started "getting-started",
-    operating "operating",
     concepts "concepts",
     // The examples of these three pages need a feature that is not a default.
     #[cfg(any(not(doctest), feature = "json"))] state_machine "state-machine",

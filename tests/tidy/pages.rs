@@ -285,6 +285,16 @@ fn readme_matches_counter_example() {
 }
 
 #[test]
+fn tutorial_matches_service_example() {
+    let example = page("extensions/service/examples/counter_service.rs");
+    let (_, program) = example.split_once("\n\n").expect("a module comment");
+    assert!(
+        page("docs/operating.md").contains(&format!("```rust,no_run\n{program}```")),
+        "docs/operating.md shows another program"
+    );
+}
+
+#[test]
 fn service_example_is_short() {
     let service = page("extensions/cli/examples/service.rs");
     let code = service

@@ -55,19 +55,26 @@ pub(crate) fn readme_programs(project: &Project) -> Result<()> {
     Ok(())
 }
 
+/// Runs the tutorial on operating with the example that has its program.
+pub(crate) fn tutorial(project: &Project) -> Result<()> {
+    let TestBuild { programs, .. } = TestBuild::new(project)?;
+    operate(
+        project,
+        programs.join("examples/counter_service").as_std_path(),
+    )
+}
+
 /// Runs the manual's two tutorials with quorate from a git URL.
 pub(crate) fn from_git(project: &Project) -> Result<()> {
-    let TestBuild { programs, .. } = TestBuild::new(project)?;
     let sh = project.shell()?;
     let directory = sh.create_temp_dir()?;
     let url = commit_working_tree(&sh, directory.path())?;
     let dependency = format!("{{ git = {url:?} }}");
     run_counter(project, directory.path(), &dependency, "")?;
-    operate_counter(
+    build_service(project, &directory.path().join("counter"), &dependency)?;
+    operate(
         project,
-        &directory.path().join("counter"),
-        &dependency,
-        programs.as_std_path(),
+        project.target().join("debug/counter").as_std_path(),
     )
 }
 
@@ -193,46 +200,49 @@ tracing-subscriber = "0.3"
     add("2", 42)
 }
 
-/// Builds the program of `docs/operating.md` in the crate of the first tutorial, and runs the
-/// page's commands from the first start on. `programs` is the directory of `quorate` and `counter`.
-fn operate_counter(
-    project: &Project,
-    counter: &Path,
-    dependency: &str,
-    programs: &Path,
-) -> Result<()> {
+/// Builds the program of `docs/operating.md` in the crate of the first tutorial.
+fn build_service(project: &Project, counter: &Path, dependency: &str) -> Result<()> {
     let sh = project.shell()?;
-    require(&sh, &["bash", "openssl", "timeout"])?;
     let page = sh.read_file("docs/operating.md")?;
-    let (setup, steps) = page
-        .split_once("\n## First start")
-        .context("docs/operating.md has no first start")?;
-    let program = code_blocks(setup, "rust")
+    let program = code_blocks(&page, "rust")
         .next()
         .context("docs/operating.md has no program")?;
     sh.change_dir(counter);
-    let dependencies = format!("[dependencies]\nquorate-status-page = {dependency}");
+    let dependencies = format!("[dependencies]\nquorate-service = {dependency}");
     sh.write_file(
         "Cargo.toml",
         sh.read_file("Cargo.toml")?
             .replace("[dependencies]", &dependencies),
     )?;
     sh.write_file("src/main.rs", program)?;
-    cmd!(sh, "cargo build -q").run()?;
+    Ok(cmd!(sh, "cargo build -q").run()?)
+}
+
+/// Runs the commands of `docs/operating.md` from the first start on, with the program `counter`.
+fn operate(project: &Project, counter: &Path) -> Result<()> {
+    let sh = project.shell()?;
+    require(&sh, &["bash", "curl", "openssl", "timeout"])?;
+    let page = sh.read_file("docs/operating.md")?;
+    let (_, steps) = page
+        .split_once("\n## First start")
+        .context("docs/operating.md has no first start")?;
+    let directory = sh.create_temp_dir()?;
+    sh.change_dir(directory.path());
+    cmd!(sh, "ln -s {counter} counter").run()?;
 
     let commands = code_blocks(steps, "sh").collect::<Vec<_>>().join("\n");
-    let script =
-        format!("PATH=$1:$PATH\ntrap 'kill -9 $(jobs -p) 2>/dev/null || true' EXIT\n{commands}\n");
+    let script = format!(
+        "PATH=$PWD:$PATH\ntrap 'kill -9 $(jobs -p) 2>/dev/null || true' EXIT\ntrap 'tail -n 30 *.log >&2' ERR\n{commands}\n"
+    );
     sh.write_file("tutorial.sh", script)?;
-    let output = cmd!(sh, "timeout 300 bash -e tutorial.sh {programs}").read()?;
-    // A comment after each call of the client states the expected output.
-    let totals = |text: &str| -> Vec<String> {
-        text.lines()
-            .filter_map(|line| Some(line.split_once("the counter is ")?.1.to_owned()))
-            .collect()
-    };
-    let printed = totals(&output);
-    let expected = totals(&commands);
+    let output = cmd!(sh, "timeout 300 bash -e tutorial.sh").read()?;
+    // A comment after each command or query states the expected output.
+    let comments = commands
+        .lines()
+        .filter_map(|line| line.split_once("# prints "));
+    let expected: Vec<_> = comments.map(|(_, total)| total).collect();
+    let is_total = |line: &&str| line.parse::<u64>().is_ok();
+    let printed: Vec<_> = output.lines().filter(is_total).collect();
     ensure!(
         !printed.is_empty() && printed == expected,
         "the counter was {printed:?} instead of {expected:?}"

@@ -64,7 +64,7 @@ const STEPS: &[Step] = &[
     step(Ci, Foreground, "simulation", simulation::sample, "a fixed range of seeds on each engine"),
     step(Ci, Foreground, "nemesis", nemesis::short, "faults in real processes of the bank, partitions on disk, kv, quorate-etcd and SQLite"),
     step(Ci, Foreground, "released", outside::released, "programs and data of all releases, and rolling upgrades from the last release"),
-    step(Ci, Foreground, "outside", outside::from_git, "the manual's 2 tutorials, with quorate from a git URL"),
+    step(Ci, Foreground, "tutorial", outside::tutorial, "the commands of the tutorial on operating, with real processes"),
 
     step(Full, Background, "features", lint::features, "clippy on the library with each feature alone, and on each program alone"),
     step(Full, Background, "features-all-targets", lint::features_of_all_targets, "clippy on tests, examples and benchmarks with each feature alone, and on each package alone"),
@@ -89,6 +89,7 @@ const STEPS: &[Step] = &[
     step(Full, Foreground, "build-paxos", |project| suites::single_engine_build(project, "paxos"), "the same with leaderless Paxos alone"),
     step(Full, Foreground, "released-older", outside::released_older, "rolling upgrades from the releases before the last, and their programs"),
     step(Full, Foreground, "readme-programs", outside::readme_programs, "the README's first command and its example, with the default settings"),
+    step(Full, Foreground, "outside", outside::from_git, "the manual's two tutorials, with quorate from a git URL"),
     step(Full, Foreground, "packages", outside::from_packages, "the manual's first service, with quorate from the packaged crates"),
     step(Full, Foreground, "install", outside::install, "`cargo install --git` of quorate-kv"),
     step(Full, Foreground, "redis-clients", foreign::redis_clients, "redis-py, node-redis and ioredis against quorate-kv"),
