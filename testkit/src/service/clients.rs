@@ -11,6 +11,7 @@ use node::{ReadLevel, SessionAnswer};
 use super::history::Source;
 use super::member::Member;
 use super::probe::Tagged;
+use super::seen::Exchanges;
 use crate::Random;
 
 const SESSIONS: usize = 3;
@@ -28,6 +29,8 @@ pub(super) struct Clients {
     requests: u64,
     /// The highest index that a client has got a response for.
     pub(super) acknowledged: Index,
+    /// The responses that the generator sees.
+    exchanges: Exchanges,
 }
 
 /// A client session, which has at most one request in flight.
@@ -72,7 +75,8 @@ impl<S: StateMachine> Member<S> {
 
     /// Returns the number and the command of a new request. Returns `None` after a violation.
     pub(super) fn draw(&self, rng: &mut Random) -> Option<(u64, Tagged<S::Command>)> {
-        let command = (self.recorder.program.command)(rng).round_trip();
+        let seen = self.world.lock().clients.exchanges.seen();
+        let command = (self.recorder.program.command)(rng, &seen).round_trip();
         let command = command
             .inspect_err(|error| {
                 self.history()
@@ -171,8 +175,12 @@ impl<S: StateMachine> Member<S> {
 
     fn acknowledge(&self, request: u64, index: Index, response: Option<&Bytes>) {
         self.history().record_response::<S>(request, response);
+        let command = self.history().command_of(request);
         let clients = &mut self.world.lock().clients;
         clients.acknowledged = clients.acknowledged.max(index);
+        if let (Some(command), Some(response)) = (command, response) {
+            clients.exchanges.record(request, command, response.clone());
+        }
     }
 
     /// Checks that a linearizable read barrier covers all acknowledged writes.

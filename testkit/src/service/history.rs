@@ -229,6 +229,12 @@ impl History {
         }
     }
 
+    /// Returns the encoded command of `request`, if a replica has applied the request.
+    pub(super) fn command_of(&self, request: u64) -> Option<Bytes> {
+        let applied = self.commands.get(self.requests.get(&request)?)?;
+        Some(applied.command.clone())
+    }
+
     /// Records that a request has failed with an error that excludes any effect.
     pub(super) fn record_rejection(&mut self, request: u64) {
         self.rejected.insert(request);

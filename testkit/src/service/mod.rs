@@ -21,7 +21,8 @@
 //! }
 //!
 //! fn counter_survives_faults<E: Engine>() {
-//!     Service::in_memory(Counter::default, |random| random.below(10), |counter| counter.0).simulate::<E>(0..20);
+//!     Service::new_in_memory(Counter::default, |random, _| random.below(10), |counter| counter.0)
+//!         .simulate::<E>(0..20);
 //! }
 //! ```
 //!
@@ -32,23 +33,30 @@
 mod clients;
 mod drive;
 mod history;
+mod kinds;
 mod member;
 mod outbox;
 mod probe;
 mod restores;
 mod run;
+mod seen;
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Debug};
+use std::io::{self, Write};
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
+use std::thread;
 
-use consensus_api::{Engine, NodeId, StateMachine};
+use consensus_api::{Engine, NodeId, SerdePayload, StateMachine};
 use node::{DiskError, DiskStateMachine, NodeConfig, OnDisk, Outbox};
 
 use self::history::Observation;
+pub use self::kinds::KindCounts;
+use self::kinds::{Classifier, Kinds};
 use self::outbox::OutboxAccess;
+pub use self::seen::Seen;
 use crate::Random;
 
 /// A service under test. `S` is its state machine, and `Earlier` is the state machine of the
@@ -62,15 +70,16 @@ pub struct Service<S: StateMachine, Earlier: StateMachine = S> {
 struct Program<S: StateMachine> {
     /// Creates the state machine. A state on disk uses the directory.
     open: Arc<OpenFn<S>>,
-    command: Arc<CommandFn<S::Command>>,
+    command: Arc<CommandFn<S::Command, S::Response>>,
     observe: Arc<ObserveFn<S>>,
+    kinds: Kinds,
     configure: Arc<dyn Fn(NodeId, NodeConfig) -> NodeConfig + Send + Sync>,
     outbox: Option<OutboxAccess<S>>,
     checks_restores: bool,
 }
 
 type OpenFn<S> = dyn Fn(&Path) -> Result<S, DiskError> + Send + Sync;
-type CommandFn<C> = dyn Fn(&mut Random) -> C + Send + Sync;
+type CommandFn<C, R> = dyn Fn(&mut Random, &Seen<C, R>) -> C + Send + Sync;
 type ObserveFn<S> = dyn Fn(&S) -> Box<dyn Observation> + Send + Sync;
 
 impl<S: StateMachine> Clone for Program<S> {
@@ -81,6 +90,7 @@ impl<S: StateMachine> Clone for Program<S> {
             open,
             command,
             observe: self.observe.clone(),
+            kinds: self.kinds.clone(),
             configure: self.configure.clone(),
             ..*self
         }
@@ -91,9 +101,30 @@ impl<S: StateMachine> Service<S> {
     /// Describes a service whose state is in memory.
     ///
     /// * `make` returns the initial state, at each start of a node.
-    /// * `command` draws a client's command. The commands should cover all of your code.
+    /// * `command` is the generator, which draws a client's command. It may take IDs from the
+    ///   responses that the clients have [`Seen`]. The commands should cover all of your code.
     /// * `observe` returns a value that is equal for equal states, such as a clone of the state. It
     ///   runs after each batch of commands, and may assert your invariants.
+    pub fn new_in_memory<V: PartialEq + Debug + Send + 'static>(
+        make: impl Fn() -> S + Send + Sync + 'static,
+        command: impl Fn(&mut Random, &Seen<S::Command, S::Response>) -> S::Command
+        + Send
+        + Sync
+        + 'static,
+        observe: impl Fn(&S) -> V + Send + Sync + 'static,
+    ) -> Self
+    where
+        S::Command: SerdePayload,
+        S::Response: SerdePayload,
+    {
+        Self::new(Arc::new(move |_| Ok(make())), Arc::new(command), observe).with_serde_kinds()
+    }
+
+    /// Describes a service whose state is in memory, and whose commands and responses need not be
+    /// serde types. Prefer [`new_in_memory`](Self::new_in_memory) if they are.
+    ///
+    /// `command` sees no responses, and the kinds have no names. Add these with
+    /// [`with_generator`](Self::with_generator) and [`with_kinds`](Self::with_kinds).
     pub fn in_memory<V: PartialEq + Debug + Send + 'static>(
         make: impl Fn() -> S + Send + Sync + 'static,
         command: impl Fn(&mut Random) -> S::Command + Send + Sync + 'static,
@@ -101,20 +132,24 @@ impl<S: StateMachine> Service<S> {
     ) -> Self {
         Self::new(
             Arc::new(move |_| Ok(make())),
-            Arc::new(command),
-            Arc::new(move |state| Box::new(observe(state))),
+            Arc::new(move |random, _| command(random)),
+            observe,
         )
     }
 
-    fn new(
+    fn new<V: PartialEq + Debug + Send + 'static>(
         open: Arc<OpenFn<S>>,
-        command: Arc<CommandFn<S::Command>>,
-        observe: Arc<ObserveFn<S>>,
+        command: Arc<CommandFn<S::Command, S::Response>>,
+        observe: impl Fn(&S) -> V + Send + Sync + 'static,
     ) -> Self {
         let program = Program {
             open,
             command,
-            observe,
+            observe: Arc::new(move |state| Box::new(observe(state))),
+            kinds: Kinds {
+                command: Classifier::by_schema::<S::Command>(),
+                response: Classifier::by_schema::<S::Response>(),
+            },
             configure: Arc::new(|_, config| config),
             outbox: None,
             checks_restores: false,
@@ -123,6 +158,18 @@ impl<S: StateMachine> Service<S> {
             program,
             earlier: None,
         }
+    }
+
+    fn with_serde_kinds(mut self) -> Self
+    where
+        S::Command: SerdePayload,
+        S::Response: SerdePayload,
+    {
+        self.program.kinds = Kinds {
+            command: Classifier::by_serde::<S::Command>(),
+            response: Classifier::by_serde::<S::Response>(),
+        };
+        self
     }
 
     /// Starts the cluster with the program `earlier`, and upgrades the members one at a time during
@@ -145,10 +192,35 @@ impl<D: DiskStateMachine> Service<OnDisk<D>> {
     /// Describes a service whose state is in a database. Each node gets a temporary directory.
     ///
     /// `open` is the function that you pass to [`OnDisk::open`]. `command` and `observe` are as for
-    /// [`in_memory`](Self::in_memory).
+    /// [`new_in_memory`](Self::new_in_memory).
+    pub fn new_on_disk<V: PartialEq + Debug + Send + 'static>(
+        open: impl Fn(&Path) -> Result<D, DiskError> + Send + Sync + 'static,
+        command: impl Fn(&mut Random, &Seen<D::Command, D::Response>) -> D::Command
+        + Send
+        + Sync
+        + 'static,
+        observe: impl Fn(&D) -> V + Send + Sync + 'static,
+    ) -> Self
+    where
+        D::Command: SerdePayload,
+        D::Response: SerdePayload,
+    {
+        Self::with_database(open, Arc::new(command), observe).with_serde_kinds()
+    }
+
+    /// Describes a service whose state is in a database, with the limits of
+    /// [`in_memory`](Self::in_memory). Prefer [`new_on_disk`](Self::new_on_disk) for serde types.
     pub fn on_disk<V: PartialEq + Debug + Send + 'static>(
         open: impl Fn(&Path) -> Result<D, DiskError> + Send + Sync + 'static,
         command: impl Fn(&mut Random) -> D::Command + Send + Sync + 'static,
+        observe: impl Fn(&D) -> V + Send + Sync + 'static,
+    ) -> Self {
+        Self::with_database(open, Arc::new(move |random, _| command(random)), observe)
+    }
+
+    fn with_database<V: PartialEq + Debug + Send + 'static>(
+        open: impl Fn(&Path) -> Result<D, DiskError> + Send + Sync + 'static,
+        command: Arc<CommandFn<D::Command, D::Response>>,
         observe: impl Fn(&D) -> V + Send + Sync + 'static,
     ) -> Self {
         let open = Arc::new(open);
@@ -156,15 +228,38 @@ impl<D: DiskStateMachine> Service<OnDisk<D>> {
             let open = open.clone();
             OnDisk::open(directory, move |path| open(path))
         };
-        Self::new(
-            Arc::new(open),
-            Arc::new(command),
-            Arc::new(move |state| Box::new(observe(state))),
-        )
+        Self::new(Arc::new(open), command, move |state| observe(state))
     }
 }
 
 impl<S: StateMachine, Earlier: StateMachine> Service<S, Earlier> {
+    /// Replaces the function that draws the commands with a function that sees earlier responses.
+    #[must_use]
+    pub fn with_generator(
+        mut self,
+        command: impl Fn(&mut Random, &Seen<S::Command, S::Response>) -> S::Command
+        + Send
+        + Sync
+        + 'static,
+    ) -> Self {
+        self.program.command = Arc::new(command);
+        self
+    }
+
+    /// Names the [kinds](KindCounts) of commands and responses that are not serde enums.
+    #[must_use]
+    pub fn with_kinds(
+        mut self,
+        command: fn(&S::Command) -> &'static str,
+        response: fn(&S::Response) -> &'static str,
+    ) -> Self {
+        self.program.kinds = Kinds {
+            command: Classifier::by_function(move |value| Some(command(value).to_owned())),
+            response: Classifier::by_function(move |value| Some(response(value).to_owned())),
+        };
+        self
+    }
+
     /// Delivers the service's [`Outbox`] to a receiver that is slow, fails at random, and checks
     /// the fencing tokens.
     #[must_use]
@@ -195,23 +290,26 @@ impl<S: StateMachine, Earlier: StateMachine> Service<S, Earlier> {
         self
     }
 
-    /// Runs each of `seeds` on the engine `E` with its default options. Returns the sum of the
-    /// [counts](Report::counts).
+    /// Runs each of `seeds` on the engine `E` with its default options. Prints the sum of the
+    /// [kinds](Report::kinds) to stderr, and returns the sum of the [counts](Report::counts).
     ///
     /// # Panics
     /// At the first seed that fails, with the seed and the cause.
     #[track_caller]
     pub fn simulate<E: Engine>(&self, seeds: Range<u64>) -> BTreeMap<&'static str, u64> {
         let mut counts = BTreeMap::new();
-        for seed in seeds {
-            match self.run_seed::<E>(seed, E::Options::default()) {
-                Ok(report) => report
-                    .counts
-                    .into_iter()
-                    .for_each(|(what, count)| *counts.entry(what).or_default() += count),
+        let mut kinds = self.program.kinds.count(std::iter::empty());
+        for seed in seeds.clone() {
+            let report = match self.run_seed::<E>(seed, E::Options::default()) {
+                Ok(report) => report,
                 Err(failed) => panic!("{failed}"),
+            };
+            for (what, count) in report.counts {
+                *counts.entry(what).or_default() += count;
             }
+            kinds.add(report.kinds);
         }
+        print_kinds(&kinds, seeds, E::NAME.0);
         counts
     }
 
@@ -222,6 +320,16 @@ impl<S: StateMachine, Earlier: StateMachine> Service<S, Earlier> {
     pub fn run_seed<E: Engine>(&self, seed: u64, options: E::Options) -> Result<Report, Failed> {
         run::run::<E, S, Earlier>(self, seed, options)
     }
+}
+
+/// Prints the table of `kinds` under the name of the running test, which is the thread's name.
+fn print_kinds(kinds: &KindCounts, seeds: Range<u64>, engine: &str) {
+    let thread = thread::current();
+    let test = thread.name().unwrap_or("simulation");
+    let table = format!("\n{test}: commands and responses in seeds {seeds:?} on {engine}\n{kinds}");
+    // `cargo test` would hide the output of `eprint!` in a test that passes. A closed stderr must
+    // not fail the test.
+    let _ = io::stderr().write_all(table.as_bytes());
 }
 
 impl<S: StateMachine, Earlier: StateMachine> Debug for Service<S, Earlier> {
@@ -239,7 +347,11 @@ pub struct Report {
     /// See [`Simulation::digest`](crate::hosts::Simulation::digest).
     pub digest: u64,
     /// The number of events of each kind, such as `"commands applied"` or `"snapshots restored"`.
+    /// The [kinds](Self::kinds) have keys such as `"command Complete"`, `"response Err(NotFound)"`
+    /// and `"Complete -> Err(NotFound)"`. An event that never occurred has no key.
     pub counts: BTreeMap<&'static str, u64>,
+    /// The applied commands and their responses by kind, for printing.
+    pub kinds: KindCounts,
 }
 
 /// The failure of a run.

@@ -15,6 +15,7 @@ use node::{EngineKind, NodeConfig};
 
 use super::drive::Drive;
 use super::history::{Applied, History, Replica};
+use super::kinds::Kinds;
 use super::member::{Member, NEW_MEMBER, World};
 use super::probe::{Probe, Recorder};
 use super::restores::Restorer;
@@ -55,6 +56,8 @@ struct ErasedService<'a> {
     start_earlier: Option<Start>,
     replay: &'a dyn Fn(&Cluster, Random) -> Result<(), Failure>,
     restore: &'a dyn Fn(&Cluster, &mut Random),
+    /// The kinds of the new program, which decodes the commands of both programs.
+    kinds: &'a Kinds,
 }
 
 pub(super) fn run<E: Engine, S: StateMachine, Earlier: StateMachine>(
@@ -72,6 +75,7 @@ pub(super) fn run<E: Engine, S: StateMachine, Earlier: StateMachine>(
             .map(|earlier| erase::<E, _>(earlier, options)),
         replay: &|cluster, rng| cluster.replay(&service.program, rng),
         restore: &|cluster, rng| cluster.restore(&service.program, EngineKind::of::<E>(), rng),
+        kinds: &service.program.kinds,
     };
     run_erased(erased, seed)
 }
@@ -90,6 +94,7 @@ fn run_erased(service: ErasedService<'_>, seed: u64) -> Result<Report, Failed> {
         start_earlier,
         replay,
         restore,
+        kinds,
     } = service;
     let failed = |cause, journal| Failed {
         seed,
@@ -150,12 +155,9 @@ fn run_erased(service: ErasedService<'_>, seed: u64) -> Result<Report, Failed> {
         }
         run.check();
     });
-    let findings = &run.cluster.history.lock().findings;
-    match (result, findings.violations().first()) {
-        (Ok(digest), _) => Ok(Report {
-            digest,
-            counts: findings.counts().clone(),
-        }),
+    let history = run.cluster.history.lock();
+    match (result, history.findings.violations().first()) {
+        (Ok(digest), _) => Ok(report(digest, &history, kinds)),
         // The message of the simulator's own failures includes the journal.
         (Err(panic), None) => Err(failed(panic, String::new())),
         // A task may have panicked between the violation and the next check.
@@ -167,6 +169,19 @@ fn run_erased(service: ErasedService<'_>, seed: u64) -> Result<Report, Failed> {
                 journal.split_inclusive('\n').skip(skipped).collect(),
             ))
         }
+    }
+}
+
+/// Returns the statistics of a run that has passed.
+fn report(digest: u64, history: &History, kinds: &Kinds) -> Report {
+    let applied = history.commands.values();
+    let kinds = kinds.count(applied.map(|it| (&it.command, &it.response)));
+    let mut counts = history.findings.counts().clone();
+    kinds.add_to(&mut counts);
+    Report {
+        digest,
+        counts,
+        kinds,
     }
 }
 
