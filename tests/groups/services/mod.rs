@@ -3,8 +3,10 @@
 
 mod counters;
 mod flawed;
+mod generators;
 mod programs;
 mod restores;
+mod uploads;
 
 use std::ops::Range;
 

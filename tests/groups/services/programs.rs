@@ -5,12 +5,12 @@ use testkit::service::Service;
 use tests::jobs::{Command, DiskJobs, Flaw, Jobs};
 
 pub(crate) fn in_memory(version: u32) -> Service<Jobs<true>> {
-    Service::in_memory(
+    Service::new_in_memory(
         move || Jobs {
             version,
             ..Jobs::default()
         },
-        move |random| Command::drawn(random.next(), version),
+        move |random, _| Command::drawn(random.next(), version),
         |jobs| Jobs {
             version: 0,
             ..jobs.clone()
@@ -21,9 +21,9 @@ pub(crate) fn in_memory(version: u32) -> Service<Jobs<true>> {
 
 pub(crate) fn on_disk(version: u32, flaw: Option<Flaw>) -> Service<OnDisk<DiskJobs<true>>> {
     let open = DiskJobs::opener(version, flaw);
-    Service::on_disk(
+    Service::new_on_disk(
         open,
-        move |random| Command::drawn(random.next(), version),
+        move |random, _| Command::drawn(random.next(), version),
         DiskJobs::jobs,
     )
     .with_outbox()
