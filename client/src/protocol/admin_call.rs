@@ -54,6 +54,9 @@ pub(crate) enum AdminCall {
     NoopRead,
     /// Runs a health check.
     Health,
+    /// Requests a health check that the member may share among clients. The call is a `Health` with
+    /// a further field, which a member of version 0.1.2 ignores.
+    RecentHealth,
     /// Lists the names of the extensions that a listener serves. Valid only on a connection to the
     /// listener itself.
     Extensions,
@@ -97,6 +100,20 @@ impl AdminCall {
         }
     }
 
+    /// Returns whether the leader executes this call, so that it does not matter which member gets it.
+    pub(crate) const fn is_for_leader(&self) -> bool {
+        matches!(
+            self,
+            Self::Members
+                | Self::AddLearner { .. }
+                | Self::Promote { .. }
+                | Self::Remove { .. }
+                | Self::SetAddress { .. }
+                | Self::TransferLeadership { .. }
+                | Self::FinalizeUpgrade { .. }
+        )
+    }
+
     /// Returns whether this call is read-only, and therefore safe to retry.
     pub(crate) const fn is_read_only(&self) -> bool {
         matches!(
@@ -106,6 +123,7 @@ impl AdminCall {
                 | Self::Groups
                 | Self::NoopRead
                 | Self::Health
+                | Self::RecentHealth
                 | Self::Extensions
         )
     }
@@ -125,7 +143,6 @@ wire!(enum AdminCall {
     14 + NoNode => Groups {},
     15 + NoNode => NoopWrite { padding as Rest },
     16 + NoNode => NoopRead {},
-    17 + NoNode => Health {},
     18 + NoNode => Extensions {},
     19 + NoNode => Digest { marker as Marker },
     20 + NoNode => FinalizeUpgrade { version },
@@ -141,11 +158,24 @@ wire!(enum AdminCall {
         NoNode::put(&(), out);
         if *is_local { 11 } else { 10 }
     }
+    Self::Health => {
+        NoNode::put(&(), out);
+        17
+    }
+    Self::RecentHealth => {
+        NoNode::put(&(), out);
+        true.put(out);
+        17
+    }
 } take(from) {
     kind @ (5 | 6) => Self::Remove { node: RequiredNode::take(from)?, forced: kind == 6 },
     kind @ (10 | 11) => {
         NoNode::take(from)?;
         Self::Backup { is_local: kind == 11 }
+    }
+    17 => {
+        NoNode::take(from)?;
+        if bool::take(from) == Ok(true) { Self::RecentHealth } else { Self::Health }
     }
 });
 
@@ -242,6 +272,7 @@ mod tests {
             },
             AdminCall::NoopRead,
             AdminCall::Health,
+            AdminCall::RecentHealth,
             AdminCall::Extensions,
             AdminCall::Digest { marker: [7; 16] },
             AdminCall::FinalizeUpgrade { version: 7 },

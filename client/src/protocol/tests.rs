@@ -161,6 +161,7 @@ fn admin_calls_match_golden_bytes() {
         ),
         (AdminCall::NoopRead, "10 00 0000000000000000"),
         (AdminCall::Health, "11 00 0000000000000000"),
+        (AdminCall::RecentHealth, "11 00 0000000000000000 01"),
         (AdminCall::Extensions, "12 00 0000000000000000"),
         (
             AdminCall::Digest { marker: [7; 16] },

@@ -88,7 +88,9 @@ pub(crate) async fn execute_admin_call(
                 node.leader_placement(),
             ));
         }
-        AdminCall::Health => return Ok(node.health().await.encode().into()),
+        AdminCall::Health | AdminCall::RecentHealth => {
+            return Ok(node.health().await.encode().into());
+        }
         AdminCall::Members => return Ok(node.members().await?.encode()),
         AdminCall::TakeSnapshot => {
             let Index(index) = node.take_snapshot().await?;
