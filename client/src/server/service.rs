@@ -22,6 +22,7 @@ use crate::query::run_query;
 use crate::server::access::ClientAccess;
 use crate::server::admin::{AnyHost, execute_admin_call, no_leader_reason, send_backup};
 use crate::server::connection::{Caller, Handled, Handler, Limits, NOT_READ, UNCOUNTED_BYTES_MAX};
+use crate::server::recent_health::RecentHealth;
 
 /// The refusal of an extension's request, on a connection to a group.
 const NAMES_NO_EXTENSION: &str =
@@ -58,6 +59,7 @@ pub(crate) struct GroupService {
     shedder: LoadShedder,
     frame_bytes_max: usize,
     is_closed: watch::Sender<bool>,
+    recent_health: RecentHealth,
     _health_check: HealthCheckGuard,
 }
 
@@ -85,6 +87,7 @@ impl GroupService {
             access,
             frame_bytes_max,
             is_closed,
+            recent_health: RecentHealth::default(),
         }
     }
 
@@ -174,6 +177,9 @@ async fn handle_call(
             send_backup(&server.node, is_local, caller.number, caller.replies)
                 .await
                 .map(|()| Reply::Query(Bytes::new()))
+        }
+        Call::Admin(AdminCall::RecentHealth) => {
+            Ok(Reply::Query(server.recent_health.get(&server.node).await))
         }
         Call::Admin(call) => execute_admin_call(call, &server.node, server.host.as_deref(), caller)
             .await
