@@ -8,6 +8,7 @@ use tokio::time::timeout;
 
 use crate::admin::{AdminClient, READ_TIMEOUT, call_local, invalid, no_member, send_call};
 use crate::client::remote::Remote;
+use crate::client::tracker::Tracker;
 use crate::protocol::admin_call::AdminCall;
 use crate::protocol::archive::Supply;
 
@@ -30,14 +31,12 @@ impl AdminClient {
         first_success.ok_or_else(no_member)?.map(drop)
     }
 
-    /// Returns a client for each member, in the order of the configured addresses.
-    pub(crate) fn into_members(self) -> Vec<MemberClient> {
-        let alone = |member: (String, Remote)| MemberClient {
-            admin: Self {
-                members: vec![member],
-            },
-        };
-        self.members.into_iter().map(alone).collect()
+    /// Returns a client for each member, in the order of the configured addresses, and a new
+    /// tracker that finds the other members.
+    pub(crate) fn into_members(self) -> (Vec<MemberClient>, Tracker) {
+        let tracker = Tracker::new(self.members.iter().map(|(_, remote)| remote));
+        let alone = |(_, remote)| MemberClient::new(remote);
+        (self.members.into_iter().map(alone).collect(), tracker)
     }
 }
 
@@ -48,6 +47,11 @@ pub(crate) struct MemberClient {
 }
 
 impl MemberClient {
+    pub(crate) fn new(remote: Remote) -> Self {
+        let admin = AdminClient::of(vec![(remote.address().to_owned(), remote)]);
+        Self { admin }
+    }
+
     pub(crate) const fn admin(&self) -> &AdminClient {
         &self.admin
     }

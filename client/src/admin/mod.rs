@@ -18,6 +18,7 @@ use tokio::time::timeout;
 pub(crate) use self::archive::MemberClient;
 use crate::client::credentials::ClientCredentials;
 use crate::client::remote::Remote;
+use crate::client::tracker::Tracker;
 use crate::protocol::admin_call::AdminCall;
 use crate::protocol::groups::{self, GroupStatus};
 use crate::protocol::message::Reply;
@@ -30,6 +31,11 @@ use crate::protocol::wire::{Call, WireError};
 /// Each change returns a result that states whether the change happened, at the latest after the
 /// members' `membership_timeout`. Any member accepts a request and forwards it to the leader. The
 /// client's credentials determine its permission: see [`ClientAccess`](crate::ClientAccess).
+///
+/// From its first call of [`members`](Self::members), or its first change of the members, the
+/// leader or the version, the client follows the members as [`Client`](crate::Client::connect)
+/// does. These calls go to the other members if no given address has a running member. All other
+/// calls go only to the given addresses.
 ///
 /// ```no_run
 /// use quorate_client::{AdminClient, Secret};
@@ -45,6 +51,7 @@ use crate::protocol::wire::{Call, WireError};
 pub struct AdminClient {
     /// The configured address and the endpoint of each member.
     members: Vec<(String, Remote)>,
+    tracker: Tracker,
 }
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -86,22 +93,21 @@ impl AdminClient {
             );
             (address, remote)
         };
-        Self {
-            members: addresses.into_iter().map(Into::into).map(member).collect(),
-        }
+        Self::of(addresses.into_iter().map(Into::into).map(member).collect())
+    }
+
+    fn of(members: Vec<(String, Remote)>) -> Self {
+        let tracker = Tracker::new(members.iter().map(|(_, remote)| remote));
+        Self { members, tracker }
     }
 
     /// Returns a client for another group on the same hosts. The default is group 0.
     #[must_use]
     pub fn in_group(&self, group: impl Into<GroupId>) -> Self {
         let group = group.into();
-        Self {
-            members: self
-                .members
-                .iter()
-                .map(|(address, remote)| (address.clone(), remote.in_group(group)))
-                .collect(),
-        }
+        let member =
+            |(address, remote): &(String, Remote)| (address.clone(), remote.in_group(group));
+        Self::of(self.members.iter().map(member).collect())
     }
 
     /// Returns the address and the status of each member, in the order of the configured addresses.
@@ -327,26 +333,58 @@ impl AdminClient {
             RetrySafety::AtMostOnce
         };
         let mut failures = Failures::new(safety);
+        let mut may_try_others = call.is_for_leader();
+        if may_try_others {
+            self.tracker.start();
+        }
         for (_, remote) in &self.members {
-            let response = if call.is_read_only() {
-                let unknown = |_| {
-                    Err(Error::OutcomeUnknown {
-                        reason: NO_RESPONSE,
-                    })
-                };
-                timeout(READ_TIMEOUT, send_call(remote, &call))
-                    .await
-                    .unwrap_or_else(unknown)
-            } else {
-                send_call(remote, &call).await
-            };
-            match response {
+            match attempt(remote, &call).await {
                 Ok(response) => return Ok(response),
-                Err(error) => failures.record(failure_kind(&error), error)?,
+                Err(error) => {
+                    may_try_others &= is_out_of_service(&error);
+                    failures.record(failure_kind(&error), error)?;
+                }
+            }
+        }
+        if may_try_others {
+            self.tracker.record_failure();
+            for remote in self.tracker.view().reached.values() {
+                match attempt(remote, &call).await {
+                    Ok(response) => return Ok(response),
+                    Err(error) => failures.record(failure_kind(&error), error)?,
+                }
             }
         }
         Err(failures.error().unwrap_or_else(no_member))
     }
+}
+
+/// Sends `call` to a single member. Only a read-only call has a timeout.
+async fn attempt(remote: &Remote, call: &AdminCall) -> Result<Bytes, Error> {
+    if !call.is_read_only() {
+        return send_call(remote, call).await;
+    }
+    let unknown = |_| {
+        Err(Error::OutcomeUnknown {
+            reason: NO_RESPONSE,
+        })
+    };
+    timeout(READ_TIMEOUT, send_call(remote, call))
+        .await
+        .unwrap_or_else(unknown)
+}
+
+/// Returns whether `error` says that no running member is at the address. The caller needs to see
+/// the error of a running member.
+const fn is_out_of_service(error: &Error) -> bool {
+    matches!(
+        error,
+        Error::Stopped { .. }
+            | Error::NoLeader {
+                removed: Some(_),
+                ..
+            }
+    )
 }
 
 /// Classifies the error of a member. A member that is busy or has a full disk ends the call,

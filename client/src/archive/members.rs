@@ -1,21 +1,23 @@
 //! [`Members`]: reads entries from any member of a cluster, and reports the archive's lag to all
 //! members.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicI64, AtomicU64};
 use std::time::Duration;
 
 use consensus_api::internal::Backoff;
-use consensus_api::{Clock, ClusterId, Entry, Error, Index, LogTime};
+use consensus_api::{Clock, ClusterId, Entry, Error, Index, LogTime, NodeId};
 use node::SystemClock;
 use node::internal::{ArchiveReport, ArchiveSource, ArchiveTail, Continuation};
-use tokio::task::JoinSet;
+use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::admin::{AdminClient, MemberClient};
 use crate::archive::error::ArchiverError;
 use crate::archive::event::{ArchiverEvent, Events};
+use crate::client::tracker::Tracker;
 
 /// Timeout of a read. It grows while all members time out, because the network may be slow.
 const READ_TIMEOUT: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(120));
@@ -67,6 +69,11 @@ pub(super) struct Member {
 }
 
 impl Member {
+    fn new(client: MemberClient) -> Arc<Self> {
+        let applied = AtomicU64::new(0);
+        Arc::new(Self { client, applied })
+    }
+
     /// Returns the member's state and its entries after `tail`. Fails unless the member belongs to
     /// `cluster`, or to any cluster with an ID if that is `None`.
     pub(super) async fn read(
@@ -107,7 +114,12 @@ impl Member {
     }
 
     /// Reports the lag without end, and records how far the member has applied.
-    async fn report(self: Arc<Self>, cluster: ClusterId, mut report: ArchiveReport, lag: Arc<Lag>) {
+    async fn report(self: Arc<Self>, reporting: Reporting) {
+        let Reporting {
+            cluster,
+            mut report,
+            lag,
+        } = reporting;
         loop {
             sleep(REPORT_INTERVAL).await;
             report.reported_at = SystemClock::new().wall();
@@ -119,6 +131,14 @@ impl Member {
             self.applied.store(applied.0, Relaxed);
         }
     }
+}
+
+/// What the archiver reports to each member.
+#[derive(Clone, Debug)]
+struct Reporting {
+    cluster: ClusterId,
+    report: ArchiveReport,
+    lag: Arc<Lag>,
 }
 
 /// A member's response to a read.
@@ -174,11 +194,16 @@ pub(super) enum Fetched {
 /// The members that an archiver knows.
 #[derive(Debug)]
 pub(super) struct Members {
+    /// The members at the given addresses, and then the members in `found`.
     all: Vec<Arc<Member>>,
+    /// The members that `tracker` has reached at other addresses, each with its reporter.
+    found: BTreeMap<NodeId, (Arc<Member>, AbortHandle)>,
+    tracker: Tracker,
+    reporting: Option<Reporting>,
     /// The position in `all` of the member that is asked first.
     current: usize,
-    /// The position of the member in the last `Following` event.
-    followed: Option<usize>,
+    /// The address in the last `Following` event.
+    followed: Option<String>,
     /// The highest applied index that was known at the end of the previous read. A member that is
     /// still below it at the next read lags.
     highest: Index,
@@ -193,17 +218,17 @@ pub(super) struct Members {
 
 impl Members {
     pub(super) fn new(admin: AdminClient) -> Result<Self, ArchiverError> {
-        let member = |client| {
-            let applied = AtomicU64::new(0);
-            Arc::new(Member { client, applied })
-        };
-        let all: Vec<_> = admin.into_members().into_iter().map(member).collect();
+        let (given, tracker) = admin.into_members();
+        let all: Vec<_> = given.into_iter().map(Member::new).collect();
         if all.is_empty() {
             let problem = "the archiver knows no member; configure at least 1 address";
             return Err(ArchiverError::Refused(problem.to_owned()));
         }
         Ok(Self {
             all,
+            found: BTreeMap::new(),
+            tracker,
+            reporting: None,
             current: 0,
             followed: None,
             highest: Index::ZERO,
@@ -235,17 +260,64 @@ impl Members {
         }
     }
 
-    /// Begins to send `report`, with the current `lag`, to each member.
+    /// Begins to follow the members of `cluster`, and to send them `report` with the current `lag`.
     pub(super) fn begin_reports(
         &mut self,
         cluster: ClusterId,
         report: &ArchiveReport,
         lag: &Arc<Lag>,
     ) {
+        let reporting = Reporting {
+            cluster,
+            report: report.clone(),
+            lag: lag.clone(),
+        };
         for member in &self.all {
-            let reporting = member.clone().report(cluster, report.clone(), lag.clone());
-            self.reporters.spawn(reporting);
+            self.reporters
+                .spawn(member.clone().report(reporting.clone()));
         }
+        self.reporting = Some(reporting);
+        self.tracker.bind(cluster);
+        self.tracker.start();
+    }
+
+    /// Adds the members that the tracker has reached, and drops those that were removed or have
+    /// moved. An unavailable member stays, because it may have an entry that the others lack.
+    fn update(&mut self) {
+        let view = self.tracker.view();
+        let (Some(membership), Some(reporting)) = (&view.membership, &self.reporting) else {
+            return;
+        };
+        let current = self.member(0);
+        self.all.truncate(self.tracker.given().len());
+        self.found.retain(|node, (member, reporter)| {
+            let reached = view.reached.get(node);
+            let has_moved =
+                reached.is_some_and(|remote| remote.address() != member.client.address());
+            let stays = membership.contains(*node) && !has_moved;
+            if !stays {
+                reporter.abort();
+            }
+            stays
+        });
+        while self.reporters.try_join_next().is_some() {}
+        for (node, remote) in &view.reached {
+            let is_given = |given: &Arc<Member>| given.client.address() == remote.address();
+            if !self.found.contains_key(node) && !self.all.iter().any(is_given) {
+                let member = Member::new(MemberClient::new(remote.untracked()));
+                let reporter = self
+                    .reporters
+                    .spawn(member.clone().report(reporting.clone()));
+                self.found.insert(*node, (member, reporter));
+            }
+        }
+        self.all
+            .extend(self.found.values().map(|(member, _)| member.clone()));
+        let position = self
+            .all
+            .iter()
+            .position(|member| Arc::ptr_eq(member, &current));
+        self.current = position.unwrap_or(0);
     }
 
     /// Returns the member `skipped` positions after the current member.
@@ -267,6 +339,7 @@ impl Members {
         tail: ArchiveTail,
         events: &mut Events<'_>,
     ) -> Result<Fetched, ArchiverError> {
+        self.update();
         let asked = self.ask_all(Some(cluster), Some(tail), events).await;
         let applied = self.all.iter().map(|member| member.applied.load(Relaxed));
         self.highest = Index(applied.max().unwrap_or(0));
@@ -274,6 +347,7 @@ impl Members {
             Ok(batch) => return Ok(Fetched::Batch(batch)),
             Err(misses) => misses,
         };
+        self.tracker.record_failure();
         let causes = self.describe(&misses)?;
         let is_compacted = |(_, miss): &&(usize, Miss)| matches!(miss, Miss::Compacted);
         let Some((position, _)) = misses.iter().find(is_compacted) else {
@@ -329,8 +403,10 @@ impl Members {
         self.failed_rounds = 0;
         self.compacted_since = None;
         self.wall = (batch.source.wall, Instant::now());
-        if self.followed.replace(self.current) != Some(self.current) {
-            let address = self.member(0).client.address().to_owned();
+        let address = self.all[self.current].client.address();
+        if self.followed.as_deref() != Some(address) {
+            let address = address.to_owned();
+            self.followed = Some(address.clone());
             events.send(ArchiverEvent::Following { address });
         }
         if should_advance {

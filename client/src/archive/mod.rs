@@ -58,7 +58,8 @@ pub struct Archiver {
 
 impl Archiver {
     /// Creates the archive in `directory`, or opens it, and locks it. `admin` needs the permission
-    /// to administer, and should have the addresses of all members.
+    /// to administer. The archiver finds the other members from its addresses, and follows them as
+    /// they are added and replaced.
     ///
     /// # Errors
     /// [`ArchiverError`] if an option is invalid, if the directory cannot be written, or if another

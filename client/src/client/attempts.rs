@@ -20,6 +20,8 @@ pub(crate) struct Attempts {
     /// The start of the request, which is the time zero of `retry`.
     begun: Instant,
     retry: Retry<Error>,
+    /// Number of further rejections after which the request fails.
+    rejections_left: usize,
 }
 
 impl Attempts {
@@ -32,6 +34,7 @@ impl Attempts {
         Self {
             begun: Instant::now(),
             retry,
+            rejections_left: members.max(1),
         }
     }
 
@@ -61,6 +64,12 @@ impl Attempts {
         Time::ZERO + self.elapsed()
     }
 
+    /// Records that all addresses reject the client. Some of the rejections may precede the
+    /// request, so it still tries each address once.
+    pub(crate) const fn record_rejection(&mut self) {
+        self.rejections_left = self.rejections_left.saturating_sub(1);
+    }
+
     /// Records a failed attempt. If a retry may help, advances to the next member, after a backoff
     /// if needed. Otherwise returns the most informative error.
     pub(crate) async fn record_failure(&mut self, error: Error) -> Result<(), Error> {
@@ -75,6 +84,7 @@ impl Attempts {
         let kind = match FailureKind::of(&error) {
             // Another member may still return the cached response of an earlier attempt.
             FailureKind::Permanent if self.may_have_happened() => FailureKind::Unavailable,
+            _ if self.rejections_left == 0 => FailureKind::Permanent,
             kind => kind,
         };
         let delay = match self.retry.record(kind, error, self.now()) {

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use consensus_api::Error;
 use consensus_api::internal::lock;
 use credentials::{ByteStream, Reader, Socket, Writer};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::JoinHandle;
 
 use crate::client::abandoned::Abandoned;
@@ -49,7 +49,12 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    pub(crate) fn new(address: String, socket: Socket<ByteStream>) -> Self {
+    /// Creates the connection. `ended` is notified if the member closes it, or if it breaks.
+    pub(crate) fn new(
+        address: String,
+        socket: Socket<ByteStream>,
+        ended: Option<Arc<Notify>>,
+    ) -> Self {
         let (reader, writer) = socket.into_split();
         let (frames, queue) = mpsc::channel(QUEUE_MAX);
         let replies = Mutex::new(Some(BTreeMap::new()));
@@ -59,7 +64,16 @@ impl Connection {
             abandoned: Mutex::new(Abandoned::new(frames.clone())),
         });
         let writing = tokio::spawn(write(writer, queue));
-        let reading = tokio::spawn(read(reader, in_flight.clone()));
+        let reading = read(reader, in_flight.clone());
+        let writer_task = writing.abort_handle();
+        let reading = tokio::spawn(async move {
+            reading.await;
+            // The socket would stay half open until the next request, which may never come.
+            writer_task.abort();
+            if let Some(ended) = ended {
+                ended.notify_one();
+            }
+        });
         Self {
             address,
             last_number: AtomicU64::new(0),

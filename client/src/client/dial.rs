@@ -10,7 +10,8 @@ use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::client::credentials::ClientCredentials;
-use crate::client::handshake::client_handshake;
+use crate::client::handshake::{HandshakeFailure, client_handshake};
+use crate::client::identity::ClusterBinding;
 use crate::protocol::keepalive::enable_keepalive_if_tcp;
 use crate::protocol::wire::Destination;
 
@@ -19,21 +20,42 @@ const NO_RESPONSE: &str = "it does not respond";
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 /// The member to connect to, and the client's credentials.
-struct Target<'a> {
-    address: &'a str,
-    cluster: &'a str,
-    destination: &'a Destination,
-    credentials: &'a ClientCredentials,
+pub(crate) struct Target<'a> {
+    pub(crate) address: &'a str,
+    pub(crate) cluster: &'a str,
+    pub(crate) destination: &'a Destination,
+    pub(crate) credentials: &'a ClientCredentials,
+    /// The cluster ID that the member must have, in addition to the name.
+    pub(crate) binding: Option<&'a ClusterBinding>,
 }
 
-/// Connects to the member at `address` within `connect_timeout`.
+/// A failed attempt to connect.
+#[derive(Debug)]
+pub(crate) struct DialError {
+    pub(crate) error: Error,
+    /// Whether a member has rejected the client's credentials or its cluster name.
+    pub(crate) is_rejection: bool,
+}
+
+impl From<Error> for DialError {
+    fn from(error: Error) -> Self {
+        Self {
+            error,
+            is_rejection: false,
+        }
+    }
+}
+
+/// Connects to `target` within `connect_timeout`.
 pub(crate) async fn dial(
-    address: &str,
-    cluster: &str,
-    destination: &Destination,
-    credentials: &ClientCredentials,
+    target: Target<'_>,
     connect_timeout: Duration,
-) -> Result<Socket<ByteStream>, Error> {
+) -> Result<Socket<ByteStream>, DialError> {
+    let Target {
+        address,
+        credentials,
+        ..
+    } = target;
     let deadline = Instant::now() + connect_timeout;
     let unreachable = |problem: &str| Error::unreachable(address, problem);
     let address = &credentials
@@ -43,14 +65,9 @@ pub(crate) async fn dial(
     let resolved = timeout(connect_timeout, credentials.dialer.resolve(address)).await;
     let resolved = resolved.map_err(|_| unreachable("its name is not resolved"))?;
     let resolved = resolved.map_err(|error| unreachable(&error.to_string()))?;
-    Target {
-        address,
-        cluster,
-        destination,
-        credentials,
-    }
-    .connect_first(&resolved, deadline)
-    .await
+    Target { address, ..target }
+        .connect_first(&resolved, deadline)
+        .await
 }
 
 impl Target<'_> {
@@ -61,10 +78,11 @@ impl Target<'_> {
         &self,
         addresses: &[String],
         deadline: Instant,
-    ) -> Result<Socket<ByteStream>, Error> {
+    ) -> Result<Socket<ByteStream>, DialError> {
         let mut untried = addresses.iter();
         let mut handshakes = FuturesUnordered::new();
         let mut failures = Failures::new(RetrySafety::ReadOnly);
+        let mut is_rejection = false;
         loop {
             if let Some(address) = untried.next() {
                 handshakes.push(self.run_handshake(address));
@@ -76,7 +94,10 @@ impl Target<'_> {
             };
             match timeout_at(until, handshakes.next()).await {
                 Ok(Some(Ok(socket))) => return Ok(socket),
-                Ok(Some(Err(error))) => failures.remember(FailureKind::of(&error), error),
+                Ok(Some(Err(failed))) => {
+                    is_rejection |= failed.is_rejection;
+                    failures.remember(FailureKind::of(&failed.error), failed.error);
+                }
                 Err(_) if Instant::now() < deadline => {}
                 Ok(None) | Err(_) => break,
             }
@@ -86,22 +107,29 @@ impl Target<'_> {
         } else {
             NO_RESPONSE
         };
-        Err(failures
+        let error = failures
             .error()
-            .unwrap_or_else(|| Error::unreachable(self.address, problem)))
+            .unwrap_or_else(|| Error::unreachable(self.address, problem));
+        Err(DialError {
+            error,
+            is_rejection,
+        })
     }
 
-    async fn run_handshake(&self, address: &str) -> Result<Socket<ByteStream>, Error> {
+    async fn run_handshake(&self, address: &str) -> Result<Socket<ByteStream>, DialError> {
         let dialled = self.credentials.dialer.dial(address).await;
         let stream =
             dialled.map_err(|error| Error::unreachable(self.address, &error.to_string()))?;
         enable_keepalive_if_tcp(&stream);
-        let failed = |problem: String| Error::handshake_failed(self.address, &printable(&problem));
+        let failed = |failure: HandshakeFailure| DialError {
+            error: Error::handshake_failed(self.address, &printable(&failure.reason)),
+            is_rejection: failure.is_rejection,
+        };
         let mut socket = self
             .credentials
             .secure(stream, self.address)
             .await
-            .map_err(failed)?;
+            .map_err(|problem| failed(problem.into()))?;
         client_handshake(
             &mut socket,
             self.cluster,
@@ -110,6 +138,9 @@ impl Target<'_> {
         )
         .await
         .map_err(failed)?;
+        if let Some(binding) = self.binding {
+            binding.check(&mut socket, self.address).await?;
+        }
         Ok(socket)
     }
 }
@@ -145,6 +176,7 @@ mod tests {
             cluster: "counters",
             destination: &Destination::DEFAULT,
             credentials: &credentials,
+            binding: None,
         };
         let socket = target.connect_first(&addresses, deadline);
         let socket = timeout(Duration::from_secs(10), socket)

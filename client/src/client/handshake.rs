@@ -3,6 +3,7 @@
 use std::io;
 
 use credentials::{ByteStream, PROOF_BYTES, Side, Socket, printable};
+use futures::FutureExt;
 use tokio::io::AsyncReadExt;
 
 use crate::client::credentials::ClientCredentials;
@@ -12,7 +13,7 @@ use crate::legacy::no_group;
 use crate::protocol::stream::write_flushed;
 use crate::protocol::wire::{
     CHALLENGE, Destination, EXTENSION_MAGIC, GROUP_MAGIC, MAGIC, NO_PROOF, NONCE_BYTES, PROOF,
-    PROVING_MAGIC, REFUSED, WELCOME, nonce,
+    PROVING_MAGIC, REFUSED, REJECTED, WELCOME, nonce,
 };
 
 /// The error if the other side responds in another protocol.
@@ -25,13 +26,36 @@ pub(crate) const CLOSED_TO_EXTENSIONS: &str = "it closed the connection, as the 
 pub(crate) const UNPROVEN: &str =
     "it does not know the client's secret; give it the same secret, or check the address";
 
-/// Runs the client side of the handshake. The error states why the client was not admitted.
+/// The reason why a client was not admitted.
+#[derive(Debug)]
+pub(crate) struct HandshakeFailure {
+    pub(crate) reason: String,
+    /// Whether the member has rejected the client's credentials or its cluster name.
+    pub(crate) is_rejection: bool,
+}
+
+impl From<String> for HandshakeFailure {
+    fn from(reason: String) -> Self {
+        Self {
+            reason,
+            is_rejection: false,
+        }
+    }
+}
+
+impl From<&str> for HandshakeFailure {
+    fn from(reason: &str) -> Self {
+        reason.to_owned().into()
+    }
+}
+
+/// Runs the client side of the handshake.
 pub(crate) async fn client_handshake(
     stream: &mut Socket<ByteStream>,
     cluster: &str,
     destination: &Destination,
     credentials: &ClientCredentials,
-) -> Result<(), String> {
+) -> Result<(), HandshakeFailure> {
     let secret = credentials.secret.as_ref();
     // Use the oldest sufficient handshake version, so that older members accept it.
     let (magic, why_closed) = match destination {
@@ -65,7 +89,7 @@ pub(crate) async fn client_handshake(
     match challenge[0] {
         CHALLENGE => {}
         REFUSED => return Err(refusal(stream).await.map_err(describe)?),
-        _ => return Err(NO_LISTENER.to_owned()),
+        _ => return Err(NO_LISTENER.into()),
     }
     challenge.resize(1 + NONCE_BYTES, 0);
     stream
@@ -89,7 +113,7 @@ pub(crate) async fn client_handshake(
     if key.is_proof(&proof, Side::Called, &hello, &challenge) {
         Ok(())
     } else {
-        Err(UNPROVEN.to_owned())
+        Err(UNPROVEN.into())
     }
 }
 
@@ -97,11 +121,11 @@ pub(crate) async fn client_handshake(
 async fn read_admission(
     stream: &mut Socket<ByteStream>,
     closed: impl FnOnce(io::Error) -> String,
-) -> Result<(), String> {
+) -> Result<(), HandshakeFailure> {
     match stream.read_u8().await.map_err(closed)? {
         WELCOME => Ok(()),
         REFUSED => Err(refusal(stream).await.map_err(describe)?),
-        _ => Err(NO_LISTENER.to_owned()),
+        _ => Err(NO_LISTENER.into()),
     }
 }
 
@@ -122,9 +146,14 @@ fn describe(error: io::Error) -> String {
 }
 
 /// Reads the reason that follows the tag `REFUSED`.
-async fn refusal(stream: &mut Socket<ByteStream>) -> io::Result<String> {
+async fn refusal(stream: &mut Socket<ByteStream>) -> io::Result<HandshakeFailure> {
     let len = stream.read_u16_le().await?;
     let mut reason = vec![0; usize::from(len)];
     stream.read_exact(&mut reason).await?;
-    Ok(printable(&String::from_utf8_lossy(&reason)))
+    // The byte arrives with the reason, or never. If the client misses the byte, it only retries.
+    let next = stream.read_u8().now_or_never();
+    Ok(HandshakeFailure {
+        reason: printable(&String::from_utf8_lossy(&reason)),
+        is_rejection: matches!(next, Some(Ok(REJECTED))),
+    })
 }

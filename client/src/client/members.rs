@@ -10,14 +10,31 @@ use tokio::time::Instant;
 
 use crate::client::endpoint::Endpoint;
 
-pub(crate) type MemberEndpoint = (NodeId, Arc<dyn Endpoint>);
+/// The identity of an entry in a member list.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum MemberKey {
+    Node(NodeId),
+    /// The position of an address that the user has given without a node ID.
+    Given(usize),
+}
+
+pub(crate) type MemberEndpoint = (MemberKey, Arc<dyn Endpoint>);
+
+/// Converts a list that the user has given with node IDs.
+pub(crate) fn keyed(
+    members: impl IntoIterator<Item = (NodeId, Arc<dyn Endpoint>)>,
+) -> impl Iterator<Item = MemberEndpoint> {
+    members
+        .into_iter()
+        .map(|(node, endpoint)| (MemberKey::Node(node), endpoint))
+}
 
 /// A client's member list, which can be replaced while requests are in flight.
 pub(crate) struct Members {
     known: RwLock<Vec<MemberEndpoint>>,
     /// The position of the member to which the next command goes first.
     preferred: AtomicUsize,
-    slow: Mutex<SlowTargets<NodeId>>,
+    slow: Mutex<SlowTargets<MemberKey>>,
     /// The time zero of `slow`.
     created: Instant,
 }
@@ -64,12 +81,12 @@ impl Members {
             .is_some_and(|(member, _)| self.is_avoided(member))
     }
 
-    fn is_avoided(&self, member: NodeId) -> bool {
+    fn is_avoided(&self, member: MemberKey) -> bool {
         lock(&self.slow).is_avoided(&member, self.now())
     }
 
     /// Records the end of an attempt at `member` that started at `began`.
-    pub(crate) fn record_attempt(&self, member: NodeId, began: Time, error: Option<&Error>) {
+    pub(crate) fn record_attempt(&self, member: MemberKey, began: Time, error: Option<&Error>) {
         let mut slow = lock(&self.slow);
         match error {
             Some(error) => {
@@ -83,9 +100,10 @@ impl Members {
     /// `member` reported. It goes to `member` if that leader is unknown or avoided.
     pub(crate) fn record_accepted(&self, (member, endpoint): &MemberEndpoint) {
         let position = self.with_list(|known| {
-            let position_of = |id: NodeId| known.iter().position(|(member, _)| *member == id);
+            let position_of = |id: MemberKey| known.iter().position(|(member, _)| *member == id);
             endpoint
                 .leader()
+                .map(MemberKey::Node)
                 .filter(|leader| !self.is_avoided(*leader))
                 .and_then(position_of)
                 .or_else(|| position_of(*member))
@@ -109,7 +127,11 @@ impl Members {
     }
 
     pub(crate) fn ids(&self) -> Vec<NodeId> {
-        self.with_list(|known| known.iter().map(|(member, _)| *member).collect())
+        let id = |(member, _): &MemberEndpoint| match member {
+            MemberKey::Node(node) => Some(*node),
+            MemberKey::Given(_) => None,
+        };
+        self.with_list(|known| known.iter().filter_map(id).collect())
     }
 
     fn with_list<T>(&self, read_list: impl FnOnce(&[MemberEndpoint]) -> T) -> T {

@@ -8,8 +8,10 @@ pub(crate) mod credentials;
 mod dial;
 pub(crate) mod endpoint;
 pub(crate) mod extension;
+mod following;
 pub(crate) mod handshake;
 mod hedge;
+mod identity;
 mod members;
 pub(crate) mod remote;
 mod session;
@@ -17,16 +19,17 @@ mod session;
 mod tests;
 #[cfg(feature = "tls")]
 pub(crate) mod tls;
+pub(crate) mod tracker;
 
 use std::fmt;
 use std::marker::PhantomData;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex as SyncMutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::internal::LostResponse;
+use consensus_api::internal::{LostResponse, lock};
 use consensus_api::{Error, GroupId, Index, NodeId, Payload, Queryable, SessionOp};
 use futures::future::BoxFuture;
 use node::{ReadLevel, SessionAnswer};
@@ -37,8 +40,9 @@ use crate::client::attempts::{Attempts, NO_RESPONSE};
 use crate::client::config::ClientConfig;
 use crate::client::credentials::ClientCredentials;
 use crate::client::endpoint::Endpoint;
+use crate::client::following::{Following, address_error};
 use crate::client::hedge::{Winner, hedged};
-use crate::client::members::{MemberEndpoint, Members};
+use crate::client::members::{MemberEndpoint, Members, keyed};
 use crate::client::remote::Remote;
 use crate::client::session::{SequenceGuard, Session};
 use crate::protocol::message::{Reply, Request, encode};
@@ -64,11 +68,10 @@ const UNANSWERED: Error = Error::OutcomeUnknown {
 ///
 /// ```no_run
 /// # use consensus_api::Queryable;
-/// use quorate_client::{Client, ClientConfig, Remote};
+/// use quorate_client::{Client, ClientConfig, ClientCredentials};
 ///
 /// # fn connect<S: Queryable>() -> Client<S> {
-/// let members = Remote::members("counters", [(1_u64, "10.0.0.1:6400"), (2, "10.0.0.2:6400")]);
-/// Client::with_config(members, ClientConfig::default())
+/// Client::connect("counters", ["10.0.0.1:6400"], ClientCredentials::default(), ClientConfig::default())
 /// # }
 /// ```
 pub struct Client<S> {
@@ -79,8 +82,10 @@ pub struct Client<S> {
 /// State shared by the clones of a [`Client`].
 struct Shared {
     members: Members,
+    /// The source of `members`, unless the user maintains the list.
+    following: SyncMutex<Option<Following>>,
     config: ClientConfig,
-    /// The validation error of `config`, if any. Every request fails with this error.
+    /// The validation error of `config` or of the addresses. Every request fails with this error.
     config_error: Option<String>,
     /// Number of reads so far, which selects the member for the next read.
     reads: AtomicUsize,
@@ -94,8 +99,53 @@ const RESPONSE_UNDECODABLE: &str = LostResponse::Undecodable.to_text();
 const SESSION_GONE: &str = "the session ended while the command was in flight";
 
 impl<S: Queryable> Client<S> {
-    /// Creates a client for a group on the hosts at these addresses (`host:port`). For a secret or
-    /// TLS see [`Remote::members_of_group`].
+    /// Creates a client that finds the members from any of `addresses` (`host:port`), and follows
+    /// them as they are added and replaced. All members must run version 0.1.2 or later.
+    ///
+    /// The first request connects. From then on, a task checks the membership every 2 s, until the
+    /// last clone is dropped. Requests go to the voters that respond at their [advertised
+    /// addresses](crate::ClientListenerConfig#structfield.advertised_address) or at `addresses`,
+    /// which may therefore name a load balancer.
+    ///
+    /// An empty `cluster` matches any cluster name. The client stays with the first cluster that it
+    /// reaches, so a restored or recovered cluster needs a new client. Until a member has admitted
+    /// the client, a request fails at once if all addresses reject the secret or the name.
+    ///
+    /// If an option is out of range, or no address is valid, every request fails with the cause.
+    pub fn connect(
+        cluster: impl Into<String>,
+        addresses: impl IntoIterator<Item = impl Into<String>>,
+        credentials: impl Into<ClientCredentials>,
+        config: ClientConfig,
+    ) -> Self {
+        Self::connect_to_group(cluster, GroupId::ZERO, addresses, credentials, config)
+    }
+
+    /// Creates a client like [`connect`](Self::connect), for a group of a host. At least one of
+    /// `addresses` must serve the group.
+    pub fn connect_to_group(
+        cluster: impl Into<String>,
+        group: impl Into<GroupId>,
+        addresses: impl IntoIterator<Item = impl Into<String>>,
+        credentials: impl Into<ClientCredentials>,
+        config: ClientConfig,
+    ) -> Self {
+        let addresses: Vec<String> = addresses.into_iter().map(Into::into).collect();
+        let credentials = credentials.into();
+        let mut shared = Shared::new(Members::new([]), config);
+        shared.config_error = shared
+            .config_error
+            .or_else(|| address_error(&addresses, &credentials));
+        let following = Following::new(&cluster.into(), group.into(), addresses, credentials);
+        shared.following = SyncMutex::new(Some(following));
+        Self {
+            shared: Arc::new(shared),
+            machine: PhantomData,
+        }
+    }
+
+    /// Creates a client for a group on a fixed list of hosts, with their addresses (`host:port`).
+    /// For a secret or TLS see [`Remote::members_of_group`].
     pub fn of_group(
         cluster: impl Into<String>,
         group: impl Into<GroupId>,
@@ -117,16 +167,8 @@ impl<S: Queryable> Client<S> {
         members: impl IntoIterator<Item = (NodeId, Arc<dyn Endpoint>)>,
         config: ClientConfig,
     ) -> Self {
-        let shared = Shared {
-            members: Members::new(members),
-            config_error: config.check().err().map(|error| error.to_string()),
-            config,
-            reads: AtomicUsize::new(0),
-            written: AtomicU64::new(0),
-            session: Mutex::new(None),
-        };
         Self {
-            shared: Arc::new(shared),
+            shared: Arc::new(Shared::new(Members::new(keyed(members)), config)),
             machine: PhantomData,
         }
     }
@@ -134,9 +176,9 @@ impl<S: Queryable> Client<S> {
     /// Replaces the member list of this client and its clones.
     ///
     /// The session continues: a command in flight keeps its sequence number and is applied once,
-    /// whichever member receives it next. Members do not know each other's client addresses, so the
-    /// operator must update the clients after adding the new members and before stopping the old
-    /// members.
+    /// whichever member receives it next. Update the list after adding the new members and before
+    /// stopping the old members. A client from [`connect`](Self::connect) needs no list, and stops
+    /// following the members if it gets a list.
     ///
     /// ```no_run
     /// # use consensus_api::Queryable;
@@ -146,7 +188,8 @@ impl<S: Queryable> Client<S> {
     /// # }
     /// ```
     pub fn set_members(&self, members: impl IntoIterator<Item = (NodeId, Arc<dyn Endpoint>)>) {
-        self.shared.members.replace(members);
+        *lock(&self.shared.following) = None;
+        self.shared.members.replace(keyed(members));
     }
 
     /// Applies a command exactly once.
@@ -230,8 +273,46 @@ impl Shared {
 }
 
 impl Shared {
+    fn new(members: Members, config: ClientConfig) -> Self {
+        Self {
+            members,
+            following: SyncMutex::new(None),
+            config_error: config.check().err().map(|error| error.to_string()),
+            config,
+            reads: AtomicUsize::new(0),
+            written: AtomicU64::new(0),
+            session: Mutex::new(None),
+        }
+    }
+
     fn attempts(&self) -> Attempts {
-        Attempts::new(&self.config, self.members.preferred(), self.members.count())
+        self.attempts_from(self.members.preferred())
+    }
+
+    /// Starts a request at the position `first` of the current member list.
+    fn attempts_from(&self, first: usize) -> Attempts {
+        self.update_members();
+        Attempts::new(&self.config, first, self.members.count())
+    }
+
+    fn update_members(&self) {
+        if let Some(following) = &mut *lock(&self.following) {
+            following.update(&self.members);
+        }
+    }
+
+    /// Records a failed attempt, and updates the member list after any backoff. Fails unless a
+    /// retry may help.
+    async fn prepare_retry(&self, error: Error, attempts: &mut Attempts) -> Result<(), Error> {
+        if let Some(Following { tracker, .. }) = &*lock(&self.following) {
+            tracker.record_failure();
+            if tracker.is_rejected() {
+                attempts.record_rejection();
+            }
+        }
+        attempts.record_failure(error).await?;
+        self.update_members();
+        Ok(())
     }
 
     async fn execute(&self, command: Bytes) -> Result<(Index, Bytes), Error> {
@@ -289,14 +370,8 @@ impl Shared {
             };
             match self.attempt(request, attempts).await {
                 Ok(Reply::Session(index, response)) => return Ok((index, response)),
-                Ok(Reply::Query(_)) => {
-                    attempts
-                        .record_failure(Error::OutcomeUnknown {
-                            reason: NO_RESPONSE,
-                        })
-                        .await?;
-                }
-                Err(error) => attempts.record_failure(error).await?,
+                Ok(Reply::Query(_)) => self.prepare_retry(UNANSWERED, attempts).await?,
+                Err(error) => self.prepare_retry(error, attempts).await?,
             }
         }
     }
@@ -369,16 +444,16 @@ impl Shared {
             match result {
                 Ok(Reply::Session(index, response)) => return Ok((index, response)),
                 Ok(Reply::Query(_)) | Err(Error::OutcomeUnknown { .. }) => {
-                    attempts.record_failure(attempts.no_leader()).await?;
+                    self.prepare_retry(attempts.no_leader(), attempts).await?;
                 }
-                Err(error) => attempts.record_failure(error).await?,
+                Err(error) => self.prepare_retry(error, attempts).await?,
             }
         }
     }
 
     async fn query(&self, level: ReadLevel, query: Bytes) -> Result<Bytes, Error> {
         let first = self.reads.fetch_add(1, Ordering::Relaxed);
-        let mut attempts = Attempts::new(&self.config, first, self.members.count());
+        let mut attempts = self.attempts_from(first);
         loop {
             let result = self
                 .attempt(
@@ -392,9 +467,10 @@ impl Shared {
             match result {
                 Ok(Reply::Query(response)) => return Ok(response),
                 Ok(Reply::Session(..)) | Err(Error::OutcomeUnknown { .. }) => {
-                    attempts.record_failure(attempts.no_leader()).await?;
+                    self.prepare_retry(attempts.no_leader(), &mut attempts)
+                        .await?;
                 }
-                Err(error) => attempts.record_failure(error).await?,
+                Err(error) => self.prepare_retry(error, &mut attempts).await?,
             }
         }
     }

@@ -1,18 +1,22 @@
 //! [`Remote`]: the endpoint of a member in another process.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use consensus_api::internal::lock;
 use consensus_api::{Error, GroupId, NodeId};
 use credentials::{ByteStream, Dialer, Secret, Socket, printable};
-use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
+use tokio::sync::{Mutex as AsyncMutex, Notify, OwnedMutexGuard};
 
 use crate::client::connection::Connection;
 use crate::client::credentials::ClientCredentials;
-use crate::client::dial::dial;
+use crate::client::dial::{DialError, Target, dial};
 use crate::client::endpoint::Endpoint;
+use crate::client::identity::ClusterBinding;
+use crate::protocol::admin_call::AdminCall;
 use crate::protocol::keepalive::disable_user_timeout;
 use crate::protocol::message::{Reply, Request};
 use crate::protocol::wire::{Call, Destination};
@@ -50,6 +54,16 @@ struct RemoteInner {
     unresponsive_since: Mutex<Option<Instant>>,
     /// The error of the last attempt to connect, if its handshake failed.
     handshake_failure: Mutex<Option<Error>>,
+    /// Whether the last attempt to connect has failed because of the client's settings.
+    is_rejected: AtomicBool,
+    tracking: Option<Arc<Tracking>>,
+}
+
+/// The state that the endpoints of a client share if the client follows the members.
+#[derive(Debug, Default)]
+pub(crate) struct Tracking {
+    pub(crate) cluster: ClusterBinding,
+    pub(crate) connection_ended: Arc<Notify>,
 }
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -108,6 +122,7 @@ impl Remote {
             address,
             credentials,
             connect_timeout,
+            None,
         )
     }
 
@@ -124,6 +139,7 @@ impl Remote {
             address,
             credentials,
             CONNECT_TIMEOUT,
+            None,
         )
     }
 
@@ -133,6 +149,7 @@ impl Remote {
         address: String,
         credentials: ClientCredentials,
         connect_timeout: Duration,
+        tracking: Option<Arc<Tracking>>,
     ) -> Self {
         let connection = Arc::default();
         let unresponsive_since = Mutex::default();
@@ -145,6 +162,8 @@ impl Remote {
             connection,
             unresponsive_since,
             handshake_failure: Mutex::default(),
+            is_rejected: AtomicBool::new(false),
+            tracking,
         };
         Self {
             inner: Arc::new(inner),
@@ -181,7 +200,52 @@ impl Remote {
             address.clone(),
             credentials.clone(),
             *connect_timeout,
+            None,
         )
+    }
+
+    /// Returns an endpoint with the same settings at `address`, which connects only to the running
+    /// members of the cluster of `tracking`.
+    pub(crate) fn tracked_at(&self, address: &str, tracking: &Arc<Tracking>) -> Self {
+        let inner = &self.inner;
+        Self::from_parts(
+            inner.cluster.clone(),
+            inner.destination.clone(),
+            address.to_owned(),
+            inner.credentials.clone(),
+            inner.connect_timeout,
+            Some(tracking.clone()),
+        )
+    }
+
+    /// Returns an endpoint with the same settings and its own connection, which is not tracked.
+    pub(crate) fn untracked(&self) -> Self {
+        self.with_destination(self.inner.destination.clone())
+    }
+
+    pub(crate) fn address(&self) -> &str {
+        &self.inner.address
+    }
+
+    /// Returns whether the member has rejected the client's credentials or its cluster name, at the
+    /// last attempt to connect.
+    pub(crate) fn is_rejected(&self) -> bool {
+        self.inner.is_rejected.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether a connection is open, or is being opened.
+    pub(crate) fn is_connected(&self) -> bool {
+        match self.inner.connection.try_lock() {
+            Ok(current) => current.as_ref().is_some_and(|open| !open.has_ended()),
+            Err(_) => true,
+        }
+    }
+
+    /// Closes the connection once its requests have ended. Does nothing while it is being opened.
+    pub(crate) fn disconnect(&self) {
+        if let Ok(mut current) = self.inner.connection.try_lock() {
+            *current = None;
+        }
     }
 
     /// Returns an endpoint for each pair of node ID and client address, for
@@ -244,6 +308,7 @@ impl Remote {
                     address,
                     credentials.clone(),
                     CONNECT_TIMEOUT,
+                    None,
                 );
                 (
                     member,
@@ -293,15 +358,7 @@ impl Remote {
 
     /// Opens a dedicated connection for a long transfer, during which the member may stop reading.
     pub(crate) async fn dial(&self) -> Result<Socket<ByteStream>, Error> {
-        let RemoteInner {
-            address,
-            cluster,
-            destination,
-            credentials,
-            connect_timeout,
-            ..
-        } = &*self.inner;
-        let socket = dial(address, cluster, destination, credentials, *connect_timeout).await?;
+        let socket = self.inner.dial().await.map_err(|failed| failed.error)?;
         disable_user_timeout(socket.get_ref());
         Ok(socket)
     }
@@ -325,6 +382,15 @@ impl Remote {
         *lock(&self.leader) = leader;
         self.record_no_leader_reason(frame.no_leader_reason);
         reply
+    }
+
+    /// Sends a call that no user has made, so it keeps the explanation of a missing leader.
+    pub(crate) async fn probe(&self, call: AdminCall) -> Result<Bytes, Error> {
+        let frame = self.connection().await?.ask(&Call::Admin(call)).await?;
+        match frame.result.1? {
+            Reply::Query(response) => Ok(response),
+            Reply::Session(..) => Err(self.inner.unreachable("its response is invalid")),
+        }
     }
 
     /// Records the member's explanation of a missing leader. Logs a reason once, however many
@@ -353,6 +419,17 @@ impl RemoteInner {
         Error::unreachable(&self.address, problem)
     }
 
+    async fn dial(&self) -> Result<Socket<ByteStream>, DialError> {
+        let target = Target {
+            address: &self.address,
+            cluster: &self.cluster,
+            destination: &self.destination,
+            credentials: &self.credentials,
+            binding: self.tracking.as_ref().map(|tracking| &tracking.cluster),
+        };
+        dial(target, self.connect_timeout).await
+    }
+
     /// Dials the member, stores the connection in `current`, and records whether the member is
     /// unresponsive.
     async fn connect(
@@ -360,14 +437,10 @@ impl RemoteInner {
         mut current: OwnedMutexGuard<Option<Arc<Connection>>>,
     ) -> Result<Arc<Connection>, Error> {
         let begun = Instant::now();
-        let connected = dial(
-            &self.address,
-            &self.cluster,
-            &self.destination,
-            &self.credentials,
-            self.connect_timeout,
-        )
-        .await;
+        let connected = self.dial().await;
+        let is_rejected = connected.as_ref().is_err_and(|failed| failed.is_rejection);
+        self.is_rejected.store(is_rejected, Ordering::Relaxed);
+        let connected = connected.map_err(|failed| failed.error);
         let is_unresponsive = connected.is_err() && begun.elapsed() >= UNRESPONSIVE_AFTER;
         *lock(&self.unresponsive_since) = is_unresponsive.then(Instant::now);
         *lock(&self.handshake_failure) = match &connected {
@@ -375,9 +448,10 @@ impl RemoteInner {
             _ => None,
         };
         let stream = connected?;
-        Ok(current
-            .insert(Arc::new(Connection::new(self.address.clone(), stream)))
-            .clone())
+        let tracking = self.tracking.as_ref();
+        let ended = tracking.map(|tracking| tracking.connection_ended.clone());
+        let connection = Connection::new(self.address.clone(), stream, ended);
+        Ok(current.insert(Arc::new(connection)).clone())
     }
 }
 
@@ -398,7 +472,6 @@ impl Endpoint for Remote {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
     use node::ReadLevel;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::join;

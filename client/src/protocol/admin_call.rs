@@ -100,7 +100,7 @@ impl AdminCall {
         }
     }
 
-    /// Returns whether the leader executes this call, so that it does not matter which member gets it.
+    /// Returns whether the leader executes this call, whichever member receives it.
     pub(crate) const fn is_for_leader(&self) -> bool {
         matches!(
             self,

@@ -16,6 +16,8 @@
 //! or, for an extension, the same connection after this first message:
 //! client  8 bytes "qrclnt04"; u8 length and name of the cluster; u8 length and name of the extension; 16 random bytes
 //!
+//! u8 1 follows the reason of a refusal if the client's credentials or its cluster name are wrong
+//!
 //! then frames, both ways, in any order:
 //!   u32  length of what follows the checksum     u32  CRC32C of it
 //!   u64  request number, which the reply repeats
@@ -69,6 +71,9 @@ pub(crate) const PROTOCOL: &[u8] = b"quorate-client";
 pub(crate) const WELCOME: u8 = 0;
 /// Tag of the member's handshake message that refuses the client. The reason follows.
 pub(crate) const REFUSED: u8 = 1;
+/// The byte after the reason of a refusal, if the client's credentials or cluster name are wrong.
+/// Members before version 0.1.3 never send this byte, and their clients ignore it.
+pub(crate) const REJECTED: u8 = 1;
 /// Tag of the member's handshake message that asks for a proof. A nonce follows.
 pub(crate) const CHALLENGE: u8 = 2;
 /// Tag of the challenge response of a client without a secret.

@@ -16,7 +16,7 @@ use crate::protocol::permission::Permission;
 use crate::protocol::stream::write_flushed;
 use crate::protocol::wire::{
     CHALLENGE, Destination, EXTENSION_MAGIC, GROUP_MAGIC, MAGIC, NONCE_BYTES, PROOF, PROVING_MAGIC,
-    REFUSED, WELCOME, nonce,
+    REFUSED, REJECTED, WELCOME, nonce,
 };
 use crate::server::access::ClientAccess;
 
@@ -89,7 +89,7 @@ pub(crate) async fn server_handshake<P>(
         Ok(without_secret) => without_secret,
         Err(reason) => {
             log("plaintext", "it does not use TLS; connect with TLS");
-            return refuse(stream, reason).await;
+            return reject(stream, reason).await;
         }
     };
     let response = if expects_challenge {
@@ -111,11 +111,11 @@ pub(crate) async fn server_handshake<P>(
                 #[cfg(feature = "tls")]
                 Socket::Tls(_) => ASKS_FOR_PROOF,
             };
-            return refuse(stream, reason).await;
+            return reject(stream, reason).await;
         }
         (ChallengeResponse::WrongSecret, _) => {
             log("secret", WRONG_SECRET);
-            return refuse(stream, WRONG_SECRET).await;
+            return reject(stream, WRONG_SECRET).await;
         }
     };
     // An admin client may omit the name.
@@ -127,7 +127,7 @@ pub(crate) async fn server_handshake<P>(
         );
         let reason =
             format!("it belongs to the cluster {cluster}, not to {requested}; {CORRECT_CLUSTER}");
-        return refuse(stream, &reason).await;
+        return reject(stream, &reason).await;
     }
     let permit = match take_permit(destination) {
         Ok(permit) => permit,
@@ -220,11 +220,23 @@ async fn challenge(
 
 /// Sends a refusal with `reason`.
 async fn refuse<T>(stream: &mut Socket<ByteStream>, reason: &str) -> io::Result<Option<T>> {
+    write_flushed(stream, &refusal(reason)).await?;
+    Ok(None)
+}
+
+/// Sends a refusal with `reason`, and says that the client's settings are the cause.
+async fn reject<T>(stream: &mut Socket<ByteStream>, reason: &str) -> io::Result<Option<T>> {
+    let mut rejection = refusal(reason);
+    rejection.push(REJECTED);
+    write_flushed(stream, &rejection).await?;
+    Ok(None)
+}
+
+fn refusal(reason: &str) -> Vec<u8> {
     let mut refusal = vec![REFUSED];
     refusal.extend_from_slice(&(reason.len() as u16).to_le_bytes());
     refusal.extend_from_slice(reason.as_bytes());
-    write_flushed(stream, &refusal).await?;
-    Ok(None)
+    refusal
 }
 
 #[cfg(test)]
@@ -269,7 +281,7 @@ mod tests {
             server_handshake(&mut member, "orchard", access, |_| Ok(()))
         );
         (
-            outcome,
+            outcome.map_err(|failure| failure.reason),
             admitted.unwrap().map(|(permission, ())| permission),
         )
     }
@@ -334,7 +346,7 @@ mod tests {
             client_handshake(&mut client, "orchard", &Destination::DEFAULT, &credentials),
             impersonating
         );
-        assert_eq!(outcome, Err(UNPROVEN.to_owned()));
+        assert_eq!(outcome.unwrap_err().reason, UNPROVEN);
     }
 
     /// Returns a client's first message, and the client's error when the member closes the
@@ -347,7 +359,8 @@ mod tests {
         member.shutdown().await.unwrap();
         let outcome = client_handshake(&mut client, "orchard", &destination, &credentials)
             .await
-            .unwrap_err();
+            .unwrap_err()
+            .reason;
         drop(client);
         let mut hello = Vec::new();
         member.read_to_end(&mut hello).await.unwrap();
@@ -413,7 +426,7 @@ mod tests {
                 client_handshake(&mut client, "orchard", &group, &credentials),
                 admitting
             );
-            assert_eq!(outcome.unwrap_err(), reason);
+            assert_eq!(outcome.unwrap_err().reason, reason);
         }
     }
 

@@ -49,6 +49,7 @@ async fn handshake_at(
             credentials,
         )
         .await
+        .map_err(|failure| failure.reason)
     };
     let serving = async {
         let mut socket = access
