@@ -8,6 +8,7 @@ mod closing;
 #[cfg(feature = "tls")]
 mod encrypted;
 mod exactly_once;
+mod following;
 mod listeners;
 mod overload;
 mod served;
@@ -37,6 +38,15 @@ tests::on_every_engine! { tests::mount:
         client_reads_own_writes_on_every_member,
         expired_session_without_pending_effect_is_replaced,
         client_continues_while_all_members_are_replaced needs MembershipChange,
+    }
+    following {
+        busy_and_idle_clients_outlive_all_original_members needs MembershipChange,
+        archiver_outlives_its_only_given_member needs MembershipChange,
+        wrong_advertised_addresses_get_no_request,
+        other_cluster_at_given_address_gets_no_command,
+        only_rejection_of_new_client_ends_request_at_once,
+        clients_share_health_checks,
+        client_of_group_finds_its_hosts_until_it_gets_list,
     }
     listeners {
         invalid_input_is_refused_and_listener_stays_open,
