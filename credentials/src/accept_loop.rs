@@ -80,8 +80,10 @@ impl<T: Send + 'static> AcceptLoop<T> {
         }
     }
 
-    /// Waits until all connections have ended, without accepting further connections.
+    /// Closes the listener, and waits until all connections have ended.
     pub async fn drain(mut self) {
+        // A client in the backlog could send a request, and would not learn that it was never read.
+        drop(self.listener);
         while self.connections.count() > 0 {
             self.connections.join_next().await;
         }
@@ -184,6 +186,18 @@ mod tests {
         clients.remove(0);
         timeout(IDLE, port.run(echo)).await.unwrap_err();
         assert!(is_served(&mut clients[0]).await);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn drain_refuses_new_connections() {
+        let (sender, incoming) = Incoming::channel();
+        let mut port = AcceptLoop::new("the port", incoming, ConnectionLimit::Total(2));
+        let (_client, server) = duplex(8);
+        sender.send(server).unwrap();
+        timeout(IDLE, port.run(echo)).await.unwrap_err();
+        tokio::spawn(port.drain());
+        tokio::time::sleep(IDLE).await;
+        assert!(sender.send(duplex(8).1).is_err());
     }
 
     #[tokio::test(start_paused = true)]
