@@ -114,7 +114,8 @@ impl ClientAccess {
     }
 
     /// Returns the remedy for a port that anybody can write to.
-    pub(crate) fn open_port_remedy(&self) -> String {
+    #[doc(hidden)]
+    pub fn open_port_remedy(&self) -> String {
         format!(
             "set {}",
             self.secret_option
@@ -126,16 +127,22 @@ impl ClientAccess {
     /// Returns the reason for refusing a call that needs `required` to a client that has only
     /// `granted`.
     pub(crate) fn denial(&self, granted: Permission, required: Permission) -> String {
-        let name = self.credential_names.get(&required);
-        let name = name.map_or(
-            "a secret or certificate to which the member grants that permission",
-            String::as_str,
-        );
+        let name = self.credential_for(required);
         format!("this client may {granted}, not {required}; give it {name}")
     }
 
+    /// Returns the noun phrase for the credential that grants `permission`.
+    #[doc(hidden)]
+    pub fn credential_for(&self, permission: Permission) -> &str {
+        self.credential_names.get(&permission).map_or(
+            "a secret or certificate to which the member grants that permission",
+            String::as_str,
+        )
+    }
+
     /// Logs a refused handshake, with a rate limit for each source address and `cause`.
-    pub(crate) fn log_refusal(&self, from: Option<SocketAddr>, cause: &'static str, reason: &str) {
+    #[doc(hidden)]
+    pub fn log_refusal(&self, from: Option<SocketAddr>, cause: &'static str, reason: &str) {
         self.refusals.record(from, cause, reason);
     }
 
@@ -153,7 +160,8 @@ impl ClientAccess {
     }
 
     /// Returns whether every client that reaches the listener has `permission`.
-    pub(crate) fn is_open_to(&self, permission: Permission) -> bool {
+    #[doc(hidden)]
+    pub fn is_open_to(&self, permission: Permission) -> bool {
         self.anonymous_permission() >= Some(permission)
     }
 
@@ -228,6 +236,64 @@ impl ClientAccess {
                 .map(|key| (*permission, key))
         });
         proven.max_by_key(|(permission, _)| *permission)
+    }
+}
+
+/// The methods for the JSON gateway of `quorate-service`.
+#[cfg(feature = "tls")]
+#[doc(hidden)]
+impl ClientAccess {
+    /// Returns the same policy with the refusal log of `port`, such as "the gateway".
+    #[must_use]
+    pub fn for_port(self, port: &'static str) -> Self {
+        Self {
+            refusals: Arc::new(RefusalLog::new(port)),
+            ..self
+        }
+    }
+
+    /// Returns whether any secret is configured.
+    pub fn has_secrets(&self) -> bool {
+        !self.secrets.is_empty()
+    }
+
+    /// Returns whether clients must use TLS.
+    pub const fn has_tls(&self) -> bool {
+        self.tls.is_some()
+    }
+
+    /// Runs the TLS handshake for HTTP/1.1, if TLS is configured. Also returns the permission that
+    /// the client has without a secret. A plaintext connection is returned unchanged, so that the
+    /// caller can refuse the client with a reason.
+    pub async fn secure_http(
+        &self,
+        mut stream: ByteStream,
+    ) -> io::Result<(Socket<ByteStream>, Option<Permission>)> {
+        let from = stream.remote_addr();
+        let socket = match &self.tls {
+            // An HTTP request begins with its method.
+            Some(tls)
+                if !stream
+                    .peek()
+                    .await?
+                    .is_some_and(|byte| byte.is_ascii_alphabetic()) =>
+            {
+                let accepted = tls.handshake_http(stream).await;
+                Socket::Tls(accepted.inspect_err(|error| self.refusals.record_tls(from, error))?)
+            }
+            _ => Socket::Plain(stream),
+        };
+        let permission = self.without_secret(&socket).unwrap_or(None);
+        Ok((socket, permission))
+    }
+
+    /// Returns the highest permission that `secret` grants. The comparison takes constant time,
+    /// because it verifies a proof of `secret`.
+    pub fn permission_of(&self, secret: &[u8]) -> Option<Permission> {
+        let key = Secret::new(secret).ok()?.proving_key(false);
+        let proof = key.proof(credentials::Side::Caller, &[], &[]);
+        let (permission, _) = self.proven(&proof, &[], &[])?;
+        Some(permission)
     }
 }
 

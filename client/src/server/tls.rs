@@ -225,6 +225,17 @@ impl ListenerTls {
         accept_tls(self.files.loaded(|loaded| loaded.config.clone()), stream).await
     }
 
+    /// Runs the TLS handshake for HTTP/1.1, and requests a client certificate as the client port
+    /// does.
+    pub(crate) async fn handshake_http<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        stream: S,
+    ) -> io::Result<Box<TlsStream<S>>> {
+        let mut config = self.files.loaded(|loaded| (*loaded.config).clone());
+        config.alpn_protocols = vec![HTTP.to_vec()];
+        accept_tls(Arc::new(config), stream).await
+    }
+
     /// Returns the highest permission that the client's certificate grants.
     pub(crate) fn permission<S>(&self, stream: &TlsStream<S>) -> Option<Permission> {
         let (certificate, intermediates) = stream.get_ref().1.peer_certificates()?.split_first()?;
