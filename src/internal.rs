@@ -1,6 +1,6 @@
 //! Items that only quorate's own crates use. They may change in any release.
 
-pub use node::internal::{ForcibleRefusal, approximate, byte_size};
+pub use node::internal::{ForcibleRefusal, approximate, byte_size, caught};
 
 pub use crate::compiled::COMPILED_ENGINES;
 #[cfg(all(feature = "__engine", feature = "file"))]

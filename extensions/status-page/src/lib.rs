@@ -57,6 +57,13 @@ pub use problems::{Problem, Remedy, Severity, problems};
 pub use report::Report;
 pub use server::StatusPage;
 
+/// Items that only quorate's own crates use. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::password::parse_authorization;
+    pub use crate::respond::has_allowed_host;
+}
+
 /// Runs the examples of the README as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]

@@ -156,7 +156,7 @@ impl Authenticator {
 
 /// Returns the password in an `Authorization` header: the part after the user name for Basic (RFC
 /// 7617), or the Bearer token (RFC 6750).
-fn parse_authorization(header: &[u8]) -> Option<Vec<u8>> {
+pub fn parse_authorization(header: &[u8]) -> Option<Vec<u8>> {
     let (scheme, credentials) = header.split_at(header.iter().position(|byte| *byte == b' ')?);
     let credentials = credentials.trim_ascii();
     if scheme.eq_ignore_ascii_case(b"Bearer") {

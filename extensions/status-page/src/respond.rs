@@ -263,7 +263,7 @@ pub(crate) fn new_response(
 
 /// Returns true if the request names an allowed host. This prevents DNS rebinding, in which the
 /// browser sends the attacker's domain.
-fn has_allowed_host<B>(request: &Request<B>, hosts: &[String]) -> bool {
+pub fn has_allowed_host<B>(request: &Request<B>, hosts: &[String]) -> bool {
     let mut host_headers = request.headers().get_all(header::HOST).iter().peekable();
     // Browsers always send `Host`. HTTP/1.0, which some load balancers use, does not require it.
     let has_host = host_headers.peek().is_some() || request.version() == Version::HTTP_10;
