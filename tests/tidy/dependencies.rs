@@ -150,7 +150,7 @@ const ALLOWED: [(&str, &[&str], &[&str]); 20] = [
 
 /// Programs, tests and benchmarks. No crate builds on them, so they may depend on any workspace
 /// crate.
-const LEAVES: [&str; 17] = [
+const LEAVES: [&str; 16] = [
     "quorate-tests",
     "tidy",
     "nemesis",
@@ -161,7 +161,6 @@ const LEAVES: [&str; 17] = [
     "quorate-kv",
     "quorate-cli",
     "quorate-etcd",
-    "http-port",
     "http-service",
     "own-port",
     "disk-state",

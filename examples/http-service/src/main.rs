@@ -23,6 +23,7 @@ use axum::{Json, Router, routing::get};
 use clap::Parser;
 use program::{LogOptions, address, command_line, print_error};
 use quorate::{ApplyContext, Error, FileLog, Node, Raft, StateMachine, Tcp, snapshot_with_serde};
+use quorate_service::gateway::http_port;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};

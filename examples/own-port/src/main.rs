@@ -31,6 +31,7 @@ use quorate::{
     ApplyContext, Client, FileLog, Node, NodeId, Queryable, Raft, StateMachine, Tcp,
     snapshot_with_serde,
 };
+use quorate_service::gateway::http_port;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 use tokio::net::TcpListener;

@@ -14,6 +14,7 @@ use quorate::disk::{DiskError, OnDisk};
 use quorate::machine::LogTime;
 use quorate::outbox::Delivery;
 use quorate::{Node, ReadLevel};
+use quorate_service::gateway::http_port;
 use replicated_sqlite::{Command, Sqlite, Statement};
 use serde_json::{Value, json};
 use tokio::net::{TcpListener, TcpStream};

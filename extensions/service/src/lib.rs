@@ -2,6 +2,8 @@
 
 #![cfg(feature = "__engine")]
 
+#[cfg(feature = "gateway")]
+pub mod gateway;
 mod servable;
 mod state;
 

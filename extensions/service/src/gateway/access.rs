@@ -1,0 +1,155 @@
+//! [`Access`]: decides which requests the gateway serves, and with which permission.
+
+use std::io;
+use std::net::SocketAddr;
+
+use axum::extract::Request;
+use axum::http::StatusCode;
+use axum::http::header::{AUTHORIZATION, HOST, ORIGIN};
+use credentials::{ByteStream, Socket};
+use quorate::NodeId;
+use quorate::client::{ClientAccess, Permission};
+use status_page::internal::{has_allowed_host, parse_authorization};
+
+use super::PORT;
+use super::error::GatewayError;
+
+/// The access policy of a gateway.
+pub(super) struct Access {
+    policy: ClientAccess,
+    /// The allowed host names, in addition to `localhost`.
+    hosts: Vec<String>,
+}
+
+/// What is known about the client of a connection.
+#[derive(Clone, Copy)]
+pub(super) struct Caller {
+    pub(super) address: Option<SocketAddr>,
+    has_tls: bool,
+    /// The permission without a secret: that of a certificate, or of anonymous clients.
+    permission: Option<Permission>,
+}
+
+impl Access {
+    pub(super) fn new(policy: ClientAccess, hosts: Vec<String>) -> Self {
+        Self {
+            policy: policy.for_port(PORT),
+            hosts,
+        }
+    }
+
+    /// Logs a warning if other machines can write to `address`, or send secrets to it in plaintext.
+    pub(super) fn warn_if_unprotected(&self, node: NodeId, address: SocketAddr) {
+        if address.ip().to_canonical().is_loopback() {
+            return;
+        }
+        if self.policy.is_open_to(Permission::Write) {
+            tracing::warn!(
+                node = node.0,
+                "the gateway at {address} needs neither secret nor certificate: any host that reaches it can write; {}",
+                self.policy.open_port_remedy()
+            );
+        }
+        if self.policy.has_secrets() && !self.policy.has_tls() {
+            tracing::warn!(
+                node = node.0,
+                "the gateway at {address} has no TLS, so its clients send their secrets over the network in plaintext; give it a certificate, or listen on 127.0.0.1 behind a proxy with TLS"
+            );
+        }
+    }
+
+    /// Runs the TLS handshake, if the gateway has TLS.
+    pub(super) async fn secure(
+        &self,
+        stream: ByteStream,
+    ) -> io::Result<(Socket<ByteStream>, Caller)> {
+        let address = stream.remote_addr();
+        let (socket, permission) = self.policy.secure_http(stream).await?;
+        let caller = Caller {
+            address,
+            has_tls: matches!(socket, Socket::Tls(_)),
+            permission,
+        };
+        Ok((socket, caller))
+    }
+
+    /// Returns the permission of a request, if that permission includes `required`.
+    pub(super) fn authorize(
+        &self,
+        caller: Caller,
+        request: &Request,
+        required: Permission,
+    ) -> Result<Permission, GatewayError> {
+        let refuse = |status, code, cause: &str, remedy: &str| {
+            let error = GatewayError::new(status, code, cause).with_remedy(remedy);
+            self.policy
+                .log_refusal(caller.address, code, &error.to_string());
+            Err(error)
+        };
+        if self.policy.has_tls() && !caller.has_tls {
+            let cause = "the request does not use TLS";
+            return refuse(StatusCode::BAD_REQUEST, "no_tls", cause, "use https://");
+        }
+        if !has_allowed_host(request, &self.hosts) {
+            return refuse(
+                StatusCode::MISDIRECTED_REQUEST,
+                "unknown_host",
+                "the request names no host that the gateway allows",
+                "use an IP address or localhost, or add the name to the member's allowed hosts",
+            );
+        }
+        if is_cross_origin(request, caller.has_tls) {
+            return refuse(
+                StatusCode::FORBIDDEN,
+                "cross_origin",
+                "the request comes from a web page of another origin",
+                "serve the page from the same origin, or send the request from a server",
+            );
+        }
+        let credential = self.policy.credential_for(required);
+        let unauthorized = |code, cause| {
+            let remedy =
+                format!("use {credential}; a secret goes into `Authorization: Bearer SECRET`");
+            refuse(StatusCode::UNAUTHORIZED, code, cause, &remedy)
+        };
+        let mut permission = caller.permission;
+        // On a gateway without secrets, the header may be meant for the service's own routes.
+        if self.policy.has_secrets()
+            && let Some(header) = request.headers().get(AUTHORIZATION)
+        {
+            let secret = parse_authorization(header.as_bytes());
+            let Some(granted) = secret.and_then(|secret| self.policy.permission_of(&secret)) else {
+                return unauthorized("wrong_secret", "the secret of the request is not accepted");
+            };
+            permission = permission.max(Some(granted));
+        }
+        match permission {
+            None => unauthorized(
+                "no_secret",
+                "the request has neither secret nor certificate",
+            ),
+            Some(granted) if granted < required => {
+                let cause = format!("this client may {granted}, not {required}");
+                let remedy = format!("give it {credential}");
+                refuse(StatusCode::FORBIDDEN, "forbidden", &cause, &remedy)
+            }
+            Some(granted) => Ok(granted),
+        }
+    }
+}
+
+/// Returns whether a page of another origin has sent the request. A browser lets any page send a
+/// `POST`, also to `localhost` or with the user's certificate, but names the page in `Origin`.
+fn is_cross_origin(request: &Request, has_tls: bool) -> bool {
+    let host = request.headers().get(HOST);
+    let is_own = |origin: &[u8]| {
+        // A proxy may have removed TLS, so a port without TLS accepts both schemes.
+        let plain = origin.strip_prefix(b"http://").filter(|_| !has_tls);
+        let authority = origin.strip_prefix(b"https://").or(plain);
+        authority
+            .zip(host)
+            .is_some_and(|(authority, host)| authority.eq_ignore_ascii_case(host.as_bytes()))
+    };
+    let mut origins = request.headers().get_all(ORIGIN).iter();
+    !origins.all(|origin| is_own(origin.as_bytes()))
+}

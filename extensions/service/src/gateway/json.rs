@@ -1,0 +1,76 @@
+//! Converts the types of a service from and to JSON. A panic in their serde code is an error.
+
+use std::io::{self, Write};
+
+use axum::http::StatusCode;
+use bytes::Bytes;
+use credentials::saved;
+use quorate::internal::caught;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::error::Category;
+
+use super::error::GatewayError;
+use super::finite;
+
+/// Maximum size in bytes of a response, or of a line of the change stream.
+const LINE_BYTES_MAX: usize = 64 << 20;
+
+/// Parses a body in UTF-8 or UTF-16. `subject` is "command" or "query".
+///
+/// `serde_json` refuses more than 127 levels of nesting, so a recursive type cannot overflow the
+/// stack, neither here nor on the members that decode it from the log.
+pub(super) fn parse<T: DeserializeOwned>(body: &[u8], subject: &str) -> Result<T, GatewayError> {
+    let invalid = |cause| GatewayError::new(StatusCode::BAD_REQUEST, "invalid_json", cause);
+    let Some(text) = saved::text(body) else {
+        return Err(invalid("the body is not text".to_owned())
+            .with_remedy("send JSON in UTF-8, without compression"));
+    };
+    let parsed = caught(|| serde_json::from_str(&text))
+        .map_err(|message| GatewayError::panicked(&format!("parsing a {subject}"), &message))?;
+    parsed.map_err(|error| match error.classify() {
+        Category::Data => invalid(format!("the JSON is no {subject} of this service: {error}"))
+            .with_remedy(
+                r#"write a variant with data as {"Name":DATA}, and a variant without data as "Name""#,
+            ),
+        _ => invalid(format!("the body is not valid JSON: {error}")).with_remedy(format!(
+            "send 1 {subject} as JSON; in a shell, put single quotes around it"
+        )),
+    })
+}
+
+/// Returns `value` as JSON with a line break. `subject` names the value in an error.
+pub(super) fn to_line(value: &impl Serialize, subject: &str) -> Result<Bytes, GatewayError> {
+    let mut line = Line(Vec::new());
+    let written = caught(|| {
+        serde_json::to_writer(&mut line, value)?;
+        finite::check(value)
+    });
+    written
+        .map_err(|message| GatewayError::panicked(&format!("encoding {subject}"), &message))?
+        .map_err(|error| {
+            let cause = format!("{subject} cannot be written as JSON: {error}");
+            GatewayError::new(StatusCode::INTERNAL_SERVER_ERROR, "not_json", cause)
+                .with_remedy("change that value in the service, or use the client port")
+        })?;
+    line.0.push(b'\n');
+    // The budget counts the length, so free the spare capacity.
+    Ok(line.0.into_boxed_slice().into())
+}
+
+/// A buffer that refuses to grow beyond [`LINE_BYTES_MAX`].
+struct Line(Vec<u8>);
+
+impl Write for Line {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if bytes.len() > LINE_BYTES_MAX - self.0.len() {
+            let problem = format!("it takes more than {LINE_BYTES_MAX} bytes");
+            return Err(io::Error::other(problem));
+        }
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

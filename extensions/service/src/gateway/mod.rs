@@ -1,0 +1,132 @@
+//! The JSON gateway: commands, queries and the change stream over HTTP, for `curl` or any language.
+//!
+//! | route | permission | body |
+//! |---|---|---|
+//! | `POST /v1/commands` | `Write` | a command; the header `Idempotency-Key` makes it exactly-once |
+//! | `POST /v1/queries?level=LEVEL` | `Read` | a query |
+//! | `GET /v1/changes?from=CURSOR` | `Read` | |
+//!
+//! `docs/gateway.md` describes the responses, the errors and the limits.
+
+mod access;
+mod changes;
+mod error;
+mod finite;
+pub mod http_port;
+mod idempotency;
+mod json;
+mod keys_stand_in;
+mod requests;
+mod response;
+mod routes;
+mod server;
+#[cfg(test)]
+mod tests;
+mod upload;
+mod write_timeout;
+
+use std::io;
+use std::net::SocketAddr;
+
+use axum::Router;
+use credentials::internal::{PortTask, ResponseBudget};
+use futures::FutureExt;
+use quorate::Node;
+use quorate::client::ClientAccess;
+use quorate::config::ClientListenerConfig;
+use tokio::net::TcpListener;
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+
+use self::access::Access;
+pub use self::error::GatewayError;
+pub use self::idempotency::idempotency_key;
+use self::server::Server;
+use crate::Servable;
+
+/// The name of the port in log lines.
+const PORT: &str = "the gateway";
+
+/// The JSON gateway of a member. Dropping it closes its port and its connections at once.
+///
+/// The gateway holds a clone of the node, and so keeps the node running.
+#[derive(Debug)]
+pub struct Gateway {
+    address: SocketAddr,
+    stop: oneshot::Sender<()>,
+    /// Completes once all connections have ended.
+    stopped: oneshot::Receiver<()>,
+    accepting: PortTask,
+}
+
+impl Gateway {
+    /// Serves `node` on `listener`, with the TLS, the permissions and the limits of a client port.
+    /// The gateway counts its connections and its memory separately from that port.
+    ///
+    /// `routes` are the service's own routes. Their `GET` and `HEAD` requests need the permission
+    /// `Read`, and all other methods need `Write`. Each request has the extensions
+    /// [`Permission`](quorate::client::Permission) and [`ConnectInfo`](axum::extract::ConnectInfo).
+    /// A route cannot upgrade its connection; [`http_port`] allows that.
+    ///
+    /// A request must name an IP address, `localhost` or one of `hosts`.
+    ///
+    /// # Errors
+    /// [`InvalidInput`](io::ErrorKind::InvalidInput) if a limit is out of range, or if `routes` has
+    /// a path of the gateway; another error outside a tokio runtime.
+    pub fn serve<S: Servable>(
+        listener: TcpListener,
+        node: Node<S>,
+        access: ClientAccess,
+        limits: ClientListenerConfig,
+        routes: Router,
+        hosts: Vec<String>,
+    ) -> io::Result<Self> {
+        limits
+            .check()
+            .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
+        let runtime = Handle::try_current().map_err(io::Error::other)?;
+        let address = listener.local_addr()?;
+        let responses = ResponseBudget::new(limits.answers_bytes_max);
+        let built_in = requests::routes(node.clone(), responses.clone())
+            .merge(changes::routes(node.clone(), &limits));
+        let routes = routes::combine(built_in, routes, responses)?;
+        let access = Access::new(access, hosts);
+        access.warn_if_unprotected(node.id(), address);
+        let server = Server::new(
+            routes,
+            access,
+            &limits,
+            node.command_bytes_max(),
+            node.request_timeout(),
+        );
+        let (stop, must_stop) = oneshot::channel();
+        let (has_stopped, stopped) = oneshot::channel();
+        let accepting = server
+            .run(listener, must_stop)
+            .map(move |()| drop(has_stopped));
+        Ok(Self {
+            address,
+            stop,
+            stopped,
+            accepting: PortTask::spawn(&runtime, node.supervise("its gateway", accepting)),
+        })
+    }
+
+    /// Returns the address that the gateway listens on.
+    pub const fn local_addr(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Closes the port, ends the change streams, and waits for the requests in flight, for at most
+    /// twice the node's request timeout. Call this method before the node shuts down.
+    pub async fn close(self) {
+        drop(self.stop);
+        let _ = self.stopped.await;
+        self.accepting.close().await;
+    }
+}
+
+/// Runs the examples of the manual as doctests.
+#[cfg(doctest)]
+#[doc = include_str!("../../../../docs/gateway.md")]
+struct Manual;

@@ -1,0 +1,224 @@
+//! [`Server`]: the steps that every connection and every request of the gateway passes through.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::{Arc, OnceLock};
+use std::task::Poll;
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::{ConnectInfo, Request};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use credentials::ByteStream;
+use credentials::internal::{
+    AcceptLoop, Admission, ConnectionLimit, RequestBudget, RequestPermit, SMALL_BYTES_MAX,
+};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use hyper::upgrade::OnUpgrade;
+use quorate::client::{Permission, enable_keepalive};
+use quorate::config::ClientListenerConfig;
+use quorate::internal::caught;
+use tokio::net::TcpListener;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::time::timeout;
+use tracing::Instrument;
+
+use super::PORT;
+use super::access::{Access, Caller};
+use super::error::GatewayError;
+use super::http_port::{self, Closing, Timeouts};
+use super::routes::required_permission;
+use super::upload::{Upload, UploadLimits};
+
+/// Lower bound of the limit on connections without an authorized request.
+const PENDING_CONNECTIONS_MIN: usize = 64;
+
+/// The state that all connections of a gateway share.
+pub(super) struct Server {
+    routes: Router,
+    access: Access,
+    uploads: UploadLimits,
+    timeouts: Timeouts,
+    /// The request timeout of the node.
+    request_timeout: Duration,
+    connections_max: usize,
+    /// Has a permit for each connection with an authorized request.
+    slots: Arc<Semaphore>,
+}
+
+/// The state that all requests of a connection share.
+struct Connection {
+    server: Arc<Server>,
+    caller: Caller,
+    admission: Admission,
+    /// Set by the first authorized request.
+    slot: OnceLock<OwnedSemaphorePermit>,
+    closing: Closing,
+}
+
+impl Server {
+    pub(super) fn new(
+        routes: Router,
+        access: Access,
+        limits: &ClientListenerConfig,
+        command_bytes_max: usize,
+        request_timeout: Duration,
+    ) -> Self {
+        let connections_max = limits.connections_max.min(Semaphore::MAX_PERMITS);
+        Self {
+            routes,
+            access,
+            uploads: UploadLimits {
+                body_bytes_max: command_bytes_max.max(SMALL_BYTES_MAX),
+                budget: RequestBudget::new(limits.bytes_max),
+                budget_timeout: request_timeout,
+                io_timeout: limits.frame_max,
+            },
+            timeouts: Timeouts {
+                idle: limits.idle_max,
+                write: limits.frame_max,
+            },
+            request_timeout,
+            connections_max,
+            slots: Arc::new(Semaphore::new(connections_max)),
+        }
+    }
+
+    /// Serves the connections of `listener` until the sender of `stop` is dropped. Clients that are
+    /// not authorized are evicted, so they cannot lock out the others.
+    pub(super) fn run(
+        self,
+        listener: TcpListener,
+        stop: oneshot::Receiver<()>,
+    ) -> BoxFuture<'static, ()> {
+        let limit = ConnectionLimit::Pending(self.connections_max.max(PENDING_CONNECTIONS_MIN));
+        let port = AcceptLoop::new(PORT, listener.into(), limit);
+        let close_timeout = 2 * self.request_timeout;
+        let server = Arc::new(self);
+        let serve =
+            move |stream, admission, closing| server.clone().serve(stream, admission, closing);
+        http_port::accept(port, serve, stop.map(drop), close_timeout).boxed()
+    }
+
+    async fn serve(
+        self: Arc<Self>,
+        stream: ByteStream,
+        admission: Admission,
+        mut closing: Closing,
+    ) {
+        if let Some(stream) = stream.as_tcp() {
+            enable_keepalive(stream);
+        }
+        let secured = tokio::select! {
+            secured = timeout(self.uploads.io_timeout, self.access.secure(stream)) => secured,
+            () = closing.wait() => return,
+        };
+        let Ok(Ok((socket, caller))) = secured else {
+            return;
+        };
+        let timeouts = self.timeouts;
+        let connection = Arc::new(Connection {
+            server: self,
+            caller,
+            admission,
+            slot: OnceLock::new(),
+            closing: closing.clone(),
+        });
+        let respond = move |request: Request| {
+            let span = tracing::info_span!(
+                "request",
+                method = %request.method(),
+                path = ?request.uri().path(),
+                client = caller.address.map(tracing::field::display),
+            );
+            connection.clone().respond(request).instrument(span)
+        };
+        http_port::serve_connection(socket, timeouts, closing, respond).await;
+    }
+
+    /// Passes a request to its route, and converts a timeout or a panic to an error.
+    async fn route(&self, request: Request, may_write: bool) -> Response {
+        // A command may wait for the node's budget, for a version and for its commit. The node's
+        // own error is more exact, so it must come first.
+        let route_timeout = 3 * self.request_timeout;
+        let mut routed = pin!(http_port::call(self.routes.clone(), request));
+        let routed = poll_fn(|cx| match caught(|| routed.as_mut().poll(cx)) {
+            Ok(polled) => polled.map(Ok),
+            Err(message) => Poll::Ready(Err(message)),
+        });
+        let error = match timeout(route_timeout, routed).await {
+            Ok(Ok(response)) => return response,
+            Ok(Err(message)) => GatewayError::panicked("the handler of a request", &message),
+            Err(_) => {
+                let cause = format!("the request did not end within {route_timeout:?}");
+                GatewayError::new(StatusCode::GATEWAY_TIMEOUT, "timeout", cause)
+            }
+        };
+        if may_write {
+            error.with_possible_effect().into_response()
+        } else {
+            error.into_response()
+        }
+    }
+}
+
+impl Connection {
+    async fn respond(self: Arc<Self>, mut request: Request) -> Response {
+        let server = &self.server;
+        let required = required_permission(&request);
+        let mut upload = Upload::take(&mut request, &server.uploads);
+        let response = match self.prepare(&mut request, &mut upload, required).await {
+            Ok(_reserved) => server.route(request, required > Permission::Read).await,
+            Err(refusal) => {
+                upload.discard().await;
+                let mut response = refusal.into_response();
+                http_port::close_after(&mut response);
+                response
+            }
+        };
+        tracing::debug!(status = response.status().as_u16(), "responded");
+        response
+    }
+
+    /// Authorizes a request, and completes it with its body and its extensions. Returns its share
+    /// of the budget.
+    async fn prepare(
+        &self,
+        request: &mut Request,
+        upload: &mut Upload<'_>,
+        required: Permission,
+    ) -> Result<RequestPermit, GatewayError> {
+        let permission = self
+            .server
+            .access
+            .authorize(self.caller, request, required)?;
+        self.admit()?;
+        let (body, reserved) = upload.receive().await?;
+        *request.body_mut() = body.into();
+        let extensions = request.extensions_mut();
+        // An upgraded connection would no longer count against any limit.
+        extensions.remove::<OnUpgrade>();
+        extensions.insert(permission);
+        extensions.insert(self.closing.clone());
+        if let Some(address) = self.caller.address {
+            extensions.insert(ConnectInfo(address));
+        }
+        Ok(reserved)
+    }
+
+    /// Counts the connection against `connections_max`, and exempts it from eviction.
+    fn admit(&self) -> Result<(), GatewayError> {
+        if self.slot.get().is_none() {
+            let Ok(slot) = self.server.slots.clone().try_acquire_owned() else {
+                let connections_max = self.server.connections_max;
+                let cause = format!("the gateway has its maximum of {connections_max} connections");
+                return Err(GatewayError::busy(cause));
+            };
+            self.slot.get_or_init(|| slot);
+            self.admission.admit();
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,144 @@
+//! Secrets, certificates, and requests of web pages.
+
+use std::fs;
+
+use credentials::tls::{Certificate, authorities, caller};
+use quorate::NodeId;
+use quorate::client::{ClientAccess, ListenerTls, Permission, Secret};
+use tests::authority::Authority;
+use tokio_rustls::TlsConnector;
+
+use self::captured_log::CapturedLog;
+use super::fixture::{Member, Reply, Setup, exchange, request};
+use crate::gateway::access::Access;
+
+#[path = "../../../../../credentials/src/captured_log.rs"]
+mod captured_log;
+
+const READER: &str = "the-secret-of-the-readers";
+const WRITER: &str = "the-secret-of-the-writers";
+const NEXT: &str = "the-next-secret-of-the-writers";
+const ADD: &str = r#"{"Add":1}"#;
+
+fn bearer(secret: &str) -> String {
+    format!("Authorization: Bearer {secret}\r\n")
+}
+
+async fn start(access: ClientAccess) -> Member {
+    let setup = Setup {
+        access,
+        ..Setup::default()
+    };
+    setup.start().await
+}
+
+async fn add(member: &Member, headers: &str) -> Reply {
+    member.send("POST /v1/commands", headers, ADD).await
+}
+
+#[tokio::test]
+async fn secrets_grant_their_permissions_and_refusals_are_logged() {
+    let log = CapturedLog::start();
+    let access = ClientAccess::default()
+        .secret(Permission::Read, Secret::new(READER).unwrap())
+        .secret(Permission::Write, Secret::new(WRITER).unwrap());
+    let member = start(access).await;
+    for line in ["POST /v1/commands", "POST /v1/queries", "GET /v1/changes"] {
+        let reply = member.send(line, "", "").await;
+        assert_eq!(reply.refusal(), (401, "no_secret"));
+        assert!(reply.head.contains("www-authenticate: Bearer"));
+    }
+    for secret in [NEXT, "", &WRITER[1..], &format!("{WRITER}x")] {
+        let reply = add(&member, &bearer(secret)).await;
+        assert_eq!(reply.refusal(), (401, "wrong_secret"));
+    }
+    let reader = bearer(READER);
+    assert_eq!(add(&member, &reader).await.refusal(), (403, "forbidden"));
+    let reply = member.send("POST /v1/queries", &reader, r#""Total""#);
+    assert_eq!(reply.await.json["answer"]["Total"], 0);
+    assert_eq!(add(&member, &bearer(WRITER)).await.total(), 1);
+    assert_eq!(log.count("the gateway refused"), 3);
+    assert_eq!(log.count(r#""/v1/commands""#), 3, "the span of the request");
+    assert_eq!(log.count("secret-of-the"), 0);
+}
+
+#[tokio::test]
+async fn reloaded_secret_file_takes_effect_at_next_request() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, format!("{WRITER}\r\naccept: {NEXT}\r\n")).unwrap();
+    let secret = Secret::from_file(&file).unwrap();
+    let member = start(ClientAccess::default().secret(Permission::Write, secret.clone())).await;
+    assert_eq!(add(&member, &bearer(WRITER)).await.total(), 1);
+    assert_eq!(add(&member, &bearer(NEXT)).await.total(), 2);
+    fs::write(&file, NEXT).unwrap();
+    secret.reload().unwrap();
+    assert_eq!(add(&member, &bearer(WRITER)).await.status, 401);
+    assert_eq!(add(&member, &bearer(NEXT)).await.total(), 3);
+}
+
+#[tokio::test]
+async fn web_page_of_other_origin_or_host_cannot_send_command() {
+    let member = start(ClientAccess::default()).await;
+    for origin in ["http://other.test", "http://localhost:3000", "null"] {
+        let reply = add(&member, &format!("Origin: {origin}\r\n")).await;
+        assert_eq!(reply.refusal(), (403, "cross_origin"));
+    }
+    let rebound = "Host: other.test\r\nOrigin: http://other.test\r\n";
+    assert_eq!(add(&member, rebound).await.refusal(), (421, "unknown_host"));
+    let own = "Host: counter.test:80\r\nOrigin: http://counter.test:80\r\n";
+    assert_eq!(add(&member, own).await.total(), 1);
+    assert_eq!(add(&member, &bearer("for a route")).await.total(), 2);
+}
+
+#[tokio::test]
+async fn tls_is_required_and_certificate_grants_its_permission() {
+    let [servers, readers, writers] = ["servers", "readers", "writers"].map(Authority::named);
+    let [certificate, key] = servers.issue(&["localhost"]);
+    let tls = ListenerTls::from_pem(&certificate, &key)
+        .and_then(|tls| tls.admit_pem(Permission::Read, &readers.pem()))
+        .and_then(|tls| tls.admit_pem(Permission::Write, &writers.pem()));
+    let access = ClientAccess::default()
+        .tls(tls.unwrap())
+        .secret(Permission::Write, Secret::new(WRITER).unwrap());
+    let member = start(access).await;
+    let add_with = async |issuer: Option<&Authority>, headers: &str| {
+        let identity = issuer.map(|issuer| {
+            let [certificate, key] = issuer.issue(&["client"]);
+            Certificate::parse(&certificate, &key, "the client's").unwrap()
+        });
+        let trusted = authorities(&servers.pem(), "").unwrap();
+        let config = caller(trusted, identity.as_ref(), b"http/1.1").unwrap();
+        let name = "localhost".try_into().unwrap();
+        let socket = TlsConnector::from(config).connect(name, member.connect().await);
+        let request = request("POST /v1/commands", headers, ADD);
+        exchange(socket.await.unwrap(), &request).await
+    };
+    let secret = bearer(WRITER);
+    assert_eq!(add(&member, &secret).await.refusal(), (400, "no_tls"));
+    assert_eq!(add_with(None, "").await.status, 401);
+    assert_eq!(add_with(Some(&readers), "").await.status, 403);
+    let plain_page = "Origin: http://localhost\r\n";
+    assert_eq!(add_with(Some(&writers), plain_page).await.status, 403);
+    assert_eq!(add_with(Some(&writers), "").await.total(), 1);
+    assert_eq!(add_with(Some(&readers), &secret).await.total(), 2);
+    assert_eq!(add_with(None, &secret).await.total(), 3);
+}
+
+#[test]
+fn port_for_other_machines_warns_without_secret_or_without_tls() {
+    let log = CapturedLog::start();
+    let open = ClientAccess::default();
+    let plain = open
+        .clone()
+        .secret(Permission::Write, Secret::new(WRITER).unwrap());
+    let [certificate, key] = Authority::default().issue(&["localhost"]);
+    let tls = ListenerTls::from_pem(&certificate, &key).unwrap();
+    for policy in [open, plain.clone(), plain.tls(tls)] {
+        let access = Access::new(policy, Vec::new());
+        for address in ["127.0.0.1:8000", "0.0.0.0:8000"] {
+            access.warn_if_unprotected(NodeId(1), address.parse().unwrap());
+        }
+    }
+    assert_eq!(log.count("any host that reaches it can write"), 1);
+    assert_eq!(log.count("in plaintext"), 1);
+}

@@ -1,0 +1,11 @@
+//! Tests of the gateway, with clusters in this process and clients on the loopback interface.
+
+mod access;
+mod changes;
+mod errors;
+mod fixture;
+mod keys;
+mod limits;
+mod own_routes;
+mod parser;
+mod requests;
