@@ -9,9 +9,8 @@ use axum::response::{IntoResponse, Response};
 use program::{Explain, Explanation};
 use quorate::Error;
 use quorate::changes::ChangeError;
+use quorate::runtime::KeyedError;
 use serde_json::{Value, json};
-
-use super::keys_stand_in::KeyedError;
 
 /// Number of bytes that are kept at each end of a long cause, which may quote a whole request.
 const CAUSE_END_BYTES: usize = 1024;

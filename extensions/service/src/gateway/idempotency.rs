@@ -1,9 +1,9 @@
 //! Parses the header `Idempotency-Key`.
 
 use axum::http::HeaderMap;
+use quorate::runtime::IdempotencyKey;
 
 use super::error::GatewayError;
-use super::keys_stand_in::IdempotencyKey;
 
 /// Returns the key in the header `Idempotency-Key`, for a route that calls `propose_with_key`. The
 /// key may be in double quotes, as in the IETF draft: `"a"` and `a` are the same key.

@@ -15,7 +15,6 @@ mod finite;
 pub mod http_port;
 mod idempotency;
 mod json;
-mod keys_stand_in;
 mod requests;
 mod response;
 mod routes;

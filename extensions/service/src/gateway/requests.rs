@@ -11,12 +11,12 @@ use bytes::Bytes;
 use credentials::internal::{LoadShedder, ResponseBudget};
 use quorate::internal::caught;
 use quorate::machine::{Index, SerdePayload};
+use quorate::runtime::{IdempotencyKey, KeyedError};
 use quorate::{Node, ReadLevel};
 use serde::{Deserialize, Serialize};
 
 use super::error::{GatewayError, json_response};
 use super::idempotency::idempotency_key;
-use super::keys_stand_in::{IdempotencyKey, KeyedError, ProposeWithKey};
 use super::routes::{COMMANDS, QUERIES};
 use super::{json, response};
 use crate::Servable;

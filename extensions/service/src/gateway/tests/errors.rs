@@ -6,11 +6,11 @@ use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use consensus_api::internal::LostResponse;
 use quorate::Error;
+use quorate::runtime::KeyedError;
 use serde_json::Value;
 
 use super::fixture::Setup;
 use crate::gateway::GatewayError;
-use crate::gateway::keys_stand_in::KeyedError;
 use crate::gateway::requests::command_failure;
 
 async fn parts(response: impl IntoResponse) -> (u16, bool, Value) {
