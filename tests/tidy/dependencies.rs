@@ -150,7 +150,7 @@ const ALLOWED: [(&str, &[&str], &[&str]); 20] = [
 
 /// Programs, tests and benchmarks. No crate builds on them, so they may depend on any workspace
 /// crate.
-const LEAVES: [&str; 19] = [
+const LEAVES: [&str; 18] = [
     "quorate-tests",
     "tidy",
     "nemesis",
@@ -163,7 +163,6 @@ const LEAVES: [&str; 19] = [
     "quorate-service",
     "quorate-etcd",
     "reminders",
-    "http-port",
     "http-service",
     "own-port",
     "disk-state",
