@@ -90,12 +90,14 @@ impl Access {
             let cause = "the request does not use TLS";
             return refuse(StatusCode::BAD_REQUEST, "no_tls", cause, "use https://");
         }
-        if !has_allowed_host(request, &self.hosts) {
+        // A web page can point its own name at this port. A certificate or a secret defeats that.
+        let is_unprotected = !self.policy.has_tls() && self.policy.is_open_to(Permission::Read);
+        if is_unprotected && !has_allowed_host(request, &self.hosts) {
             return refuse(
                 StatusCode::MISDIRECTED_REQUEST,
                 "unknown_host",
                 "the request names no host that the gateway allows",
-                "use an IP address or localhost, or add the name to the member's allowed hosts",
+                "use an IP address or localhost, or allow the name with the member's --http-host",
             );
         }
         if is_cross_origin(request, caller.has_tls) {

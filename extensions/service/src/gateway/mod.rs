@@ -67,7 +67,7 @@ impl Gateway {
     /// [`Permission`](quorate::client::Permission) and [`ConnectInfo`](axum::extract::ConnectInfo).
     /// A route cannot upgrade its connection; [`http_port`] allows that.
     ///
-    /// A request must name an IP address, `localhost` or one of `hosts`.
+    /// Without TLS and without secrets, a request must name an IP address, `localhost` or one of `hosts`.
     ///
     /// # Errors
     /// [`InvalidInput`](io::ErrorKind::InvalidInput) if a limit is out of range, or if `routes` has

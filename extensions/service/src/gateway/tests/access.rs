@@ -77,6 +77,14 @@ async fn reloaded_secret_file_takes_effect_at_next_request() {
 }
 
 #[tokio::test]
+async fn gateway_with_secret_accepts_any_host() {
+    let secret = Secret::new(WRITER).unwrap();
+    let member = start(ClientAccess::default().secret(Permission::Write, secret)).await;
+    let headers = format!("Host: other.test\r\n{}", bearer(WRITER));
+    assert_eq!(add(&member, &headers).await.total(), 1);
+}
+
+#[tokio::test]
 async fn web_page_of_other_origin_or_host_cannot_send_command() {
     let member = start(ClientAccess::default()).await;
     for origin in ["http://other.test", "http://localhost:3000", "null"] {
