@@ -123,6 +123,11 @@ options! {
         /// and a sync. The node waits only while further proposals keep arriving, and never with a
         /// log in memory. 0 disables the delay.
         batch_delay_max: Duration = [5 ms] in [0 ms ..= 100 ms],
+        /// Latency above which a proposal or a read is logged as a warning, with the time that it
+        /// spent in each stage. The line is in the caller's `tracing` span. A node or a host logs
+        /// at most one proposal and one read per second.
+        #[doc(alias("slow request", "slow log"))]
+        request_latency_max: Duration = [500 ms] in [1 ms ..],
         /// Maximum bytes of entries that were passed to the state machine and are not applied yet.
         apply_bytes_max: usize = [16 MiB] in [1 ..],
         /// Maximum bytes of committed entries that are applied before they are durable on this

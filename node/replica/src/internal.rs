@@ -29,6 +29,7 @@ pub use crate::replica::apply::committed_entries::AppliedEntries;
 pub use crate::replica::log::write_pipeline::WritePipeline;
 pub use crate::replica::quiescence::Activity;
 pub use crate::replica::requests::proposals::APPLY_BEHIND;
+pub use crate::replica::requests::stage::{Stage, StageObserver};
 pub use crate::replica::stored_origin::{StoredOrigin, outline_of_engine};
 pub use crate::replica::warnings::Warnings;
 pub use crate::reply::{AnyReply, AnyResponse, ReplySink};

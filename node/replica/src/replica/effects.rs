@@ -81,7 +81,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Executes and clears all effects of the engine's last step.
     fn execute_effects(&mut self) {
-        self.log.take_writes(&mut self.effects, &mut self.cx.origin);
+        if let Some((seq, batch)) = self.effects.take_batch() {
+            let proposals = &mut self.requests.proposals;
+            proposals.mark_writing(seq, &batch, E::CAPABILITIES.leader, self.cx.now);
+            self.log.queue_write(seq, batch, &mut self.cx.origin);
+        }
         if let Some(mark) = self.effects.restore.take() {
             self.install_snapshot(mark);
         }

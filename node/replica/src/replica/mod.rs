@@ -347,6 +347,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
         self.apply.complete_snapshot_waiters(&mut self.cx);
         self.apply_committed();
+        if self.requests.proposals.awaits_events() {
+            self.update_stages();
+        }
         if !self.defers_commit_notice && self.has_news() {
             // No entry has carried the commit index, so the engine sends it alone.
             self.step(Event::Lull);

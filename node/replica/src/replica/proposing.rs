@@ -11,6 +11,7 @@ use crate::message::peer_message::{ForwardRefusal, NodeMessage, PeerMessage};
 use crate::replica::Replica;
 use crate::replica::log_time::with_log_time;
 use crate::replica::requests::forwarding::{is_valid_proposal, refuse};
+use crate::replica::requests::stage::{Stage, StageObserver};
 
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Proposes the queued commands to the local engine, or forwards them to the leader. Without a
@@ -49,8 +50,13 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             let Some(entry) = self.requests.proposals.next_entry(time, generation) else {
                 return;
             };
+            let sequence = entry.proposal.sequence;
+            let now = self.cx.now;
             if leader != self.cx.identity.node {
-                let forwards = Some(entry.proposal.sequence);
+                self.requests
+                    .proposals
+                    .mark_proposed(sequence, Stage::Forward, now);
+                let forwards = Some(sequence);
                 let message = NodeMessage::Forward { generation };
                 self.cx
                     .send_with(leader, &message, Attachment::of(&entry), forwards);
@@ -58,10 +64,30 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             }
             self.count_writes(&entry);
             self.step(Event::Propose(entry));
+            self.requests
+                .proposals
+                .mark_proposed(sequence, Stage::Quorum, now);
             if self.stopped.is_some() || self.cx.engine_status.generation != generation {
                 return;
             }
         }
+    }
+
+    /// Sets the functions that learn of each change of a request's [`Stage`].
+    #[doc(hidden)]
+    pub fn observe_stages(&mut self, proposals: StageObserver<P>, reads: StageObserver<R>) {
+        self.requests.proposals.observer = proposals;
+        self.requests.reads.observer = reads;
+    }
+
+    /// Reports the stages that proposals have reached by a write, a commit or a rejection.
+    pub(crate) fn update_stages(&mut self) {
+        self.requests.proposals.update_stages(
+            self.cx.now,
+            self.log.commit,
+            |seq| self.log.writes.is_durable(seq),
+            self.apply.queue.may_run_ahead(),
+        );
     }
 
     /// Accepts a forwarded proposal, if this node is the leader of `generation`.
@@ -158,9 +184,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             return;
         };
         while let Some((id, lease)) = self.requests.reads.begin(self.cx.now, generation) {
+            let reads = &mut self.requests.reads;
             if leader == self.cx.identity.node {
+                reads.mark_requested(id, Stage::Quorum, self.cx.now);
                 self.step(read_event(id, lease));
             } else {
+                reads.mark_requested(id, Stage::Forward, self.cx.now);
                 let incarnation = self.cx.identity.incarnation;
                 self.cx.send(
                     leader,

@@ -88,7 +88,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 }
                 self.version_agreed(version);
             }
-            let tickets = self.requests.proposals.take(entry.proposal);
+            let tickets = self.requests.proposals.take(self.cx.now, entry.proposal);
             self.out.apply.push(ApplyWork::Entry { entry, tickets });
         }
         self.requests

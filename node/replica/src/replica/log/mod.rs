@@ -8,7 +8,7 @@ pub(crate) mod entry_blocks;
 pub(crate) mod write_pipeline;
 
 use consensus_api::internal::mutation::mutated;
-use consensus_api::{Effects, Index, Op, Time};
+use consensus_api::{Batch, Effects, Index, Op, Time, WriteSeq};
 
 use self::cache::Cache;
 use self::disk_space::DiskSpaceMonitor;
@@ -50,12 +50,15 @@ impl<M> LogState<M> {
         }
     }
 
-    /// Queues the engine's log writes and updates the cache. Adds the cluster ID in `origin` to
-    /// each hard state.
+    /// Takes the engine's log writes, and [queues](Self::queue_write) them.
     pub(crate) fn take_writes(&mut self, effects: &mut Effects<M>, origin: &mut StoredOrigin) {
-        let Some((seq, batch)) = effects.take_batch() else {
-            return;
-        };
+        if let Some((seq, batch)) = effects.take_batch() {
+            self.queue_write(seq, batch, origin);
+        }
+    }
+
+    /// Queues a log write and updates the cache. Adds the cluster ID in `origin` to each hard state.
+    pub(crate) fn queue_write(&mut self, seq: WriteSeq, batch: Batch, origin: &mut StoredOrigin) {
         let mut has_hard_state = false;
         for op in batch.ops() {
             match op {
@@ -119,7 +122,7 @@ impl<M> LogState<M> {
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::{Entry, Generation, WriteSeq};
+    use consensus_api::{Entry, Generation};
 
     use super::*;
 

@@ -10,6 +10,7 @@ pub(crate) mod freshness;
 pub(crate) mod proposals;
 pub(crate) mod queue;
 pub(crate) mod reads;
+pub(crate) mod stage;
 pub(crate) mod waiting_list;
 
 use consensus_api::internal::mutation::mutated;

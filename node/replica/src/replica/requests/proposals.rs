@@ -6,16 +6,20 @@
 //!
 //! An *incarnation* is one run of a node.
 
+mod stages;
+
 use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::internal::mutation::mutated;
 use consensus_api::{Entry, Error, Generation, Identity, LogTime, ProposalId, Time};
 
+use self::stages::{AwaitedEvents, Progress};
 use crate::replica::outputs::Tickets;
 use crate::replica::requests::backlog::Backlog;
 pub(crate) use crate::replica::requests::backlog::InternalProposal;
 use crate::replica::requests::queue::{ProposalBatch, Queue, QueuedCommand};
+use crate::replica::requests::stage::{Stage, StageObserver};
 use crate::replica::requests::waiting_list::WaitingList;
 
 /// The queued commands, and the batches that are in flight or wait for a retry. `P` is the *ticket*
@@ -48,6 +52,8 @@ pub(crate) struct Proposals<P> {
     pub(crate) is_apply_behind: bool,
     /// Proposals that have failed without a response from the state machine.
     pub(crate) failed: Vec<(P, Error)>,
+    pub(crate) observer: StageObserver<P>,
+    awaited: AwaitedEvents,
 }
 
 /// A batch of commands that is in flight or waits for a retry.
@@ -58,6 +64,9 @@ struct PendingBatch<P> {
     /// The generation (term or ballot) whose leader the batch was sent to.
     generation: Generation,
     batch: ProposalBatch<P>,
+    /// The stage that was last reported for the tickets.
+    stage: Stage,
+    progress: Progress,
 }
 
 /// Reason for an unknown outcome: the request timed out.
@@ -89,6 +98,8 @@ impl<P> Proposals<P> {
             next_expiry: Time::MAX,
             is_apply_behind: false,
             failed: Vec::new(),
+            observer: |_, _, _| {},
+            awaited: AwaitedEvents::new(),
         }
     }
 
@@ -130,6 +141,7 @@ impl<P> Proposals<P> {
         for queue in self.backlog.queues() {
             queue.shrink_to_fit();
         }
+        self.awaited.shrink();
     }
 
     /// Returns whether there is nothing to propose.
@@ -184,6 +196,7 @@ impl<P> Proposals<P> {
             }
         };
         pending.generation = generation;
+        pending.progress = Progress::default();
         self.oldest = self.oldest.min(generation);
         self.sequence += 1;
         let proposal = ProposalId {
@@ -205,6 +218,8 @@ impl<P> Proposals<P> {
             order: self.order,
             generation: Generation::ZERO,
             batch,
+            stage: Stage::Queue,
+            progress: Progress::default(),
         })
     }
 
@@ -215,14 +230,15 @@ impl<P> Proposals<P> {
 
     /// Removes the batch of an entry that is about to be applied. Returns the tickets of its
     /// commands.
-    pub(crate) fn take(&mut self, proposal: ProposalId) -> Tickets<P> {
+    pub(crate) fn take(&mut self, now: Time, proposal: ProposalId) -> Tickets<P> {
         if !self.is_own_proposal(proposal) {
             return Tickets::new(0, Vec::new());
         }
-        let Some(pending) = self.in_flight.remove(proposal.sequence) else {
+        let Some(mut pending) = self.in_flight.remove(proposal.sequence) else {
             return Tickets::new(0, Vec::new());
         };
         self.newest_applied = self.newest_applied.max(pending.order);
+        pending.enter(Stage::Apply, now, self.observer);
         pending.batch.into_tickets()
     }
 
@@ -277,6 +293,7 @@ impl<P> Proposals<P> {
     fn retry(&mut self, pending: PendingBatch<P>) {
         if pending.order > self.newest_applied {
             self.retries.insert(pending.order, pending);
+            self.awaited.has_new_retries = true;
         } else {
             self.fail_overtaken(pending);
         }

@@ -8,6 +8,7 @@
 //! A *generation* is a term or a ballot. An *incarnation* is one run of a node.
 
 use std::collections::BTreeMap;
+use std::slice;
 use std::time::Duration;
 
 use consensus_api::internal::mutation::mutated;
@@ -15,6 +16,7 @@ use consensus_api::{Error, Generation, Incarnation, Index, NodeId, ReadId, Time}
 
 use crate::read_level::ReadLevel;
 use crate::replica::requests::freshness::Freshness;
+use crate::replica::requests::stage::{Stage, StageObserver};
 use crate::replica::requests::waiting_list::WaitingList;
 use crate::replica::retry_timer::RetryTimer;
 
@@ -47,6 +49,7 @@ pub(crate) struct Reads<R> {
     next_expiry: Time,
     /// Reads that have failed without running.
     pub(crate) failed: Vec<(R, Error)>,
+    pub(crate) observer: StageObserver<R>,
 }
 
 /// A read with its start time and its deadline.
@@ -100,6 +103,7 @@ impl<R> Reads<R> {
             backoff: RetryTimer::default(),
             next_expiry: Time::MAX,
             failed: Vec::new(),
+            observer: |_, _, _| {},
         }
     }
 
@@ -119,7 +123,7 @@ impl<R> Reads<R> {
             }
             _ => self.deadline,
         };
-        let queued = QueuedRead {
+        let mut queued = QueuedRead {
             ticket,
             asked: now,
             deadline: now + wait,
@@ -129,7 +133,15 @@ impl<R> Reads<R> {
         match level {
             ReadLevel::Linearizable | ReadLevel::Stale { .. } => self.queue.push(queued),
             ReadLevel::Lease => self.leased.push(queued),
-            ReadLevel::AtLeast(index) => self.by_read_index.entry(index).or_default().push(queued),
+            ReadLevel::AtLeast(index) => {
+                enter(
+                    slice::from_mut(&mut queued),
+                    Stage::Apply,
+                    now,
+                    self.observer,
+                );
+                self.by_read_index.entry(index).or_default().push(queued);
+            }
         }
     }
 
@@ -193,6 +205,13 @@ impl<R> Reads<R> {
         ))
     }
 
+    /// Records that the reads of the round `id` are in `stage`.
+    pub(crate) fn mark_requested(&mut self, id: ReadId, stage: Stage, now: Time) {
+        if let Some(Round::Local { reads, .. }) = self.rounds.get_mut(id) {
+            enter(reads, stage, now, self.observer);
+        }
+    }
+
     /// Begins a round for another node.
     pub(crate) fn begin_remote(
         &mut self,
@@ -247,7 +266,7 @@ impl<R> Reads<R> {
     /// queues the reads again with a backoff.
     fn end_local(&mut self, now: Time, round: Round<R>, index: Option<Index>) {
         let Round::Local {
-            reads,
+            mut reads,
             lease,
             asked,
             ..
@@ -257,12 +276,13 @@ impl<R> Reads<R> {
         };
         let Some(index) = index else {
             self.backoff = RetryTimer::until(now + self.retry_after / 16);
-            return self.queue_again(lease, reads);
+            return self.queue_again(now, lease, reads);
         };
         if !lease {
             self.freshness.record_round(index, asked);
         }
         if !reads.is_empty() {
+            enter(&mut reads, Stage::Apply, now, self.observer);
             let confirmed = reads.into_iter().map(|read| QueuedRead {
                 is_confirmed: true,
                 ..read
@@ -274,7 +294,8 @@ impl<R> Reads<R> {
         }
     }
 
-    fn queue_again(&mut self, lease: bool, reads: Vec<QueuedRead<R>>) {
+    fn queue_again(&mut self, now: Time, lease: bool, mut reads: Vec<QueuedRead<R>>) {
+        enter(&mut reads, Stage::Queue, now, self.observer);
         if lease {
             self.leased.extend(reads);
         } else {
@@ -310,7 +331,7 @@ impl<R> Reads<R> {
         };
         for (_, round) in self.rounds.take_where(stale) {
             if let Round::Local { reads, lease, .. } = round {
-                self.queue_again(lease, reads);
+                self.queue_again(now, lease, reads);
             }
         }
     }
@@ -380,6 +401,13 @@ impl<R> Reads<R> {
         let reads = queued.chain(by_read_index).chain(rounds);
         self.failed
             .extend(reads.map(|read| (read.ticket, error.clone())));
+    }
+}
+
+/// Reports to `observer` that `reads` enter `stage`.
+fn enter<R>(reads: &mut [QueuedRead<R>], stage: Stage, now: Time, observer: StageObserver<R>) {
+    for read in reads {
+        observer(slice::from_mut(&mut read.ticket), stage, now);
     }
 }
 

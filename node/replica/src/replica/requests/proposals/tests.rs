@@ -30,9 +30,9 @@ fn batch_of_earlier_generation_blocks_until_resolved() {
     assert!(!proposals.has_earlier_in_flight(later));
     proposals.mark_accepted(entries[1].sequence, earlier);
     assert!(proposals.has_earlier_in_flight(later));
-    proposals.take(entries[0]);
+    proposals.take(Time::ZERO, entries[0]);
     assert!(proposals.has_earlier_in_flight(later));
-    proposals.take(entries[1]);
+    proposals.take(Time::ZERO, entries[1]);
     assert!(!proposals.has_earlier_in_flight(later));
 }
 
@@ -63,7 +63,7 @@ fn retry_overtaken_by_later_batch_fails() {
         ["first", "second"].map(|ticket| propose(&mut proposals, ticket, Generation::ZERO));
     // The leader rejected the first entry, and accepted the second entry.
     proposals.retry_rejected(first.sequence);
-    assert!(proposals.take(second).eq([Some("second")]));
+    assert!(proposals.take(Time::ZERO, second).eq([Some("second")]));
     assert!(proposals.may_propose());
     assert!(
         proposals
@@ -90,7 +90,11 @@ fn retry_waits_for_later_batches_but_not_earlier() {
         let entry = proposals
             .next_entry(LogTime::ZERO, Generation::ZERO)
             .unwrap();
-        assert!(proposals.take(entry.proposal).eq([Some(ticket)]));
+        assert!(
+            proposals
+                .take(Time::ZERO, entry.proposal)
+                .eq([Some(ticket)])
+        );
     }
     assert_eq!(proposals.failed.len(), 0);
 }
@@ -130,7 +134,7 @@ fn batched_commands_time_out_individually() {
     assert_eq!(proposals.next_expiry(), at(1_600));
     let expected = [None, Some("second"), Some("third")];
     assert!(
-        proposals.take(entry.proposal).eq(expected),
+        proposals.take(Time::ZERO, entry.proposal).eq(expected),
         "the first response goes to no other client"
     );
 }
@@ -150,7 +154,7 @@ fn retry_omits_timed_out_commands() {
     assert_eq!(commands, ["second", "third"]);
     assert!(
         proposals
-            .take(entry.proposal)
+            .take(Time::ZERO, entry.proposal)
             .eq([Some("second"), Some("third")])
     );
     assert_eq!(proposals.failed.len(), 1);
@@ -182,7 +186,11 @@ fn refuse_where_in_retry_fails_only_selected_commands() {
         .next_entry(LogTime::ZERO, Generation::ZERO)
         .unwrap();
     assert!(entry.commands().eq([Ok(Bytes::from_static(b"third"))]));
-    assert!(proposals.take(entry.proposal).eq([Some("third")]));
+    assert!(
+        proposals
+            .take(Time::ZERO, entry.proposal)
+            .eq([Some("third")])
+    );
     proposals.refuse_where(|_| true, &error);
     assert!(proposals.is_empty());
 }
