@@ -19,16 +19,17 @@ use replica::internal::{APPLY_BEHIND, NODE_STOPPED, RUNTIME_GONE, caught};
 use replica::{ApplyWork, Tickets};
 
 use crate::driver::read_queue::{ReadQueue, Turn};
+use crate::handle::completion::BatchTimer;
 use crate::handle::permit::Permit;
 use crate::handle::responder::Responder;
 use crate::handle::ticket::{ProposalTicket, ReadFn, ReadTicket, Waiter};
+use crate::metrics::{Latencies, RequestKind};
 
 /// Minimum interval between two scans of the pending requests. A request fails at most this long
 /// after its deadline.
 const SCAN_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The requests that wait for another thread.
-#[derive(Default)]
 pub(crate) struct Deadlines {
     /// The tickets of the entries that the worker holds.
     entries: VecDeque<Weak<Mutex<Responder>>>,
@@ -37,9 +38,20 @@ pub(crate) struct Deadlines {
     pool_reads: ReadQueue,
     /// A lower bound on the deadlines of the pending requests. Meaningful only if there are any.
     next: Time,
+    latencies: Arc<Latencies>,
 }
 
 impl Deadlines {
+    pub(super) fn new(latencies: Arc<Latencies>) -> Self {
+        Self {
+            entries: VecDeque::new(),
+            worker_reads: ReadQueue::default(),
+            pool_reads: ReadQueue::default(),
+            next: Time::ZERO,
+            latencies,
+        }
+    }
+
     /// Replaces the tickets of an entry with a single ticket that forwards the responses to them.
     pub(crate) fn share_entry(&mut self, work: &mut ApplyWork<ProposalTicket>) {
         let ApplyWork::Entry { entry, tickets } = work else {
@@ -58,7 +70,8 @@ impl Deadlines {
             .first()
             .map_or(Time::MAX, |ticket| ticket.deadline);
         let own_tickets = std::mem::replace(tickets, Tickets::new(0, Vec::new()));
-        let responder = Arc::new(Mutex::new(Responder::new(entry.index, own_tickets)));
+        let responder = Responder::new(entry.index, own_tickets, &self.latencies);
+        let responder = Arc::new(Mutex::new(responder));
         self.add_deadline(deadline);
         self.entries.push_back(Arc::downgrade(&responder));
         *tickets = Tickets::new(
@@ -67,6 +80,7 @@ impl Deadlines {
                 waiter: Waiter::Shared(responder),
                 permit,
                 deadline,
+                timeline: None,
             }],
         );
     }
@@ -83,15 +97,18 @@ impl Deadlines {
         let permit = read.permit.empty();
         self.add_deadline(read.deadline);
         let turn = self.worker_reads.push(read)?;
-        let run = ReadFn::Applier(Box::new(move |applier| match (turn.take(), applier) {
-            (Some(read), Ok(applier)) => read.run(applier),
-            (Some(read), Err(error)) => read.fail(error),
-            (None, _) => {}
+        let run = ReadFn::Applier(Box::new(move |applier, completion| {
+            match (turn.take(), applier) {
+                (Some(read), Ok(applier)) => read.run(applier, completion),
+                (Some(read), Err(error)) => read.fail(error, completion),
+                (None, _) => {}
+            }
         }));
         Some(ReadTicket {
             read: run,
             permit,
             deadline: Time::MAX,
+            timeline: None,
         })
     }
 
@@ -158,8 +175,9 @@ impl Deadlines {
             next = next.min(deadline);
             deadline < Time::MAX
         });
-        next.min(self.worker_reads.expire(now, read_error))
-            .min(self.pool_reads.expire(now, read_error))
+        let mut timer = BatchTimer::new(&self.latencies, RequestKind::Read);
+        next.min(self.worker_reads.expire(now, read_error, &mut timer))
+            .min(self.pool_reads.expire(now, read_error, &mut timer))
     }
 
     /// Frees the memory of the empty queues.

@@ -6,10 +6,13 @@
 
 use consensus_api::{Engine, LogReader, LogStorage, SendError, Time};
 use replica::Action;
-use replica::internal::FRAME_OVERHEAD_BYTES;
+use replica::internal::{FRAME_OVERHEAD_BYTES, Stage};
 
 use crate::driver::Driver;
 use crate::driver::snapshot_io::{ChunkRequest, SnapshotIo};
+use crate::handle::completion::BatchTimer;
+use crate::handle::ticket::ReadTicket;
+use crate::metrics::RequestKind;
 
 impl<E: Engine> Driver<E> {
     /// Executes the replica's outputs. Returns whether that gave the replica new input, so that it
@@ -64,6 +67,8 @@ impl<E: Engine> Driver<E> {
             is_alive &= self.worker.apply(works, &mut self.inputs.feedback);
         }
         if !self.replica.direct_outputs().reads.is_empty() {
+            // A read that was ready at once has not left the queue yet.
+            ReadTicket::enter(&mut self.replica.direct_outputs().reads, Stage::Apply, now);
             self.route_reads();
             let reads = &mut self.replica.direct_outputs().reads;
             is_alive &= reads.is_empty() || self.worker.read(reads, &mut self.inputs.feedback);
@@ -83,13 +88,15 @@ impl<E: Engine> Driver<E> {
     #[cold]
     pub(crate) fn send_failures(&mut self) {
         let out = self.replica.failures_and_actions();
+        let mut timer = BatchTimer::new(&self.metrics.latencies, RequestKind::Proposal);
         for (ticket, error) in out.failed.drain(..) {
             self.metrics.failed(&error);
-            ticket.fail(error);
+            ticket.fail(error, timer.alone());
         }
+        let mut timer = BatchTimer::new(&self.metrics.latencies, RequestKind::Read);
         for (ticket, error) in out.failed_reads.drain(..) {
             self.metrics.failed(&error);
-            ticket.fail(error);
+            ticket.fail(error, timer.alone());
         }
     }
 

@@ -20,6 +20,7 @@ impl<E: Engine> Driver<E> {
             waiter,
             permit: self.inputs.issuer.permit(0),
             deadline: now + self.replica.config().request_deadline,
+            timeline: None,
         };
         self.metrics.proposed(1, command.len());
         self.replica.propose_internal(now, op, command, ticket);

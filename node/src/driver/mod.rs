@@ -156,6 +156,7 @@ impl<E: Engine> Driver<E> {
         } = parts;
         let batcher = Batcher::new(replica.config().batch_delay_max);
         let now = clock.now();
+        replica.observe_stages(ProposalTicket::enter, ReadTicket::enter);
         replica.enable_health_checks(now);
         replica.set_send_bytes_max(transport.send_bytes_max());
         Self {
@@ -168,7 +169,7 @@ impl<E: Engine> Driver<E> {
             clock,
             inputs: Inputs::new(receiver, feedback),
             worker,
-            deadlines: Deadlines::default(),
+            deadlines: Deadlines::new(metrics.latencies.clone()),
             disk_reads,
             transfer_storage,
             snapshot_io: None,

@@ -18,6 +18,7 @@ use std::task::{Poll, Waker};
 use consensus_api::internal::lock;
 use consensus_api::{Error, Time};
 
+use crate::handle::completion::BatchTimer;
 use crate::handle::ticket::ReadTicket;
 
 /// The driver's end of a queue of reads. It allocates on first use, because a host has many idle
@@ -70,7 +71,7 @@ impl ReadQueue {
     }
 
     /// Fails the reads whose deadline is at most `now` with `error`. Returns the next deadline.
-    pub(super) fn expire(&self, now: Time, error: &Error) -> Time {
+    pub(super) fn expire(&self, now: Time, error: &Error, timer: &mut BatchTimer) -> Time {
         let Some(mut waiting) = self.0.as_deref().map(lock) else {
             return Time::MAX;
         };
@@ -81,7 +82,7 @@ impl ReadQueue {
         waiting.reads = pending;
         drop(waiting);
         for read in expired {
-            read.fail(error.clone());
+            read.fail(error.clone(), timer.alone());
         }
         next.unwrap_or(Time::MAX)
     }

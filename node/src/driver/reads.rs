@@ -17,8 +17,10 @@ use crate::disk::snapshots::{CopyPools, DiskSnapshots, TakeView, View};
 use crate::disk::usage::{StateFiles, UsageMonitor};
 use crate::driver::Driver;
 use crate::driver::read_queue::Turn;
+use crate::handle::completion::BatchTimer;
 use crate::handle::request::Request;
 use crate::handle::ticket::ReadFn;
+use crate::metrics::RequestKind;
 use crate::pool::Pool;
 
 /// The database of a state on disk, and the threads that read it.
@@ -69,7 +71,8 @@ impl DiskReads {
             }
             Box::pin(async move {
                 let view = receiver.await.map_err(|_| STOPPED.to_owned())?;
-                view.map_err(|error| error.to_string())?
+                view.receive()
+                    .map_err(|error| error.to_string())?
                     .map_err(|failure| failure.0)
             })
         });
@@ -83,7 +86,7 @@ impl DiskReads {
 
     /// Runs the read of `turn` on the pool. Until then, the job neither keeps the database open nor
     /// delays a shutdown, because it may wait for the reads of other groups.
-    fn run(&self, turn: Turn) {
+    fn run(&self, turn: Turn, mut timer: BatchTimer) {
         let database = Arc::downgrade(&self.database);
         let running = self.running();
         self.pool.run(move || {
@@ -95,7 +98,7 @@ impl DiskReads {
             if let Some(read) = turn.take()
                 && let Some(database) = database.upgrade()
             {
-                read.run_on(&*database.view());
+                read.run_on(&*database.view(), timer.alone());
             }
         });
     }
@@ -149,12 +152,15 @@ impl<E: Engine> Driver<E> {
         {
             return; // the common case
         }
-        for ticket in std::mem::take(reads) {
+        let new_timer = || BatchTimer::new(&self.metrics.latencies, RequestKind::Read);
+        let mut barriers = new_timer();
+        let tickets = std::mem::take(reads);
+        for (left, ticket) in (0..tickets.len()).rev().zip(tickets) {
             match (&ticket.read, &self.disk_reads) {
-                (ReadFn::Barrier(_), _) => ticket.pass_barrier(applied),
+                (ReadFn::Barrier(_), _) => ticket.pass_barrier(applied, barriers.before(left)),
                 (ReadFn::State(_), Some(disk)) => {
                     if let Some(turn) = self.deadlines.share_with_pool(ticket) {
-                        disk.run(turn);
+                        disk.run(turn, new_timer());
                     }
                 }
                 _ if !is_inline && ticket.deadline < Time::MAX => {

@@ -10,7 +10,9 @@ use std::task::Context;
 use consensus_api::{Engine, Error, Index, LogReader, LogStorage, StorageError, Time};
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use replica::AdminRequest;
 use replica::internal::{AppliedEntries, SHUT_DOWN};
+use tokio::sync::oneshot;
 use tokio::task::yield_now;
 
 use crate::driver::{Driver, Stopping};
@@ -50,52 +52,60 @@ impl<E: Engine> Driver<E> {
         let deadline = now + self.replica.config().request_deadline;
         for request in requests.drain(..) {
             let issuer = &self.inputs.issuer;
-            let ticket = |waiter, bytes| ProposalTicket {
-                waiter,
-                permit: issuer.permit(bytes),
-                deadline,
+            let ticket = |waiter, bytes, started| {
+                ProposalTicket::new(waiter, issuer.permit(bytes), deadline, started)
             };
             match request {
                 Request::Propose {
                     command,
                     waiter,
                     bytes,
+                    started,
                 } => {
                     self.metrics.proposed(1, command.len());
-                    self.replica.propose(now, command, ticket(waiter, bytes));
+                    let ticket = ticket(waiter, bytes, started);
+                    self.replica.propose(now, command, ticket);
                 }
                 Request::ProposeBatch {
                     count,
                     commands,
                     waiter,
                     bytes,
+                    started,
                 } => {
                     self.metrics.proposed(count, commands.len());
-                    self.replica
-                        .propose_batch(now, count, commands, ticket(waiter, bytes));
+                    self.replica.propose_batch(
+                        now,
+                        count,
+                        commands,
+                        ticket(waiter, bytes, started),
+                    );
                 }
                 Request::ProposeInSession {
                     op,
                     command,
                     waiter,
                     bytes,
+                    started,
                 } => {
                     self.metrics.proposed(1, command.len());
-                    self.replica
-                        .propose_in_session(now, *op, command, ticket(waiter, bytes));
+                    self.replica.propose_in_session(
+                        now,
+                        *op,
+                        command,
+                        ticket(waiter, bytes, started),
+                    );
                 }
                 Request::ProposeInternal(command) => self.propose_internal(now, *command),
-                Request::Read { level, read, bytes } => {
+                Request::Read {
+                    level,
+                    read,
+                    bytes,
+                    started,
+                } => {
                     self.metrics.read();
-                    self.replica.read_at(
-                        now,
-                        level,
-                        ReadTicket {
-                            read,
-                            permit: issuer.permit(bytes),
-                            deadline,
-                        },
-                    );
+                    let ticket = ReadTicket::new(read, issuer.permit(bytes), deadline, started);
+                    self.replica.read_at(now, level, ticket);
                 }
                 Request::OnApplier(read) => self.run_on_applier(read),
                 // The caller may have stopped waiting.
@@ -103,16 +113,7 @@ impl<E: Engine> Driver<E> {
                 Request::Administer {
                     admin_request,
                     response,
-                } => match self.check_addresses(*admin_request) {
-                    Ok(admin_request) => {
-                        self.last_request_id += 1;
-                        self.admin_requests.insert(self.last_request_id, response);
-                        self.replica
-                            .administer(now, admin_request, self.last_request_id);
-                    }
-                    // The caller may have stopped waiting.
-                    Err(error) => drop(response.send(Err(error))),
-                },
+                } => self.administer(now, *admin_request, response),
                 Request::Upgrade(response) => drop(response.send(self.replica.upgrade())),
                 Request::FinalizeUpgrade(version) => self.replica.finalize_upgrade(now, version),
                 Request::Health(request) => self.take_health_request(now, request),
@@ -143,6 +144,24 @@ impl<E: Engine> Driver<E> {
         self.inputs.requests = requests;
     }
 
+    /// Passes an admin request to the replica, unless it has an invalid address.
+    fn administer(
+        &mut self,
+        now: Time,
+        request: AdminRequest,
+        response: oneshot::Sender<Result<(), Error>>,
+    ) {
+        match self.check_addresses(request) {
+            Ok(request) => {
+                self.last_request_id += 1;
+                self.admin_requests.insert(self.last_request_id, response);
+                self.replica.administer(now, request, self.last_request_id);
+            }
+            // The caller may have stopped waiting.
+            Err(error) => drop(response.send(Err(error))),
+        }
+    }
+
     /// Refuses the received commands and reads during a graceful shutdown, which they would prolong.
     fn refuse_if_stopping(&mut self) {
         if !matches!(
@@ -169,6 +188,7 @@ impl<E: Engine> Driver<E> {
             read,
             permit: self.inputs.issuer.permit(0),
             deadline: Time::MAX,
+            timeline: None,
         };
         self.replica.direct_outputs().reads.push(ticket);
     }

@@ -206,7 +206,7 @@ fn refused(error: MembershipError) -> Error {
 mod tests {
     use std::future::Future;
     use std::pin::pin;
-    use std::sync::Weak;
+    use std::sync::{Arc, Weak};
 
     use consensus_api::NoSnapshots;
     use futures::FutureExt;
@@ -216,8 +216,10 @@ mod tests {
     use crate::driver::status_publisher::StatusPublisher;
     use crate::fixtures::{Idle, follower, identity};
     use crate::handle::budget::Budget;
+    use crate::handle::completion::Completion;
     use crate::handle::shared::{NodeShared, RequestSender, Resources, ServiceType};
     use crate::handle::ticket::ReadFn;
+    use crate::metrics::Latencies;
 
     /// Returns the error of a call whose request the node drops after a panic, before it publishes
     /// the cause.
@@ -230,9 +232,12 @@ mod tests {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .build()
             .unwrap();
+        let clock = Arc::new(crate::SystemClock::new());
+        let latencies = Latencies::new(&identity(), None, &config, clock.clone(), Arc::default());
         let resources = Resources {
             snapshots: Weak::<NoSnapshots>::new(),
-            clock: std::sync::Arc::new(crate::SystemClock::new()),
+            clock,
+            latencies: Arc::new(latencies),
             pool: crate::pool::Pool::new("test", 0, runtime.handle().clone()),
             service: ServiceType::of::<Idle>(),
             database_error: None,
@@ -241,7 +246,7 @@ mod tests {
         let shared = NodeShared::new(
             &identity(),
             GroupId::ZERO,
-            std::sync::Arc::default(),
+            Arc::default(),
             RequestSender { requests, budget },
             status,
             &config,
@@ -258,7 +263,7 @@ mod tests {
                     read: ReadFn::Barrier(sender),
                     ..
                 }) => {
-                    drop(sender.send(Ok(Index::ZERO)));
+                    drop(sender.send(Completion::default().with(Ok(Index::ZERO))));
                 }
                 Some(request) => drop(request),
                 None => break,

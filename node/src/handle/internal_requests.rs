@@ -11,12 +11,12 @@ use std::any::Any;
 use bytes::Bytes;
 use consensus_api::{Error, Index, SessionOp, StateMachine};
 use replica::ReadLevel;
-use replica::internal::NODE_STOPPED;
 use tokio::sync::oneshot;
 
+use crate::handle::completion::Response;
 use crate::handle::request::Request;
-use crate::handle::ticket::{ReadFn, Waiter, WriteResult};
-use crate::handle::{Encoded, Node, reads};
+use crate::handle::ticket::{ReadFn, Waiter, WriteResponse};
+use crate::handle::{Encoded, Node, reads, write_result};
 
 /// An internal command on its way to the driver.
 pub(crate) struct InternalCommand {
@@ -41,7 +41,7 @@ impl<S: StateMachine, D> Node<S, D> {
         if !self.shared.is_agreed(version) {
             self.shared.wait_until_agreed(version).await?;
         }
-        let (sender, response) = oneshot::channel::<WriteResult<S::Response>>();
+        let (sender, response) = oneshot::channel::<WriteResponse<S::Response>>();
         let command = InternalCommand {
             op: None,
             command: bytes,
@@ -93,13 +93,11 @@ impl<S: StateMachine, D> Node<S, D> {
     pub(super) async fn submit_internal<A>(
         &self,
         command: InternalCommand,
-        response: oneshot::Receiver<WriteResult<A>>,
-    ) -> WriteResult<A> {
+        response: oneshot::Receiver<WriteResponse<A>>,
+    ) -> Result<(Index, A), Error> {
         self.shared
             .send(Request::ProposeInternal(Box::new(command)))?;
-        response.await.unwrap_or(Err(Error::OutcomeUnknown {
-            reason: NODE_STOPPED,
-        }))
+        write_result(response.await)
     }
 
     /// Sends an internal read to the node, and waits for its `result`.
@@ -107,15 +105,16 @@ impl<S: StateMachine, D> Node<S, D> {
         &self,
         level: ReadLevel,
         read: ReadFn,
-        result: oneshot::Receiver<Result<A, Error>>,
+        result: oneshot::Receiver<Response<A>>,
     ) -> Result<A, Error> {
         self.shared.send(Request::Read {
             level,
             read,
             bytes: 0,
+            started: None,
         })?;
         match result.await {
-            Ok(result) => result,
+            Ok(response) => response.receive(),
             Err(_) => Err(self.shared.wait_until_stopped().await),
         }
     }

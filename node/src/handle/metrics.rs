@@ -14,6 +14,8 @@ impl<S: StateMachine, D> Node<S, D> {
     /// [`Error::Stopped`] if the node has stopped.
     #[doc(hidden)]
     pub async fn metric_families(&self) -> Result<Vec<MetricFamily>, Error> {
-        Ok(self.shared.call(Request::Metrics).await?.families())
+        let mut families = self.shared.call(Request::Metrics).await?.families();
+        families.extend(self.shared.latencies.families());
+        Ok(families)
     }
 }

@@ -11,6 +11,7 @@ mod batch;
 pub(crate) mod budget;
 pub(crate) mod changes;
 mod comparison;
+pub(crate) mod completion;
 pub(crate) mod erased;
 pub(crate) mod health;
 pub(crate) mod host_budget;
@@ -45,9 +46,10 @@ use replica::{ReadLevel, SessionAnswer};
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::RecvError;
 
+use crate::handle::completion::Response;
 use crate::handle::request::{Request, WithReceiver};
 use crate::handle::shared::NodeShared;
-use crate::handle::ticket::{ReadFn, WriteResult};
+use crate::handle::ticket::{ReadFn, WriteResponse};
 
 /// A handle to a running node. Clones are cheap. The node stops at [`shutdown`](Self::shutdown), or
 /// when the last clone is dropped.
@@ -268,13 +270,8 @@ impl<S: StateMachine, D> Node<S, D> {
         B: Send + 'static,
         T: FnOnce((Index, A)) -> B + Send + 'static,
     {
-        let to_result = |response: Result<WriteResult<A>, RecvError>| {
-            response
-                .unwrap_or(Err(Error::OutcomeUnknown {
-                    reason: NODE_STOPPED,
-                }))
-                .map(map_result)
-        };
+        let to_result = |response| write_result(response).map(map_result);
+        let started = self.shared.latencies.now();
         if let Ok(Encoded { bytes, version }) = &command
             && !self.shared.is_agreed(*version)
         {
@@ -285,7 +282,7 @@ impl<S: StateMachine, D> Node<S, D> {
                 shared.wait_until_agreed(version).await?;
                 let cost = shared.cost_of(bytes.len());
                 let (request, response) = request(bytes, cost);
-                let _token = shared.submit_or_wait(cost, request)?;
+                let _token = shared.submit_or_wait(cost, request.started_at(started))?;
                 to_result(response.await)
             };
             return slow_path.boxed().right_future();
@@ -294,6 +291,7 @@ impl<S: StateMachine, D> Node<S, D> {
         let submitted = command.and_then(|command| {
             let bytes = self.shared.cost_of(command.bytes.len());
             let (request, response) = request(command.bytes, bytes);
+            let request = request.started_at(started);
             Ok((self.shared.submit_or_wait(bytes, request)?, response))
         });
         let slow_path = match submitted {
@@ -334,16 +332,12 @@ impl<S: StateMachine, D> Node<S, D> {
                 }
                 let bytes = self.shared.cost_of(command.len());
                 let (request, response) = Request::propose::<S::Response>(command, bytes);
+                let request = request.started_at(self.shared.latencies.now());
                 self.shared.try_submit(bytes, request)?;
                 Ok(response)
             },
         );
-        async move {
-            let result = submitted?.await.unwrap_or(Err(Error::OutcomeUnknown {
-                reason: NODE_STOPPED,
-            }));
-            result.map(|(_, response)| response)
-        }
+        async move { write_result(submitted?.await).map(|(_, response)| response) }
     }
 
     /// Runs a linearizable read. `read` sees every write that completed on any node before this
@@ -413,15 +407,22 @@ impl<S: StateMachine, D> Node<S, D> {
         &self,
         level: ReadLevel,
         read: ReadFn,
-        receiver: oneshot::Receiver<Result<A, Error>>,
+        receiver: oneshot::Receiver<Response<A>>,
     ) -> impl Future<Output = Result<A, Error>> + Send + use<S, D, A> {
         let shared = self.shared.clone();
         let bytes = shared.cost_of(READ_BYTES);
-        let submitted = shared.submit_or_wait(bytes, Request::Read { level, read, bytes });
+        let started = shared.latencies.now();
+        let request = Request::Read {
+            level,
+            read,
+            bytes,
+            started,
+        };
+        let submitted = shared.submit_or_wait(bytes, request);
         async move {
             let _token = submitted?;
             match receiver.await {
-                Ok(response) => response,
+                Ok(response) => response.receive(),
                 Err(_) => Err(shared.wait_until_stopped().await),
             }
         }
@@ -507,6 +508,16 @@ pub(crate) struct Encoded {
     pub(crate) bytes: Bytes,
     /// The state machine version that the commands need.
     pub(crate) version: u32,
+}
+
+/// Returns the result of a write, given what its response channel has yielded.
+fn write_result<A>(response: Result<WriteResponse<A>, RecvError>) -> Result<(Index, A), Error> {
+    match response {
+        Ok(response) => response.receive(),
+        Err(_) => Err(Error::OutcomeUnknown {
+            reason: NODE_STOPPED,
+        }),
+    }
 }
 
 /// Returns the error of [`Node::try_propose`] for a command whose version agreement is pending.

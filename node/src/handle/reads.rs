@@ -18,6 +18,7 @@ use replica::internal::AnyApplier;
 use tokio::sync::oneshot;
 
 use crate::handle::Node;
+use crate::handle::completion::{Completion, Response};
 use crate::handle::request::Request;
 use crate::handle::ticket::ReadFn;
 
@@ -122,7 +123,7 @@ impl<S: StateMachine, D> Node<S, D> {
         let Ok(result) = self.shared().unless_stopped(result).await? else {
             return Err(self.shared().wait_until_stopped().await);
         };
-        result
+        result.receive()
     }
 
     /// Runs `evaluate` on the pool, unless no thread is free before `deadline`.
@@ -152,19 +153,21 @@ impl<S: StateMachine, D> Node<S, D> {
 /// does not run if the receiver is dropped by then.
 pub(super) fn on_state<A: Send + 'static>(
     read: impl FnOnce(&dyn Any) -> A + Send + 'static,
-) -> (ReadFn, oneshot::Receiver<Result<A, Error>>) {
+) -> (ReadFn, oneshot::Receiver<Response<A>>) {
     let (sender, receiver) = oneshot::channel();
-    let read = move |state: Result<&dyn Any, Error>| {
+    let read = move |state: Result<&dyn Any, Error>, completion: Completion<'_>| {
         let mut is_abandoned = sender.is_closed();
         is_abandoned &= !mutated("node/abandoned-read-runs");
         if is_abandoned {
             // Dropping the closure may panic.
             let _ = catch_unwind(AssertUnwindSafe(|| drop(read)));
+            // The caller may have given up because the read is slow.
+            drop(completion.with(state));
             return;
         }
         let run =
             |state| catch_unwind(AssertUnwindSafe(|| read(state))).map_err(|_| read_panicked());
-        let unsent = sender.send(state.and_then(run));
+        let unsent = sender.send(completion.with(state.and_then(run)));
         // If the caller has stopped waiting, the result is dropped here, which may panic too.
         let _ = catch_unwind(AssertUnwindSafe(|| drop(unsent)));
     };

@@ -8,35 +8,40 @@ use std::sync::Weak;
 
 use bytes::Bytes;
 use consensus_api::health::Findings;
-use consensus_api::{Entry, Error, Index, Membership, NodeId, SessionOp, StorageError};
+use consensus_api::{Entry, Error, Index, Membership, NodeId, SessionOp, StorageError, Time};
 use futures::future::BoxFuture;
 use replica::{AdminRequest, Health, MemberReport, ReadLevel, SessionAnswer, Upgrade};
 use tokio::sync::oneshot;
 
+use crate::handle::completion::Completion;
 use crate::handle::internal_requests::InternalCommand;
 use crate::handle::log_position::LogPosition;
-use crate::handle::ticket::{ReadFn, SessionWaiter, Waiter, WriteResult};
+use crate::handle::ticket::{ReadFn, SessionWaiter, Waiter, WriteResponse};
 use crate::metrics::Counts;
 
-/// A request to the driver. `bytes` is the part of the budget that the request holds. Large and
-/// rare fields are boxed to keep the enum small.
+/// A request to the driver. `bytes` is the part of the budget that the request holds. `started` is
+/// the time of the call, if the request is measured. Large and rare fields are boxed to keep the
+/// enum small.
 pub(crate) enum Request {
     Propose {
         command: Bytes,
         waiter: Waiter,
         bytes: usize,
+        started: Option<Time>,
     },
     ProposeBatch {
         count: u32,
         commands: Bytes,
         waiter: Waiter,
         bytes: usize,
+        started: Option<Time>,
     },
     ProposeInSession {
         op: Box<SessionOp>,
         command: Bytes,
         waiter: Waiter,
         bytes: usize,
+        started: Option<Time>,
     },
     /// Proposes a command of quorate's own work, without budget.
     ProposeInternal(Box<InternalCommand>),
@@ -44,6 +49,7 @@ pub(crate) enum Request {
         level: ReadLevel,
         read: ReadFn,
         bytes: usize,
+        started: Option<Time>,
     },
     Administer {
         admin_request: Box<AdminRequest>,
@@ -108,7 +114,7 @@ pub(crate) enum LogRead {
 }
 
 /// A request, and the receiver of its response.
-pub(crate) type WithReceiver<A> = (Request, oneshot::Receiver<WriteResult<A>>);
+pub(crate) type WithReceiver<A> = (Request, oneshot::Receiver<WriteResponse<A>>);
 
 impl Request {
     /// Returns a request to propose a command. The request holds `bytes` of the budget.
@@ -119,6 +125,7 @@ impl Request {
                 command,
                 waiter: Waiter::Commands(Box::new(response)),
                 bytes,
+                started: None,
             },
             receiver,
         )
@@ -138,6 +145,7 @@ impl Request {
                 commands,
                 waiter: Waiter::of_batch(responses, count as usize),
                 bytes,
+                started: None,
             },
             receiver,
         )
@@ -157,9 +165,21 @@ impl Request {
                 command,
                 waiter: Waiter::Session(response),
                 bytes,
+                started: None,
             },
             receiver,
         )
+    }
+
+    /// Sets the time from which a proposal is measured.
+    pub(crate) const fn started_at(mut self, time: Option<Time>) -> Self {
+        if let Self::Propose { started, .. }
+        | Self::ProposeBatch { started, .. }
+        | Self::ProposeInSession { started, .. } = &mut self
+        {
+            *started = time;
+        }
+        self
     }
 
     /// Returns the bytes of the budget that this request holds.
@@ -178,9 +198,11 @@ impl Request {
         match self {
             Self::Propose { waiter, .. }
             | Self::ProposeBatch { waiter, .. }
-            | Self::ProposeInSession { waiter, .. } => waiter.fail(error),
-            Self::ProposeInternal(command) => command.waiter.fail(error),
-            Self::Read { read, .. } | Self::OnApplier(read) => read.fail(error),
+            | Self::ProposeInSession { waiter, .. } => waiter.fail(error, Completion::default()),
+            Self::ProposeInternal(command) => command.waiter.fail(error, Completion::default()),
+            Self::Read { read, .. } | Self::OnApplier(read) => {
+                read.fail(error, Completion::default());
+            }
             Self::Administer { response, .. } => drop(response.send(Err(error))),
             Self::Snapshot(response) => drop(response.send(Err(error))),
             // The caller sees that its channel is closed.

@@ -3,11 +3,15 @@
 //! A *ticket* holds the response channel of a pending request. The commands of an *atomic batch*
 //! share a ticket.
 
+use std::sync::Arc;
+
 use consensus_api::{Error, Index, Time};
 use replica::Tickets;
 use replica::internal::AnyReply;
 
+use crate::handle::completion::BatchTimer;
 use crate::handle::ticket::ProposalTicket;
+use crate::metrics::Latencies;
 
 /// The tickets of an entry, in the order of its commands.
 pub(crate) struct Responder {
@@ -18,15 +22,21 @@ pub(crate) struct Responder {
     unfinished: Option<ProposalTicket>,
     /// Number of responses to drop, because their atomic batch timed out after its first response.
     unwanted: u32,
+    timer: BatchTimer,
 }
 
 impl Responder {
-    pub(crate) const fn new(index: Index, tickets: Tickets<ProposalTicket>) -> Self {
+    pub(crate) fn new(
+        index: Index,
+        tickets: Tickets<ProposalTicket>,
+        latencies: &Arc<Latencies>,
+    ) -> Self {
         Self {
             index,
             tickets,
             unfinished: None,
             unwanted: 0,
+            timer: BatchTimer::of_entry(latencies, index),
         }
     }
 
@@ -45,7 +55,8 @@ impl Responder {
             .take()
             .or_else(|| self.tickets.next().flatten())
         {
-            self.unfinished = ticket.respond(self.index, reply);
+            let completion = self.timer.before(self.tickets.as_mut_slice().len());
+            self.unfinished = ticket.respond(self.index, reply, completion);
         }
     }
 
@@ -55,13 +66,13 @@ impl Responder {
         let is_expired = |ticket: &ProposalTicket| ticket.deadline <= now;
         if let Some(ticket) = self.unfinished.take_if(|ticket| is_expired(ticket)) {
             self.unwanted = ticket.responses_left();
-            ticket.fail(Error::OutcomeUnknown { reason });
+            ticket.fail(Error::OutcomeUnknown { reason }, self.timer.alone());
         }
         while let Some(ticket) = self
             .tickets
             .take_expired(is_expired, ProposalTicket::responses_left)
         {
-            ticket.fail(Error::OutcomeUnknown { reason });
+            ticket.fail(Error::OutcomeUnknown { reason }, self.timer.alone());
         }
         self.unfinished
             .as_ref()

@@ -24,6 +24,7 @@ use tokio::sync::oneshot;
 use crate::handle::budget::{Budget, WaitToken};
 use crate::handle::request::Request;
 use crate::handle::shared_status::SharedStatus;
+use crate::metrics::Latencies;
 use crate::pool::Pool;
 
 /// The request channel, the budget, the status and the constant properties of a node.
@@ -46,6 +47,7 @@ pub(crate) struct NodeShared {
     pub(crate) timing: Timing,
     pub(crate) request_timeout: Duration,
     clock: Arc<dyn Clock>,
+    pub(crate) latencies: Arc<Latencies>,
     /// The threads for queries on a view of the state.
     pub(crate) pool: Arc<Pool>,
     pub(crate) service: ServiceType,
@@ -61,6 +63,7 @@ pub(crate) struct NodeShared {
 pub(crate) struct Resources {
     pub(crate) snapshots: Weak<dyn SnapshotStorage>,
     pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) latencies: Arc<Latencies>,
     pub(crate) pool: Arc<Pool>,
     pub(crate) service: ServiceType,
     pub(crate) database_error: Option<LastError>,
@@ -113,6 +116,7 @@ impl NodeShared {
         let Resources {
             snapshots,
             clock,
+            latencies,
             pool,
             service,
             database_error,
@@ -134,6 +138,7 @@ impl NodeShared {
             timing: config.timing(),
             request_timeout: config.request_deadline,
             clock,
+            latencies,
             pool,
             service,
             database_error,

@@ -56,8 +56,9 @@ impl NodeShared {
             level: ReadLevel::Linearizable,
             read: ReadFn::Barrier(response),
             bytes: 0,
+            started: None,
         };
-        self.call(barrier).await??;
+        self.call(barrier).await?.receive()?;
         Ok(self.call(Request::Upgrade).await?.agreed.machine)
     }
 }

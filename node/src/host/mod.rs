@@ -41,6 +41,7 @@ use crate::host::group_transport::GroupRegistration;
 use crate::host::host_state::HostState;
 use crate::host::mailbox::{Mailbox, Notices};
 use crate::host::shared::HostShared;
+use crate::metrics::SlowLineLimit;
 
 /// A process that is a member of many groups. [`Host::builder`] starts a host, and
 /// [`group`](Self::group) starts its replicas.
@@ -71,6 +72,8 @@ pub(crate) struct HostInner {
     pub(crate) simulation: Option<Mutex<Prng>>,
     /// The options and other values that the groups share, to save memory.
     pub(crate) interned: Arc<Interned>,
+    /// The rate limit that the groups share for their log lines about slow requests.
+    pub(crate) slow_lines: Arc<SlowLineLimit>,
     pub(crate) runtime: Handle,
     /// Closed once the host's task has ended, and the storage is closed.
     pub(crate) ended: watch::Receiver<()>,

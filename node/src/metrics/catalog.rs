@@ -57,3 +57,31 @@ pub(super) const CACHED_BYTES: Description = Description {
     name: "quorate_cached_bytes",
     help: "Recent entries held in memory.",
 };
+
+/// A histogram of latencies. Its discriminant is its position in [`LATENCIES`].
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Latency {
+    Proposal,
+    Read,
+    Queue,
+    Apply,
+}
+
+pub(super) const LATENCIES: [Description; 4] = [
+    Description {
+        name: "quorate_proposal_seconds",
+        help: "Time from proposing a command on this node until its response or its error.",
+    },
+    Description {
+        name: "quorate_read_seconds",
+        help: "Time from requesting a read on this node until its result or its error.",
+    },
+    Description {
+        name: "quorate_queue_seconds",
+        help: "Time that a proposal or a read waits on this node until it is sent on.",
+    },
+    Description {
+        name: "quorate_apply_seconds",
+        help: "Time that the state machine takes for a batch of committed entries.",
+    },
+];

@@ -6,7 +6,7 @@ use consensus_api::{GroupId, Identity, Time};
 use replica::Health;
 
 use crate::metrics::Gauges;
-use crate::metrics::catalog::Series;
+use crate::metrics::catalog::{Latency, Series};
 
 /// Exports nothing.
 pub(super) struct Exporter;
@@ -20,7 +20,13 @@ impl Exporter {
         Self
     }
 
-    pub(super) const fn touch(&mut self, _now: Time) {}
+    pub(super) const fn touch(&mut self, _now: Time) -> bool {
+        false
+    }
+
+    pub(super) const fn register_latencies(&self) -> LatencyExporter {
+        LatencyExporter {}
+    }
 
     pub(super) const fn add(&self, _: Series, _amount: u64) {}
 
@@ -29,4 +35,16 @@ impl Exporter {
     pub(super) const fn set_health(&self, _: &Health) {}
 
     pub(super) const fn set_gauges(&mut self, _: &Gauges) {}
+}
+
+/// Exports no latencies.
+#[derive(Default)]
+pub(super) struct LatencyExporter {}
+
+#[allow(
+    clippy::unused_self,
+    reason = "the same signatures as with the feature"
+)]
+impl LatencyExporter {
+    pub(super) const fn record(&self, _: Latency, _: Duration) {}
 }

@@ -14,7 +14,9 @@ use metrics::{
 use replica::Health;
 
 use crate::metrics::Gauges;
-use crate::metrics::catalog::{self, CACHED_BYTES, COUNTERS, Series, WRITE_SECONDS};
+use crate::metrics::catalog::{
+    self, CACHED_BYTES, COUNTERS, LATENCIES, Latency, Series, WRITE_SECONDS,
+};
 
 /// A node's handles of the `metrics` crate. Every handle is registered once, so that counting is an
 /// atomic addition.
@@ -87,6 +89,9 @@ impl Exporter {
         ];
         labels.extend(group.map(|group| Label::new("group", group.to_string())));
         describe_histogram!(WRITE_SECONDS.name, Unit::Seconds, WRITE_SECONDS.help);
+        for latency in LATENCIES {
+            describe_histogram!(latency.name, Unit::Seconds, latency.help);
+        }
         Self {
             counters: array::from_fn(|position| {
                 let (description, further) = COUNTERS[position];
@@ -108,10 +113,16 @@ impl Exporter {
         }
     }
 
-    /// Touches every metric without changing it, once per [`TOUCH_INTERVAL`].
-    pub(super) fn touch(&mut self, now: Time) {
+    /// Registers the histograms of the latencies, or registers them again.
+    pub(super) fn register_latencies(&self) -> LatencyExporter {
+        LatencyExporter(LATENCIES.map(|latency| histogram!(latency.name, self.labels.clone())))
+    }
+
+    /// Touches every metric without changing it, once per [`TOUCH_INTERVAL`]. Returns whether it
+    /// did.
+    pub(super) fn touch(&mut self, now: Time) -> bool {
         if now < self.touch_at {
-            return;
+            return false;
         }
         self.touch_at = now + TOUCH_INTERVAL;
         for counter in &self.counters {
@@ -122,6 +133,7 @@ impl Exporter {
         }
         // A histogram cannot be touched without recording a value, so register it again.
         self.write_seconds = histogram!(WRITE_SECONDS.name, self.labels.clone());
+        true
     }
 
     #[inline]
@@ -160,6 +172,22 @@ impl Drop for Exporter {
     fn drop(&mut self) {
         let [is_leader, ..] = &self.gauges;
         is_leader.set(0.0);
+    }
+}
+
+/// A node's handles of the histograms in [`LATENCIES`].
+pub(super) struct LatencyExporter([Histogram; LATENCIES.len()]);
+
+impl Default for LatencyExporter {
+    fn default() -> Self {
+        Self(LATENCIES.map(|_| Histogram::noop()))
+    }
+}
+
+impl LatencyExporter {
+    #[inline]
+    pub(super) fn record(&self, latency: Latency, duration: Duration) {
+        self.0[latency as usize].record(duration.as_secs_f64());
     }
 }
 

@@ -12,8 +12,12 @@ mod exporter;
 pub(crate) mod exposition;
 mod family;
 pub(crate) mod histogram;
+mod latencies;
+mod slow_request;
+mod timeline;
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use consensus_api::{
     EngineStatus, Error, GroupId, Identity, Index, Lane, NodeId, Role, Time, WriteSeq,
@@ -23,10 +27,13 @@ use replica::Health;
 use catalog::Series;
 pub(crate) use counts::Counts;
 #[cfg(not(feature = "metrics"))]
-use disabled::Exporter;
+use disabled::{Exporter, LatencyExporter};
 #[cfg(feature = "metrics")]
-use exporter::Exporter;
+use exporter::{Exporter, LatencyExporter};
 pub use family::{MetricFamily, MetricSample};
+pub(crate) use latencies::Latencies;
+pub(crate) use slow_request::{RequestKind, SlowLineLimit, SlowRequest};
+pub(crate) use timeline::Timeline;
 
 /// The values of a node's gauges.
 #[derive(Clone, Copy, Debug)]
@@ -45,6 +52,7 @@ pub(crate) struct Gauges {
 pub(crate) struct Metrics {
     counts: Counts,
     exporter: Exporter,
+    pub(crate) latencies: Arc<Latencies>,
     /// The sequence number and the submission time of each write in flight, oldest first.
     in_flight: VecDeque<(WriteSeq, Time)>,
     /// The state at the last update of the gauges, from which elections and leader changes are
@@ -55,10 +63,17 @@ pub(crate) struct Metrics {
 
 impl Metrics {
     /// Creates the metrics of a node. `group` is set on a host.
-    pub(crate) fn new(identity: &Identity, group: Option<GroupId>) -> Self {
+    pub(crate) fn new(
+        identity: &Identity,
+        group: Option<GroupId>,
+        latencies: Arc<Latencies>,
+    ) -> Self {
+        let exporter = Exporter::new(identity, group);
+        latencies.set_exporter(exporter.register_latencies());
         Self {
             counts: Counts::default(),
-            exporter: Exporter::new(identity, group),
+            exporter,
+            latencies,
             in_flight: VecDeque::new(),
             is_candidate: false,
             leader: None,
@@ -78,7 +93,10 @@ impl Metrics {
     /// Keeps the exporter from dropping idle metrics.
     #[inline]
     pub(crate) fn touch(&mut self, now: Time) {
-        self.exporter.touch(now);
+        if self.exporter.touch(now) {
+            self.latencies
+                .set_exporter(self.exporter.register_latencies());
+        }
     }
 
     #[inline]

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use consensus_api::{Clock, Engine, GroupId, SnapshotStorage, StartError, Transport};
+use consensus_api::{Clock, Engine, GroupId, Identity, SnapshotStorage, StartError, Transport};
 use replica::internal::AnyApplier;
 use replica::{NodeConfig, Replica};
 use tokio::runtime::Handle;
@@ -23,7 +23,7 @@ use crate::handle::shared::{NodeShared, RequestSender, Resources, ServiceType};
 use crate::handle::ticket::{ProposalTicket, ReadTicket};
 use crate::host::group_setup::GroupSetup;
 use crate::host::hosted_group::HostedGroup;
-use crate::metrics::Metrics;
+use crate::metrics::{Latencies, Metrics};
 use crate::pool::{FILE_THREADS, Pool, Pools, READ_THREADS};
 use crate::prefetch::Region;
 use crate::worker::WorkerSetup;
@@ -96,25 +96,26 @@ impl<E: Engine> Parts<E> {
             None => snapshots.clone(),
         };
         let threads = pools.map_or(Threads::Own(identity.node), Threads::Shared);
+        let latencies = new_latencies(&identity, group_setup.as_ref(), &config, &clock);
         let resources = Resources {
             snapshots: Arc::downgrade(&transfer_storage),
             clock: clock.clone(),
+            latencies: latencies.clone(),
             pool,
             service,
             database_error: database.map(|database| database.last_error()),
             database_work: disk_reads.as_ref().map(|disk| disk.running()),
         };
         replica.log_time_passes(clock.now(), applier.log_time());
-        let node = identity.node;
-        let labels = config.labels.clone();
         let setup = WorkerSetup {
             applier,
             snapshots,
             runtime: runtime.clone(),
             placement,
             verifies_snapshots,
-            node,
-            labels,
+            node: identity.node,
+            labels: config.labels.clone(),
+            latencies: latencies.clone(),
         };
         let (mut worker, feedback) = WorkerPort::new(setup, threads);
         worker.place().map_err(no_thread)?;
@@ -129,7 +130,7 @@ impl<E: Engine> Parts<E> {
             disk_reads,
             transfer_storage,
             publisher,
-            metrics: Metrics::new(&identity, group),
+            metrics: Metrics::new(&identity, group, latencies),
         };
         let driver = Box::new(Driver::new(parts, worker, feedback));
         let state = Region::of(&*driver);
@@ -160,6 +161,24 @@ fn set_command_schema<E: Engine, P, R>(
         }
         None => replica.set_command_form((service.command_schema)()),
     }
+}
+
+/// Returns the latencies of a node. The groups of a host share the rate limit of their log lines.
+fn new_latencies(
+    identity: &Identity,
+    group_setup: Option<&GroupSetup>,
+    config: &NodeConfig,
+    clock: &Arc<dyn Clock>,
+) -> Arc<Latencies> {
+    let group = group_setup.map(|setup| setup.registration.transport.group);
+    let line_limit = group_setup.map_or_else(Arc::default, |setup| setup.slow_lines.clone());
+    Arc::new(Latencies::new(
+        identity,
+        group,
+        config,
+        clock.clone(),
+        line_limit,
+    ))
 }
 
 /// Returns the threads that copy a state on disk: those of the host, or threads of the node's own.

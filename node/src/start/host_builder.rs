@@ -272,6 +272,7 @@ fn start(
         group_config,
         simulation,
         interned: Arc::default(),
+        slow_lines: Arc::default(),
         runtime,
         ended,
     })

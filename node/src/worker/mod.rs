@@ -27,9 +27,11 @@ use tokio::sync::{oneshot, watch};
 use tracing::Span;
 
 use crate::disk::archive::Checkpoint;
+use crate::handle::completion::BatchTimer;
 use crate::handle::permit::Permit;
 use crate::handle::responder::Responder;
 use crate::handle::ticket::{ProposalTicket, ReadTicket};
+use crate::metrics::{Latencies, RequestKind};
 use crate::pool::{JobHandle, Pool};
 use crate::worker::block_on::{Owner, ReadSnapshot, WriteSnapshot, wait_for};
 use crate::worker::fallback_runtime::FallbackRuntime;
@@ -98,6 +100,7 @@ pub(crate) struct Worker {
     writers: Option<Arc<Pool>>,
     /// Whether applying has failed. The worker then ignores all further work.
     failed: bool,
+    latencies: Arc<Latencies>,
 }
 
 /// The parts of a [`Worker`] that the builder provides.
@@ -109,6 +112,7 @@ pub(crate) struct WorkerSetup {
     pub(crate) verifies_snapshots: bool,
     pub(crate) node: NodeId,
     pub(crate) labels: BTreeMap<String, String>,
+    pub(crate) latencies: Arc<Latencies>,
 }
 
 impl Worker {
@@ -126,6 +130,7 @@ impl Worker {
             verifies_snapshots,
             node,
             labels,
+            latencies,
         } = setup;
         let (owner_sender, owner) = watch::channel(());
         let version = applier.cluster_version();
@@ -148,6 +153,7 @@ impl Worker {
             placement,
             writers,
             failed,
+            latencies,
         };
         let mut reports = Vec::new();
         if let Err(failure) = worker.report_due_proposals(&mut reports) {
@@ -212,17 +218,27 @@ impl Worker {
     /// failure or the cancellation, because the node stops.
     pub(crate) fn apply_all(
         &mut self,
-        mut works: impl Iterator<Item = ApplyWork<ProposalTicket>>,
+        works: impl Iterator<Item = ApplyWork<ProposalTicket>>,
         feedback: &mut Vec<Feedback>,
     ) {
         if self.has_ended() {
             return;
         }
+        // A snapshot or a restore is not part of the latency of `apply`.
+        let mut started = self.latencies.now();
+        let mut works = works.inspect(|work| {
+            if !matches!(work, ApplyWork::Entry { .. }) {
+                started = None;
+            }
+        });
         let applied = if self.is_on_disk() {
             self.apply_on_disk(works)
         } else {
             works.try_for_each(|work| self.apply(work))
         };
+        if let Some(started) = started {
+            self.latencies.record_apply(started);
+        }
         let applied = applied.and_then(|()| self.report_due_proposals(feedback));
         match applied {
             Ok(()) => {
@@ -279,7 +295,7 @@ impl Worker {
                 // After a restart, the database already has the first entries.
                 ApplyWork::Entry { entry, mut tickets } if entry.index > self.applier.applied() => {
                     release_budget(&mut tickets);
-                    responders.push(Responder::new(entry.index, tickets));
+                    responders.push(Responder::new(entry.index, tickets, &self.latencies));
                     entries.push(entry);
                 }
                 work => {
@@ -311,12 +327,13 @@ impl Worker {
     }
 
     /// Runs reads on the current state. Drops them after a failure or the cancellation.
-    pub(crate) fn read_all(&mut self, reads: impl Iterator<Item = ReadTicket>) {
-        for read in reads {
+    pub(crate) fn read_all(&mut self, reads: impl ExactSizeIterator<Item = ReadTicket>) {
+        let mut timer = BatchTimer::new(&self.latencies, RequestKind::Read);
+        for (left, read) in (0..reads.len()).rev().zip(reads) {
             if self.has_ended() {
                 return;
             }
-            read.run(&mut self.applier);
+            read.run(&mut self.applier, timer.before(left));
         }
         self.placement.check_may_block(self.applier.machine());
     }
@@ -338,7 +355,7 @@ impl Worker {
                 if tickets.is_empty() {
                     return self.applier.apply(&entry, &mut ReplySink::default());
                 }
-                let mut responder = Responder::new(entry.index, tickets);
+                let mut responder = Responder::new(entry.index, tickets, &self.latencies);
                 self.applier.apply(
                     &entry,
                     &mut ReplySink::new(&mut |reply| responder.respond(reply)),

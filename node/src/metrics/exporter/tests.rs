@@ -53,7 +53,7 @@ fn idle_counter_is_touched_for_a_week() {
     with_local_recorder(&recorder, || {
         let mut exporter = Exporter::new(&identity(), None);
         let minutes = (0..7 * 24 * 60).map(|minute| Time::ZERO + Duration::from_secs(60 * minute));
-        minutes.for_each(|now| exporter.touch(now));
+        minutes.for_each(|now| assert!(exporter.touch(now)));
     });
     assert_eq!(recorder.0.0.load(Ordering::Relaxed), 7 * 24 * 60);
 }
