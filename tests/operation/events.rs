@@ -24,7 +24,7 @@ use tracing_subscriber::registry::LookupSpan;
 
 /// A captured `tracing` event.
 #[derive(Clone, Debug)]
-struct Line {
+pub(crate) struct Line {
     /// The event's target, which is a module path.
     #[cfg_attr(
         not(feature = "tcp"),
@@ -33,17 +33,17 @@ struct Line {
     target: &'static str,
     level: Level,
     /// The enclosing spans with their fields, innermost first.
-    spans: Vec<String>,
-    text: String,
+    pub(crate) spans: Vec<String>,
+    pub(crate) text: String,
 }
 
 /// A `tracing` layer that stores all events.
 #[derive(Clone, Default)]
-struct Capture(Arc<Mutex<Vec<Line>>>);
+pub(crate) struct Capture(Arc<Mutex<Vec<Line>>>);
 
 impl Capture {
     /// Captures the events of this thread until the guard is dropped.
-    fn of_this_thread() -> (Self, DefaultGuard) {
+    pub(crate) fn of_this_thread() -> (Self, DefaultGuard) {
         let capture = Self::default();
         // With only a single subscriber, another test's thread could disable a callsite for all
         // threads.
@@ -56,7 +56,7 @@ impl Capture {
         )
     }
 
-    fn lines(&self) -> Vec<Line> {
+    pub(crate) fn lines(&self) -> Vec<Line> {
         self.0.lock().unwrap().clone()
     }
 

@@ -14,6 +14,7 @@ mod large_entries;
 #[cfg(feature = "metrics")]
 mod metrics;
 mod pauses;
+mod slow_requests;
 mod stalls;
 mod starvation;
 mod topologies;

@@ -37,17 +37,15 @@ fn documented() -> [BTreeSet<String>; 2] {
     })
 }
 
-/// Returns the sum of a counter over all nodes and labels.
+/// Returns the sum of a counter, or the count of a histogram, over all nodes and labels.
 fn total(snapshotter: &Snapshotter, name: &str) -> u64 {
     let counted = snapshotter.snapshot().into_vec().into_iter();
     let of_that_name = counted.filter(|(key, ..)| key.key().name() == name);
     of_that_name
-        .map(|(.., value)| {
-            if let DebugValue::Counter(count) = value {
-                count
-            } else {
-                0
-            }
+        .map(|(.., value)| match value {
+            DebugValue::Counter(count) => count,
+            DebugValue::Histogram(values) => values.len() as u64,
+            DebugValue::Gauge(_) => 0,
         })
         .sum()
 }
@@ -104,6 +102,12 @@ async fn reported_metrics_match_documentation() {
     );
     b.read(|sum| sum.0).await.unwrap();
     assert!(total(&snapshotter, "quorate_reads_total") >= 1);
+    for name in ["proposal", "read", "queue", "apply"] {
+        a.propose(1).await.unwrap();
+        a.read(|sum| sum.0).await.unwrap();
+        let name = format!("quorate_{name}_seconds");
+        assert!(total(&snapshotter, &name) >= 1, "{name}");
+    }
 
     stop([a, b, c]).await;
     let levels = snapshotter.snapshot().into_vec().into_iter();
