@@ -31,6 +31,7 @@
 //! [`StatusPageConfig::hosts`].
 
 mod config;
+mod latency;
 mod members;
 mod metrics;
 mod page_tls;

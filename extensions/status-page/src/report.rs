@@ -8,6 +8,7 @@ use node::{Health, PlacementStatus, Status};
 use serde::Serialize;
 
 use crate::config::StatusPageConfig;
+use crate::latency::Latency;
 use crate::members::Member;
 use crate::problems::{Problem, health_in};
 
@@ -28,6 +29,9 @@ pub struct Report {
     term: u64,
     ready: bool,
     read_latency_seconds: Option<f64>,
+    /// The node's histograms, which only its own page has.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    latencies: Vec<Latency>,
     last_index: u64,
     commit_index: u64,
     applied_index: u64,
@@ -130,6 +134,7 @@ impl Report {
             term: status.generation.round,
             ready: readiness.is_ok(),
             read_latency_seconds: readiness.ok().map(|latency| latency.as_secs_f64()),
+            latencies: Vec::new(),
             last_index: status.last.0,
             commit_index: status.commit.0,
             applied_index: status.applied.0,
@@ -159,6 +164,11 @@ impl Report {
             has_partitions,
             ..self
         }
+    }
+
+    /// Adds the node's histograms.
+    pub(crate) fn with_latencies(self, latencies: Vec<Latency>) -> Self {
+        Self { latencies, ..self }
     }
 
     /// Adds the ID of the node's cluster.

@@ -23,7 +23,7 @@ pub(crate) const PAGE: &str = include_str!("page.html");
 
 /// The page's Content Security Policy, which allows only the inline style sheet and script, by
 /// SHA-256. A test verifies the hashes.
-pub(crate) const PAGE_POLICY: &str = "default-src 'none'; style-src 'sha256-C2yh41VrAnnGvAUO3AoLo/veNav5Drk5NmQKrh8dKYg='; script-src 'sha256-KWXZocWA/+1l0Awe20jeQXzQywDD8Po7Eu+5VVfF5hM='; connect-src 'self'; img-src data:; \
+pub(crate) const PAGE_POLICY: &str = "default-src 'none'; style-src 'sha256-C2yh41VrAnnGvAUO3AoLo/veNav5Drk5NmQKrh8dKYg='; script-src 'sha256-qrsDSVpaa2JaNd1sLsv4dgPE8eyzi5ALW8QFYzdk7qE='; connect-src 'self'; img-src data:; \
      base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 /// The Content Security Policy of all other responses.
 const DATA_POLICY: &str = "default-src 'none'; frame-ancestors 'none'";
@@ -115,7 +115,8 @@ impl Responder {
                 )
             }
             "/status.json" => {
-                let (health, readiness) = tokio::join!(self.health(), self.readiness());
+                let (health, readiness, latencies) =
+                    tokio::join!(self.health(), self.readiness(), self.source.latencies());
                 let new = if self.partitions.is_some() {
                     Report::from_health_of_partitions
                 } else {
@@ -123,6 +124,7 @@ impl Responder {
                 };
                 let report = new(&health, &self.source.status(), readiness, &self.config)
                     .with_leader_placement(self.source.leader_placement())
+                    .with_latencies(latencies)
                     .with_partitions(self.partitions.is_some());
                 match serde_json::to_vec(&report) {
                     Ok(json) => new_response(StatusCode::OK, "application/json", json),

@@ -10,11 +10,15 @@ use consensus_api::health::ProblemKind;
 use node::internal::MetricFamily;
 use node::{Health, Node, PlacementStatus, Status};
 
+use crate::latency::Latency;
+
 pub(crate) type ReadFuture<'a> = Pin<Box<dyn Future<Output = Result<(), String>> + Send + 'a>>;
 
 pub(crate) type HealthFuture<'a> = Pin<Box<dyn Future<Output = Health> + Send + 'a>>;
 
 pub(crate) type MetricsFuture<'a> = Pin<Box<dyn Future<Output = Vec<MetricFamily>> + Send + 'a>>;
+
+pub(crate) type LatenciesFuture<'a> = Pin<Box<dyn Future<Output = Vec<Latency>> + Send + 'a>>;
 
 /// The task that accepts a page's connections.
 pub(crate) type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -65,6 +69,11 @@ pub(crate) trait StatusSource: Send + Sync + 'static {
     /// Returns the node's counters, or nothing if the node has stopped.
     fn metric_families(&self) -> MetricsFuture<'_> {
         Box::pin(async { Vec::new() })
+    }
+
+    /// Returns the node's histograms, or nothing if the node has stopped.
+    fn latencies(&self) -> LatenciesFuture<'_> {
+        Box::pin(async { Latency::all(&self.metric_families().await) })
     }
 
     fn status(&self) -> Status;

@@ -7,16 +7,19 @@ mod report;
 use std::future::{pending, ready};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use consensus_api::{
     ConnectionState, EngineName, Generation, Index, Membership, NodeId, PeerConnection,
     PeerProgress, PeerRefusal, PeerRefusalKind, Role,
 };
 use node::Status;
+use node::internal::{Buckets, Histogram};
 use tokio::runtime::Runtime;
 
+use crate::latency::Latency;
 use crate::problems::health_in;
-use crate::source::{HealthFuture, ReadFuture, StatusSource};
+use crate::source::{HealthFuture, LatenciesFuture, ReadFuture, StatusSource};
 use crate::{StatusPage, StatusPageConfig};
 
 /// A fake node that reports the status that a test sets.
@@ -44,6 +47,16 @@ impl StatusSource for FakeNode {
         let mut health = health_in(&self.status());
         health.cluster = self.cluster();
         Box::pin(ready(health))
+    }
+
+    /// Returns 100 fast proposals, and a slow proposal for each entry that is not applied.
+    fn latencies(&self) -> LatenciesFuture<'_> {
+        static BUCKETS: Buckets<2> = Buckets::new([0.000_25, 0.5]);
+        let status = self.status();
+        let mut proposals = Histogram::new(&BUCKETS);
+        (0..100).for_each(|_| proposals.record(Duration::ZERO));
+        (status.applied.0..status.last.0).for_each(|_| proposals.record(Duration::from_secs(1)));
+        Box::pin(ready(vec![Latency::new("proposal", &proposals.samples())]))
     }
 
     fn read(&self) -> ReadFuture<'_> {

@@ -29,6 +29,13 @@ fn status_page_with_killed_members_reports_them() {
         }
         cluster.wait_for_page(id, "/ready", " 200 ");
         cluster.wait_for_page(id, "/status.json", "\"state\":\"healthy\"");
+        for name in ["proposal", "read", "queue", "write", "apply"] {
+            cluster.wait_for_page(
+                id,
+                "/status.json",
+                &format!("\"name\":\"{name}\",\"count\":"),
+            );
+        }
     }
     let observer = cluster.leader();
     let killed = MEMBERS

@@ -225,6 +225,33 @@ fn page_escapes_markup_and_links_are_keyboard_accessible() {
 }
 
 #[test]
+fn page_shows_latencies_since_start_and_of_recent_requests() {
+    let Some(mut browser) =
+        Browser::start("page_shows_latencies_since_start_and_of_recent_requests")
+    else {
+        return;
+    };
+    let runtime = Runtime::new().unwrap();
+    let node = fake_node(leader());
+    let page = open(
+        &runtime,
+        any_port(),
+        StatusPageConfig::default(),
+        node.clone(),
+    );
+    browser.resize(1000, "light");
+    browser.open(&format!("http://{}/", page.local_addr()));
+    let has_row = |cells: &str| {
+        format!(
+            "document.getElementById('latencies')?.innerText.trim().split('\\t').join('|') === '{cells}'"
+        )
+    };
+    browser.wait_for(&has_row("Proposals|100|≤ 250 µs|≤ 250 µs|–"));
+    node.status.lock().unwrap().last = leader().last.next();
+    browser.wait_for(&has_row("Proposals|101|≤ 250 µs|≤ 250 µs|> 500 ms"));
+}
+
+#[test]
 fn page_with_password_keeps_refreshing() {
     let Some(mut browser) = Browser::start("page_with_password_keeps_refreshing") else {
         return;
