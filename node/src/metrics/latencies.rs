@@ -118,9 +118,11 @@ impl Latencies {
         }
     }
 
-    /// Records that the state machine has applied a batch of entries since `started`.
-    pub(crate) fn record_apply(&self, started: Time) {
-        if let Some(now) = self.now() {
+    /// Records that the state machine has applied a batch of entries since `started`, if that is set.
+    pub(crate) fn record_apply(&self, started: Option<Time>) {
+        if let Some(started) = started
+            && let Some(now) = self.now()
+        {
             lock(&self.histograms).record(Latency::Apply, now.since(started));
         }
     }
@@ -182,7 +184,7 @@ mod tests {
         let config = NodeConfig::default();
         let group = Some(GroupId(7));
         let latencies = Latencies::new(&identity(), group, &config, clock, Arc::default());
-        latencies.record_apply(Time::ZERO);
+        latencies.record_apply(Some(Time::ZERO));
         assert!(lock(&latencies.histograms).own.is_none());
         assert!(size_of::<Latencies>() <= 192, "{}", size_of::<Latencies>());
     }

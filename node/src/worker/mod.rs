@@ -224,21 +224,11 @@ impl Worker {
         if self.has_ended() {
             return;
         }
-        // A snapshot or a restore is not part of the latency of `apply`.
-        let mut started = self.latencies.now();
-        let mut works = works.inspect(|work| {
-            if !matches!(work, ApplyWork::Entry { .. }) {
-                started = None;
-            }
-        });
         let applied = if self.is_on_disk() {
             self.apply_on_disk(works)
         } else {
-            works.try_for_each(|work| self.apply(work))
+            self.apply_in_memory(works)
         };
-        if let Some(started) = started {
-            self.latencies.record_apply(started);
-        }
         let applied = applied.and_then(|()| self.report_due_proposals(feedback));
         match applied {
             Ok(()) => {
@@ -283,6 +273,24 @@ impl Worker {
         Ok(())
     }
 
+    /// Executes `works` for a state in memory. Consecutive entries are measured together.
+    fn apply_in_memory(
+        &mut self,
+        works: impl Iterator<Item = ApplyWork<ProposalTicket>>,
+    ) -> Result<(), Failure> {
+        let mut started = None;
+        for work in works {
+            if !matches!(work, ApplyWork::Entry { .. }) {
+                self.latencies.record_apply(started.take());
+            } else if started.is_none() {
+                started = self.latencies.now();
+            }
+            self.apply(work)?;
+        }
+        self.latencies.record_apply(started);
+        Ok(())
+    }
+
     /// Executes `works` for a state on disk. Consecutive entries share a transaction.
     fn apply_on_disk(
         &mut self,
@@ -310,9 +318,11 @@ impl Worker {
     /// Applies `entries` to a state on disk. The clients get their responses after the commit, so
     /// that their next reads see their writes.
     fn commit(&mut self, entries: &[Entry], responders: Vec<Responder>) -> Result<(), Failure> {
+        let started = entries.first().and_then(|_| self.latencies.now());
         let replies = self
             .applier
             .apply_all(entries, &|position| responders[position].has_tickets())?;
+        self.latencies.record_apply(started);
         for (replies, mut responder) in replies.into_iter().zip(responders) {
             for reply in replies {
                 reply.lend(|reply| responder.respond(reply));
