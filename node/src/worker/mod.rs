@@ -27,9 +27,11 @@ use tokio::sync::{oneshot, watch};
 use tracing::Span;
 
 use crate::disk::archive::Checkpoint;
+use crate::handle::completion::BatchTimer;
 use crate::handle::permit::Permit;
 use crate::handle::responder::Responder;
 use crate::handle::ticket::{ProposalTicket, ReadTicket};
+use crate::metrics::{Latencies, RequestKind};
 use crate::pool::{JobHandle, Pool};
 use crate::worker::block_on::{Owner, ReadSnapshot, WriteSnapshot, wait_for};
 use crate::worker::fallback_runtime::FallbackRuntime;
@@ -98,6 +100,7 @@ pub(crate) struct Worker {
     writers: Option<Arc<Pool>>,
     /// Whether applying has failed. The worker then ignores all further work.
     failed: bool,
+    latencies: Arc<Latencies>,
 }
 
 /// The parts of a [`Worker`] that the builder provides.
@@ -109,6 +112,7 @@ pub(crate) struct WorkerSetup {
     pub(crate) verifies_snapshots: bool,
     pub(crate) node: NodeId,
     pub(crate) labels: BTreeMap<String, String>,
+    pub(crate) latencies: Arc<Latencies>,
 }
 
 impl Worker {
@@ -126,6 +130,7 @@ impl Worker {
             verifies_snapshots,
             node,
             labels,
+            latencies,
         } = setup;
         let (owner_sender, owner) = watch::channel(());
         let version = applier.cluster_version();
@@ -148,6 +153,7 @@ impl Worker {
             placement,
             writers,
             failed,
+            latencies,
         };
         let mut reports = Vec::new();
         if let Err(failure) = worker.report_due_proposals(&mut reports) {
@@ -212,7 +218,7 @@ impl Worker {
     /// failure or the cancellation, because the node stops.
     pub(crate) fn apply_all(
         &mut self,
-        mut works: impl Iterator<Item = ApplyWork<ProposalTicket>>,
+        works: impl Iterator<Item = ApplyWork<ProposalTicket>>,
         feedback: &mut Vec<Feedback>,
     ) {
         if self.has_ended() {
@@ -221,7 +227,7 @@ impl Worker {
         let applied = if self.is_on_disk() {
             self.apply_on_disk(works)
         } else {
-            works.try_for_each(|work| self.apply(work))
+            self.apply_in_memory(works)
         };
         let applied = applied.and_then(|()| self.report_due_proposals(feedback));
         match applied {
@@ -267,6 +273,24 @@ impl Worker {
         Ok(())
     }
 
+    /// Executes `works` for a state in memory. Consecutive entries are measured together.
+    fn apply_in_memory(
+        &mut self,
+        works: impl Iterator<Item = ApplyWork<ProposalTicket>>,
+    ) -> Result<(), Failure> {
+        let mut started = None;
+        for work in works {
+            if !matches!(work, ApplyWork::Entry { .. }) {
+                self.latencies.record_apply(started.take());
+            } else if started.is_none() {
+                started = self.latencies.now();
+            }
+            self.apply(work)?;
+        }
+        self.latencies.record_apply(started);
+        Ok(())
+    }
+
     /// Executes `works` for a state on disk. Consecutive entries share a transaction.
     fn apply_on_disk(
         &mut self,
@@ -279,7 +303,7 @@ impl Worker {
                 // After a restart, the database already has the first entries.
                 ApplyWork::Entry { entry, mut tickets } if entry.index > self.applier.applied() => {
                     release_budget(&mut tickets);
-                    responders.push(Responder::new(entry.index, tickets));
+                    responders.push(Responder::new(entry.index, tickets, &self.latencies));
                     entries.push(entry);
                 }
                 work => {
@@ -294,9 +318,11 @@ impl Worker {
     /// Applies `entries` to a state on disk. The clients get their responses after the commit, so
     /// that their next reads see their writes.
     fn commit(&mut self, entries: &[Entry], responders: Vec<Responder>) -> Result<(), Failure> {
+        let started = entries.first().and_then(|_| self.latencies.now());
         let replies = self
             .applier
             .apply_all(entries, &|position| responders[position].has_tickets())?;
+        self.latencies.record_apply(started);
         for (replies, mut responder) in replies.into_iter().zip(responders) {
             for reply in replies {
                 reply.lend(|reply| responder.respond(reply));
@@ -311,12 +337,13 @@ impl Worker {
     }
 
     /// Runs reads on the current state. Drops them after a failure or the cancellation.
-    pub(crate) fn read_all(&mut self, reads: impl Iterator<Item = ReadTicket>) {
-        for read in reads {
+    pub(crate) fn read_all(&mut self, reads: impl ExactSizeIterator<Item = ReadTicket>) {
+        let mut timer = BatchTimer::new(&self.latencies, RequestKind::Read);
+        for (left, read) in (0..reads.len()).rev().zip(reads) {
             if self.has_ended() {
                 return;
             }
-            read.run(&mut self.applier);
+            read.run(&mut self.applier, timer.before(left));
         }
         self.placement.check_may_block(self.applier.machine());
     }
@@ -338,7 +365,7 @@ impl Worker {
                 if tickets.is_empty() {
                     return self.applier.apply(&entry, &mut ReplySink::default());
                 }
-                let mut responder = Responder::new(entry.index, tickets);
+                let mut responder = Responder::new(entry.index, tickets, &self.latencies);
                 self.applier.apply(
                     &entry,
                     &mut ReplySink::new(&mut |reply| responder.respond(reply)),
