@@ -16,20 +16,26 @@ use consensus_api::{Error, Failure, NodeId, wire};
 
 use crate::legacy::texts::Incompatibility;
 
-/// The level of quorate's own replicated behaviour in this build. A change of that behaviour must
-/// raise the level, and must depend on the agreed version
+/// The highest level of quorate's own replicated behaviour in this build. A change of that
+/// behaviour must raise the level, and must depend on the agreed version
 /// ([`Applier::cluster_version`](crate::Applier::cluster_version)).
+const CORE_MAX: u32 = KEYS;
+
+/// The level that this build offers. The members agree on a higher level only when a request needs
+/// it, because each level prevents a rollback to the releases before it.
 const CORE: u32 = CLUSTER_IDS;
 
 /// The first level at which a cluster has an ID, and session IDs have a random part.
 const CLUSTER_IDS: u32 = 1;
+/// The first level at which commands may have idempotency keys.
+const KEYS: u32 = 2;
 
 /// A version that a member runs, or that all members have agreed on.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 #[non_exhaustive]
 pub struct ClusterVersion {
     /// The level of quorate's own replicated behaviour, apart from the state machine. Releases
-    /// 0.1.0 and 0.1.1 have level 0.
+    /// 0.1.0 and 0.1.1 have level 0. A cluster reaches level 2 with its first idempotency key.
     pub core: u32,
     /// The version of the state machine: see
     /// [`StateMachine::machine_version`](consensus_api::StateMachine::machine_version).
@@ -44,6 +50,28 @@ impl ClusterVersion {
             core: CORE,
             machine,
         }
+    }
+
+    /// Returns the highest version that this build supports with version `machine` of the state
+    /// machine.
+    #[doc(hidden)]
+    pub const fn supported(machine: u32) -> Self {
+        Self {
+            core: CORE_MAX,
+            machine,
+        }
+    }
+
+    /// The lowest version that supports idempotency keys.
+    pub(crate) const WITH_KEYS: Self = Self {
+        core: KEYS,
+        machine: 0,
+    };
+
+    /// Returns whether this version supports idempotency keys.
+    #[doc(hidden)]
+    pub const fn has_keys(self) -> bool {
+        self.core >= KEYS
     }
 
     /// The version of a cluster that got its ID at its bootstrap, before any agreement.
@@ -182,16 +210,25 @@ impl Upgrade {
     /// Describes the members that block version `machine` of the state machine. Returns `None` if
     /// no such member is known yet.
     fn describe_blockers(&self, machine: u32) -> Option<String> {
-        let parts = self.behind.iter().filter_map(|(node, version)| match version {
-            Some(version) if version.machine >= machine => None,
-            Some(version) => Some(format!("node {node} runs version {}; upgrade it first", version.machine)),
-            None => Some(format!(
-                "node {node} has not reported which version it runs; start it, or upgrade it first"
-            )),
-        });
+        let parts = self
+            .behind
+            .iter()
+            .filter_map(|(node, version)| match version {
+                Some(version) if version.machine >= machine => None,
+                Some(version) => Some(format!(
+                    "node {node} runs version {}; upgrade it first",
+                    version.machine
+                )),
+                None => Some(unreported_version(*node)),
+            });
         let parts: Vec<_> = parts.collect();
         (!parts.is_empty()).then(|| parts.join("; "))
     }
+}
+
+/// Describes a member whose version is unknown, and the remedy.
+pub(crate) fn unreported_version(node: NodeId) -> String {
+    format!("node {node} has not reported which version it runs; start it, or upgrade it first")
 }
 
 #[cfg(test)]

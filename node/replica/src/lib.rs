@@ -44,6 +44,7 @@ mod placement_status;
 mod read_level;
 mod replica;
 mod reply;
+mod request_header;
 mod snapshot_header;
 mod status;
 

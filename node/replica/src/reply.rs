@@ -36,12 +36,19 @@ impl dyn AnyResponse {
     /// If `A` is not the response type of the applier's state machine, or at the second call.
     #[inline]
     pub fn take<A: 'static>(&mut self) -> A {
-        let response = (self as &mut dyn Any).downcast_mut().and_then(Option::take);
-        response.expect("a response is taken once, with the type of its state machine")
+        self.try_take()
+            .expect("a response is taken once, with the type of its state machine")
+    }
+
+    /// Takes the response, if it has the type `A`.
+    #[inline]
+    pub(crate) fn try_take<A: 'static>(&mut self) -> Option<A> {
+        (self as &mut dyn Any).downcast_mut().and_then(Option::take)
     }
 }
 
-/// A reply that borrows its response.
+/// A reply that borrows its response. For a command with an idempotency key, that response is a
+/// [`KeyedReply`].
 pub type AnyReply<'a> = Reply<&'a mut dyn AnyResponse>;
 
 /// A reply that owns its response, for example until a transaction is committed.
@@ -99,4 +106,37 @@ pub enum SessionAnswer {
     CarriedOut,
     /// The session is closed.
     Closed,
+}
+
+/// The response to a command with an idempotency key.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum KeyedReply {
+    /// The command was applied now. Holds the response, unless that cannot be encoded.
+    Applied(Option<Bytes>),
+    /// The command was applied earlier. Holds the response, if it is cached.
+    Replayed(Option<Bytes>),
+    /// Another command was applied with the key.
+    KeyReused,
+    /// The key is new, and has no room.
+    TooManyKeys,
+    /// The state cannot have keys, for this reason.
+    Refused(&'static str),
+}
+
+impl KeyedReply {
+    /// Converts this reply for the callers of [`Applier`](crate::Applier), whose [`Reply`] has no
+    /// variant for keys.
+    pub(crate) fn into_session_answer(self) -> Result<SessionAnswer, Error> {
+        let reason = match self {
+            Self::Applied(response) | Self::Replayed(response) => {
+                return Ok(response.map_or(SessionAnswer::CarriedOut, SessionAnswer::Answered));
+            }
+            Self::KeyReused => "the idempotency key belongs to another command",
+            Self::TooManyKeys => "there is no room for another idempotency key",
+            Self::Refused(reason) => reason,
+        };
+        Err(Error::Refused {
+            reason: reason.to_owned(),
+        })
+    }
 }

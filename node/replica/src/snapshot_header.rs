@@ -1,5 +1,5 @@
-//! [`SnapshotHeader`]: the first part of a snapshot. The client sessions and the state machine's
-//! data follow it.
+//! [`SnapshotHeader`]: the first part of a snapshot. The idempotency keys, the client sessions
+//! and the state machine's data follow it.
 //!
 //! ```text
 //!  0  u64  format
@@ -137,7 +137,7 @@ impl SnapshotHeader {
             WITH_SESSIONS => FIXED_BYTES,
             _ => return Some(FIXED_BYTES as u64),
         };
-        // The sessions begin with their length.
+        // The sessions, or the keys before them, begin with the length of both.
         let sessions_at = header + size_of::<u64>();
         Some(u64_at(header)?.saturating_add(sessions_at as u64))
     }

@@ -6,9 +6,11 @@
 //!
 //! ```text
 //!  key 1    progress: u8 format, u64 index, generation, u64 log time, version, optional cluster ID, u32 number of journal records,
-//!           u32 length and membership, timers and labels, position after the last command, late entries
+//!           u32 length and membership, timers and labels, position after the last command, late entries,
+//!           from the level of idempotency keys on: the ranges of their queues
 //!  key 2    base: the session table as in a snapshot, then the skipped commands
 //!  key 3..  journal: for each later transaction with session requests, u32 length and the changes, then the skipped commands
+//!  key 2^30..  the pages of the idempotency keys and of their responses
 //! ```
 //!
 //! Once the journal is larger than the base, a transaction writes a new base and empties the
@@ -30,6 +32,7 @@ use consensus_api::{Entry, Failure, Generation, Index, LogTime, SnapshotMark, Wi
 
 use crate::applier::command_gap::{get_commands_end, put_commands_end};
 use crate::applier::control::ControlState;
+use crate::applier::keys::{Keys, StoredKeys};
 use crate::applier::late_entries::LateEntries;
 use crate::applier::machine::AnyDatabase;
 use crate::applier::sessions::{Limits, Sessions};
@@ -59,6 +62,7 @@ pub(crate) struct DiskState {
     /// Number of journal records since the base.
     journal_records: u32,
     journal_bytes: usize,
+    stored_keys: StoredKeys,
 }
 
 impl fmt::Debug for DiskState {
@@ -81,6 +85,7 @@ impl AnyApplier {
             base_bytes: None,
             journal_records: 0,
             journal_bytes: 0,
+            stored_keys: StoredKeys::default(),
         };
         catch_panic(|| self.load_records(&mut disk))?;
         self.sessions.start_journal();
@@ -252,6 +257,7 @@ impl AnyApplier {
             records.push((JOURNAL_KEY + disk.journal_records, record.into()));
             disk.journal_records += 1;
         }
+        records.extend(self.keys.changed_records(&mut disk.stored_keys));
         let journal_records = disk.journal_records;
         self.machine_cluster = self.cluster_id();
         records.push((PROGRESS_KEY, self.encode_progress(journal_records)));
@@ -271,6 +277,11 @@ impl AnyApplier {
         self.control.put(&mut out);
         put_commands_end(self.commands_end, &mut out);
         self.late.encode(&mut out);
+        if let Some(disk) = &self.disk
+            && self.version.has_keys()
+        {
+            disk.stored_keys.encode(&mut out);
+        }
         out.into()
     }
 
@@ -295,10 +306,16 @@ impl AnyApplier {
                 .map(Bytes::from)
                 .ok_or_else(|| damaged(key))
         };
+        let mut progress = Bytes::from(progress);
         disk.journal_records = self
-            .decode_progress(&mut progress.into())
+            .decode_progress(&mut progress)
             .ok_or_else(|| damaged(PROGRESS_KEY))?;
         self.supported_version.check(self.version, "the database")?;
+        if self.version.has_keys() {
+            disk.stored_keys =
+                StoredKeys::decode(&mut progress).ok_or_else(|| damaged(PROGRESS_KEY))?;
+            self.keys.load(&disk.stored_keys, record, damaged)?;
+        }
         let mut base = record(BASE_KEY)?;
         disk.base_bytes = Some(base.len());
         self.sessions = Sessions::restore(&Limits::CURRENT, &mut (&mut base).reader())
@@ -345,6 +362,7 @@ impl AnyApplier {
         mark: SnapshotMark,
         header: &SnapshotHeader,
         sessions: Sessions,
+        keys: Keys,
         from: &mut dyn Read,
     ) -> Result<(), Failure> {
         let Some(database) = self.database().cloned() else {
@@ -376,7 +394,7 @@ impl AnyApplier {
                 && self.machine_cluster.is_none_or(|own| Some(own) == cluster)
         };
         let index = mark.index;
-        self.adopt_snapshot(mark, header, sessions)?;
+        self.adopt_snapshot(mark, header, sessions, keys)?;
         if holds_state {
             return self.rewrite_records();
         }
@@ -405,10 +423,11 @@ impl AnyApplier {
         self.records(self.applied)
     }
 
-    /// Makes the next records include a new base.
+    /// Makes the next records include a new base, and all pages of the keys.
     fn require_new_base(&mut self) {
         if let Some(disk) = &mut self.disk {
             disk.base_bytes = None;
+            disk.stored_keys = StoredKeys::default();
         }
     }
 

@@ -229,14 +229,21 @@ impl AnyApplier {
         }
     }
 
-    /// Returns the digest of the log time, the sessions and the canonical encoding of the state.
+    /// Returns the digest of the log time, the keys, the sessions and the canonical encoding of the
+    /// state.
     ///
     /// Equal databases have different files. So the index, the log time and the sessions identify a
     /// state on disk. An imported state has no log time, and matches only the same snapshot.
     fn content_digest(&self) -> Result<[u8; 16], Failure> {
         let mut digest = Digesting::new(());
         io::Write::write_all(&mut digest, &self.time.0.to_le_bytes())?;
-        self.sessions.snapshot().write_to(self.time, &mut digest)?;
+        let sessions = self.sessions.snapshot();
+        self.keys.snapshot().write_with_sessions(
+            &sessions,
+            self.version,
+            self.time,
+            &mut digest,
+        )?;
         if self.disk.is_none() {
             catch_panic(|| {
                 Ok(self

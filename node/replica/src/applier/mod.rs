@@ -14,6 +14,7 @@ mod executor;
 mod failure;
 pub(crate) mod identity;
 pub(crate) mod initial_snapshot;
+pub(crate) mod keys;
 pub(crate) mod late_entries;
 pub(crate) mod machine;
 pub(crate) mod point_in_time;
@@ -43,6 +44,7 @@ use crate::applier::control::ControlState;
 use crate::applier::disk::DiskState;
 use crate::applier::divergence::DivergenceDetector;
 use crate::applier::executor::Executor;
+use crate::applier::keys::{KeyLimits, Keys};
 use crate::applier::late_entries::{LateEntries, LateRange};
 use crate::applier::machine::{AnyMachine, AnySnapshot};
 pub use crate::applier::point_in_time::PointInTime;
@@ -60,6 +62,7 @@ use crate::origin::initial_state::Digesting;
 use crate::origin::{Origin, SharedOrigin};
 use crate::panics::caught;
 use crate::reply::{Reply, ReplySink, SessionAnswer};
+use crate::request_header::RequestHeader;
 use crate::snapshot_header::SnapshotHeader;
 
 /// The implementation of [`Applier`], for a state machine of any type.
@@ -75,6 +78,7 @@ pub struct AnyApplier<M: ?Sized = dyn AnyMachine> {
     /// The highest log time of the applied entries.
     time: LogTime,
     sessions: Sessions,
+    keys: Keys,
     /// The replicated state of timers and labels.
     control: ControlState,
     skipped: Skipped,
@@ -92,7 +96,7 @@ pub struct AnyApplier<M: ?Sized = dyn AnyMachine> {
     comparisons: Vec<Comparison>,
     /// The agreed cluster version as of the last applied entry.
     version: ClusterVersion,
-    /// The version that this node runs.
+    /// The highest version that this node supports.
     supported_version: ClusterVersion,
     /// The last index that the state machine had persisted at startup, if it persists its own
     /// state. Entries up to it are not applied again.
@@ -135,7 +139,7 @@ impl<S: StateMachine> AnyApplier<S> {
             failed_at: None,
             cancellation: Cancellation::default(),
             version: ClusterVersion::default(),
-            supported_version: ClusterVersion::with_machine(machine.machine_version()),
+            supported_version: ClusterVersion::supported(machine.machine_version()),
             machine,
             divergence: DivergenceDetector::new(0),
             comparisons: Vec::new(),
@@ -144,6 +148,7 @@ impl<S: StateMachine> AnyApplier<S> {
             membership: members,
             time: LogTime::ZERO,
             sessions: Sessions::new(&Limits::CURRENT),
+            keys: Keys::new(&KeyLimits::CURRENT),
             control: ControlState::default(),
             skipped: Skipped::default(),
             late: LateEntries::default(),
@@ -214,7 +219,7 @@ impl AnyApplier {
         self.version
     }
 
-    /// Returns the version that this node runs.
+    /// Returns the highest version that this node supports.
     pub(crate) const fn supported_version(&self) -> ClusterVersion {
         self.supported_version
     }
@@ -287,6 +292,7 @@ impl AnyApplier {
         } else {
             self.time = entry.time;
         }
+        self.keys.expire(self.time);
         self.sync_with_origin()?;
         let at = self.context_at(entry, 0);
         if entry.kind == EntryKind::Commands {
@@ -391,7 +397,7 @@ impl AnyApplier {
         Err(self.fail_at(current.get(), &cause))
     }
 
-    /// Applies an entry of session requests.
+    /// Applies an entry of session requests, and of commands with idempotency keys.
     fn apply_sessions(
         &mut self,
         entry: &Entry,
@@ -403,11 +409,17 @@ impl AnyApplier {
                 self.cancellation.check()?;
             }
             let at = self.context_at(entry, offset);
-            let command = command.map_err(|error| self.fail_at(at, &error.to_string()))?;
-            let response = self.apply_in_session(entry, at, command, transaction);
-            replies.send(Reply::Session(
-                response.map_err(|failure| self.fail_at(at, &failure.0))?,
-            ));
+            let mut command = command.map_err(|error| self.fail_at(at, &error.to_string()))?;
+            let applied = match RequestHeader::decode(&mut command) {
+                Ok(RequestHeader::Session(op)) => self
+                    .apply_in_session(entry, at, op, command, transaction)
+                    .map(|response| replies.send(Reply::Session(response))),
+                Ok(RequestHeader::Keyed(header)) => self
+                    .apply_with_key(at, header, command, transaction)
+                    .map(|reply| replies.send(Reply::Answer(&mut Some(reply)))),
+                Err(error) => Err(Failure(error.to_string())),
+            };
+            applied.map_err(|failure| self.fail_at(at, &failure.0))?;
         }
         Ok(())
     }
@@ -437,10 +449,10 @@ impl AnyApplier {
         &mut self,
         entry: &Entry,
         at: ApplyContext,
-        mut command: Bytes,
+        op: SessionOp,
+        command: Bytes,
         transaction: &mut OpenTransaction<'_>,
     ) -> Result<SessionResponse, Failure> {
-        let op = SessionOp::decode(&mut command).map_err(|error| Failure(error.to_string()))?;
         if let Some(request) = InternalRequest::decode(op) {
             return self.apply_internal(entry, at, request, command, transaction);
         }
@@ -474,11 +486,7 @@ impl AnyApplier {
         self.record_position(at, lookup == Lookup::New);
         Ok(match lookup {
             Lookup::New => {
-                let bytes = if self.trace.is_some() {
-                    self.trace_command(at, command, transaction)?
-                } else {
-                    self.executor(transaction).execute_in_session(at, command)?
-                };
+                let bytes = self.execute_and_encode(at, command, transaction)?;
                 if !mutated("node/answers-not-remembered") {
                     self.sessions
                         .cache_response(session, sequence, bytes.clone());
@@ -495,6 +503,20 @@ impl AnyApplier {
             }),
             Lookup::Unknown => Err(Error::SessionExpired { session }),
         })
+    }
+
+    /// Applies a command, and returns its response unless that cannot be encoded.
+    fn execute_and_encode(
+        &mut self,
+        at: ApplyContext,
+        command: Bytes,
+        transaction: &mut OpenTransaction<'_>,
+    ) -> Result<Option<Bytes>, Failure> {
+        if self.trace.is_some() {
+            self.trace_command(at, command, transaction)
+        } else {
+            self.executor(transaction).execute_in_session(at, command)
+        }
     }
 
     /// Applies a request of a `Sessions` entry that belongs to no client session.
@@ -576,6 +598,7 @@ impl AnyApplier {
             mark,
             header,
             sessions: self.sessions.snapshot(),
+            keys: self.keys.snapshot(),
             state,
             verifier,
             cancellation: self.cancellation.clone(),
@@ -636,7 +659,9 @@ impl AnyApplier {
         if self.applied < mark.index {
             // Free the old table first. Only a database that has the snapshot's entries keeps it.
             self.sessions = Sessions::new(limits);
+            self.keys.clear();
         }
+        let keys = self.keys.read_from(header.version, from)?;
         let sessions = if header.has_sessions {
             Sessions::restore(limits, from)?
         } else {
@@ -644,7 +669,7 @@ impl AnyApplier {
         };
         if self.disk.is_some() {
             self.late.split_after(mark.index, header.time);
-            return self.restore_database(mark, &header, sessions, from);
+            return self.restore_database(mark, &header, sessions, keys, from);
         }
         if header.is_on_disk {
             return Err(Failure(Incompatibility::NeedsDiskState.to_text()));
@@ -655,7 +680,7 @@ impl AnyApplier {
             self.machine_cluster = self.machine.cluster_id();
             self.store_cluster_id()?;
         }
-        self.adopt_snapshot(mark, &header, sessions)?;
+        self.adopt_snapshot(mark, &header, sessions, keys)?;
         self.announce_version()
     }
 
@@ -665,6 +690,7 @@ impl AnyApplier {
         mark: SnapshotMark,
         header: &SnapshotHeader,
         sessions: Sessions,
+        keys: Keys,
     ) -> Result<(), Failure> {
         self.abandon_comparisons();
         let Extension {
@@ -683,6 +709,7 @@ impl AnyApplier {
             // The log of the new cluster has no entry before the snapshot.
             self.late = LateEntries::default();
         }
+        self.keys = keys;
         self.version = header.version;
         self.time = header.time;
         self.have_members_changed = true;

@@ -9,6 +9,7 @@ use std::io::{self, Write};
 use consensus_api::internal::Cancellation;
 use consensus_api::{Snapshot, SnapshotMark};
 
+use crate::applier::keys::KeyQueues;
 use crate::applier::sessions::SessionsSnapshot;
 use crate::applier::verification::Verifier;
 use crate::snapshot_header::SnapshotHeader;
@@ -19,6 +20,7 @@ pub struct PointInTime<T> {
     pub mark: SnapshotMark,
     pub(crate) header: SnapshotHeader,
     pub(crate) sessions: SessionsSnapshot,
+    pub(crate) keys: KeyQueues,
     /// The state machine's own snapshot.
     pub(crate) state: T,
     pub(crate) verifier: Verifier,
@@ -48,7 +50,9 @@ impl<T> PointInTime<T> {
 
     fn write_prefix(&self, out: &mut dyn Write) -> io::Result<()> {
         self.header.write_to(out)?;
-        self.sessions.write_to(self.header.time, out)
+        let SnapshotHeader { version, time, .. } = self.header;
+        self.keys
+            .write_with_sessions(&self.sessions, version, time, out)
     }
 }
 

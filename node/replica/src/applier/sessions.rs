@@ -22,7 +22,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consensus_api::{LogTime, SessionId};
 
-pub(crate) use crate::applier::sessions::snapshot::SessionsSnapshot;
+pub(crate) use crate::applier::sessions::snapshot::{SessionsSnapshot, read_u64};
 
 /// Bounds on the session table. They must be equal on all replicas and in all releases, so that
 /// replicas evict at the same entries.

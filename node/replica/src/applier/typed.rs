@@ -14,7 +14,7 @@ use consensus_api::{
 use crate::applier::point_in_time::PointInTime;
 use crate::applier::{AnyApplier, catch_panic};
 use crate::cluster_version::ClusterVersion;
-use crate::reply::{AnyReply, Reply, ReplySink};
+use crate::reply::{AnyReply, KeyedReply, Reply, ReplySink};
 
 /// A state machine with its applied index and its client sessions. It applies entries, and takes
 /// and restores snapshots. All calls are synchronous.
@@ -165,7 +165,10 @@ impl<S: StateMachine> Applier<S> {
 
 fn typed_reply<A: 'static>(reply: AnyReply<'_>) -> Reply<A> {
     match reply {
-        Reply::Answer(response) => Reply::Answer(response.take()),
+        Reply::Answer(response) => match response.try_take() {
+            Some(response) => Reply::Answer(response),
+            None => Reply::Session(response.take::<KeyedReply>().into_session_answer()),
+        },
         Reply::Session(result) => Reply::Session(result),
     }
 }

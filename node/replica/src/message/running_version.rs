@@ -14,9 +14,15 @@ pub(crate) struct RunningVersion {
     pub(crate) version: ClusterVersion,
     /// The digest of the command schema of `version`, or 0 if that is unknown.
     pub(crate) schema: u32,
+    /// The highest level of quorate that the member supports.
+    pub(crate) core_max: u32,
 }
 
-wire!(RunningVersion { version, schema });
+wire!(RunningVersion {
+    version,
+    schema,
+    core_max
+});
 
 impl RunningVersion {
     pub(crate) fn attachment(self) -> Attachment {
@@ -44,10 +50,11 @@ mod tests {
                 machine: 7,
             },
             schema: 9,
+            core_max: 2,
         };
-        let bytes = hex("01000000 07000000 09000000");
+        let bytes = hex("01000000 07000000 09000000 02000000");
         assert_eq!(running.attachment().into_bytes(), bytes);
-        let longer = hex("01000000 07000000 09000000 ff");
+        let longer = hex("01000000 07000000 09000000 02000000 ff");
         assert_eq!(RunningVersion::decode(longer.into()), Some(running));
         for len in 0..bytes.len() {
             assert_eq!(RunningVersion::decode(bytes.slice(..len).into()), None);

@@ -68,23 +68,31 @@ impl SessionsSnapshot {
     /// # Errors
     /// The error of `out`.
     pub(crate) fn write_to(&self, time: LogTime, out: &mut dyn Write) -> io::Result<()> {
-        let unexpired = || {
-            self.0
-                .iter()
-                .filter(|(_, session)| session.expires_at >= time)
-        };
-        let len: usize = unexpired().map(|(_, session)| stored_len(session)).sum();
-        out.write_all(&(len as u64).to_le_bytes())?;
+        out.write_all(&(self.encoded_len(time) - LENGTH_BYTES).to_le_bytes())?;
         let mut scratch = Vec::new();
-        for (id, session) in unexpired() {
+        for (id, session) in self.unexpired(time) {
             scratch.clear();
             encode(*id, session, &mut scratch);
             out.write_all(&scratch)?;
         }
         Ok(())
     }
+
+    /// Returns the number of bytes that [`write_to`](Self::write_to) writes.
+    pub(crate) fn encoded_len(&self, time: LogTime) -> u64 {
+        let lens = self.unexpired(time).map(|(_, session)| stored_len(session));
+        LENGTH_BYTES + lens.sum::<usize>() as u64
+    }
+
+    fn unexpired(&self, time: LogTime) -> impl Iterator<Item = (&SessionId, &Arc<Session>)> {
+        self.0
+            .iter()
+            .filter(move |(_, session)| session.expires_at >= time)
+    }
 }
 
+/// Encoded size of the length that precedes the sessions.
+const LENGTH_BYTES: u64 = 8;
 /// Encoded size of a session without its responses.
 const SESSION_BYTES: usize = 8 + 4 + 8 + 8 + 8 + 4;
 /// Encoded size of a response's sequence number and length.
@@ -152,7 +160,7 @@ fn read_u32(from: &mut dyn Read) -> io::Result<u32> {
     Ok(u32::from_le_bytes(bytes))
 }
 
-fn read_u64(from: &mut dyn Read) -> io::Result<u64> {
+pub(crate) fn read_u64(from: &mut dyn Read) -> io::Result<u64> {
     let mut bytes = [0; 8];
     from.read_exact(&mut bytes)?;
     Ok(u64::from_le_bytes(bytes))

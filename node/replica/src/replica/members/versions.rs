@@ -4,13 +4,15 @@
 //! A member that runs a version above the agreed version queries the others, and includes its own
 //! version. The leader, or the first voter of a leaderless engine, proposes the lowest version once
 //! it has a recent report from every member. If a member is downgraded at that moment, the
-//! agreement entry stops it. A member may offer less than it runs: see [`finalize`].
+//! agreement entry stops it. A member may offer less than it runs: see [`finalize`] and
+//! [`on_demand`].
 //!
 //! The *agreed version* is the version that all members support, as the log records it. A
 //! *command schema* describes the encoding of a program's commands.
 
 mod command_schemas;
 mod finalize;
+pub(crate) mod on_demand;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,6 +26,7 @@ use crate::message::running_version::RunningVersion;
 use crate::peer_support::Features;
 use crate::replica::context::Context;
 use crate::replica::members::versions::command_schemas::CommandSchemas;
+use crate::replica::members::versions::on_demand::Repeats;
 
 /// The version of this node, the agreed version, and the versions that other members have reported.
 #[derive(Debug)]
@@ -35,8 +38,10 @@ pub(crate) struct Versions {
     /// Whether this process bootstraps a cluster that has no earlier state, and knows of no member
     /// that offers an earlier version. Such a cluster has no version to roll back to.
     pub(crate) is_cluster_new: bool,
-    /// The time at which a queued finalization is withdrawn, or [`Time::MAX`].
+    /// The time at which a queued agreement that a request has proposed is withdrawn, or
+    /// [`Time::MAX`].
     withdraw_at: Time,
+    key_repeats: Repeats,
     reports: BTreeMap<NodeId, VersionReport>,
     /// The time of the next round of queries.
     query_at: Time,
@@ -73,6 +78,8 @@ struct MemberVersion {
     runs: ClusterVersion,
     /// The highest version that the members may agree on without the operator.
     offers: ClusterVersion,
+    /// The highest level of quorate that the member supports.
+    core_max: u32,
 }
 
 impl Versions {
@@ -83,6 +90,7 @@ impl Versions {
             is_manual,
             is_cluster_new: false,
             withdraw_at: Time::MAX,
+            key_repeats: Repeats::NOW,
             reports: BTreeMap::default(),
             query_at: Time::ZERO,
             deadline: Time::MAX,
@@ -225,7 +233,11 @@ impl Versions {
         } = self;
         let mut upgrade = Upgrade {
             agreed: *agreed,
-            own: *own,
+            // A level that was agreed on demand is above the level that this node offers.
+            own: ClusterVersion {
+                core: own.core.max(agreed.core),
+                ..*own
+            },
             waited: *waited,
             behind: Vec::new(),
             awaits_finalize: self.holds_back(),
@@ -233,7 +245,7 @@ impl Versions {
         if !agreed.covers(*own) {
             for node in members.members().filter(|node| *node != me) {
                 match reports.get(&node) {
-                    Some(VersionReport::Runs(MemberVersion { runs, offers }, _)) => {
+                    Some(VersionReport::Runs(MemberVersion { runs, offers, .. }, _)) => {
                         upgrade.awaits_finalize |= offers.machine < runs.machine;
                         if !runs.covers(*own) {
                             upgrade.behind.push((node, Some(*runs)));
@@ -270,7 +282,12 @@ impl Versions {
             None if self.holds_back() => (offers, 0),
             None => (offers, schema),
         };
-        let version = MemberVersion { runs, offers };
+        let core_max = running.map_or(runs.core, |running| running.core_max);
+        let version = MemberVersion {
+            runs,
+            offers,
+            core_max,
+        };
         // Another version of the state machine may have other commands, so its schema is not
         // compared.
         let is_same_version = runs.machine == self.own.machine;
@@ -303,6 +320,7 @@ impl Versions {
         let running = RunningVersion {
             version: self.own,
             schema: self.schemas.own_digest(),
+            core_max: ClusterVersion::supported(self.own.machine).core,
         };
         let message: NodeMessage = PeerMessage::Version {
             version: self.offered(cx),

@@ -1,0 +1,113 @@
+//! [`RequestHeader`]: the first part of each request in a `Sessions` entry.
+//!
+//! ```text
+//!  1 to 3   a `SessionOp`
+//!  5        16 bytes of the key's SHA-256, 12 bytes of the fingerprint's SHA-256
+//! ```
+//!
+//! A *session* numbers a client's commands, so that a retry is not applied again. An *idempotency
+//! key* does the same for a single command, and the client chooses it. The *fingerprint* tells a
+//! retry from another command with the same key.
+
+use bytes::{Bytes, BytesMut};
+use consensus_api::{Commands, PayloadError, RecordError, SessionOp};
+use sha2::{Digest, Sha256};
+
+/// The first byte of a [`KeyHeader`].
+const KEYED: u8 = 5;
+/// Size in bytes of an encoded [`KeyHeader`].
+const KEYED_BYTES: usize = 1 + size_of::<KeyHash>() + size_of::<FingerprintHash>();
+
+// The limit of a command's size leaves room only for a `SessionOp`.
+const _: () = assert!(KEYED_BYTES <= SessionOp::BYTES_MAX);
+
+/// The hash that stands for an idempotency key.
+pub(crate) type KeyHash = [u8; 16];
+/// The hash that stands for a fingerprint.
+pub(crate) type FingerprintHash = [u8; 12];
+
+/// The header of a command with an idempotency key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct KeyHeader {
+    pub(crate) key: KeyHash,
+    pub(crate) fingerprint: FingerprintHash,
+}
+
+impl KeyHeader {
+    /// Hashes a key and a fingerprint.
+    pub fn new(key: &[u8], fingerprint: &[u8]) -> Self {
+        Self {
+            key: hash(key),
+            fingerprint: hash(fingerprint),
+        }
+    }
+}
+
+/// Returns the first `N` bytes of the SHA-256 of `bytes`.
+fn hash<const N: usize>(bytes: &[u8]) -> [u8; N] {
+    let digest = Sha256::digest(bytes);
+    std::array::from_fn(|at| digest[at])
+}
+
+/// The header of a request in a `Sessions` entry.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum RequestHeader {
+    /// The request belongs to a session.
+    Session(SessionOp),
+    /// A command with an idempotency key follows.
+    Keyed(KeyHeader),
+}
+
+impl RequestHeader {
+    /// Decodes a header from the front of `from`. The remaining bytes are the command.
+    #[inline]
+    pub fn decode(from: &mut Bytes) -> Result<Self, PayloadError> {
+        let Some((&KEYED, hashes)) = from.split_first() else {
+            return SessionOp::decode(from).map(Self::Session);
+        };
+        let cut_short = || PayloadError("the key of a command is cut short".to_owned());
+        let (&key, rest) = hashes.split_first_chunk().ok_or_else(cut_short)?;
+        let &fingerprint = rest.first_chunk().ok_or_else(cut_short)?;
+        *from = from.slice(KEYED_BYTES..);
+        Ok(Self::Keyed(KeyHeader { key, fingerprint }))
+    }
+
+    /// Returns whether a command of the state machine follows this header.
+    pub const fn has_command(&self) -> bool {
+        matches!(
+            self,
+            Self::Session(SessionOp::Command { .. }) | Self::Keyed(_)
+        )
+    }
+
+    /// Appends this header and `command` to the body of an entry, like [`Commands::push`].
+    pub(crate) fn push(&self, body: &mut BytesMut, command: &[u8]) -> Result<(), RecordError> {
+        match self {
+            Self::Session(op) => Commands::push_in_session(body, op, command),
+            Self::Keyed(KeyHeader { key, fingerprint }) => {
+                Commands::push(body, &[&[KEYED][..], key, fingerprint, command].concat())
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::hex;
+
+    #[test]
+    fn keyed_request_matches_golden_bytes_and_rejects_truncation() {
+        let header = RequestHeader::Keyed(KeyHeader::new(b"abc", b""));
+        let request = "05 ba7816bf8f01cfea414140de5dae2223 e3b0c44298fc1c149afbf4c8 78";
+        let mut body = BytesMut::new();
+        header.push(&mut body, b"x").unwrap();
+        assert_eq!(body, hex(&format!("1e000000 {request}")));
+        let mut request = hex(request);
+        for len in 0..KEYED_BYTES {
+            assert!(RequestHeader::decode(&mut request.slice(..len)).is_err());
+        }
+        assert_eq!(RequestHeader::decode(&mut request), Ok(header));
+        assert_eq!(request, "x");
+    }
+}
