@@ -72,6 +72,7 @@ use crate::replica::rollback::RollbackGuard;
 use crate::replica::scheduled::Scheduled;
 use crate::replica::snapshot_transfer::SnapshotTransfers;
 use crate::replica::succession::{RESTORING, Succession};
+use crate::request_header::RequestHeader;
 
 /// Buffers that are reused between steps.
 #[derive(Debug)]
@@ -158,9 +159,21 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Queues a session request for proposal.
     pub fn propose_in_session(&mut self, now: Time, op: SessionOp, command: Bytes, ticket: P) {
+        self.propose_with_header(now, Box::new(RequestHeader::Session(op)), command, ticket);
+    }
+
+    /// Queues a session request, or a command with an idempotency key, for proposal.
+    #[doc(hidden)]
+    pub fn propose_with_header(
+        &mut self,
+        now: Time,
+        header: Box<RequestHeader>,
+        command: Bytes,
+        ticket: P,
+    ) {
         self.requests
             .proposals
-            .push(now, QueuedCommand::InSession(Box::new(op), command), ticket);
+            .push(now, QueuedCommand::InSession(header, command), ticket);
     }
 
     /// Queues a command of quorate's own work, with its session operation if it has one. Such
@@ -174,7 +187,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         ticket: P,
     ) {
         let command = match op {
-            Some(op) => QueuedCommand::InSession(Box::new(op), command),
+            Some(op) => QueuedCommand::InSession(Box::new(RequestHeader::Session(op)), command),
             None => QueuedCommand::Command(command),
         };
         self.requests

@@ -7,15 +7,14 @@
 use bytes::Bytes;
 use consensus_api::internal::DedupTable;
 use consensus_api::internal::mutation::mutated;
-use consensus_api::{
-    Entry, EntryKind, Generation, LogTime, Membership, NodeId, ProposalId, SessionOp,
-};
+use consensus_api::{Entry, EntryKind, Generation, LogTime, Membership, NodeId, ProposalId};
 
 use crate::legacy::agreement::Agreement;
 use crate::message::digest;
 use crate::message::peer_message::{ForwardRefusal, PeerMessage};
 use crate::replica::context::Context;
 use crate::replica::retry_timer::RetryTimer;
+use crate::request_header::RequestHeader;
 
 /// The state of proposal forwarding, on both the sending and the receiving side.
 #[derive(Debug, Default)]
@@ -120,7 +119,7 @@ pub(crate) fn refuse(proposal: ProposalId, reason: ForwardRefusal, cx: &mut Cont
 /// Returns whether `entry` has a kind that peers may propose, and a well-formed body.
 pub(crate) fn is_valid_proposal(entry: &Entry) -> bool {
     let is_valid = |command: Bytes| match entry.kind {
-        EntryKind::Sessions => SessionOp::decode(&mut command.clone()).is_ok(),
+        EntryKind::Sessions => RequestHeader::decode(&mut command.clone()).is_ok(),
         _ => true,
     };
     if entry.kind == EntryKind::Digest {

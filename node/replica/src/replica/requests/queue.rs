@@ -12,21 +12,22 @@ use consensus_api::{
 };
 
 use crate::replica::outputs::Tickets;
+use crate::request_header::RequestHeader;
 
 /// Commands of an entry that arrived within this interval share a deadline.
 const DEADLINE_GRANULARITY: Duration = Duration::from_millis(1);
 /// Size in bytes of the length that precedes each command in an entry.
 const LENGTH_PREFIX_BYTES: usize = 4;
 
-/// Returns the client commands in an entry of `kind`, without their `SessionOp` prefixes.
+/// Returns the client commands in an entry of `kind`, without their headers.
 pub(crate) fn client_commands(kind: EntryKind, commands: Commands) -> impl Iterator<Item = Bytes> {
     commands
         .filter(move |_| kind.has_commands())
         .filter_map(move |command| {
             let mut command = command.ok()?;
             if kind == EntryKind::Sessions {
-                let op = SessionOp::decode(&mut command).ok()?;
-                return matches!(op, SessionOp::Command { .. }).then_some(command);
+                let header = RequestHeader::decode(&mut command).ok()?;
+                return header.has_command().then_some(command);
             }
             Some(command)
         })
@@ -43,8 +44,8 @@ pub(crate) struct Queue<P> {
 #[derive(Debug)]
 pub(crate) enum QueuedCommand {
     Command(Bytes),
-    /// A session operation with its command.
-    InSession(Box<SessionOp>, Bytes),
+    /// A session operation or an idempotency key, with its command.
+    InSession(Box<RequestHeader>, Bytes),
     /// An atomic batch: the number of commands, and the commands encoded as in an entry.
     Batch(u32, Bytes),
 }
@@ -221,9 +222,7 @@ impl QueuedCommand {
     fn has(&self, selects: impl Fn(&[u8]) -> bool) -> bool {
         match self {
             Self::Command(command) => selects(command),
-            Self::InSession(op, command) => {
-                matches!(**op, SessionOp::Command { .. }) && selects(command)
-            }
+            Self::InSession(op, command) => op.has_command() && selects(command),
             Self::Batch(count, body) => {
                 client_commands(EntryKind::Commands, Commands::new(*count, body.clone()))
                     .any(|command| selects(&command))
@@ -235,7 +234,7 @@ impl QueuedCommand {
     fn put(&self, body: &mut BytesMut) -> Result<(), RecordError> {
         match self {
             Self::Command(command) => Commands::push(body, command),
-            Self::InSession(op, command) => Commands::push_in_session(body, op, command),
+            Self::InSession(op, command) => op.push(body, command),
             Self::Batch(_, commands) => {
                 body.extend_from_slice(commands);
                 Ok(())
@@ -479,7 +478,7 @@ mod tests {
 
     #[test]
     fn next_session_request_gets_own_entry() {
-        let op = || Box::new(SessionOp::Open { idle_max_ms: 5 });
+        let op = || Box::new(RequestHeader::Session(SessionOp::Open { idle_max_ms: 5 }));
         let queued = vec![
             command(6),
             QueuedCommand::InSession(op(), Bytes::new()),
