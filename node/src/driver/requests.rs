@@ -82,7 +82,7 @@ impl<E: Engine> Driver<E> {
                 } => {
                     self.metrics.proposed(1, command.len());
                     self.replica
-                        .propose_in_session(now, *op, command, ticket(waiter, bytes));
+                        .propose_with_header(now, op, command, ticket(waiter, bytes));
                 }
                 Request::ProposeInternal(command) => self.propose_internal(now, *command),
                 Request::Read { level, read, bytes } => {
@@ -115,6 +115,7 @@ impl<E: Engine> Driver<E> {
                 },
                 Request::Upgrade(response) => drop(response.send(self.replica.upgrade())),
                 Request::FinalizeUpgrade(version) => self.replica.finalize_upgrade(now, version),
+                Request::AgreeOnKeys(at, to) => drop(to.send(self.replica.agree_on_keys(now, at))),
                 Request::Health(request) => self.take_health_request(now, request),
                 Request::Metrics(response) => drop(response.send(self.metrics.counts().clone())),
                 Request::Warn(warning) => self.replica.note(warning),

@@ -8,8 +8,9 @@ use std::sync::Weak;
 
 use bytes::Bytes;
 use consensus_api::health::Findings;
-use consensus_api::{Entry, Error, Index, Membership, NodeId, SessionOp, StorageError};
+use consensus_api::{Entry, Error, Index, Membership, NodeId, SessionOp, StorageError, Time};
 use futures::future::BoxFuture;
+use replica::internal::{KeyAgreement, RequestHeader};
 use replica::{AdminRequest, Health, MemberReport, ReadLevel, SessionAnswer, Upgrade};
 use tokio::sync::oneshot;
 
@@ -33,7 +34,7 @@ pub(crate) enum Request {
         bytes: usize,
     },
     ProposeInSession {
-        op: Box<SessionOp>,
+        op: Box<RequestHeader>,
         command: Bytes,
         waiter: Waiter,
         bytes: usize,
@@ -64,6 +65,8 @@ pub(crate) enum Request {
     Upgrade(oneshot::Sender<Upgrade>),
     /// Proposes the agreement on this version of the state machine.
     FinalizeUpgrade(u32),
+    /// Takes the next step of the agreement on idempotency keys, for a request that began then.
+    AgreeOnKeys(Time, oneshot::Sender<KeyAgreement>),
     Health(HealthRequest),
     Metrics(oneshot::Sender<Counts>),
     /// Logs a warning, and adds it to the node's status.
@@ -153,7 +156,7 @@ impl Request {
         let (response, receiver) = SessionWaiter::new(keep);
         (
             Self::ProposeInSession {
-                op: Box::new(op),
+                op: Box::new(RequestHeader::Session(op)),
                 command,
                 waiter: Waiter::Session(response),
                 bytes,
@@ -189,6 +192,7 @@ impl Request {
             | Self::LogPosition(_)
             | Self::Upgrade(_)
             | Self::FinalizeUpgrade(_)
+            | Self::AgreeOnKeys(..)
             | Self::Health(_)
             | Self::Metrics(_)
             | Self::Warn(_)

@@ -233,7 +233,7 @@ impl NodeShared {
     /// Sends a request that takes no budget, and waits for its response.
     pub(crate) async fn call<A>(
         &self,
-        request: fn(oneshot::Sender<A>) -> Request,
+        request: impl FnOnce(oneshot::Sender<A>) -> Request,
     ) -> Result<A, Error> {
         let (sender, receiver) = oneshot::channel();
         self.send(request(sender))?;
