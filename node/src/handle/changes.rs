@@ -13,11 +13,11 @@ use bytes::Bytes;
 use consensus_api::internal::mutation::mutated;
 use consensus_api::{
     ChangeCursor, ChangePosition, ClusterId, Entry, EntryKind, Error, Index, LogTime, Payload,
-    SessionOp, StateMachine,
+    StateMachine,
 };
 use futures::Stream;
 use replica::Status;
-use replica::internal::Skipped;
+use replica::internal::{RequestHeader, Skipped};
 use tokio::sync::oneshot;
 
 use crate::handle::Node;
@@ -92,9 +92,9 @@ impl<S: StateMachine, D> Node<S, D> {
     /// Returns the stream of the commands that are applied at `from` or later. It is the same on
     /// every member, including learners, so a consumer can resume on another member.
     ///
-    /// The stream has each applied command once: it omits the retries of client sessions. It
-    /// includes the commands of timers, and the commands that the state machine rejected in its
-    /// response. It omits the commands of [`StateMachine::members_changed`].
+    /// The stream has each applied command once: it omits the retries of client sessions and of
+    /// idempotency keys. It includes the commands of timers, and the commands that the state machine
+    /// rejected in its response. It omits the commands of [`StateMachine::members_changed`].
     ///
     /// A slow consumer neither delays the node nor retains the log, and buffers about 1 MiB. The
     /// stream keeps the node alive, like any handle.
@@ -340,10 +340,7 @@ fn applied_commands(
         };
         let mut command = command.map_err(|error| unreadable(entry.index, error))?;
         let is_command = entry.kind == EntryKind::Commands
-            || matches!(
-                SessionOp::decode(&mut command),
-                Ok(SessionOp::Command { .. })
-            );
+            || RequestHeader::decode(&mut command).is_ok_and(|header| header.has_command());
         if is_command && !skipped.contains(position) {
             commands.push(Change {
                 position,

@@ -6,7 +6,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use consensus_api::{ChangePosition, Entry, EntryKind, Index, LogTime, SessionOp};
-use replica::internal::{InternalRequest, is_agreement};
+use replica::internal::{InternalRequest, RequestHeader, is_agreement};
 
 use crate::history::{History, HistoryError, Until, entries_until};
 
@@ -39,6 +39,7 @@ pub struct Loss {
 enum Item {
     Command,
     SessionCommand,
+    KeyedCommand,
     Timer,
     /// A change of the members, or of their labels.
     Members,
@@ -95,7 +96,10 @@ impl Loss {
         self.entries += 1;
         for item in items(entry).into_iter().skip(kept as usize) {
             self.first.get_or_insert(item);
-            if matches!(item, Item::Command | Item::SessionCommand | Item::Timer) {
+            if matches!(
+                item,
+                Item::Command | Item::SessionCommand | Item::KeyedCommand | Item::Timer
+            ) {
                 self.commands += 1;
                 let (_, last) = self.times.get_or_insert((entry.time, entry.time));
                 *last = entry.time.max(*last);
@@ -126,8 +130,10 @@ fn items(entry: &Entry) -> Vec<Item> {
 }
 
 fn session_item(mut request: Bytes) -> Item {
-    let Ok(op) = SessionOp::decode(&mut request) else {
-        return Item::Other;
+    let op = match RequestHeader::decode(&mut request) {
+        Ok(RequestHeader::Session(op)) => op,
+        Ok(RequestHeader::Keyed(_)) => return Item::KeyedCommand,
+        Err(_) => return Item::Other,
     };
     match (InternalRequest::decode(op), op) {
         (Some(InternalRequest::Timer { .. }), _) => Item::Timer,
@@ -143,6 +149,9 @@ impl Item {
         match self {
             Self::SessionCommand => Some(
                 "a command in a session. Its client may retry it, and the new cluster would apply the retry: stop that client first",
+            ),
+            Self::KeyedCommand => Some(
+                "a command with an idempotency key. Its client may retry it, and the new cluster would apply the retry: stop that client first",
             ),
             Self::Timer => Some(
                 "the command of a timer. The timer fires again at the start: to prevent that, choose the position of the command that has set it",
