@@ -9,6 +9,7 @@
 pub use consensus_api::{ClusterId, ClusterName, Role, StoreId};
 #[doc(inline)]
 pub use node::{
-    Choice as EngineChoice, ClusterVersion, LeaderMove, MoveReason, NoStorage, NoTransport, Node,
-    PlacementReason, PlacementStatus, Removal, SessionAnswer, StoreRefusal, Upgrade,
+    Choice as EngineChoice, ClusterVersion, IdempotencyKey, KeyedError, KeyedResponse, LeaderMove,
+    MoveReason, NoStorage, NoTransport, Node, PlacementReason, PlacementStatus, Removal,
+    SessionAnswer, StoreRefusal, Upgrade,
 };

@@ -109,6 +109,7 @@ pub use disk::{
 pub use handle::Node;
 pub use handle::changes::{Change, ChangeError, Changes};
 pub use handle::health::HealthCheckGuard;
+pub use handle::idempotency::{IdempotencyKey, KeyedError, KeyedResponse};
 pub use host::channel::HostChannel;
 pub use host::config::HostConfig;
 pub use host::{Host, HostStatus};

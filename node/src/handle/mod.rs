@@ -14,6 +14,7 @@ mod comparison;
 pub(crate) mod erased;
 pub(crate) mod health;
 pub(crate) mod host_budget;
+pub(crate) mod idempotency;
 pub(crate) mod internal_requests;
 pub(crate) mod log_position;
 mod metrics;
@@ -62,6 +63,7 @@ use crate::handle::ticket::{ReadFn, WriteResult};
 /// | apply a command | [`propose`](Self::propose) |
 /// | apply several commands atomically | [`propose_batch`](Self::propose_batch) |
 /// | read the write later on another node | [`propose_indexed`](Self::propose_indexed) |
+/// | retry safely, with a key that the client chooses | [`propose_with_key`](Self::propose_with_key) |
 /// | shed load instead of waiting | [`try_propose`](Self::try_propose) |
 /// | build your own exactly-once client or server | [`propose_in_session`](Self::propose_in_session) |
 pub struct Node<S: StateMachine, D = ()> {

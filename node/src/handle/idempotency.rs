@@ -1,0 +1,237 @@
+//! [`IdempotencyKey`], and the method of [`Node`] that applies a command once for each key.
+//!
+//! *Log time* is the timestamp of entries, which is equal on all nodes.
+
+use std::convert::identity;
+use std::time::Duration;
+
+use bytes::Bytes;
+use consensus_api::internal::{Explain, Explanation, LostResponse};
+use consensus_api::{Error, Index, Payload, StateMachine};
+use futures::FutureExt;
+use replica::internal::{
+    KEY_RETENTION, KEYS_MAX, KeyAgreement, KeyHeader, KeyedReply, RequestHeader,
+};
+use tokio::sync::oneshot;
+
+use crate::handle::request::Request;
+use crate::handle::ticket::{Waiter, WriteResult};
+use crate::handle::{Encoded, Node};
+
+/// The name that a client gives to one command, so that it can retry the command safely. See
+/// [`Node::propose_with_key`].
+///
+/// All clients of a cluster, or of a group, share its keys. So use a random key, such as a UUID.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct IdempotencyKey {
+    key: Bytes,
+    /// The header with the caller's fingerprint, if there is one.
+    header: Option<KeyHeader>,
+}
+
+impl IdempotencyKey {
+    /// Maximum length of a key in bytes.
+    pub const BYTES_MAX: usize = 255;
+    /// The log time for which a cluster remembers a key after it has applied the command: 1 hour.
+    /// A retry does not extend that time.
+    pub const RETENTION: Duration = KEY_RETENTION;
+    /// Maximum number of keys that a cluster or a group remembers. It sustains 333 new keys per
+    /// second.
+    pub const COUNT_MAX: usize = KEYS_MAX;
+
+    /// Creates a key from any bytes.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if `key` is empty, or longer than [`BYTES_MAX`](Self::BYTES_MAX).
+    pub fn new(key: impl AsRef<[u8]>) -> Result<Self, Error> {
+        let key = key.as_ref();
+        if key.is_empty() || key.len() > Self::BYTES_MAX {
+            let reason = format!(
+                "the idempotency key has {} bytes; use 1 to {} bytes",
+                key.len(),
+                Self::BYTES_MAX
+            );
+            return Err(Error::Refused { reason });
+        }
+        Ok(Self {
+            key: Bytes::copy_from_slice(key),
+            header: None,
+        })
+    }
+
+    /// Sets the bytes that tell a retry from another command with this key, such as the body of the
+    /// client's request. The default is the encoded command.
+    ///
+    /// Use it if the attempts of a command may have different encodings, because the command holds a
+    /// `HashMap` or a time that the server adds.
+    #[must_use]
+    pub fn with_fingerprint(self, fingerprint: impl AsRef<[u8]>) -> Self {
+        Self {
+            header: Some(KeyHeader::new(&self.key, fingerprint.as_ref())),
+            ..self
+        }
+    }
+
+    fn header_for(&self, command: &[u8]) -> KeyHeader {
+        self.header
+            .unwrap_or_else(|| KeyHeader::new(&self.key, command))
+    }
+}
+
+/// The result of [`Node::propose_with_key`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct KeyedResponse<R> {
+    /// The state machine's response, which is the same for every attempt.
+    pub response: R,
+    /// The log index of this attempt. A read at [`ReadLevel::AtLeast`](crate::ReadLevel::AtLeast)
+    /// with this index sees the command's effect.
+    pub index: Index,
+    /// Whether an earlier attempt has applied the command.
+    pub is_replayed: bool,
+}
+
+/// The error of [`Node::propose_with_key`].
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{}", self.explain())]
+#[non_exhaustive]
+pub enum KeyedError {
+    /// Another command was applied with the same key. **The request had no effect.**
+    KeyReused,
+    /// The cluster remembers [`IdempotencyKey::COUNT_MAX`] other keys. **The request had no
+    /// effect.** Retry it later.
+    TooManyKeys,
+    /// The request has failed like any other proposal. A retry with the same key is safe.
+    Request(Error),
+}
+
+impl From<Error> for KeyedError {
+    fn from(error: Error) -> Self {
+        Self::Request(error)
+    }
+}
+
+impl Explain for KeyedError {
+    fn explain(&self) -> Explanation {
+        match self {
+            Self::KeyReused => Explanation::new("the idempotency key belongs to another command")
+                .with_no_effect()
+                .with_remedy("use a new key for each command, and the same command in each retry"),
+            Self::TooManyKeys => Explanation::new(format!(
+                "the cluster remembers {KEYS_MAX} idempotency keys, and has no room for another key"
+            ))
+            .with_no_effect()
+            .with_remedy("try again when older keys have expired"),
+            Self::Request(error) => error.explain(),
+        }
+    }
+}
+
+/// The cause of a retry that gets no response.
+const NOT_CACHED: LostResponse = LostResponse::Other(
+    "the command was applied, but its response is no longer cached, or could not be cached",
+);
+
+impl<S: StateMachine, D> Node<S, D> {
+    /// Proposes a command that is applied at most once for `key`. A retry gets the response of the
+    /// first attempt, on any member and after any crash, for [`IdempotencyKey::RETENTION`]. After
+    /// that time the key counts as new. Otherwise this method behaves like
+    /// [`propose`](Self::propose).
+    ///
+    /// Keys are part of the state, so a restored cluster knows the keys of exactly those commands
+    /// that it has.
+    ///
+    /// The first key of a cluster needs a response from every member. From then on, no member can
+    /// run a version of quorate before 0.1.3.
+    ///
+    /// # Errors
+    /// [`KeyedError`]. The members cache the newest 32 MiB of responses, and no response above
+    /// 1 MiB. A retry whose response is not cached fails with an error for which
+    /// [`Error::was_applied`] returns `true`.
+    pub fn propose_with_key(
+        &self,
+        key: IdempotencyKey,
+        command: S::Command,
+    ) -> impl Future<Output = Result<KeyedResponse<S::Response>, KeyedError>> + Send + use<S, D>
+    {
+        let status = &self.shared.status;
+        let reply = match self.encode(command) {
+            Ok(command) if !status.upgrade(|upgrade| upgrade.agreed.has_keys()) => {
+                let node = self.of_any_engine();
+                let first_use = async move {
+                    node.agree_on_keys().await?;
+                    node.submit_with_key(key, Ok(command)).await
+                };
+                first_use.boxed().right_future()
+            }
+            command => self.submit_with_key(key, command).left_future(),
+        };
+        reply.map(to_response)
+    }
+
+    fn submit_with_key(
+        &self,
+        key: IdempotencyKey,
+        command: Result<Encoded, Error>,
+    ) -> impl Future<Output = WriteResult<KeyedReply>> + Send + use<S, D> {
+        let request = move |command: Bytes, bytes| {
+            let (response, receiver) = oneshot::channel::<WriteResult<KeyedReply>>();
+            let request = Request::ProposeInSession {
+                op: Box::new(RequestHeader::Keyed(key.header_for(&command))),
+                command,
+                waiter: Waiter::Commands(Box::new(response)),
+                bytes,
+            };
+            (request, receiver)
+        };
+        self.submit(command, request, identity)
+    }
+
+    /// Raises the agreed version to the level of idempotency keys, unless it has that level.
+    async fn agree_on_keys(&self) -> Result<(), Error> {
+        let shared = &self.shared;
+        // This node may not have applied an earlier agreement, or a change of the members.
+        self.internal_read_barrier().await?;
+        if let Some(reason) = self.on_applier(|applier| applier.key_refusal()).await? {
+            return Err(refused(reason));
+        }
+        let began = shared.now();
+        let deadline = began + shared.request_timeout;
+        loop {
+            let step = move |response| Request::AgreeOnKeys(began, response);
+            match shared.call(step).await? {
+                KeyAgreement::Agreed => return Ok(()),
+                KeyAgreement::Pending(_) if shared.now() < deadline => {
+                    shared.sleep(shared.timing.heartbeat / 4).await;
+                }
+                KeyAgreement::Pending(error) | KeyAgreement::Refused(error) => return Err(error),
+            }
+        }
+    }
+}
+
+fn to_response<R: Payload>(reply: WriteResult<KeyedReply>) -> Result<KeyedResponse<R>, KeyedError> {
+    let lost = |cause: LostResponse| Error::OutcomeUnknown {
+        reason: cause.to_text(),
+    };
+    let (index, reply) = reply?;
+    let (response, is_replayed) = match reply {
+        KeyedReply::Applied(response) => (response.ok_or(LostResponse::Unavailable), false),
+        KeyedReply::Replayed(response) => (response.ok_or(NOT_CACHED), true),
+        KeyedReply::KeyReused => return Err(KeyedError::KeyReused),
+        KeyedReply::TooManyKeys => return Err(KeyedError::TooManyKeys),
+        KeyedReply::Refused(reason) => return Err(refused(reason).into()),
+    };
+    let response = R::decode(response.map_err(lost)?);
+    Ok(KeyedResponse {
+        response: response.map_err(|_| lost(LostResponse::Undecodable))?,
+        index,
+        is_replayed,
+    })
+}
+
+fn refused(reason: &str) -> Error {
+    Error::Refused {
+        reason: reason.to_owned(),
+    }
+}
