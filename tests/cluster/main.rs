@@ -23,7 +23,7 @@ use members::{addresses, joining, leadership, membership};
 use recovery::{backups, identity, initial_states, scrub, snapshot_transfer, unsafe_recovery};
 use requests::{batching, distance, encodings, reads, sessions, writes};
 use services::{
-    abandoned_reads, change_times, disk, disk_recovery, disk_reserve, events, export_costs,
+    abandoned_reads, change_times, disk, disk_recovery, disk_reserve, events, export_costs, keys,
     rehearsal, replay, retention, shutdown, slow_apply,
 };
 use state_machines::{machines, placement};
@@ -263,6 +263,14 @@ tests::on_every_engine! { tests::mount:
     change_times {
         changes_in_memory_resume_with_time_of_apply,
         changes_on_disk_resume_with_time_of_apply,
+    }
+    keys {
+        retries_on_all_members_apply_once_and_share_response,
+        keys_on_disk_survive_transfer_power_failure_and_restore,
+        changes_replay_and_recovery_omit_retries_of_keys,
+        first_key_waits_for_stopped_member_and_for_finalize,
+        keys_of_quiescent_groups_are_separate,
+        key_for_persistent_machine_is_refused_without_agreement,
     }
     replay {
         replay_in_memory_yields_what_the_cluster_applied,

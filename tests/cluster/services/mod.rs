@@ -9,6 +9,7 @@ pub(crate) mod events;
 pub(crate) mod export_costs;
 #[cfg(feature = "raft")]
 mod formats;
+pub(crate) mod keys;
 pub(crate) mod rehearsal;
 pub(crate) mod replay;
 pub(crate) mod retention;

@@ -1,6 +1,7 @@
 //! Tests of [`Applier`]: applying entries, sessions, snapshots and persistent state machines.
 
 mod comparison;
+mod keys;
 mod upgrades;
 mod verification;
 
