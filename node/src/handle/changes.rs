@@ -93,8 +93,9 @@ impl<S: StateMachine, D> Node<S, D> {
     /// every member, including learners, so a consumer can resume on another member.
     ///
     /// The stream has each applied command once: it omits the retries of client sessions and of
-    /// idempotency keys. It includes the commands of timers, and the commands that the state machine
-    /// rejected in its response. It omits the commands of [`StateMachine::members_changed`].
+    /// idempotency keys. It includes the commands of timers, and the commands that the state
+    /// machine rejected in its response. It omits the commands of
+    /// [`StateMachine::members_changed`].
     ///
     /// A slow consumer neither delays the node nor retains the log, and buffers about 1 MiB. The
     /// stream keeps the node alive, like any handle.

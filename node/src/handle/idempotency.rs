@@ -62,8 +62,8 @@ impl IdempotencyKey {
     /// Sets the bytes that tell a retry from another command with this key, such as the body of the
     /// client's request. The default is the encoded command.
     ///
-    /// Use it if the attempts of a command may have different encodings, because the command holds a
-    /// `HashMap` or a time that the server adds.
+    /// Use it if the attempts of a command may have different encodings, because the command holds
+    /// a `HashMap` or a time that the server adds.
     #[must_use]
     pub fn with_fingerprint(self, fingerprint: impl AsRef<[u8]>) -> Self {
         Self {

@@ -260,7 +260,9 @@ pub(crate) async fn keys_of_quiescent_groups_are_separate<E: Engine>() {
         assert_eq!((retry.response, retry.is_replayed), (first.response, true));
     }
     eventually("all groups quiesce again", are_quiescent).await;
-    join_all(hosts.iter().map(|host| host.shutdown())).await;
+    for host in hosts {
+        host.shutdown().await;
+    }
 }
 
 /// A state machine that claims to persist its own state.
