@@ -74,12 +74,8 @@ impl<E: Engine> Driver<E> {
                     started,
                 } => {
                     self.metrics.proposed(count, commands.len());
-                    self.replica.propose_batch(
-                        now,
-                        count,
-                        commands,
-                        ticket(waiter, bytes, started),
-                    );
+                    let ticket = ticket(waiter, bytes, started);
+                    self.replica.propose_batch(now, count, commands, ticket);
                 }
                 Request::ProposeInSession {
                     op,
@@ -89,12 +85,8 @@ impl<E: Engine> Driver<E> {
                     started,
                 } => {
                     self.metrics.proposed(1, command.len());
-                    self.replica.propose_in_session(
-                        now,
-                        *op,
-                        command,
-                        ticket(waiter, bytes, started),
-                    );
+                    let ticket = ticket(waiter, bytes, started);
+                    self.replica.propose_with_header(now, op, command, ticket);
                 }
                 Request::ProposeInternal(command) => self.propose_internal(now, *command),
                 Request::Read {
@@ -116,6 +108,7 @@ impl<E: Engine> Driver<E> {
                 } => self.administer(now, *admin_request, response),
                 Request::Upgrade(response) => drop(response.send(self.replica.upgrade())),
                 Request::FinalizeUpgrade(version) => self.replica.finalize_upgrade(now, version),
+                Request::AgreeOnKeys(at, to) => drop(to.send(self.replica.agree_on_keys(now, at))),
                 Request::Health(request) => self.take_health_request(now, request),
                 Request::Metrics(response) => drop(response.send(self.metrics.counts().clone())),
                 Request::Warn(warning) => self.replica.note(warning),
