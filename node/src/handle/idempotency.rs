@@ -141,7 +141,7 @@ impl<S: StateMachine, D> Node<S, D> {
     /// Keys are part of the state, so a restored cluster knows the keys of exactly those commands
     /// that it has.
     ///
-    /// The first key of a cluster needs a response from every member. From then on, no member can
+    /// The first key of a cluster needs [every member](Self::enable_keys). From then on, no member can
     /// run a version of quorate before 0.1.3.
     ///
     /// # Errors
@@ -159,7 +159,7 @@ impl<S: StateMachine, D> Node<S, D> {
             Ok(command) if !status.upgrade(|upgrade| upgrade.agreed.has_keys()) => {
                 let node = self.of_any_engine();
                 let first_use = async move {
-                    node.agree_on_keys().await?;
+                    node.enable_keys().await?;
                     node.submit_with_key(key, Ok(command)).await
                 };
                 first_use.boxed().right_future()
@@ -188,8 +188,14 @@ impl<S: StateMachine, D> Node<S, D> {
         self.submit(command, request, identity)
     }
 
-    /// Raises the agreed version to the level of idempotency keys, unless it has that level.
-    async fn agree_on_keys(&self) -> Result<(), Error> {
+    /// Makes the members agree on idempotency keys, unless they have agreed already. The first key
+    /// does that too, but then fails if a member is down. So call this method while all members
+    /// run, for example after the start.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] with the member that does not respond or has an earlier version, or the
+    /// error of a linearizable read.
+    pub async fn enable_keys(&self) -> Result<(), Error> {
         let shared = &self.shared;
         // This node may not have applied an earlier agreement, or a change of the members.
         self.internal_read_barrier().await?;

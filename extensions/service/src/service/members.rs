@@ -11,6 +11,7 @@ use program::signals::Termination;
 use quorate::Node;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
+use tokio::time::sleep;
 
 use crate::gateway::Gateway;
 use crate::member::{BoundMember, Member, MemberSetup};
@@ -104,6 +105,7 @@ impl<'a, S: Servable> Members<'a, S> {
                 Explanation::new(format!("cannot open the gateway on {address}: {error}"))
                     .with_remedy(format!("see {GATEWAY_FLAG}"))
             })?);
+            self.tasks.spawn(enable_keys(node.clone()));
         }
         for (name, task) in &self.hooks.tasks {
             let work = task(&node, self.matches).map_err(explain)?;
@@ -156,6 +158,15 @@ impl<'a, S: Servable> Members<'a, S> {
         let stopped = join_all(self.running.into_iter().map(Member::stop)).await;
         stopped.into_iter().collect::<Result<(), _>>().and(outcome)
     }
+}
+
+/// Enables idempotency keys once all members run, so that the first key does not depend on them.
+async fn enable_keys<S: Servable>(node: Node<S>) -> Result<(), Explanation> {
+    while let Err(error) = node.enable_keys().await {
+        tracing::debug!("idempotency keys are not enabled yet: {error}");
+        sleep(node.request_timeout()).await;
+    }
+    Ok(())
 }
 
 /// Runs a task, and names it in its error.
