@@ -22,7 +22,7 @@ use crate::error::Error;
 use crate::key::Key;
 use crate::partition::Partition;
 use crate::routed::{Command, OnceCommand, Query, Request};
-use crate::router::Router;
+use crate::router::{Router, Sender};
 use crate::shard::Shard;
 use crate::shard::contents::AnyShard;
 use crate::shard::request::{Reply, encoded};
@@ -54,7 +54,7 @@ pub(crate) trait PartitionType: Send + Sync {
     /// Returns true if `command` encodes a step, or background work of the state machine.
     fn is_internal(&self, command: Bytes) -> bool;
 
-    /// Routes a request, and encodes its output.
+    /// Routes the request of a remote client, and encodes its output.
     fn route<'a>(&self, router: &'a Router, kind: RequestKind, request: Bytes)
     -> EncodedResult<'a>;
 
@@ -153,7 +153,10 @@ impl<S: Partition> PartitionType for Typed<S> {
 }
 
 async fn route<R: Request>(router: &Router, request: Bytes) -> Result<Bytes, Error> {
-    encoded(&router.route::<R>(request).await?, R::IS_COMMAND)
+    encoded(
+        &router.route::<R>(Sender::RemoteClient, request).await?,
+        R::IS_COMMAND,
+    )
 }
 
 async fn execute<R: Request>(

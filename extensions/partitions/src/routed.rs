@@ -4,7 +4,7 @@
 //! hash slot.
 
 use bytes::Bytes;
-use consensus_api::{Index, Payload, PayloadError, Raw};
+use consensus_api::{Index, Payload, PayloadError, Raw, StateMachine};
 use node::ReadLevel;
 
 use crate::erased::ShardHandle;
@@ -12,6 +12,7 @@ use crate::error::Error;
 use crate::map::{Map, MapEntry};
 use crate::partition::Partition;
 use crate::rpc::Order;
+use crate::shard::Shard;
 use crate::shard::once::OnceOutcome;
 use crate::shard::request::{Reply, ShardCommand, ShardQuery, is_once, unknown_kind};
 use crate::span::Span;
@@ -36,6 +37,11 @@ pub(crate) trait Request: Sized + Send {
 
     /// Returns false for a stale read, which any replica can serve.
     fn needs_leader(&self) -> bool;
+
+    /// Returns true for a command that no remote client may send.
+    fn is_internal_command(&self) -> bool {
+        false
+    }
 
     /// Executes the request on the local `replica`, without retries.
     fn execute(
@@ -75,6 +81,10 @@ impl<S: Partition> Request for Command<S> {
 
     fn needs_leader(&self) -> bool {
         true
+    }
+
+    fn is_internal_command(&self) -> bool {
+        Shard::<S>::is_internal_command(&self.0)
     }
 
     async fn execute(self, replica: ShardHandle) -> Result<Reply<S::Response>, Error> {
@@ -118,6 +128,10 @@ impl<S: Partition> Request for OnceCommand<S> {
 
     fn needs_leader(&self) -> bool {
         true
+    }
+
+    fn is_internal_command(&self) -> bool {
+        self.0.is_internal_command()
     }
 
     async fn execute(self, replica: ShardHandle) -> Result<Reply<Self::Output>, Error> {

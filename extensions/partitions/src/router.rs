@@ -15,6 +15,7 @@ use consensus_api::internal::lock;
 use consensus_api::internal::{Backoff, Retry, RetrySafety};
 use consensus_api::{GroupId, NodeId, Payload, Time};
 use futures::future::{BoxFuture, join};
+use node::internal::INTERNAL_COMMAND;
 
 use crate::context::HostContext;
 use crate::erased::RequestKind;
@@ -39,6 +40,14 @@ const BACKOFF_MIN: Duration = Duration::from_millis(2);
 /// The result of sending a request to a group once.
 type Attempt<T> = Result<Reply<T>, Error>;
 
+/// The sender of a request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Sender {
+    /// The service in this process, which may send internal commands.
+    Service,
+    RemoteClient,
+}
+
 /// The client side of a host: routes requests to local or remote replicas.
 pub(crate) struct Router {
     pub(crate) context: Arc<HostContext>,
@@ -61,14 +70,18 @@ impl Router {
     }
 
     /// Executes the encoded request in the partition of its keys, with retries.
-    pub(crate) async fn route<R: Request>(&self, bytes: Bytes) -> Result<R::Output, Error> {
+    pub(crate) async fn route<R: Request>(
+        &self,
+        sender: Sender,
+        bytes: Bytes,
+    ) -> Result<R::Output, Error> {
         let context = &*self.context;
         let deadline = context.after(context.config.request_deadline);
         let backoff = Backoff::new(BACKOFF_MIN, context.config.probe_timeout / 4);
         let mut retry = Retry::new(retry_safety(), deadline, backoff);
         loop {
             let map = context.known_map(deadline).await?;
-            let error = match self.attempt::<R>(&map, &bytes, deadline).await {
+            let error = match self.attempt::<R>(sender, &map, &bytes, deadline).await {
                 Ok(Reply::Done(output)) => return Ok(output),
                 Ok(_) => Error::unavailable("the partition is being bootstrapped or split"),
                 Err(error) => error,
@@ -94,7 +107,7 @@ impl Router {
         .await
     }
 
-    /// Routes a request like [`route`](Self::route), and encodes its output.
+    /// Routes the request of a remote client like [`route`](Self::route), and encodes its output.
     pub(crate) async fn route_encoded(
         &self,
         kind: RequestKind,
@@ -132,11 +145,15 @@ impl Router {
     /// group of a split in progress if necessary.
     async fn attempt<R: Request>(
         &self,
+        sender: Sender,
         map: &Map,
         bytes: &Bytes,
         deadline: Time,
     ) -> Attempt<R::Output> {
         let request = R::decode(bytes.clone()).map_err(Error::unreadable)?;
+        if sender == Sender::RemoteClient && request.is_internal_command() {
+            return Err(Error::refused(INTERNAL_COMMAND));
+        }
         let partition = request
             .partition(map)
             .ok_or_else(|| Error::refused("the request names no key"))?;

@@ -165,7 +165,9 @@ impl<S: StateMachine, D> Node<S, D> {
     ///
     /// # Errors
     /// As [`propose`](Self::propose), and [`Error::SessionExpired`]. After
-    /// [`Error::OutcomeUnknown`] the same request may be retried.
+    /// [`Error::OutcomeUnknown`] the same request may be retried. An [internal
+    /// command](StateMachine::is_internal_command) gets [`Error::Refused`], and the session stays
+    /// usable.
     pub fn propose_in_session(
         &self,
         op: SessionOp,
@@ -481,13 +483,10 @@ impl<S: StateMachine, D> Node<S, D> {
         })
     }
 
-    /// Checks the size of an encoded command, and that it decodes.
+    /// Checks the size of a client's encoded command, that it decodes, and that it is not internal.
     fn check(&self, command: Bytes) -> Result<Encoded, Error> {
         let bytes = self.check_size(command)?;
-        let unreadable = |error| Error::Refused {
-            reason: format!("the command does not decode: {error}"),
-        };
-        let version = (self.shared.service.version_needed)(bytes.clone()).map_err(unreadable)?;
+        let version = (self.shared.service.check_command)(bytes.clone())?;
         Ok(Encoded { bytes, version })
     }
 

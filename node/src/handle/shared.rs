@@ -13,7 +13,7 @@ use consensus_api::internal::PayloadSchema;
 use consensus_api::internal::database::LastError;
 use consensus_api::{
     Clock, ClusterName, EngineName, Error, GroupId, Identity, LogTime, NodeId, Payload,
-    PayloadError, SnapshotStorage, StateMachine, Time, Timing,
+    SnapshotStorage, StateMachine, Time, Timing,
 };
 use futures::future::{Either, select};
 use replica::internal::{Marker, RUNTIME_GONE, SharedOrigin};
@@ -75,8 +75,8 @@ pub(crate) struct ServiceType {
     pub(crate) command_type: TypeId,
     /// Computes the schema of the commands, which is slow.
     pub(crate) command_schema: fn() -> PayloadSchema,
-    /// Decodes a command, and returns the state machine version that it needs.
-    pub(crate) version_needed: fn(Bytes) -> Result<u32, PayloadError>,
+    /// Checks the command of a client, and returns the state machine version that it needs.
+    pub(crate) check_command: fn(Bytes) -> Result<u32, Error>,
 }
 
 impl ServiceType {
@@ -86,9 +86,24 @@ impl ServiceType {
             machine_type: TypeId::of::<S>(),
             command_type: TypeId::of::<S::Command>(),
             command_schema: S::Command::form,
-            version_needed: |command| Ok(S::version_needed(&S::Command::decode(command)?)),
+            check_command: check_command::<S>,
         }
     }
+}
+
+/// The reason for refusing an [internal command](StateMachine::is_internal_command) of a client.
+pub const INTERNAL_COMMAND: &str =
+    "the command is internal, so only the service itself may propose it";
+
+/// Refuses a command that does not decode, or that is internal. Returns the version that the
+/// command needs.
+fn check_command<S: StateMachine>(command: Bytes) -> Result<u32, Error> {
+    let reason = match S::Command::decode(command) {
+        Ok(command) if S::is_internal_command(&command) => INTERNAL_COMMAND.to_owned(),
+        Ok(command) => return Ok(S::version_needed(&command)),
+        Err(error) => format!("the command does not decode: {error}"),
+    };
+    Err(Error::Refused { reason })
 }
 
 /// The sending end of a node's request channel, with the budget that limits it.

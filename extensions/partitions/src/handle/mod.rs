@@ -26,7 +26,7 @@ use crate::key::KeyRange;
 use crate::map::Map;
 use crate::partition::Partition;
 use crate::routed::{Command, Query};
-use crate::router::{Router, group_by_partition};
+use crate::router::{Router, Sender, group_by_partition};
 use crate::scan::scan;
 use crate::shard::request::{command_bytes, query_bytes};
 use crate::span::Span;
@@ -147,7 +147,10 @@ impl<S: Partition> Partitions<S> {
     pub async fn propose(&self, command: S::Command) -> Result<S::Response, Error> {
         let bytes = command_bytes(&command).map_err(Error::unreadable)?;
         drop(command);
-        self.running.router.route::<Command<S>>(bytes).await
+        self.running
+            .router
+            .route::<Command<S>>(Sender::Service, bytes)
+            .await
     }
 
     /// Runs a linearizable query in the partition of its keys. The result includes every write to
@@ -230,7 +233,10 @@ impl<S: Partition> Partitions<S> {
     ) -> Result<S::Answer, Error> {
         let bytes = query_bytes(&query, span, is_stale).map_err(Error::unreadable)?;
         drop(query);
-        self.running.router.route::<Query<S>>(bytes).await
+        self.running
+            .router
+            .route::<Query<S>>(Sender::Service, bytes)
+            .await
     }
 
     /// Returns the newest map, once this host may serve. Waits up to `request_deadline`.

@@ -17,7 +17,8 @@ pub(crate) const NO_CALLS: &str = "the host serves only commands and queries";
 /// [`Partitions::serve_with`](crate::Partitions::serve_with).
 ///
 /// Without a policy, every command requires [`Permission::Write`], and is proposed unchanged. A
-/// query always requires [`Permission::Read`].
+/// query always requires [`Permission::Read`]. An [internal
+/// command](consensus_api::StateMachine::is_internal_command) is refused with any policy.
 pub trait ClientPolicy<S: Partition>: Send + Sync + 'static {
     /// Returns the permission that `command` requires. A command that requires only
     /// [`Permission::Read`] must be safe to repeat.

@@ -179,6 +179,12 @@ impl<S: Partition> StateMachine for Shard<S> {
         self.metadata.served_timer::<S>(self.state.next_timer()?)
     }
 
+    fn is_internal_command(shard_command: &Self::Command) -> bool {
+        shard_command
+            .user_command()
+            .is_none_or(S::is_internal_command)
+    }
+
     fn snapshot(&self) -> Self::Snapshot {
         self.snapshot_at(self.version)
     }

@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
 use super::actors::all_keys;
-use super::table::{Append, Lookup, Table};
+use super::table::{Append, INTERNAL, Lookup, Table};
 use crate::admin::protocol::{AdminRequest, RestoreStep};
 use crate::remote::protocol::{Operation, Request, Response};
 use crate::shard::once::RequestId;
@@ -137,6 +137,21 @@ fn assert_refused<T: std::fmt::Debug>(
         error.contains(words) && error.contains("it did not happen"),
         "{error}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn internal_command_is_refused_only_from_remote_clients() {
+    let cluster = Cluster::start(ClientAccess::default()).await;
+    let client = cluster.connect(ClientCredentials::default()).await.unwrap();
+    let append = |value| Append(vec!["a".into()], value);
+    assert_refused(client.propose(append(INTERNAL)).await, "is internal");
+    assert_refused(
+        client.propose_at_most_once(append(INTERNAL)).await,
+        "is internal",
+    );
+    assert_eq!(client.propose(append(1)).await, Ok(0));
+    let partitions = &cluster.members[&1].partitions;
+    retry(async || partitions.propose(append(INTERNAL)).await.map(drop)).await;
 }
 
 /// Each key has a counter: its writer appends 0, 1, 2 and so on, and each response must be the

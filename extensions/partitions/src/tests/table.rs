@@ -12,6 +12,9 @@ use crate::{Key, KeyRange, Partition};
 /// The value that sets a timer, which appends 0 to the key.
 pub(crate) const DUE: u64 = 0xd0e0_d0e0_d0e0_d0e0;
 
+/// The value that only the service itself may append.
+pub(crate) const INTERNAL: u64 = 0x1e70_1e70_1e70_1e70;
+
 /// The size that a table reports for each value. It is large, so that the planner balances small
 /// tables by size.
 pub(crate) const VALUE_BYTES: u64 = 1 << 20;
@@ -60,6 +63,10 @@ impl StateMachine for Table {
             .iter()
             .find(|(_, values)| values.last() == Some(&DUE))?;
         Some((LogTime::ZERO, Append(vec![key.clone()], 0)))
+    }
+
+    fn is_internal_command(Append(_, value): &Append) -> bool {
+        *value == INTERNAL
     }
 
     /// Returns a nonzero version, so that a new group has to agree on it before it receives the
