@@ -291,6 +291,10 @@ impl<S: StateMachine> StateMachine for Probe<S> {
         self.machine.next_timer().map(tag_timer)
     }
 
+    fn is_internal_command(tagged: &Self::Command) -> bool {
+        S::is_internal_command(&tagged.command)
+    }
+
     fn members_changed(members: &[Member]) -> Option<Self::Command> {
         S::members_changed(members).map(|command| Tagged {
             source: Source::Members,
