@@ -63,6 +63,10 @@ impl DiskStateMachine for Sqlite {
     fn members_changed(members: &[Member]) -> Option<Command> {
         Some(Command::Members(members.iter().map(Into::into).collect()))
     }
+
+    fn is_internal_command(command: &Command) -> bool {
+        !matches!(command, Command::Transaction(_))
+    }
 }
 
 impl DiskQueryable for Sqlite {

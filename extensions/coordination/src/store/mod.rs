@@ -79,6 +79,15 @@ impl StateMachine for Store {
         has_backlog.then_some((LogTime::ZERO, Command::Tick))
     }
 
+    /// Returns true for the commands that advance time, with which a client could end the leases
+    /// of other clients early.
+    fn is_internal_command(command: &Command) -> bool {
+        matches!(
+            command,
+            Command::Tick | Command::Elapsed { .. } | Command::Expire { .. }
+        )
+    }
+
     fn snapshot(&self) -> StoreSnapshot {
         StoreSnapshot(self.clone())
     }

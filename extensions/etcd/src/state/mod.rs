@@ -386,6 +386,12 @@ impl StateMachine for State {
             .map(|(due, command)| (due, Command::Store(command)))
     }
 
+    /// Returns true for every command. The gRPC services check the accounts and then propose in
+    /// this process, and the operator port must not bypass them.
+    fn is_internal_command(_: &Command) -> bool {
+        true
+    }
+
     fn snapshot(&self) -> StateSnapshot {
         StateSnapshot {
             store: self.store.snapshot(),
