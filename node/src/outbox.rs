@@ -7,6 +7,7 @@
 //! The *deliverer* is the member that currently delivers the events.
 
 use std::collections::VecDeque;
+use std::convert::Infallible;
 use std::fmt::Display;
 use std::pin::pin;
 use std::time::Duration;
@@ -14,11 +15,13 @@ use std::time::Duration;
 use consensus_api::internal::Backoff;
 use consensus_api::{ClusterId, ConnectionState, Error, Index, Role, StateMachine};
 use futures::future::{Either, select};
-use replica::internal::log_field;
+use replica::internal::{OutboxReport, log_field};
 use replica::{ReadLevel, Status};
 use serde::{Deserialize, Serialize};
 
 use crate::handle::Node;
+use crate::handle::request::{HealthRequest, Request};
+use crate::handle::shared::NodeShared;
 
 /// Maximum number of events that are delivered between two acknowledgements.
 const EVENTS_MAX: usize = 256;
@@ -132,6 +135,21 @@ struct Progress {
     token: Option<Index>,
 }
 
+/// Passes a report to the node's metrics and health checks.
+fn report(node: &NodeShared, report: OutboxReport) {
+    // A node that has stopped needs no reports.
+    let _ = node.send(Request::Health(HealthRequest::ReportOutbox(report)));
+}
+
+/// Exists while this member has events to deliver. Dropping it reports the end of their wait.
+struct WaitGuard<'a>(&'a NodeShared);
+
+impl Drop for WaitGuard<'_> {
+    fn drop(&mut self) {
+        report(self.0, OutboxReport::Idle);
+    }
+}
+
 impl<S: StateMachine + Outbox<S::Command>, D> Node<S, D> {
     /// Passes the events of the [`Outbox`] to `deliver`, at least once and in order, until the node
     /// stops. Returns the cause of the stop.
@@ -144,6 +162,9 @@ impl<S: StateMachine + Outbox<S::Command>, D> Node<S, D> {
     /// If `deliver` fails, the same event is retried with a backoff of up to 10 s, and later events
     /// wait. Give `deliver` a timeout. Its future is dropped if this member stops being the
     /// deliverer. This future keeps the node alive, like any handle.
+    ///
+    /// An outbox without progress is a [health problem](Self::health), which quotes the last error
+    /// of `deliver`. So keep secrets out of that error.
     pub async fn deliver_outbox<F, E>(
         &self,
         mut deliver: impl FnMut(Delivery<S::Event>) -> F,
@@ -191,20 +212,24 @@ impl<S: StateMachine + Outbox<S::Command>, D> Node<S, D> {
         let timing = self.shared().timing;
         let backoff = Backoff::new(timing.heartbeat, BACKOFF_MAX);
         let mut delay = Duration::ZERO;
+        let mut wait = None;
         loop {
             let applied = self.shared().status.read(|status| status.applied);
             let result = match (self.oldest_event().await, self.cluster_id()) {
                 (Ok(Some(oldest)), Some(cluster)) => {
-                    self.shared()
-                        .sleep(timing.election_timeout_max.saturating_mul(rank))
-                        .await;
+                    wait.get_or_insert_with(|| WaitGuard(self.shared()));
+                    report(self.shared(), OutboxReport::Oldest(oldest));
+                    let precedence = timing.election_timeout_max.saturating_mul(rank);
+                    self.reporting_oldest(self.shared().sleep(precedence)).await;
                     if rank > 0 && self.oldest_event().await != Ok(Some(oldest)) {
                         progress.token = None;
                         continue;
                     }
-                    self.deliver_pending(cluster, progress, deliver).await
+                    self.reporting_oldest(self.deliver_pending(cluster, progress, deliver))
+                        .await
                 }
                 (Ok(_), _) => {
+                    wait = None;
                     drop(
                         self.watch()
                             .wait_for(|status| status.applied > applied || status.stopped.is_some())
@@ -224,11 +249,36 @@ impl<S: StateMachine + Outbox<S::Command>, D> Node<S, D> {
                     ?cause,
                     "the outbox cannot be delivered; retrying in {delay:?}"
                 );
+                wait.get_or_insert_with(|| WaitGuard(self.shared()));
+                report(self.shared(), OutboxReport::Failed(cause));
                 // The receiver may have seen the token of another member.
                 progress.token = None;
-                self.shared().sleep(delay).await;
+                self.reporting_oldest(self.shared().sleep(delay)).await;
             } else {
                 delay = Duration::ZERO;
+            }
+        }
+    }
+
+    /// Awaits `work`, and meanwhile reports the oldest event periodically. With a leaderless engine,
+    /// another member may deliver the events while this member waits.
+    async fn reporting_oldest<T>(&self, work: impl Future<Output = T>) -> T {
+        match select(pin!(work), pin!(self.keep_reporting_oldest())).await {
+            Either::Left((done, _)) => done,
+            Either::Right((never, _)) => match never {},
+        }
+    }
+
+    async fn keep_reporting_oldest(&self) -> Infallible {
+        let node = self.shared();
+        loop {
+            node.sleep(node.timing.election_timeout_max / 2).await;
+            // The read is local, so it wakes no quiescent group. The deliverer reports errors.
+            if let Ok(oldest) = self.oldest_event().await {
+                report(
+                    node,
+                    oldest.map_or(OutboxReport::Idle, OutboxReport::Oldest),
+                );
             }
         }
     }
@@ -263,6 +313,7 @@ impl<S: StateMachine + Outbox<S::Command>, D> Node<S, D> {
             .await;
             delivered.map_err(|error| format!("event {sequence}: {error}"))?;
             progress.delivered = sequence;
+            report(self.shared(), OutboxReport::Delivered);
             if self.shared().now() >= acknowledge_at {
                 break;
             }

@@ -14,6 +14,7 @@ mod large_entries;
 #[cfg(feature = "metrics")]
 mod metrics;
 mod pauses;
+mod service;
 mod stalls;
 mod starvation;
 mod topologies;

@@ -30,6 +30,8 @@ pub struct PendingTimer {
     pub(crate) command: Result<Bytes, String>,
     /// The index of the last entry whose timer command was applied.
     pub(crate) last_fired: Index,
+    /// Whether no command was applied after the entry `last_fired`.
+    pub(crate) follows_firing: bool,
 }
 
 impl PendingTimer {
@@ -81,6 +83,7 @@ mod tests {
             due: LogTime(9),
             command: Ok("x".into()),
             last_fired: Index(1),
+            follows_firing: false,
         };
         let expected = "1e000000 02 0000000000000000 01000000 0500000000000000 0900000000000000 78";
         assert_eq!(timer.entry_body(Index(5)), Some(hex(expected)));

@@ -6,11 +6,13 @@ pub use crate::applier::initial_snapshot::{initial_version, write_initial_snapsh
 pub use crate::applier::late_entries::LateRange;
 pub use crate::applier::machine::{AnyDatabase, AnyMachine};
 pub use crate::applier::skipped::Skipped;
+pub use crate::applier::statistics::{Removals, Statistics};
 pub use crate::applier::trace::Trace;
 pub use crate::applier::{AnyApplier, catch_panic};
 pub use crate::config::FRAME_OVERHEAD_BYTES;
 pub use crate::control_entry::{Announcement, PendingTimer};
 pub use crate::health::archives::ArchiveReport;
+pub use crate::health::outbox::OutboxReport;
 pub use crate::health::text::{approximate, byte_size, sentence};
 pub use crate::legacy::agreement::is_agreement;
 pub use crate::legacy::reserved_sessions::{InternalRequest, NOOP_SESSION, TIMER_SESSION};

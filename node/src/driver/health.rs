@@ -87,6 +87,12 @@ impl<E: Engine> Driver<E> {
             }
             HealthRequest::ReportArchive(report) => self.replica.record_archive(now, *report),
             HealthRequest::ForgetArchives => self.replica.forget_archives(),
+            HealthRequest::ReportOutbox(report) => {
+                self.metrics.outbox_reported(&report);
+                self.replica.record_outbox(now, report);
+                // A quiescent group may have no further event.
+                self.publish_gauges(now);
+            }
             HealthRequest::AddCheck(check) => {
                 self.health
                     .service_checks
@@ -119,6 +125,15 @@ impl<E: Engine> Driver<E> {
         }
     }
 
+    /// Passes the conditions of a group's outbox and timers to the health checks of group 0.
+    pub(super) fn share_conditions(&mut self, now: Time) {
+        if let Some(hosted) = &mut self.hosted
+            && self.replica.is_hosted()
+        {
+            hosted.conditions.set(self.replica.service_conditions(now));
+        }
+    }
+
     /// Returns this node's status, and its report with the findings of all its parts.
     fn own_report(&mut self, now: Time, wall: LogTime) -> (Status, MemberReport) {
         let mut findings = Findings::default();
@@ -130,6 +145,14 @@ impl<E: Engine> Driver<E> {
         self.transport.check_health(&mut findings);
         for check in self.health.service_checks.iter().filter_map(Weak::upgrade) {
             check(&mut findings);
+        }
+        if let Some(hosted) = &self.hosted
+            && !self.replica.is_hosted()
+        {
+            let node = self.replica.identity().node;
+            findings
+                .conditions
+                .extend(hosted.conditions.of_all_groups(node));
         }
         let connections = match &self.hosted {
             Some(hosted) => hosted.host_connections(),

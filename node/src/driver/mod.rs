@@ -54,7 +54,7 @@ use crate::driver::stop_record::StopRecorder;
 use crate::driver::wall_clock::WallClock;
 use crate::handle::ticket::{ProposalTicket, ReadFn, ReadTicket};
 use crate::host::hosted_group::HostedGroup;
-use crate::metrics::{Gauges, Metrics};
+use crate::metrics::{Counts, Gauges, Metrics, ServiceGauges};
 use crate::timer::DriverTimer;
 use crate::worker::Feedback;
 use crate::worker::port::WorkerPort;
@@ -287,7 +287,7 @@ impl<E: Engine> Driver<E> {
             .publisher
             .publish_if_due(&self.replica, &*self.transport, *now)
         {
-            self.metrics.set_gauges(&self.gauges());
+            self.publish_gauges(*now);
         }
         self.metrics.touch(*now);
         ControlFlow::Continue(())
@@ -333,9 +333,27 @@ impl<E: Engine> Driver<E> {
         }
     }
 
+    /// Sets the gauges to their current values, and passes a group's conditions to its host.
+    fn publish_gauges(&mut self, now: Time) {
+        self.metrics.set_gauges(&self.gauges(now));
+        self.share_conditions(now);
+    }
+
+    /// Returns the counts for a scrape. The gauges of a quiescent group may be outdated, so they
+    /// are set first.
+    fn current_counts(&mut self, now: Time) -> Counts {
+        self.publish_gauges(now);
+        self.metrics.counts().clone()
+    }
+
     /// Returns the current values of the gauges.
-    fn gauges(&self) -> Gauges {
+    fn gauges(&self, now: Time) -> Gauges {
         Gauges {
+            service: ServiceGauges {
+                outbox_wait: self.replica.outbox_wait(now),
+                timer_overdue: self.replica.timer_overdue(now),
+                ..self.metrics.counts().service_gauges()
+            },
             engine_status: self.replica.standing(),
             applied: self.replica.applied_index(),
             snapshot: self.replica.snapshot_index(),
@@ -380,6 +398,7 @@ impl<E: Engine> Driver<E> {
     /// Passes the worker's feedback to the replica.
     fn take_feedback(&mut self, now: Time) {
         let mut has_taken_snapshot = false;
+        let mut has_timer_changed = false;
         for feedback in self.inputs.feedback.drain(..) {
             match feedback {
                 Feedback::Applied(index) => {
@@ -389,7 +408,11 @@ impl<E: Engine> Driver<E> {
                 Feedback::Digest(index, digest) => self.replica.report_digest(now, index, digest),
                 Feedback::Version(version) => self.replica.version_agreed(version),
                 Feedback::LogTime(time) => self.replica.log_time_passes(now, time),
-                Feedback::Timer(timer) => self.replica.set_timer(timer.map(|timer| *timer)),
+                Feedback::Timer(timer) => {
+                    self.replica.set_timer(timer.map(|timer| *timer));
+                    has_timer_changed = true;
+                }
+                Feedback::Statistics(statistics) => self.metrics.applied(statistics),
                 Feedback::Announcement(announcement) => self.replica.set_announcement(announcement),
                 Feedback::SnapshotBytes(bytes) => self.replica.set_snapshot_bytes(bytes),
                 Feedback::SnapshotTaken(mark) => {
@@ -407,6 +430,9 @@ impl<E: Engine> Driver<E> {
                     self.replica.stop(cause);
                 }
             }
+        }
+        if has_timer_changed {
+            self.share_conditions(now);
         }
         if has_taken_snapshot {
             let compacted = self.replica.compacted_index();

@@ -116,7 +116,7 @@ impl<E: Engine> Driver<E> {
                 Request::Upgrade(response) => drop(response.send(self.replica.upgrade())),
                 Request::FinalizeUpgrade(version) => self.replica.finalize_upgrade(now, version),
                 Request::Health(request) => self.take_health_request(now, request),
-                Request::Metrics(response) => drop(response.send(self.metrics.counts().clone())),
+                Request::Metrics(response) => drop(response.send(self.current_counts(now))),
                 Request::Warn(warning) => self.replica.note(warning),
                 Request::Fail(cause) => self.replica.stop(cause),
                 Request::SuggestAddress(node, address) => {

@@ -95,6 +95,8 @@ pub(crate) enum HealthRequest {
     ReportArchive(Box<replica::internal::ArchiveReport>),
     /// Ends the monitoring of the archives.
     ForgetArchives,
+    /// Records a report of the outbox's deliverer.
+    ReportOutbox(replica::internal::OutboxReport),
 }
 
 /// The driver's response to [`Request::ReadLog`].

@@ -10,6 +10,7 @@ use consensus_api::internal::{Lineage, PayloadSchema, lock};
 use consensus_api::{ClusterName, Membership};
 use replica::NodeConfig;
 
+use crate::host::conditions::HostConditions;
 use crate::host::group_transport::GroupRegistration;
 
 /// Number of distinct values of each kind that stay interned. A further value replaces the most
@@ -20,6 +21,7 @@ const INTERNED_MAX: usize = 64;
 pub(crate) struct GroupSetup {
     pub(crate) registration: GroupRegistration,
     pub(crate) interned: Arc<Interned>,
+    pub(crate) conditions: Arc<HostConditions>,
     /// The seed of all randomness, in a simulation.
     pub(crate) simulation_seed: Option<u64>,
     /// Whether the log replaces the log of group 0. Such a log begins a new cluster on purpose.

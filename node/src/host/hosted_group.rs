@@ -24,6 +24,8 @@ use consensus_api::{Engine, Generation, GroupId, Membership, PeerConnection, Rol
 use replica::Replica;
 use replica::internal::{Activity, StopCause};
 
+use crate::host::conditions::GroupConditions;
+use crate::host::group_setup::GroupSetup;
 use crate::host::group_transport::GroupRegistration;
 use crate::host::hosted_group::records::LeaderPosition;
 use crate::host::link::LinkState;
@@ -34,6 +36,8 @@ use crate::pool::Pools;
 /// The quiescence state of a replica on a host.
 #[allow(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct HostedGroup {
+    /// Dropped before `registration`, after which another replica of the group may start.
+    pub(crate) conditions: GroupConditions,
     registration: GroupRegistration,
     /// The last time at which this leader had work.
     active_at: Time,
@@ -66,10 +70,8 @@ impl HostedGroup {
             .unwrap_or_default()
     }
 
-    pub(crate) fn new<E: Engine, P, R>(
-        registration: GroupRegistration,
-        replica: &mut Replica<E, P, R>,
-    ) -> Self {
+    pub(crate) fn new<E: Engine, P, R>(setup: GroupSetup, replica: &mut Replica<E, P, R>) -> Self {
+        let registration = setup.registration;
         let shared = &registration.transport.shared;
         let group = registration.transport.group;
         let me = shared.settings.node;
@@ -100,6 +102,7 @@ impl HostedGroup {
         let active_at = shared.clock.now();
         let wake_at = Time::MAX;
         Self {
+            conditions: GroupConditions::new(setup.conditions, group),
             registration,
             active_at,
             leader_position: None,

@@ -6,6 +6,7 @@
 
 pub(crate) mod bundle;
 pub(crate) mod channel;
+pub(crate) mod conditions;
 pub(crate) mod config;
 pub(crate) mod group_setup;
 pub(crate) mod group_transport;
@@ -36,6 +37,7 @@ use replica::internal::StopCause;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
+use crate::host::conditions::HostConditions;
 use crate::host::group_setup::Interned;
 use crate::host::group_transport::GroupRegistration;
 use crate::host::host_state::HostState;
@@ -71,6 +73,7 @@ pub(crate) struct HostInner {
     pub(crate) simulation: Option<Mutex<Prng>>,
     /// The options and other values that the groups share, to save memory.
     pub(crate) interned: Arc<Interned>,
+    pub(crate) conditions: Arc<HostConditions>,
     pub(crate) runtime: Handle,
     /// Closed once the host's task has ended, and the storage is closed.
     pub(crate) ended: watch::Receiver<()>,

@@ -27,7 +27,15 @@ macro_rules! counters {
     };
 }
 
+/// Number of series at the start of [`COUNTERS`] that count the outbox, the timers and the sessions.
+pub(super) const SERVICE_COUNTERS: usize = Series::Proposals as usize;
+
 counters! {
+    "quorate_outbox_deliveries_total", "Events that this node has delivered.": OutboxDeliveries;
+    "quorate_outbox_failures_total", "Failed attempts to read, deliver or acknowledge events.": OutboxFailures;
+    "quorate_timers_fired_total", "Commands of timers that this node has applied.": TimersFired;
+    "quorate_sessions_removed_total", "Client sessions that have ended without a close.":
+        SessionsExpired(reason = "expired"), SessionsEvicted(reason = "evicted");
     "quorate_proposals_total", "Commands proposed on this node.": Proposals;
     "quorate_proposal_bytes_total", "Bytes of commands proposed on this node.": ProposalBytes;
     "quorate_reads_total", "Linearizable reads requested on this node.": Reads;

@@ -5,9 +5,12 @@
 
 use std::time::Duration;
 
-use crate::metrics::catalog::{CACHED_BYTES, COUNTERS, Description, Series, WRITE_SECONDS};
+use crate::metrics::catalog::{
+    CACHED_BYTES, COUNTERS, Description, SERVICE_COUNTERS, Series, WRITE_SECONDS,
+};
 use crate::metrics::family::{MetricFamily, MetricSample};
 use crate::metrics::histogram::{Buckets, Histogram};
+use crate::metrics::service::{SERVICE_GAUGES, ServiceGauges};
 
 /// The buckets of the write latency, in seconds.
 static WRITE_BUCKETS: Buckets<13> = Buckets::new([
@@ -15,19 +18,28 @@ static WRITE_BUCKETS: Buckets<13> = Buckets::new([
 ]);
 
 /// The counters and the histogram of a node. A host has a value for each group, so the type is
-/// small and allocates nothing.
+/// small, and allocates only for an outbox, timers or sessions.
 #[derive(Clone, Debug)]
 pub(crate) struct Counts {
-    counters: [u64; COUNTERS.len()],
+    service: Option<Box<ServiceCounts>>,
+    counters: [u64; COUNTERS.len() - SERVICE_COUNTERS],
     /// The latency of writes to the log.
     writes: Histogram<13>,
     pub(super) cached_bytes: usize,
 }
 
+/// The values of the outbox, the timers and the sessions, which many groups never use.
+#[derive(Clone, Copy, Default, Debug)]
+struct ServiceCounts {
+    counters: [u64; SERVICE_COUNTERS],
+    gauges: ServiceGauges,
+}
+
 impl Default for Counts {
     fn default() -> Self {
         Self {
-            counters: [0; COUNTERS.len()],
+            service: None,
+            counters: [0; COUNTERS.len() - SERVICE_COUNTERS],
             writes: Histogram::new(&WRITE_BUCKETS),
             cached_bytes: 0,
         }
@@ -36,19 +48,44 @@ impl Default for Counts {
 
 impl Counts {
     #[inline]
-    pub(super) const fn add(&mut self, series: Series, amount: u64) {
+    pub(super) fn add(&mut self, series: Series, amount: u64) {
+        let counter = match (series as usize).checked_sub(SERVICE_COUNTERS) {
+            Some(position) => &mut self.counters[position],
+            None => &mut self.service.get_or_insert_default().counters[series as usize],
+        };
         // Prometheus treats a wrap as a restart.
-        self.counters[series as usize] = self.counters[series as usize].wrapping_add(amount);
+        *counter = counter.wrapping_add(amount);
+    }
+
+    pub(crate) fn service_gauges(&self) -> ServiceGauges {
+        let service = self.service.as_deref();
+        service.map(|service| service.gauges).unwrap_or_default()
+    }
+
+    pub(super) fn set_service_gauges(&mut self, gauges: ServiceGauges) {
+        if gauges != self.service_gauges() {
+            self.service.get_or_insert_default().gauges = gauges;
+        }
     }
 
     pub(super) fn record_write(&mut self, latency: Duration) {
         self.writes.record(latency);
     }
 
-    /// Returns the counters, the histogram and the size of the entry cache.
+    /// Returns the counters, the histogram and the gauges that the status lacks.
     pub(crate) fn families(&self) -> Vec<MetricFamily> {
         let mut families = Vec::<MetricFamily>::new();
-        for ((description, labels), count) in COUNTERS.iter().zip(self.counters) {
+        let service = self.service.as_deref().copied().unwrap_or_default();
+        for (description, value) in SERVICE_GAUGES.into_iter().zip(service.gauges.values()) {
+            let sample = MetricSample {
+                suffix: "",
+                labels: Vec::new(),
+                value,
+            };
+            families.push(family(description, "gauge", vec![sample]));
+        }
+        let counts = service.counters.into_iter().chain(self.counters);
+        for ((description, labels), count) in COUNTERS.iter().zip(counts) {
             let sample = MetricSample::of_count("", labels, count);
             match families
                 .last_mut()

@@ -15,6 +15,7 @@ use replica::Health;
 
 use crate::metrics::Gauges;
 use crate::metrics::catalog::{self, CACHED_BYTES, COUNTERS, Series, WRITE_SECONDS};
+use crate::metrics::service::SERVICE_GAUGES;
 
 /// A node's handles of the `metrics` crate. Every handle is registered once, so that counting is an
 /// atomic addition.
@@ -22,6 +23,7 @@ pub(super) struct Exporter {
     counters: [Counter; COUNTERS.len()],
     write_seconds: Histogram,
     gauges: [Gauge; GAUGES.len()],
+    service_gauges: [Gauge; SERVICE_GAUGES.len()],
     last_gauges: Option<Gauges>,
     touch_at: Time,
     /// The labels of all metrics of this node.
@@ -102,6 +104,10 @@ impl Exporter {
                 describe_gauge!(name, unit_of(name), help);
                 gauge!(name, labels.clone())
             }),
+            service_gauges: SERVICE_GAUGES.map(|catalog::Description { name, help }| {
+                describe_gauge!(name, unit_of(name), help);
+                gauge!(name, labels.clone())
+            }),
             last_gauges: None,
             touch_at: Time::ZERO,
             labels,
@@ -152,14 +158,20 @@ impl Exporter {
         for (gauge, (.., value)) in self.gauges.iter().zip(GAUGES) {
             gauge.set(value(gauges) as f64);
         }
+        for (gauge, value) in self.service_gauges.iter().zip(gauges.service.values()) {
+            gauge.set(value);
+        }
     }
 }
 
 impl Drop for Exporter {
-    /// Resets the leader gauge, because a stopped node does not lead.
+    /// Resets the gauges that alerts use, because a stopped node does not lead, deliver or apply.
     fn drop(&mut self) {
         let [is_leader, ..] = &self.gauges;
         is_leader.set(0.0);
+        for gauge in &self.service_gauges {
+            gauge.set(0.0);
+        }
     }
 }
 

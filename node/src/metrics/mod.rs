@@ -12,6 +12,7 @@ mod exporter;
 pub(crate) mod exposition;
 mod family;
 pub(crate) mod histogram;
+mod service;
 
 use std::collections::VecDeque;
 
@@ -27,6 +28,7 @@ use disabled::Exporter;
 #[cfg(feature = "metrics")]
 use exporter::Exporter;
 pub use family::{MetricFamily, MetricSample};
+pub(crate) use service::ServiceGauges;
 
 /// The values of a node's gauges.
 #[derive(Clone, Copy, Debug)]
@@ -35,6 +37,7 @@ pub use family::{MetricFamily, MetricSample};
     allow(dead_code, reason = "read by the feature only")
 )]
 pub(crate) struct Gauges {
+    pub(crate) service: ServiceGauges,
     pub(crate) engine_status: EngineStatus,
     pub(crate) applied: Index,
     pub(crate) snapshot: Index,
@@ -178,6 +181,7 @@ impl Metrics {
         self.is_candidate = is_candidate;
         self.leader = leader;
         self.counts.cached_bytes = gauges.cached_bytes;
+        self.counts.set_service_gauges(gauges.service);
         self.exporter.set_gauges(gauges);
     }
 }

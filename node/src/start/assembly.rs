@@ -119,8 +119,7 @@ impl<E: Engine> Parts<E> {
         let (mut worker, feedback) = WorkerPort::new(setup, threads);
         worker.place().map_err(no_thread)?;
         let parts = DriverParts {
-            hosted: group_setup
-                .map(|group_setup| HostedGroup::new(group_setup.registration, &mut replica)),
+            hosted: group_setup.map(|group_setup| HostedGroup::new(group_setup, &mut replica)),
             replica,
             log: storage,
             transport,

@@ -198,6 +198,7 @@ impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
         let group_setup = GroupSetup {
             registration,
             interned: inner.interned.clone(),
+            conditions: inner.conditions.clone(),
             simulation_seed: seed,
             has_replacement_log: replacement_log.is_some(),
             lineage,

@@ -272,6 +272,7 @@ fn start(
         group_config,
         simulation,
         interned: Arc::default(),
+        conditions: Arc::default(),
         runtime,
         ended,
     })

@@ -20,7 +20,9 @@ use consensus_api::{
     SnapshotStorage, StorageError,
 };
 use futures::channel::mpsc::UnboundedSender;
-use replica::internal::{Announcement, AnyApplier, PendingTimer, ReplySink, catch_panic, caught};
+use replica::internal::{
+    Announcement, AnyApplier, PendingTimer, ReplySink, Statistics, catch_panic, caught,
+};
 use replica::{ApplyWork, ClusterVersion, PointInTime, Tickets};
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
@@ -58,6 +60,8 @@ pub(crate) enum Feedback {
     /// The entry by which this node has to announce its labels has changed. `None` if the node
     /// needs no such entry.
     Announcement(Option<Announcement>),
+    /// The sessions have changed, or timers have fired.
+    Statistics(Statistics),
     /// The size of a snapshot that was written or restored.
     SnapshotBytes(u64),
     /// A snapshot of this node's state is durable, or could not be written.
@@ -153,6 +157,7 @@ impl Worker {
         if let Err(failure) = worker.report_due_proposals(&mut reports) {
             reports.push(Feedback::Failed(failure));
         }
+        reports.extend(worker.applier.take_statistics().map(Feedback::Statistics));
         for report in reports {
             worker.report(report);
         }
@@ -235,6 +240,7 @@ impl Worker {
                     self.version = version;
                     feedback.push(Feedback::Version(version));
                 }
+                feedback.extend(self.applier.take_statistics().map(Feedback::Statistics));
                 // Report progress last, because the replica may count as idle afterwards.
                 feedback.push(self.progress());
             }

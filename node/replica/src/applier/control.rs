@@ -54,6 +54,7 @@ impl AnyApplier {
             due,
             command,
             last_fired: self.control.last_fired,
+            follows_firing: self.commands_end.index == self.control.last_fired,
         }))
     }
 
@@ -108,6 +109,7 @@ impl AnyApplier {
         if self.is_persisted(at.index) {
             return Ok(true);
         }
+        self.timers_fired += 1;
         if self.trace.is_some() {
             self.trace_command(at, command, transaction)?;
         } else {

@@ -20,6 +20,7 @@ pub(crate) mod point_in_time;
 mod responses;
 pub(crate) mod sessions;
 pub(crate) mod skipped;
+pub(crate) mod statistics;
 #[cfg(test)]
 mod tests;
 pub(crate) mod trace;
@@ -77,6 +78,10 @@ pub struct AnyApplier<M: ?Sized = dyn AnyMachine> {
     sessions: Sessions,
     /// The replicated state of timers and labels.
     control: ControlState,
+    /// Number of timer commands since the statistics were last taken.
+    timers_fired: u64,
+    /// The number of sessions and their bytes when the statistics were last taken.
+    reported_sessions: (usize, usize),
     skipped: Skipped,
     late: LateEntries,
     /// The position after the last applied command, or a later position.
@@ -145,6 +150,8 @@ impl<S: StateMachine> AnyApplier<S> {
             time: LogTime::ZERO,
             sessions: Sessions::new(&Limits::CURRENT),
             control: ControlState::default(),
+            timers_fired: 0,
+            reported_sessions: (0, 0),
             skipped: Skipped::default(),
             late: LateEntries::default(),
             commands_end: ChangePosition::START,

@@ -23,6 +23,7 @@ use bytes::Bytes;
 use consensus_api::{LogTime, SessionId};
 
 pub(crate) use crate::applier::sessions::snapshot::SessionsSnapshot;
+use crate::applier::statistics::Removals;
 
 /// Bounds on the session table. They must be equal on all replicas and in all releases, so that
 /// replicas evict at the same entries.
@@ -69,6 +70,8 @@ pub(crate) struct Sessions {
     responses_bytes: usize,
     /// The changes that a state on disk has not stored yet. `None` for other states.
     journal: Option<Vec<u8>>,
+    /// The removals that the metrics have not counted yet. They are not replicated.
+    pub(super) removals: Removals,
 }
 
 /// One client's session.
@@ -130,7 +133,13 @@ impl Sessions {
             by_expiry: BTreeSet::new(),
             responses_bytes: 0,
             journal: None,
+            removals: Removals::NONE,
         }
+    }
+
+    /// Returns the number of sessions, and the bytes of their cached responses.
+    pub(super) fn size(&self) -> (usize, usize) {
+        (self.table.len(), self.responses_bytes)
     }
 
     /// Opens a session. If the table is full, evicts the session that would expire first.
@@ -233,6 +242,7 @@ impl Sessions {
             && expires_at < now
         {
             self.remove(id);
+            self.removals.expired += 1;
         }
     }
 
@@ -244,6 +254,7 @@ impl Sessions {
             .iter()
             .map(|(_, id)| *id)
             .find(|id| Some(*id) != except);
+        self.removals.evicted += u64::from(first.is_some());
         first.is_some_and(|id| self.remove(id))
     }
 

@@ -11,6 +11,7 @@ mod assessment;
 mod gauges;
 mod links;
 pub(crate) mod local;
+pub(crate) mod outbox;
 mod problem;
 mod report;
 pub(crate) mod space;
@@ -18,6 +19,7 @@ pub(crate) mod survey;
 #[cfg(test)]
 mod tests;
 pub(crate) mod text;
+pub(crate) mod timer;
 pub(crate) mod tracker;
 mod upgrade;
 

@@ -10,10 +10,11 @@ use std::mem;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::health::{Findings, ProblemKind};
+use consensus_api::health::{Condition, Findings, ProblemKind};
 use consensus_api::{Engine, LogTime, NodeId, StoreId, Time};
 
 use crate::health::archives::{ArchiveReport, Archives};
+use crate::health::outbox::{OutboxReport, OutboxWatch};
 use crate::health::survey::{KnownPeers, RunningCheck, supports_health};
 use crate::health::tracker::ProblemTracker;
 use crate::health::{Health, MemberReport, local, space};
@@ -43,6 +44,8 @@ pub(crate) struct HealthChecks {
     /// The start times of the problems in the results of this node's checks.
     cluster_problems: ProblemTracker,
     archives: Archives,
+    /// Set while this member has events to deliver.
+    outbox: Option<OutboxWatch>,
 }
 
 impl HealthChecks {
@@ -79,6 +82,36 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Ends the monitoring of each archive until its archiver reports again.
     pub fn forget_archives(&mut self) {
         self.health.get_or_insert_default().archives.forget();
+    }
+
+    /// Records a report of the outbox's deliverer, and warns once if the outbox is stuck.
+    pub fn record_outbox(&mut self, now: Time, report: OutboxReport) {
+        let outbox = &mut self.health.get_or_insert_default().outbox;
+        *outbox = OutboxWatch::after(outbox.take(), now, report);
+        if let Some(watch) = outbox.as_mut().filter(|watch| !watch.has_warned)
+            && let Some(condition) = watch.condition(now, self.cx.identity.node, &self.cx.config)
+        {
+            watch.has_warned = true;
+            self.note(condition.cause);
+        }
+    }
+
+    /// Returns the time for which this member has tried to deliver the oldest event of the outbox.
+    pub fn outbox_wait(&self, now: Time) -> Duration {
+        self.outbox_watch()
+            .map_or(Duration::ZERO, |watch| watch.waited(now))
+    }
+
+    fn outbox_watch(&self) -> Option<&OutboxWatch> {
+        self.health.as_ref()?.outbox.as_ref()
+    }
+
+    /// Returns the conditions of the service's outbox and timers. They need no health check.
+    pub fn service_conditions(&self, now: Time) -> Vec<Condition> {
+        let outbox = self
+            .outbox_watch()
+            .and_then(|watch| watch.condition(now, self.cx.identity.node, &self.cx.config));
+        outbox.into_iter().chain(self.timer_loop(now)).collect()
     }
 
     /// Returns the time at which [`advance_health`](Self::advance_health) has work.
@@ -147,6 +180,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             self.commit_stall(now),
         ];
         findings.conditions.extend(lasting.into_iter().flatten());
+        findings.conditions.extend(self.service_conditions(now));
         local::add_findings(&mut report, findings, &cx.config);
         let disk_low = report
             .disk

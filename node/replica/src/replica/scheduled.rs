@@ -11,9 +11,11 @@
 
 use std::time::Duration;
 
+use consensus_api::health::Condition;
 use consensus_api::{Engine, Role, Time};
 
 use crate::control_entry::{Announcement, PendingTimer};
+use crate::health::timer::TimerWatch;
 use crate::replica::Replica;
 use crate::replica::requests::proposals::InternalProposal;
 
@@ -27,6 +29,7 @@ pub(crate) struct Scheduled {
     timer_retry_at: Time,
     /// The time at which this node saw the previous timer fire, or the first timer appear.
     timer_since: Time,
+    timer_watch: TimerWatch,
     /// This node's labels, until the log has them.
     announcement: Option<Announcement>,
     /// The time at which `announcement` is proposed next. [`Time::MAX`] without an announcement.
@@ -39,6 +42,7 @@ impl Default for Scheduled {
             timer: None,
             timer_retry_at: Time::ZERO,
             timer_since: Time::ZERO,
+            timer_watch: TimerWatch::default(),
             announcement: None,
             announce_at: Time::MAX,
         }
@@ -50,6 +54,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// state.
     #[doc(hidden)]
     pub fn set_timer(&mut self, timer: Option<PendingTimer>) {
+        self.watch_timer(timer.as_ref());
         let scheduled = self.scheduled.get_or_insert_default();
         let last_fired =
             |timer: &Option<PendingTimer>| timer.as_ref().map(|timer| timer.last_fired);
@@ -64,6 +69,39 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 .cancel_internal(InternalProposal::Timer);
         }
         self.drop_empty_schedule();
+    }
+
+    /// Records that `timer` replaces the earliest timer, and warns once if it fires in a loop.
+    fn watch_timer(&mut self, timer: Option<&PendingTimer>) {
+        let now = self.cx.now;
+        let log_time = self.log_time(now);
+        let config = &self.cx.config;
+        let scheduled = self.scheduled.get_or_insert_default();
+        let watch = &mut scheduled.timer_watch;
+        let was_loop = watch.is_loop(config);
+        watch.record(now, log_time, scheduled.timer.as_ref(), timer, config);
+        if !was_loop && let Some(condition) = watch.condition(now, config) {
+            self.cx.warn(condition.cause);
+        }
+    }
+
+    /// Returns the condition of a timer that fires in a loop.
+    pub(super) fn timer_loop(&self, now: Time) -> Option<Condition> {
+        let scheduled = self.scheduled.as_deref()?;
+        scheduled.timer_watch.condition(now, &self.cx.config)
+    }
+
+    /// Returns the time by which the earliest timer is overdue.
+    #[doc(hidden)]
+    pub fn timer_overdue(&self, now: Time) -> Duration {
+        self.scheduled
+            .as_deref()
+            .map_or(Duration::ZERO, |scheduled| {
+                let timer = scheduled.timer.as_ref();
+                scheduled
+                    .timer_watch
+                    .overdue(now, self.log_time(now), timer)
+            })
     }
 
     /// Sets the announcement of its labels that this node has to propose. `None` withdraws it.

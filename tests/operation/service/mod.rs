@@ -1,0 +1,106 @@
+//! The outbox, the timers, the sessions and the internal commands of a service.
+
+#[cfg(feature = "client")]
+mod internal_commands;
+mod outbox;
+mod sessions;
+mod tasks;
+mod timers;
+
+use std::path::Path;
+use std::time::Duration;
+
+use quorate::disk::OnDisk;
+use quorate::health::{Problem, ProblemKind};
+use quorate::{Host, Node, NodeConfig, StateMachine};
+use tests::links::Links;
+use tests::selected::Selected;
+use tests::virtual_clock::VirtualClock;
+use tests::wait::eventually;
+use tests::{ClusterSetup, lone_node};
+
+use tasks::{DiskTasks, Tasks};
+
+/// The round trip between members. Without it, a timer in a loop would stop virtual time.
+const ROUND_TRIP: Duration = Duration::from_millis(40);
+
+/// Starts 3 nodes in virtual time, and waits until they serve.
+async fn start_nodes() -> ([Node<Tasks>; 3], Links) {
+    let links = Links::with_round_trip(3, ROUND_TRIP);
+    let clock = VirtualClock::begin();
+    let setup = ClusterSetup::<Selected>::new("tasks", 1..=3);
+    let nodes = [1, 2, 3].map(|id| {
+        let builder = setup.builder(id, Tasks::default()).clock(clock.clone());
+        builder.transport(links.transport(id)).start().unwrap()
+    });
+    nodes[0].read(|_| ()).await.unwrap();
+    (nodes, links)
+}
+
+/// Starts 3 hosts in virtual time.
+fn start_hosts() -> [Host<Selected>; 3] {
+    let links = Links::with_round_trip(3, ROUND_TRIP);
+    let clock = VirtualClock::begin();
+    let setup = ClusterSetup::<Selected>::new("tasks", 1..=3).for_hosts();
+    [1, 2, 3].map(|id| {
+        let builder = setup.host_builder(id).clock(clock.clone());
+        builder.transport(links.transport(id)).start().unwrap()
+    })
+}
+
+/// Starts `group` on all `hosts`, and waits until it serves.
+async fn start_group(hosts: &[Host<Selected>; 3], group: u32) -> [Node<Tasks>; 3] {
+    let start = |host: &Host<Selected>| {
+        let builder = host.group(group, [1, 2, 3], Tasks::default());
+        builder.start().unwrap()
+    };
+    let nodes = hosts.each_ref().map(start);
+    nodes[0].read(|_| ()).await.unwrap();
+    nodes
+}
+
+/// Starts a node with a state on disk. Its threads need real time, so its timeouts are short.
+fn start_on_disk(directory: &Path) -> Node<OnDisk<DiskTasks>> {
+    let database = DiskTasks::default();
+    let state = OnDisk::open(directory, move |_| Ok(database.clone())).unwrap();
+    let config = NodeConfig::default()
+        .heartbeat(Duration::from_millis(10))
+        .election_timeout_min(Duration::from_millis(50))
+        .election_timeout_max(Duration::from_millis(100))
+        .request_deadline(Duration::from_millis(200));
+    lone_node("tasks", state).config(config).start().unwrap()
+}
+
+/// Returns the problems of this kind that a health check of `node` finds.
+async fn problems<S: StateMachine>(node: &Node<S>, kind: ProblemKind) -> Vec<Problem> {
+    let mut problems = node.health().await.problems;
+    problems.retain(|problem| problem.kind == kind);
+    problems
+}
+
+/// Waits until each of `nodes` finds `count` problems of this kind.
+async fn wait_for_problems<S: StateMachine>(nodes: &[Node<S>], kind: ProblemKind, count: usize) {
+    for node in nodes {
+        let what = format!("{count} problems of the kind {kind:?}");
+        eventually(&what, async || problems(node, kind).await.len() == count).await;
+    }
+}
+
+/// Returns the samples of a metric of `node`, as the status page exports them.
+#[allow(clippy::cast_sign_loss, reason = "no metric is negative")]
+async fn samples<S: StateMachine>(node: &Node<S>, name: &str) -> Vec<u64> {
+    let families = node.metric_families().await.unwrap();
+    let family = families.iter().find(|family| family.name == name).unwrap();
+    let values = family.samples.iter().map(|sample| sample.value as u64);
+    values.collect()
+}
+
+/// Returns the values of a metric without labels on `nodes`, in ascending order.
+async fn values(nodes: &[Node<Tasks>; 3], name: &str) -> [u64; 3] {
+    let mut values = [0; 3];
+    for (value, node) in values.iter_mut().zip(nodes) {
+        *value = samples(node, name).await[0];
+    }
+    values.sort_unstable();
+    values
+}
