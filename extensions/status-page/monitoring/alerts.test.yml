@@ -210,6 +210,26 @@ tests:
         exp_samples:
           - { labels: '{alertname="QuorateArchiveLag"}', value: 1 }
 
+  - name: stuck outbox, late timers and evicted sessions
+    interval: 1m
+    input_series:
+      - { series: 'quorate_failures_tolerated{cluster="kv",node="1"}', values: 1x90 }
+      - { series: 'quorate_problems{cluster="kv",node="1",kind="outbox_stuck",severity="warning"}', values: 0x9 1x5 }
+      - { series: 'quorate_timer_overdue_seconds{cluster="kv",node="1"}', values: 0x9 90x5 }
+      - { series: 'quorate_timer_overdue_seconds{cluster="kv",node="2"}', values: 90x15 }
+      - { series: 'quorate_sessions_removed_total{cluster="kv",node="1",reason="expired"}', values: 0+5x15 }
+      - { series: 'quorate_sessions_removed_total{cluster="kv",node="1",reason="evicted"}', values: 0x9 3x5 }
+    promql_expr_test:
+      - eval_time: 9m
+        expr: *firing
+        exp_samples: []
+      - eval_time: 13m
+        expr: *firing
+        exp_samples:
+          - { labels: '{alertname="QuorateOutboxStuck"}', value: 1 }
+          - { labels: '{alertname="QuorateTimerOverdue"}', value: 1 }
+          - { labels: '{alertname="QuorateSessionsEvicted"}', value: 1 }
+
   - name: disk nearly full
     interval: 1m
     input_series:

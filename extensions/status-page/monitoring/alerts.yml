@@ -91,6 +91,24 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "An archive of {{ $labels.cluster }} lacks recent writes. Start its archiver, or read the archiver's output."
+      - alert: QuorateOutboxStuck
+        expr: max by (cluster) (quorate_problems{kind="outbox_stuck"}) > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "The outbox of {{ $labels.cluster }} delivers no events. `quorate status` shows the last error."
+      # A member that lags also has overdue timers, so the member that is furthest decides.
+      - alert: QuorateTimerOverdue
+        expr: min by (cluster, group) (quorate_timer_overdue_seconds) > 60
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "The timers of {{ $labels.cluster }} are over 1 min late. `quorate status` shows a timer that loops or cannot fire."
+      - alert: QuorateSessionsEvicted
+        expr: max by (cluster) (increase(quorate_sessions_removed_total{reason="evicted"}[10m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "The session table of {{ $labels.cluster }} is full, so retries may end with unknown outcomes. Reuse and close clients."
       - alert: QuorateDiskSpaceLow
         expr: quorate_disk_free_bytes / quorate_disk_capacity_bytes < 0.1
         for: 5m
