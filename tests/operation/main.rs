@@ -15,6 +15,7 @@ mod large_entries;
 mod metrics;
 mod pauses;
 mod slow_requests;
+mod service;
 mod stalls;
 mod starvation;
 mod topologies;

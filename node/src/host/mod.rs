@@ -6,6 +6,7 @@
 
 pub(crate) mod bundle;
 pub(crate) mod channel;
+pub(crate) mod conditions;
 pub(crate) mod config;
 pub(crate) mod group_setup;
 pub(crate) mod group_transport;
@@ -36,6 +37,7 @@ use replica::internal::StopCause;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
+use crate::host::conditions::HostConditions;
 use crate::host::group_setup::Interned;
 use crate::host::group_transport::GroupRegistration;
 use crate::host::host_state::HostState;
@@ -74,6 +76,7 @@ pub(crate) struct HostInner {
     pub(crate) interned: Arc<Interned>,
     /// The rate limit that the groups share for their log lines about slow requests.
     pub(crate) slow_lines: Arc<SlowLineLimit>,
+    pub(crate) conditions: Arc<HostConditions>,
     pub(crate) runtime: Handle,
     /// Closed once the host's task has ended, and the storage is closed.
     pub(crate) ended: watch::Receiver<()>,

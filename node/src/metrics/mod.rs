@@ -15,6 +15,7 @@ pub(crate) mod histogram;
 mod latencies;
 mod slow_request;
 mod timeline;
+mod service;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -34,6 +35,7 @@ pub use family::{MetricFamily, MetricSample};
 pub(crate) use latencies::Latencies;
 pub(crate) use slow_request::{RequestKind, SlowLineLimit, SlowRequest};
 pub(crate) use timeline::Timeline;
+pub(crate) use service::ServiceGauges;
 
 /// The values of a node's gauges.
 #[derive(Clone, Copy, Debug)]
@@ -42,6 +44,7 @@ pub(crate) use timeline::Timeline;
     allow(dead_code, reason = "read by the feature only")
 )]
 pub(crate) struct Gauges {
+    pub(crate) service: ServiceGauges,
     pub(crate) engine_status: EngineStatus,
     pub(crate) applied: Index,
     pub(crate) snapshot: Index,
@@ -196,6 +199,7 @@ impl Metrics {
         self.is_candidate = is_candidate;
         self.leader = leader;
         self.counts.cached_bytes = gauges.cached_bytes;
+        self.counts.set_service_gauges(gauges.service);
         self.exporter.set_gauges(gauges);
     }
 }

@@ -273,6 +273,7 @@ fn start(
         simulation,
         interned: Arc::default(),
         slow_lines: Arc::default(),
+        conditions: Arc::default(),
         runtime,
         ended,
     })
