@@ -127,6 +127,8 @@ impl ProblemKind {
                 | Self::WritesRefused
                 | Self::BackupBlocked
                 | Self::ArchiveLag
+                | Self::OutboxStuck
+                | Self::TimerLoop
         )
     }
 }

@@ -122,12 +122,7 @@ pub(crate) fn add_findings(report: &mut MemberReport, findings: Findings, config
 
 /// Converts a condition of `node` into a problem that starts at `now`, and shortens its texts.
 fn own_problem(node: NodeId, mut condition: Condition, now: LogTime) -> Problem {
-    // Several members may report the outbox and the timers, which belong to the replicated state.
-    let is_of_state = matches!(
-        condition.kind,
-        ProblemKind::OutboxStuck | ProblemKind::TimerLoop
-    );
-    let affected = (!condition.kind.is_cluster_wide() && !is_of_state).then_some(node);
+    let affected = (!condition.kind.is_cluster_wide()).then_some(node);
     if affected.is_some() {
         condition.cause = format!("node {node}: {}", condition.cause);
     }
