@@ -9,3 +9,12 @@ pub use crate::offline::front_end::{
 };
 #[cfg(all(feature = "__engine", feature = "file"))]
 pub use crate::offline::replay_commands::{list_commands, rehearse, select_replay};
+
+pub use node::internal::program_name;
+
+/// Sets the name of the program in each crate that has remedies.
+pub fn set_program_name(name: &str) {
+    node::internal::set_program_name(name);
+    #[cfg(feature = "file")]
+    storage_file::internal::set_program_name(name);
+}

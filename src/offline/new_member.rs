@@ -3,11 +3,8 @@
 use std::path::PathBuf;
 
 use consensus_api::NodeId;
+use node::internal::program_name;
 use node::{EngineKind, NewCluster};
-
-/// The steps for a cluster that finds its members by gossip.
-const WITH_DISCOVERY: &str = "With discovery, instead start all machines with the new cluster name, and forbid a bootstrap (kv: --no-bootstrap). \
-                              Otherwise the empty machines may form an empty cluster of that name.";
 
 /// An initial member of a new cluster, and the directory for its log.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -67,7 +64,10 @@ impl NewMember {
             steps.push(format!(
                 "Start each further member with an empty directory: {join}"
             ));
-            steps.push("Add each further member: quorate add ID HOST:PORT".to_owned());
+            steps.push(format!(
+                "Add each further member: {} add ID HOST:PORT",
+                program_name()
+            ));
         }
         let lines = (1..)
             .zip(steps)
@@ -79,6 +79,19 @@ impl NewMember {
         } else {
             format!("\nThe engine {} cannot add members later.", engine.name)
         };
-        format!("Next steps:{lines}{limit}\n{WITH_DISCOVERY}")
+        format!("Next steps:{lines}{limit}\n{}", steps_with_discovery())
     }
+}
+
+/// Returns the steps for a cluster that finds its members by gossip.
+fn steps_with_discovery() -> String {
+    let server = match program_name() {
+        // That program serves nothing, so kv is the example.
+        "quorate" => "kv",
+        service => service,
+    };
+    format!(
+        "With discovery, instead start all machines with the new cluster name, and forbid a bootstrap ({server}: --no-bootstrap). \
+         Otherwise the empty machines may form an empty cluster of that name."
+    )
 }

@@ -16,12 +16,10 @@ use consensus_api::{GroupId, Index, Repair, StorageError};
 use rustix::io::Errno;
 
 use crate::format::operation::LogId;
+use crate::program_name::program_name;
 
 const IDENTITY_REMEDY: &str = "the node cannot restart without this file: overwrite it with the file `snapshots/IDENTITY` of the same \
                                data directory, and check the disk";
-const SEGMENT_REMEDY: &str = "do not restart the node yet: it takes a snapshot and deletes the file, once it has applied the entries in it. \
-                              That needs a majority, free disk space, and on a host all groups running. If the node stops before, \
-                              run `quorate log quarantine` on its directory. Check the disk";
 const SNAPSHOT_REMEDY: &str = "the node replaces the snapshot automatically, which needs a majority and free disk space. Check the disk";
 
 /// A file that can be damaged.
@@ -255,7 +253,12 @@ fn condition(
 ) -> Condition {
     let remedy = match subject {
         Subject::Identity => IDENTITY_REMEDY,
-        Subject::Segment(_) => SEGMENT_REMEDY,
+        Subject::Segment(_) => &format!(
+            "do not restart the node yet: it takes a snapshot and deletes the file, once it has applied the entries in it. \
+             That needs a majority, free disk space, and on a host all groups running. If the node stops before, \
+             run `{} log quarantine` on its directory. Check the disk",
+            program_name()
+        ),
         Subject::Snapshot(..) => SNAPSHOT_REMEDY,
     };
     let cause = format!("{} is damaged at byte {offset}: {problem}", file.display());

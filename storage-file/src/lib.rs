@@ -155,6 +155,7 @@ mod io_thread;
 mod legacy;
 mod log;
 mod owner;
+mod program_name;
 mod reader;
 mod recovery;
 mod scrub;

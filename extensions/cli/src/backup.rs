@@ -14,6 +14,7 @@ use program::{Explain, Explanation};
 use quorate::Error;
 use quorate::admin::AdminClient;
 use quorate::backup::BackupInfo;
+use quorate::internal::program_name;
 use serde_json::{Value, json};
 use tokio::fs::File;
 use tokio::io::{self, AsyncRead, AsyncSeek, AsyncSeekExt, AsyncWrite, ReadBuf, duplex};
@@ -339,7 +340,11 @@ fn join_endpoints(nodes: &[(&str, AdminClient)]) -> String {
 }
 
 fn restore_command(file: &Path, endpoints: &str) -> String {
-    format!("quorate restore {} --endpoint {endpoints}", file.display())
+    format!(
+        "{} restore {} --endpoint {endpoints}",
+        program_name(),
+        file.display()
+    )
 }
 
 /// Returns a backup's metadata as the output of a command. A backup does not record its group, so

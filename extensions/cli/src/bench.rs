@@ -13,6 +13,7 @@ use futures::future::try_join_all;
 use program::{duration, size};
 use quorate::Error;
 use quorate::admin::AdminClient;
+use quorate::internal::program_name;
 use quorate_load::{Ladder, OpenLoop, Report, Series};
 use serde_json::json;
 use tokio::time::timeout;
@@ -339,8 +340,9 @@ async fn probe(
 fn probe_failure(kind: Kind, error: ProbeError) -> String {
     let cause = match error {
         ProbeError::TimedOut => format!(
-            "no response in {} s; check `quorate status`",
-            PROBE_TIMEOUT.as_secs()
+            "no response in {} s; check `{} status`",
+            PROBE_TIMEOUT.as_secs(),
+            program_name()
         ),
         ProbeError::Failed(error) => error.to_string(),
     };

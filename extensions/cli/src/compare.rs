@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate::admin::AdminClient;
 use quorate::client::ClientCredentials;
 use quorate::host::GroupId;
+use quorate::internal::program_name;
 use quorate::{Index, NodeId};
 use quorate_partitions::internal::is_log_of_recovered_map;
 use serde_json::{Value, json};
@@ -53,11 +54,14 @@ impl Comparison {
         let (asked, silent): (Vec<_>, Vec<_>) = members
             .members()
             .partition(|node| addresses.contains_key(node));
-        let cause = "it does not respond, belongs to another cluster, or its client address is unknown; see `quorate status`, or name it with --endpoint";
+        let cause = format!(
+            "it does not respond, belongs to another cluster, or its client address is unknown; see `{} status`, or name it with --endpoint",
+            program_name()
+        );
         let mut comparison = Self {
             missing: silent
                 .into_iter()
-                .map(|node| (node, cause.to_owned()))
+                .map(|node| (node, cause.clone()))
                 .collect(),
             ..Self::default()
         };

@@ -2,12 +2,10 @@
 
 use program::{Explain, Explanation, print_error};
 use quorate::Error;
+use quorate::internal::program_name;
 use serde_json::json;
 
 use crate::text::printable;
-
-/// The name at the beginning of each line of a failure.
-const PROGRAM: &str = "quorate";
 
 /// The error of a command.
 #[derive(Debug)]
@@ -50,9 +48,9 @@ impl Failure {
         let mut last = self.explanation.clone();
         last.cause = lines.pop().unwrap_or_default();
         for line in lines {
-            print_error(PROGRAM, &Explanation::from(line));
+            print_error(program_name(), &Explanation::from(line));
         }
-        print_error(PROGRAM, &last);
+        print_error(program_name(), &last);
     }
 }
 

@@ -6,7 +6,7 @@ use clap::Args;
 use program::Explanation;
 use quorate::NodeId;
 use quorate::admin::{EngineKind, Membership};
-use quorate::internal::check_initial_member;
+use quorate::internal::{check_initial_member, program_name};
 use quorate::offline::{NewMember, check_empty};
 use serde_json::{Value, json};
 use storage_file::StoppedLog;
@@ -130,9 +130,10 @@ pub(crate) fn done_text(
     let join = format!("give the service the cluster name {name}, and let it join.");
     printable_lines(&format!(
         "Done: {directory} holds the log of node {} of cluster {name}, with every entry up to {last}.\n{}\n\
-         `quorate status` must then show a log up to entry {last} or later. If it shows less, the service has opened another directory.",
+         `{} status` must then show a log up to entry {last} or later. If it shows less, the service has opened another directory.",
         member.node,
-        member.next_steps(engine, &start, &join)
+        member.next_steps(engine, &start, &join),
+        program_name()
     ))
 }
 

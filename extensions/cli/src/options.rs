@@ -7,6 +7,7 @@ use program::{address, name};
 use quorate::NodeId;
 use quorate::admin::AdminClient;
 use quorate::client::ClientCredentials;
+use quorate::internal::program_name;
 use serde_json::Value;
 
 use crate::credentials::Credentials;
@@ -82,8 +83,8 @@ impl Options {
     /// Returns the start of a command line that addresses the same group.
     pub(crate) fn program(&self) -> String {
         match self.group {
-            Some(group) => format!("quorate --group {group}"),
-            None => "quorate".to_owned(),
+            Some(group) => format!("{} --group {group}", program_name()),
+            None => program_name().to_owned(),
         }
     }
 

@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::CommandFactory;
+use quorate::internal::program_name;
 use serde_json::json;
 
 use crate::cluster_state::ClusterState;
@@ -63,7 +64,7 @@ pub async fn run(command_line: &CommandLine) -> ExitCode {
         if options.json {
             return command.run_with(|error| Failure::from(error.to_string()).report(true));
         }
-        return command.run("quorate log");
+        return command.run(&format!("{} log", program_name()));
     }
     match execute(command, options).await {
         Ok(exit_code) => exit_code,

@@ -7,6 +7,7 @@ use program::Explanation;
 use quorate::NodeId;
 use quorate::client::ClientCredentials;
 use quorate::health::{Health, ProblemKind};
+use quorate::internal::program_name;
 use quorate_partitions::{PartitionsAdmin, Report};
 use serde_json::json;
 use status_page::Problem;
@@ -108,7 +109,7 @@ fn obstacle(cluster: &ClusterState, node: Option<NodeId>) -> Result<Option<Strin
         None => (!health.problems.is_empty()).then(|| "the cluster has problems".to_owned()),
         Some(node) if health.member(node).is_none() => {
             return Err(Explanation::new(format!("node {node} is not a member"))
-                .with_remedy("`quorate members` lists the members"));
+                .with_remedy(format!("`{} members` lists the members", program_name())));
         }
         Some(node) if has_problem(health, ProblemKind::DataDamaged, Some(node)) => Some(format!(
             "node {node} may be unable to restart until it has repaired its data"

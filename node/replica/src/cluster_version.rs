@@ -15,6 +15,7 @@ use bytes::{Buf, Bytes, TryGetError};
 use consensus_api::{Error, Failure, NodeId, wire};
 
 use crate::legacy::texts::Incompatibility;
+use crate::program_name::program_name;
 
 /// The level of quorate's own replicated behaviour in this build. A change of that behaviour must
 /// raise the level, and must depend on the agreed version
@@ -161,8 +162,9 @@ impl Upgrade {
         }
         if self.awaits_finalize {
             let reason = format!(
-                "{needs}, and version {} is agreed; upgrade all members, and then run `quorate upgrade finalize`",
-                self.agreed.machine
+                "{needs}, and version {} is agreed; upgrade all members, and then run `{} upgrade finalize`",
+                self.agreed.machine,
+                program_name()
             );
             return Some(Err(Error::Refused { reason }));
         }

@@ -24,6 +24,7 @@ use std::path::{Path, PathBuf};
 
 use consensus_api::internal::Cancellation;
 use consensus_api::{ClusterId, Entry, Index};
+use replica::internal::program_name;
 
 pub use self::survey::{ArchiveRange, ArchiveSurvey};
 use crate::archive::chain::Chain;
@@ -69,8 +70,9 @@ impl Archive {
     }
 
     fn read(root: &Path) -> Result<Self, String> {
+        let program = program_name();
         let mut fault = format!(
-            "{} has no base of an archive; name the directory of `quorate archive`, and wait until its first base, or the copy, is complete. For the directory of a stopped member, use `quorate recover`",
+            "{} has no base of an archive; name the directory of `{program} archive`, and wait until its first base, or the copy, is complete. For the directory of a stopped member, use `{program} recover`",
             root.display()
         );
         let Some((layout, bases)) = Layout::find(root)? else {

@@ -14,12 +14,14 @@
 //! A *store* is a node's disk, identified by a random ID.
 
 use std::io;
+use std::sync::LazyLock;
 
 use bytes::{Buf, BufMut};
 use consensus_api::internal::mutation::mutated;
 use consensus_api::{StorageError, StoreId};
 
 use crate::disk::Folder;
+use crate::program_name::program_name;
 
 pub(crate) const FILE: &str = "PLACE";
 const FILE_NEW: &str = "PLACE.new";
@@ -85,12 +87,12 @@ pub(crate) fn check(
     if is_same_file {
         let found = recorded.volume.unwrap_or_default().into();
         let expected = volume.number.unwrap_or_default().into();
-        return Err(foreign("volume", found, expected, SNAPSHOT_REMEDY));
+        return Err(foreign("volume", found, expected, SNAPSHOT_REMEDY.as_str()));
     }
     let remedy = if volume.renumbers {
-        RENUMBERED_REMEDY
+        RENUMBERED_REMEDY.as_str()
     } else {
-        COPY_REMEDY
+        COPY_REMEDY.as_str()
     };
     Err(foreign(
         "file number",
@@ -100,17 +102,32 @@ pub(crate) fn check(
     ))
 }
 
-const COPY_REMEDY: &str = "because it was copied or moved, or brought back from a copy, use the \
-    original, or, if this is the newest state there is and the original will never be used again, \
-    run `quorate log accept-moved` on it";
-const SNAPSHOT_REMEDY: &str = "because it was moved there, or a snapshot of its file system was \
-    brought back, which lacks what the node has promised since, use the original, or, if this is \
-    the newest state there is and the original will never be used again, run \
-    `quorate log accept-moved` on it";
-const RENUMBERED_REMEDY: &str = "because this kind of file system may give its files other numbers \
-    at any time, so that it is unknown whether the log was brought back from a copy, keep it on \
-    another file system (SMB: mount it with `serverino`), or run `quorate log accept-moved` on it \
-    before each start, and make sure that no older copy is ever used";
+static COPY_REMEDY: LazyLock<String> = LazyLock::new(|| {
+    format!(
+        "because it was copied or moved, or brought back from a copy, use the \
+         original, or, if this is the newest state there is and the original will never be used again, \
+         run `{} log accept-moved` on it",
+        program_name()
+    )
+});
+static SNAPSHOT_REMEDY: LazyLock<String> = LazyLock::new(|| {
+    format!(
+        "because it was moved there, or a snapshot of its file system was \
+         brought back, which lacks what the node has promised since, use the original, or, if this is \
+         the newest state there is and the original will never be used again, run \
+         `{} log accept-moved` on it",
+        program_name()
+    )
+});
+static RENUMBERED_REMEDY: LazyLock<String> = LazyLock::new(|| {
+    format!(
+        "because this kind of file system may give its files other numbers \
+         at any time, so that it is unknown whether the log was brought back from a copy, keep it on \
+         another file system (SMB: mount it with `serverino`), or run `{} log accept-moved` on it \
+         before each start, and make sure that no older copy is ever used",
+        program_name()
+    )
+});
 
 /// Returns whether two [file numbers](Folder::file_number) belong to the same file. A system
 /// upgrade may add birth times, so an unknown birth time matches any other.

@@ -4,6 +4,7 @@
 //! A *store* is a node's disk, identified by a random ID.
 
 use std::io;
+use std::sync::LazyLock;
 
 use bytes::{Buf, BufMut};
 use consensus_api::{Identity, NodeId, StorageError, StoreId};
@@ -11,6 +12,7 @@ use consensus_api::{Identity, NodeId, StorageError, StoreId};
 use crate::disk::Folder;
 use crate::error::{DamagedLog, ReadError};
 use crate::format::segment::{self, ASIDE, CHECKSUM_FIELD, checksum};
+use crate::program_name::program_name;
 
 pub(crate) const FILE: &str = "IDENTITY";
 
@@ -114,10 +116,17 @@ pub(crate) fn check(
         "engine",
         recorded.engine,
         identity.engine.to_string(),
-        "start with that engine, in a program that was built with it; to move the data to another engine, restore a backup with `quorate restore --engine`",
+        ENGINE_REMEDY.as_str(),
     )?;
     Ok((recorded.store, recorded.is_substitute))
 }
+
+static ENGINE_REMEDY: LazyLock<String> = LazyLock::new(|| {
+    format!(
+        "start with that engine, in a program that was built with it; to move the data to another engine, restore a backup with `{} restore --engine`",
+        program_name()
+    )
+});
 
 /// Returns the store ID without comparing the owner, or `None` if the file is missing or damaged.
 pub(crate) fn store_of(directory: &dyn Folder) -> Result<Option<StoreId>, StorageError> {

@@ -10,6 +10,8 @@ use std::{fs, io};
 use bytes::{Buf, BufMut};
 use consensus_api::{ChangePosition, GroupId, Index, StopRecord, StoreId};
 
+use crate::program_name::program_name;
+
 const FILE: &str = "STOPPED";
 const MAGIC: [u8; 8] = *b"QRMSTOP\n";
 const VERSION: u32 = 1;
@@ -69,11 +71,12 @@ impl StopFile<'_> {
 pub fn recover_command(directory: &Path, group: Option<GroupId>, until: ChangePosition) -> String {
     let group = group.map_or_else(String::new, |group| format!(" --group {}", group.0));
     let directory = shell_word(&directory.to_string_lossy());
-    format!("quorate{group} recover {directory} --until {until}")
+    let program = program_name();
+    format!("{program}{group} recover {directory} --until {until}")
 }
 
 /// Quotes `text` for a POSIX shell, if necessary.
-fn shell_word(text: &str) -> String {
+pub fn shell_word(text: &str) -> String {
     let is_plain = |sign: char| sign.is_alphanumeric() || "/._-+:@,".contains(sign);
     if text.chars().all(is_plain) {
         text.to_owned()

@@ -16,8 +16,10 @@ use super::print;
 use crate::config::{FileLogConfig, RecoveryMode};
 use crate::disk::Folder;
 use crate::error::{DamageKind, DamagedLog, ReadError};
+use crate::format::stop_file::shell_word;
 use crate::format::{copy_guard, identity};
 use crate::log::{FileLog, LOCK};
+use crate::program_name::program_name;
 use crate::startup::{set_aside, validation};
 use crate::stopped::{StoppedLog, no_log};
 use crate::{reader, recovery};
@@ -199,8 +201,9 @@ fn quarantine(path: &Path) -> Result<RepairOutcome, StorageError> {
          Done: the files of the log were renamed to *.aside. Start the node as usual, with the addresses of all current members.\n\
          The node has no vote until the leader has sent it the whole state. That needs a running majority without this node, and an engine \
          that can change its members (raft or multi-paxos).\n\
-         Keep the *.aside files until `quorate status` shows the node as a voter.",
-        damage.description()
+         Keep the *.aside files until `{} status` shows the node as a voter.",
+        damage.description(),
+        program_name()
     )))
 }
 
@@ -254,7 +257,8 @@ fn truncate(path: &Path, accepted: Option<&str>) -> Result<RepairOutcome, StartE
     Ok(RepairOutcome::Changed(format!(
         "{damage}.\n\
          Done: acknowledged data was cut off, and the log ends at entry {last}. The removed data is in the *.aside files.\n\
-         Bootstrap a new cluster from the best survivor: quorate recover {}",
-        path.display()
+         Bootstrap a new cluster from the best survivor: {} recover {}",
+        program_name(),
+        shell_word(&path.to_string_lossy())
     )))
 }

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use consensus_api::NodeId;
 use consensus_api::health::{Condition, ProblemKind};
+use node::internal::program_name;
 
 use crate::datagram::JoinRequest;
 use crate::diagnosis::{OPEN_UDP, list};
@@ -286,8 +287,9 @@ impl Autopilot {
                 "node {node} does not answer at {dialled}, and a machine at {address} claims to be node {node}; discovery follows no moves"
             );
             let remedy = format!(
-                "if that machine has the newest disk of node {node}, run `quorate address {node} {address}`, or without a leader restart \
-                 this node once with moves followed; if it runs on an older image, stop it and delete its data"
+                "if that machine has the newest disk of node {node}, run `{} address {node} {address}`, or without a leader restart \
+                 this node once with moves followed; if it runs on an older image, stop it and delete its data",
+                program_name()
             );
             Condition::warning(ProblemKind::Discovery, cause, remedy).subject(format!("move of node {node} to {address}"))
         });
@@ -403,7 +405,8 @@ impl Autopilot {
             }
             None => {
                 format!(
-                    "if its data is gone, remove that node, for example with `quorate remove {node}`"
+                    "if its data is gone, remove that node, for example with `{} remove {node}`",
+                    program_name()
                 )
             }
         };

@@ -14,6 +14,7 @@ use consensus_api::{LogTime, Time, Wire, wire};
 
 use crate::health::Problem;
 use crate::health::text::{approximate, truncate};
+use crate::program_name::program_name;
 
 /// Maximum number of archives that a member remembers.
 const ARCHIVES_MAX: usize = 8;
@@ -137,7 +138,10 @@ impl Archives {
             let ArchiveReport { id, directory, .. } = &known.report;
             let lag = approximate(Duration::from_millis(known.lag_ms(now)));
             let cause = format!("the archive in {directory:?} may lack the writes of the last {lag}");
-            let remedy = "start its archiver, or read the archiver's output. If the archive is no longer wanted, run `quorate archive --forget`";
+            let remedy = format!(
+                "start its archiver, or read the archiver's output. If the archive is no longer wanted, run `{} archive --forget`",
+                program_name()
+            );
             let condition = Condition::warning(ProblemKind::ArchiveLag, cause, remedy);
             Problem::new(None, condition.subject(format!("{id:016x}")), wall)
         })

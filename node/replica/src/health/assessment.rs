@@ -12,6 +12,7 @@ use consensus_api::{Index, NodeId};
 use crate::health::links::{Pairs, attribute, broken_links, is_running, peers_of};
 use crate::health::text::{approximate, node_list};
 use crate::health::{Contact, Health, MemberHealth, MemberReport, Problem, problem};
+use crate::program_name::program_name;
 
 const CHECK_NETWORK: &str =
     "check the network and the firewalls between these machines, in both directions";
@@ -269,9 +270,12 @@ fn no_leader(health: &Health, broken: &Pairs) -> Option<Condition> {
             voters.clone().count() - running.len(),
             voters.count()
         );
-        let remedy = "start the missing voters, or restore the network. If their disks are permanently lost, recover the cluster from a \
-                      surviving member with `quorate recover`, or restore a backup";
-        return error(&cause, remedy);
+        let remedy = format!(
+            "start the missing voters, or restore the network. If their disks are permanently lost, recover the cluster from a \
+             surviving member with `{} recover`, or restore a backup",
+            program_name()
+        );
+        return error(&cause, &remedy);
     }
     let reached = |node| {
         let cut = peers_of(broken, node);

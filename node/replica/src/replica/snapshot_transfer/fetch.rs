@@ -14,6 +14,7 @@ use consensus_api::{Engine, Event, Index, NodeId, SnapshotMark, Time};
 
 use crate::legacy::reserved_sessions::time_tick;
 use crate::message::peer_message::PeerMessage;
+use crate::program_name::program_name;
 use crate::replica::Replica;
 use crate::replica::context::Context;
 use crate::replica::requests::proposals::InternalProposal;
@@ -75,8 +76,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
              has sent it a snapshot of entry {} or later",
             fetch.least
         );
-        let remedy = "keep a majority running, including a member with an intact state; if that member runs an earlier release, run \
-                      `quorate snapshot` on it. If no member has an intact state, restore a backup";
+        let remedy = format!(
+            "keep a majority running, including a member with an intact state; if that member runs an earlier release, run \
+             `{} snapshot` on it. If no member has an intact state, restore a backup",
+            program_name()
+        );
         findings
             .conditions
             .push(Condition::error(ProblemKind::DataDamaged, cause, remedy).subject("state"));
