@@ -32,6 +32,7 @@ use crate::recovery::scan::{Scan, ScanError};
 use crate::recovery::{self, RecoveredLog};
 use crate::snapshots::{self, SnapshotDirectory};
 use crate::startup::validation;
+use crate::stopped::quarantined;
 
 /// A log that is open for read-only inspection.
 pub struct Inspection {
@@ -144,7 +145,7 @@ impl Inspection {
             .map_err(StorageError::io("cannot open", path))?
             .flatten();
         if !names.any(|name| name.file_name().to_str().is_some_and(is_log_file)) {
-            return Err(NO_LOG);
+            return Err(quarantined(path).unwrap_or(NO_LOG));
         }
         let directory = ReadOnlyFolder::new(path.to_owned());
         let maybe_lock = directory

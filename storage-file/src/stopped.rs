@@ -20,9 +20,10 @@ use crate::format::segment;
 use crate::format::stop_file::{SUBDIRECTORY, StopFile};
 use crate::legacy::DirectoryOfHost;
 use crate::log::FileLog;
+use crate::program_name::program_name;
 use crate::reader::FileReader;
 use crate::snapshots::{FileSnapshots, SnapshotDirectory, directory_name};
-use crate::startup::validation;
+use crate::startup::{set_aside, validation};
 use crate::{recovery, snapshots};
 
 const READ_ONLY: StorageError = StorageError::Unsupported {
@@ -128,6 +129,22 @@ impl StoppedLog {
 /// Returns the error for a directory without a log.
 pub(crate) fn no_log(path: &Path) -> StorageError {
     let problem = "there is no log in this directory; name the data directory of a stopped node";
+    quarantined(path).unwrap_or_else(|| not_found(path, problem.to_owned()))
+}
+
+/// Returns the error for a directory without a log, if a quarantine has set its log aside.
+pub(crate) fn quarantined(path: &Path) -> Option<StorageError> {
+    let mut files = fs::read_dir(path).ok()?.flatten();
+    files.find(|file| file.file_name().to_str().is_some_and(set_aside::is_aside))?;
+    let problem = format!(
+        "its damaged log is quarantined; start the node, so that it rejoins its cluster, or use the directory of another member. \
+         If neither is possible, remove the ending .STORE.aside from the names of the files, and run `{} log truncate`",
+        program_name()
+    );
+    Some(not_found(path, problem))
+}
+
+fn not_found(path: &Path, problem: String) -> StorageError {
     StorageError::io("cannot open", path)(io::Error::new(io::ErrorKind::NotFound, problem))
 }
 
