@@ -10,7 +10,7 @@ pub use crate::archive::entry_file::EntryFile;
 pub use crate::archive::writer::{ArchiveEnd, ArchiveWriter, StagedBase};
 pub use crate::archive::{Archive, ArchiveRange, ArchiveSurvey};
 pub use crate::backup::Utc;
-pub use crate::backup::format::CheckedReader;
+pub use crate::backup::format::{CheckedReader, PARTITIONS_BACKUP_MAGIC};
 pub use crate::disk::usage::{StateFiles, UsageMonitor};
 pub use crate::handle::archive::{ArchiveSource, ArchiveTail, Continuation};
 pub use crate::handle::erased::{AnyNode, Erased};

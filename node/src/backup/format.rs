@@ -24,6 +24,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use crate::backup::{BackupError, BackupInfo};
 
 const MAGIC: &[u8; 8] = b"QRMBACK\n";
+/// The first bytes of a backup of partitions, whose format `quorate-partitions` defines.
+pub const PARTITIONS_BACKUP_MAGIC: &[u8; 8] = b"QRMPART\n";
 const VERSION: u32 = 1;
 /// Size in bytes of the magic, the version and the length.
 const PREAMBLE_BYTES: usize = 16;
@@ -181,7 +183,11 @@ impl<R: AsyncRead + Unpin> CheckedReader<R> {
         };
         let preamble = from.read(PREAMBLE_BYTES + CRC_BYTES).await?;
         if !magic.starts_with(&preamble[..preamble.len().min(magic.len())]) {
-            return Err(BackupError::NotABackup);
+            return Err(if preamble.starts_with(PARTITIONS_BACKUP_MAGIC) {
+                BackupError::OfPartitions
+            } else {
+                BackupError::NotABackup
+            });
         }
         let mut preamble = from.check(preamble, PREAMBLE_BYTES)?.slice(magic.len()..);
         let found = preamble.get_u32_le();

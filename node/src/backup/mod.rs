@@ -218,6 +218,8 @@ pub enum BackupError {
     /// The new cluster's name or members are invalid, or its log cannot be written.
     #[error(transparent)]
     Start(#[from] StartError),
+    /// The file is a backup of partitions, and not of a single group.
+    OfPartitions,
 }
 
 impl Explain for BackupError {
@@ -260,6 +262,9 @@ impl Explain for BackupError {
                 "the backup cannot be read after {bytes} bytes: {source}"
             )),
             Self::Start(error) => error.explain(),
+            Self::OfPartitions => Explanation::new("this is a backup of partitions").with_remedy(
+                "use `quorate partitions restore`, or `quorate partitions backup --check`",
+            ),
         }
     }
 }

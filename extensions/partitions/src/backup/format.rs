@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use consensus_api::LogTime;
 use node::BackupError;
-use node::internal::CheckedReader;
+use node::internal::{CheckedReader, PARTITIONS_BACKUP_MAGIC as MAGIC};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
@@ -29,7 +29,6 @@ use crate::key::Key;
 use crate::map::Map;
 use crate::span::Span;
 
-const MAGIC: &[u8; 8] = b"QRMPART\n";
 const VERSION: u32 = 1;
 /// Maximum bytes of the header and of a record. It exceeds the largest `piece_bytes_max`.
 const RECORD_BYTES_MAX: usize = 33 << 20;
