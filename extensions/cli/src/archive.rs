@@ -12,7 +12,7 @@ use quorate::archive::{
 };
 use quorate::internal::byte_size;
 use quorate::machine::LogTime;
-use quorate::offline::{History, Until};
+use quorate::offline::{History, Loss, Until};
 use serde_json::{Value, json};
 
 use crate::backup::{interruption, spinner, with_spinner};
@@ -77,7 +77,25 @@ pub(crate) async fn restore(
     let verifying = async { archive.base(settings.until.unwrap_or_default()) };
     let verified = with_spinner("the base is verified", verifying).await;
     verified.map_err(Explanation::from)?;
-    restore::from_history(archive, settings, options).await
+    let skipped = |fault| format!("a damaged base is skipped, and an older base is used: {fault}");
+    let mut warnings: Vec<String> = archive.skipped_bases().map(skipped).collect();
+    let warn = |loss: &Loss| {
+        warnings.extend(early_end(loss, settings.until));
+        warnings
+    };
+    restore::from_history(archive, warn, settings, options).await
+}
+
+/// Returns the warning for a time after the last entry. It is no error, because an idle cluster
+/// writes no entries.
+fn early_end(loss: &Loss, until: Option<Until>) -> Option<String> {
+    let time = until.filter(|until| matches!(until, Until::Time(_)))?;
+    (loss.entries == 0 && loss.unreadable.is_none()).then(|| {
+        format!(
+            "the archive ends at {}, before {time}; any writes between these times are missing",
+            Until::Time(loss.state_time)
+        )
+    })
 }
 
 fn admin(options: &Options) -> Result<AdminClient, Failure> {

@@ -69,13 +69,14 @@ pub(crate) async fn into_host(settings: &Settings, options: &Options) -> Result<
     let file = backup::open(&settings.file).await?;
     BackupInfo::read(file).await.map_err(Explanation::from)?;
     let history = BackupHistory::open(&settings.file).map_err(Explanation::from)?;
-    from_history(history, settings, options).await
+    from_history(history, |_| Vec::new(), settings, options).await
 }
 
 /// Prints what `--until` leaves out of `history`, and restores the rest with `--into` or
-/// `--replace-in-host`.
+/// `--replace-in-host`. `warn` returns the warnings about the source.
 pub(crate) async fn from_history(
     mut history: impl History + 'static,
+    warn: impl FnOnce(&Loss) -> Vec<String>,
     settings: &Settings,
     options: &Options,
 ) -> Result<(), Failure> {
@@ -93,15 +94,21 @@ pub(crate) async fn from_history(
     let until = settings.until.unwrap_or_default();
     let base = history.base(until).map_err(Explanation::from)?;
     let loss = Loss::of(&mut WithProgress::new(&mut history), until).map_err(Explanation::from)?;
+    let warnings = warn(&loss);
+    let mut description = loss.to_string();
+    for warning in &warnings {
+        description.extend(["\nWarning: ", warning]);
+    }
     let past = PastState {
         history,
-        description: loss.to_string(),
+        description,
         json: json!({
             "file": settings.file.display().to_string(),
             "cluster": info.cluster.as_str(),
             "engine": info.engine,
             "index": loss.last_kept().0,
             "loss": until::loss_json(&loss),
+            "warnings": warnings,
         }),
         loss,
         database: None,

@@ -102,6 +102,11 @@ impl Archive {
         self.layout.cluster
     }
 
+    /// Returns the faults of the damaged bases that the last call of [`History::base`] has skipped.
+    pub fn skipped_bases(&self) -> impl Iterator<Item = &str> {
+        self.damaged.iter().map(|(_, fault)| fault.as_str())
+    }
+
     /// Returns the ranges that can be restored. Trusts the names of the files, so it finds missing
     /// files, and little other damage.
     ///
@@ -144,8 +149,7 @@ impl Archive {
         let is_readable = |span: &Span| lost.is_none_or(|lost| !span.contains(lost));
         let survey = Surveyor::new(&self.layout, &bases).list(is_readable);
         let ranges = survey.map(|survey| survey.ranges).unwrap_or_default();
-        let faults = self.damaged.iter().map(|(_, fault)| fault.as_str());
-        let causes: Vec<&str> = faults.chain([cause.as_str()]).collect();
+        let causes: Vec<&str> = self.skipped_bases().chain([cause.as_str()]).collect();
         HistoryError::Unreachable {
             cause: causes.join("; "),
             ranges: ranges
