@@ -1,6 +1,8 @@
 //! Items that only quorate's own crates use. They may change in any release.
 
-pub use node::internal::{ForcibleRefusal, approximate, byte_size};
+#[cfg(feature = "client")]
+pub use client::EntryReader;
+pub use node::internal::{CommandFinder, ForcibleRefusal, LoggedCommand, approximate, byte_size};
 
 pub use crate::compiled::COMPILED_ENGINES;
 #[cfg(all(feature = "__engine", feature = "file"))]
@@ -8,7 +10,9 @@ pub use crate::offline::front_end::{
     NamedBackup, acceptance_flags, check_initial_member, check_survivor_cluster, nothing_done,
 };
 #[cfg(all(feature = "__engine", feature = "file"))]
-pub use crate::offline::replay_commands::{list_commands, rehearse, select_replay};
+pub use crate::offline::replay::StoredEntries;
+#[cfg(all(feature = "__engine", feature = "file"))]
+pub use crate::offline::replay_commands::{list_commands, open_entries, rehearse, select_replay};
 
 pub use node::internal::program_name;
 

@@ -54,6 +54,8 @@ mod query;
 mod server;
 
 pub use admin::AdminClient;
+#[doc(hidden)]
+pub use archive::reader::EntryReader;
 pub use archive::{Archiver, ArchiverConfig, ArchiverError, ArchiverEvent};
 pub use client::Client;
 pub use client::config::ClientConfig;

@@ -16,8 +16,8 @@ pub use crate::handle::archive::{ArchiveSource, ArchiveTail, Continuation};
 pub use crate::handle::erased::{AnyNode, Erased};
 pub use crate::handle::log_position::LogPosition;
 pub use crate::history::{
-    BackupHistory, Base, EntriesUntil, History, HistoryError, HistoryInfo, Loss, ParseUntilError,
-    Until, entries_until,
+    BackupHistory, Base, CommandFinder, EntriesUntil, History, HistoryError, HistoryInfo,
+    LoggedCommand, Loss, ParseUntilError, Until, entries_until,
 };
 pub use crate::host::group_transport::RegistrationError;
 pub use crate::metrics::exposition::{Exposition, Family};

@@ -44,7 +44,7 @@ mod error;
 pub(crate) mod front_end;
 mod new_member;
 mod replaced_log;
-mod replay;
+pub(crate) mod replay;
 pub(crate) mod replay_commands;
 mod survivor;
 mod until;

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use consensus_api::{Failure, GroupId, StateMachine, StorageError};
+use consensus_api::{Failure, GroupId, Index, LogTime, StateMachine, StorageError};
 use node::internal::{
     Archive, BackupHistory, History, HistoryError, Replay, ReplayError, ReplayStart, Until,
     wait_for_history,
@@ -50,6 +50,16 @@ pub struct ReplayBuilder {
     state_directory: Option<PathBuf>,
     start: Start,
     until: Until,
+}
+
+/// The entries of a stopped directory or of an archive.
+pub struct StoredEntries {
+    /// The source of the entries.
+    pub history: Box<dyn History>,
+    /// The first entry to read.
+    pub first: Index,
+    /// The log time before that entry, if it is known.
+    pub time_before: Option<LogTime>,
 }
 
 /// The point at which a replay begins.
@@ -125,6 +135,25 @@ impl ReplayBuilder {
         let start = self.prepare_scratch(scratch.as_ref())?;
         let state = OnDisk::open(scratch, open).map_err(|error| Failure::with_sources(&*error))?;
         start.replay(state)
+    }
+
+    /// Opens the entries of the source, and no state. The log of a member is read from its oldest
+    /// entry, and an archive from the base at which a replay would begin.
+    pub(super) fn open_entries(&self) -> Result<StoredEntries, HistoryError> {
+        if self.path.is_dir() && !Archive::exists(&self.path) {
+            let survivor = wait_for_history(Survivor::open(&self.path)).map_err(unsuitable)?;
+            return Ok(StoredEntries {
+                first: survivor.log().first(),
+                time_before: None,
+                history: Box::new(survivor),
+            });
+        }
+        let (history, base) = self.find_start()?.into_parts();
+        Ok(StoredEntries {
+            history,
+            first: base.index().next(),
+            time_before: Some(base.time()),
+        })
     }
 
     fn prepare_scratch(&self, scratch: &Path) -> Result<ReplayStart, HistoryError> {

@@ -9,14 +9,19 @@ use std::time::Duration;
 
 use consensus_api::StateMachine;
 use consensus_api::internal::Explanation;
-use node::internal::{Rehearsal, Replay, ReplayError, Until};
+use node::internal::{HistoryError, Rehearsal, Replay, ReplayError, Until};
 
-use crate::offline::replay::{ReplayBuilder, replay};
+use crate::offline::replay::{ReplayBuilder, StoredEntries, replay};
 
 /// Returns the replay that the flags `--from` and `--until` select.
 pub fn select_replay(path: &Path, from: Option<Until>, until: Option<Until>) -> ReplayBuilder {
     let selected = replay(path).until(until.unwrap_or_default());
     from.into_iter().fold(selected, ReplayBuilder::since)
+}
+
+/// Opens the entries of `selected`, for a list of commands that applies none of them. Blocks.
+pub fn open_entries(selected: &ReplayBuilder) -> Result<StoredEntries, HistoryError> {
+    selected.open_entries()
 }
 
 /// The reason why a list of commands has ended early.

@@ -67,6 +67,11 @@ pub(super) struct Member {
 }
 
 impl Member {
+    pub(super) const fn new(client: MemberClient) -> Self {
+        let applied = AtomicU64::new(0);
+        Self { client, applied }
+    }
+
     /// Returns the member's state and its entries after `tail`. Fails unless the member belongs to
     /// `cluster`, or to any cluster with an ID if that is `None`.
     pub(super) async fn read(
@@ -193,10 +198,7 @@ pub(super) struct Members {
 
 impl Members {
     pub(super) fn new(admin: AdminClient) -> Result<Self, ArchiverError> {
-        let member = |client| {
-            let applied = AtomicU64::new(0);
-            Arc::new(Member { client, applied })
-        };
+        let member = |client| Arc::new(Member::new(client));
         let all: Vec<_> = admin.into_members().into_iter().map(member).collect();
         if all.is_empty() {
             let problem = "the archiver knows no member; configure at least 1 address";

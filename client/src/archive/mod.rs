@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `members` | reads entries from any member, and reports the lag to all members |
 //! | `follower` | the loop that writes entries, and schedules bases and pruning |
+//! | `reader` | reads entries for a program that lists commands |
 //! | `base` | takes a base |
 //! | `directory` | runs the blocking work on the archive's files |
 
@@ -17,6 +18,7 @@ mod error;
 mod event;
 mod follower;
 mod members;
+pub(crate) mod reader;
 
 use std::path::PathBuf;
 use std::pin::pin;

@@ -6,6 +6,7 @@
 
 mod backup;
 pub(crate) mod base;
+mod commands;
 mod entries;
 mod error;
 mod loss;
@@ -16,6 +17,7 @@ use consensus_api::{ClusterName, Entry, Index};
 
 pub use self::backup::BackupHistory;
 pub use self::base::Base;
+pub use self::commands::{CommandFinder, LoggedCommand};
 pub use self::entries::{EntriesUntil, entries_until};
 pub use self::error::HistoryError;
 pub use self::loss::Loss;

@@ -79,6 +79,11 @@ impl ReplayStart {
         self.base.needs_database()
     }
 
+    /// Returns the history and the base, for a caller that only reads the entries.
+    pub fn into_parts(self) -> (Box<dyn History>, Base) {
+        (self.history, self.base)
+    }
+
     /// Restores the base into `machine`, and skips to the start. Blocks.
     ///
     /// # Errors

@@ -54,6 +54,8 @@ pub struct UnsafeRecovery<E, L> {
     store: StoreId,
     stop_record: Option<StopRecord>,
     committed: Index,
+    /// The index of the oldest entry that belongs to the history.
+    first: Index,
     /// The index of the last entry before the first gap.
     last: Index,
     /// The generation of the entry `last`.
@@ -166,6 +168,12 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
         let stop_record = log.stop_record().filter(|it| !it.is_outdated(summary));
         let recorded = stop_record.as_ref().map_or(Index::ZERO, |it| it.committed);
         let committed = summary.watermark.max(recorded).min(last).max(covered);
+        // Until the log has recorded a received snapshot, its older entries may be uncommitted.
+        let before_first = if covered == marked {
+            summary.compacted
+        } else {
+            covered
+        };
         let store = recovered.store;
         let engine = PhantomData;
         Ok(Self {
@@ -178,6 +186,7 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
             store,
             stop_record,
             committed,
+            first: before_first.next(),
             last,
             generation,
             membership,
@@ -190,6 +199,13 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
     /// as confirmation.
     pub const fn store(&self) -> StoreId {
         self.store
+    }
+
+    /// Returns the index of the oldest entry that the [history](Self::history) can read. It may
+    /// precede the snapshot.
+    #[doc(hidden)]
+    pub const fn first(&self) -> Index {
+        self.first
     }
 
     /// Returns the index of the survivor's last entry before the first gap.
