@@ -158,7 +158,7 @@ pub(crate) fn write_error(name: &str, error: &io::Error) -> String {
 
 /// Returns a future that resolves on SIGINT, SIGTERM or SIGHUP. From this call on, those signals no
 /// longer kill the process.
-pub(crate) fn interruption() -> io::Result<impl Future<Output = ()>> {
+pub fn interruption() -> io::Result<impl Future<Output = ()>> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
     let mut hangup = signal(SignalKind::hangup())?;

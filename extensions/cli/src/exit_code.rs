@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 /// The exit code for an invalid command line, as in clap.
-pub(crate) const USAGE: u8 = 2;
+pub const USAGE: u8 = 2;
 /// The exit code for a cluster that serves, but has a problem.
 const PROBLEM: u8 = 3;
 

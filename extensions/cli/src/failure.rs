@@ -9,11 +9,11 @@ use crate::text::printable;
 
 /// The error of a command.
 #[derive(Debug)]
-pub(crate) struct Failure {
+pub struct Failure {
     /// The message. Its cause may have several lines, such as one for each endpoint.
-    pub(crate) explanation: Explanation,
+    pub explanation: Explanation,
     /// Whether the change may have been applied, wholly or in part. If false, nothing has changed.
-    pub(crate) may_have_happened: bool,
+    pub may_have_happened: bool,
 }
 
 impl Failure {
@@ -34,7 +34,7 @@ impl Failure {
     }
 
     /// Prints the failure to standard error, as a single line of JSON or as text.
-    pub(crate) fn report(&self, is_json: bool) {
+    pub fn report(&self, is_json: bool) {
         if is_json {
             let text = self.explanation.to_string();
             eprintln!(

@@ -10,6 +10,7 @@
 //! | modules | purpose |
 //! |---|---|
 //! | `command_line`, `options`, `credentials`, `run` | parse the arguments, and run a command |
+//! | `in_service` | the commands as a part of the program of a service |
 //! | `cluster_state`, `status`, `compare`, `groups`, `wait` | inspect a running cluster |
 //! | `members`, `change` | change the members and the leader |
 //! | `upgrade` | show and finalize an upgrade |
@@ -32,6 +33,7 @@ mod credentials;
 mod exit_code;
 mod failure;
 mod groups;
+mod in_service;
 #[doc(hidden)]
 pub mod internal;
 mod members;

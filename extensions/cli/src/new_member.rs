@@ -10,8 +10,9 @@ use quorate::internal::{check_initial_member, program_name};
 use quorate::offline::{NewMember, check_empty};
 use serde_json::{Value, json};
 use storage_file::StoppedLog;
+use storage_file::internal::shell_word;
 
-use crate::options::{Options, node_id};
+use crate::options::{Options, ServiceKind, node_id};
 use crate::text::printable_lines;
 
 /// The new cluster, and the member of it whose directory is created.
@@ -114,20 +115,14 @@ pub(crate) fn done_text(
     engine: EngineKind,
     last: u64,
     state: Option<&Path>,
+    options: &Options,
 ) -> String {
     let name = &member.cluster.name;
     let directory = member.directory.display();
-    let state = state
-        .map(|state| format!(", the state directory {}", state.display()))
-        .unwrap_or_default();
-    let start = format!(
-        "give the service the cluster name {name}, the node ID {}, the initial members {}, the engine {}{state} and the log directory \
-         {directory}.",
-        member.node,
-        list(&member.cluster.members),
-        engine.name
-    );
-    let join = format!("give the service the cluster name {name}, and let it join.");
+    let (start, join) = match options.service {
+        Some(service) => serve_commands(member, service),
+        None => settings_to_give(member, engine, state),
+    };
     printable_lines(&format!(
         "Done: {directory} holds the log of node {} of cluster {name}, with every entry up to {last}.\n{}\n\
          `{} status` must then show a log up to entry {last} or later. If it shows less, the service has opened another directory.",
@@ -135,6 +130,46 @@ pub(crate) fn done_text(
         member.next_steps(engine, &start, &join),
         program_name()
     ))
+}
+
+/// Returns how to start `member`, and how to start a further member, for an unknown service.
+fn settings_to_give(
+    member: &NewMember,
+    engine: EngineKind,
+    state: Option<&Path>,
+) -> (String, String) {
+    let name = &member.cluster.name;
+    let state = state
+        .map(|state| format!(", the state directory {}", state.display()))
+        .unwrap_or_default();
+    let start = format!(
+        "give the service the cluster name {name}, the node ID {}, the initial members {}, the engine {}{state} and the log directory \
+         {}.",
+        member.node,
+        list(&member.cluster.members),
+        engine.name,
+        member.directory.display()
+    );
+    let join = format!("give the service the cluster name {name}, and let it join.");
+    (start, join)
+}
+
+/// Returns the commands of this program that start `member`, and a further member. Only the
+/// operator knows the new addresses.
+fn serve_commands(member: &NewMember, service: ServiceKind) -> (String, String) {
+    let program = program_name();
+    let data = shell_word(&service.data_directory(&member.directory).to_string_lossy());
+    let name = shell_word(&member.cluster.name);
+    let members = member.cluster.members.iter();
+    let peers: Vec<_> = members.map(|id| format!("{id}=HOST:PORT")).collect();
+    let cluster = format!("--cluster {name} --peer {}", peers.join(","));
+    let start = format!(
+        "{program} serve --id {} --data {data} {cluster}",
+        member.node
+    );
+    let join =
+        format!("{program} serve --id ID --data EMPTY-DIRECTORY {cluster} --peer-listen HOST:PORT");
+    (start, join)
 }
 
 /// Returns the JSON object that reports a new member.

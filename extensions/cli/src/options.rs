@@ -2,6 +2,8 @@
 //!
 //! A *group* is one of several logs in a process, which is called a *host*.
 
+use std::path::{Path, PathBuf};
+
 use clap::Args;
 use program::{address, name};
 use quorate::NodeId;
@@ -15,7 +17,7 @@ use crate::credentials::Credentials;
 /// The options that apply to every command: the cluster, the credentials and the form of the
 /// output.
 #[derive(Args, Debug)]
-pub(crate) struct Options {
+pub struct Options {
     /// The client ports of some nodes, separated by commas. A single reachable node is enough
     #[arg(
         short,
@@ -52,11 +54,65 @@ pub(crate) struct Options {
     /// would stop the cluster
     #[arg(short, long, global = true)]
     pub(crate) yes: bool,
+    /// The service that offers the command, or `None` in the program `quorate`.
+    #[arg(skip)]
+    pub(crate) service: Option<ServiceKind>,
+}
+
+/// The layout of the data directory of a service that is built on `quorate-service`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ServiceKind {
+    /// The data directory holds the log.
+    InMemory,
+    /// The data directory has the subdirectories `log` and `state`.
+    OnDisk,
+}
+
+/// The subdirectory for the log of a state on disk.
+const LOG: &str = "log";
+
+impl ServiceKind {
+    /// Returns the directory of the log in the data directory `data`.
+    pub(crate) fn log_directory(self, data: &Path) -> PathBuf {
+        match self {
+            Self::InMemory => data.to_owned(),
+            Self::OnDisk => data.join(LOG),
+        }
+    }
+
+    /// Returns the data directory that has its log in `log`.
+    pub(crate) fn data_directory(self, log: &Path) -> &Path {
+        match log.parent() {
+            Some(data) if self == Self::OnDisk && log.ends_with(LOG) => data,
+            _ => log,
+        }
+    }
 }
 
 impl Options {
+    /// Returns whether `--json` was given.
+    pub const fn is_json(&self) -> bool {
+        self.json
+    }
+
+    /// Returns the value of `--cluster`, which is empty for any cluster.
+    pub fn cluster(&self) -> &str {
+        &self.cluster
+    }
+
+    /// Loads the secret and the certificates from their files.
+    pub fn read_credentials(&self) -> Result<ClientCredentials, program::Explanation> {
+        self.credentials.read()
+    }
+
+    /// Returns the directory of the log of a new member with the data directory `data`.
+    pub(crate) fn log_directory(&self, data: &Path) -> PathBuf {
+        let service = self.service.unwrap_or(ServiceKind::InMemory);
+        service.log_directory(data)
+    }
+
     /// Returns the endpoints. Fails if there is no endpoint.
-    pub(crate) fn endpoints(&self) -> Result<Vec<&str>, program::Explanation> {
+    pub fn endpoints(&self) -> Result<Vec<&str>, program::Explanation> {
         let endpoints = self
             .endpoints
             .iter()
@@ -71,7 +127,7 @@ impl Options {
     }
 
     /// Returns a client for the selected group on `endpoints`.
-    pub(crate) fn admin(&self, endpoints: &[&str], credentials: &ClientCredentials) -> AdminClient {
+    pub fn admin(&self, endpoints: &[&str], credentials: &ClientCredentials) -> AdminClient {
         AdminClient::with_credentials(
             self.cluster.clone(),
             endpoints.iter().copied(),

@@ -70,7 +70,7 @@ pub(crate) async fn run(settings: &Settings, options: &Options) -> Result<(), Fa
         return print_nothing_done(&description, &remedy, json, options);
     };
     check_not_of_etcd(&survivor, None)?;
-    let (log, state) = settings.layout(&survivor, into)?;
+    let (log, state) = settings.layout(&survivor, into, options)?;
     let engine = survivor.engine();
     let last = survivor.log().last().0;
     let member = settings
@@ -83,7 +83,7 @@ pub(crate) async fn run(settings: &Settings, options: &Options) -> Result<(), Fa
     recovered.map_err(Explanation::from)?;
     let state = state.as_ref().map(|(_, to)| to.as_path());
     json["new"] = new_member::done_json(&member, engine, state);
-    let text = description + &new_member::done_text(&member, engine, last, state);
+    let text = description + &new_member::done_text(&member, engine, last, state, options);
     print(&if options.json {
         format!("{json}\n")
     } else {
@@ -130,7 +130,7 @@ async fn recover_until(
     survivor
         .check_acceptance(accepted)
         .map_err(Explanation::from)?;
-    let (log, state) = settings.layout(&survivor, destination)?;
+    let (log, state) = settings.layout(&survivor, destination, options)?;
     // A log that holds the whole state can also reach the positions that the database has passed.
     let copied = state.as_ref().filter(|_| survivor.log().needs_database());
     let past = PastState {
@@ -259,18 +259,24 @@ type StateDirectories = (PathBuf, PathBuf);
 
 impl Settings {
     /// Returns the directory of the new log, and the directories of a state on disk. `into` gets
-    /// the layout of the survivor's directory.
+    /// the layout of the service, or else that of the survivor's directory.
     fn layout(
         &self,
         survivor: &Survivor,
         into: &Path,
+        options: &Options,
     ) -> Result<(PathBuf, Option<StateDirectories>), Explanation> {
-        let log = match survivor.directory().file_name() {
+        let log = match (options.service, survivor.directory().file_name()) {
+            (Some(service), _) => service.log_directory(into),
             // The survivor's log is in a subdirectory of its data directory.
-            Some(name) if survivor.directory() != self.directory => into.join(name),
+            (None, Some(name)) if survivor.directory() != self.directory => into.join(name),
             _ => into.to_owned(),
         };
-        let usual_state = self.directory.join(STATE);
+        let data = match options.service {
+            Some(service) => service.data_directory(survivor.directory()),
+            None => &self.directory,
+        };
+        let usual_state = data.join(STATE);
         let is_group = survivor.group().is_some_and(|group| group != GroupId::ZERO);
         let has_usual_state = !is_group && DatabaseCopy::holds_database(&usual_state);
         let state = match (&self.state, &self.state_into) {
@@ -283,10 +289,12 @@ impl Settings {
                 "{} holds only the log of a state on disk",
                 survivor.directory().display()
             );
-            return Err(Explanation::new(cause).with_remedy(
-                "name the directory that contains both log and state, or the state directories with --state \
-                 and --state-into",
-            ));
+            let remedy = "name the directory that contains both log and state";
+            let flags = match options.service {
+                Some(_) => "",
+                None => ", or the state directories with --state and --state-into",
+            };
+            return Err(Explanation::new(cause).with_remedy(format!("{remedy}{flags}")));
         }
         Ok((log, state))
     }

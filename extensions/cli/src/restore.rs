@@ -131,9 +131,10 @@ pub(crate) async fn from_history(
         }
         (None, Some(into)) => {
             let engine = settings.engine_or(&info.engine)?;
+            let log = options.log_directory(into);
             let member = settings
                 .new
-                .member(into, NodeId(1), engine, base.membership())?;
+                .member(&log, NodeId(1), engine, base.membership())?;
             past.into_cluster(&member, engine).await
         }
         (None, None) => Err("name the new directory with --into".to_owned().into()),
@@ -158,16 +159,18 @@ pub(crate) async fn into_directory(
         .check_until(settings.until.unwrap_or_default())
         .map_err(Explanation::from)?;
     let engine = settings.engine_or(&described.engine)?;
+    let log = options.log_directory(into);
     let member = settings
         .new
-        .member(into, NodeId(1), engine, &described.membership)?;
+        .member(&log, NodeId(1), engine, &described.membership)?;
     let info = source.restore_unchecked(engine, &member).await?;
     let text = if options.json {
         let mut json = backup::json(&info, file);
         json["new"] = new_member::done_json(&member, engine, None);
         format!("{json}\n")
     } else {
-        backup::text(&info, file) + &new_member::done_text(&member, engine, info.index.0, None)
+        backup::text(&info, file)
+            + &new_member::done_text(&member, engine, info.index.0, None, options)
     };
     print(&text).map_err(Failure::after_change)
 }

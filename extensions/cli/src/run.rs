@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::CommandFactory;
+use clap_complete::Shell;
 use quorate::internal::program_name;
 use serde_json::json;
 
@@ -59,6 +60,14 @@ pub async fn parse_and_run(words: Vec<OsString>) -> ExitCode {
 /// install signal handlers, and ends the process if the reader of standard output has closed the
 /// pipe.
 pub async fn run(command_line: &CommandLine) -> ExitCode {
+    run_within(command_line, CommandLine::command).await
+}
+
+/// Executes a command like [`run`]. `root` returns the definition of the whole program.
+pub(crate) async fn run_within(
+    command_line: &CommandLine,
+    root: impl FnOnce() -> clap::Command,
+) -> ExitCode {
     let CommandLine { options, command } = command_line;
     if let Command::Log(command) = command {
         if options.json {
@@ -66,7 +75,7 @@ pub async fn run(command_line: &CommandLine) -> ExitCode {
         }
         return command.run(&format!("{} log", program_name()));
     }
-    match execute(command, options).await {
+    match execute(command, options, root).await {
         Ok(exit_code) => exit_code,
         Err(failure) => {
             failure.report(options.json);
@@ -76,18 +85,13 @@ pub async fn run(command_line: &CommandLine) -> ExitCode {
 }
 
 /// Executes every command except `log`.
-async fn execute(command: &Command, options: &Options) -> Result<ExitCode, Failure> {
+async fn execute(
+    command: &Command,
+    options: &Options,
+    root: impl FnOnce() -> clap::Command,
+) -> Result<ExitCode, Failure> {
     match command {
-        Command::Completions { shell } => {
-            let mut completions = Vec::new();
-            clap_complete::generate(
-                *shell,
-                &mut CommandLine::command(),
-                "quorate",
-                &mut completions,
-            );
-            print(&String::from_utf8_lossy(&completions))?;
-        }
+        Command::Completions { shell } => print_completions(*shell, root())?,
         Command::Backup {
             file, check: true, ..
         } => backup::check(file, options).await?,
@@ -107,6 +111,12 @@ async fn execute(command: &Command, options: &Options) -> Result<ExitCode, Failu
         _ => return execute_on_cluster(command, options).await,
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn print_completions(shell: Shell, mut root: clap::Command) -> Result<(), String> {
+    let mut completions = Vec::new();
+    clap_complete::generate(shell, &mut root, program_name(), &mut completions);
+    print(&String::from_utf8_lossy(&completions))
 }
 
 /// Executes a command that connects to nodes.

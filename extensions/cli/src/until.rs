@@ -55,7 +55,13 @@ impl<H: History + 'static> PastState<'_, H> {
         offline::restore_until_deferred(history, until, engine, member, self.database.as_ref())
             .await
             .map_err(Explanation::from)?;
-        let text = new_member::done_text(member, engine, self.loss.last_kept().0, self.state);
+        let text = new_member::done_text(
+            member,
+            engine,
+            self.loss.last_kept().0,
+            self.state,
+            self.options,
+        );
         let new = new_member::done_json(member, engine, self.state);
         print_done(&text, self.json, new, self.options)
     }
