@@ -2,6 +2,8 @@
 
 #![cfg(feature = "__engine")]
 
+#[cfg(feature = "program")]
+mod commands;
 mod servable;
 mod state;
 

@@ -1,0 +1,114 @@
+//! [`Entries`]: reads the log of a stopped member, of an archive, or of a running member.
+
+use std::path::Path;
+use std::thread::sleep;
+use std::time::Duration;
+
+use program::{Explain, Explanation};
+use quorate::StartError;
+use quorate::internal::{EntryReader, open_entries, select_replay};
+use quorate::machine::{Index, LogTime};
+use quorate::offline::{History, HistoryError, Until};
+use quorate::storage::{Entry, StorageError};
+use quorate_cli::internal::Options;
+use tokio::runtime::Runtime;
+
+/// Interval of the reads while a running member has no further entry.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A blocking reader of consecutive entries.
+pub(super) struct Entries<'a> {
+    source: Source<'a>,
+    /// The next entry to read.
+    pub(super) next: Index,
+    /// The log time before the first entry, if it is known.
+    pub(super) time_before: Option<LogTime>,
+    /// The last entry to read, or `None` to wait for further entries.
+    last: Option<Index>,
+}
+
+enum Source<'a> {
+    Stored(Box<dyn History>),
+    Running(EntryReader, &'a Runtime),
+}
+
+impl<'a> Entries<'a> {
+    /// Opens the directory of a stopped member or of an archive.
+    pub(super) fn stored(
+        path: &Path,
+        from: Option<Until>,
+        until: Option<Until>,
+    ) -> Result<Self, Explanation> {
+        let opened = open_entries(&select_replay(path, from, until));
+        let stored = opened.map_err(|error| match error {
+            HistoryError::Log(StartError::Storage(StorageError::Locked { .. })) => error
+                .explain()
+                .with_remedy("for a running member, leave out the directory, and use --endpoint"),
+            error => error.explain(),
+        })?;
+        Ok(Self {
+            next: stored.first,
+            time_before: stored.time_before,
+            last: Some(stored.history.info().last),
+            source: Source::Stored(stored.history),
+        })
+    }
+
+    /// Connects to the first member of `--endpoint` that responds.
+    pub(super) fn running(
+        runtime: &'a Runtime,
+        options: &Options,
+        follows: bool,
+    ) -> Result<Self, Explanation> {
+        let admin = options.admin(&options.endpoints()?, &options.read_credentials()?);
+        let mut reader = EntryReader::new(admin);
+        let (first, applied) = runtime.block_on(reader.bounds())?;
+        Ok(Self {
+            source: Source::Running(reader, runtime),
+            next: first,
+            time_before: None,
+            last: (!follows).then_some(applied),
+        })
+    }
+
+    /// Returns whether the source knows that the entry `index` is committed.
+    pub(super) fn is_committed(&self, index: Index) -> bool {
+        match &self.source {
+            Source::Stored(history) => index <= history.info().committed,
+            Source::Running(..) => true,
+        }
+    }
+
+    /// Returns the next entries, or no entries at the end.
+    pub(super) fn read(&mut self) -> Result<Vec<Entry>, Explanation> {
+        if self.last.is_some_and(|last| self.next > last) {
+            return Ok(Vec::new());
+        }
+        let entries = match &mut self.source {
+            Source::Stored(history) => history.entries(self.next)?,
+            Source::Running(reader, runtime) => wait_for_entries(reader, runtime, self.next)?,
+        };
+        self.next = entries.last().map_or(self.next, |last| last.index.next());
+        Ok(entries)
+    }
+}
+
+fn wait_for_entries(
+    reader: &mut EntryReader,
+    runtime: &Runtime,
+    first: Index,
+) -> Result<Vec<Entry>, Explanation> {
+    loop {
+        let read = runtime.block_on(reader.read(first)).map_err(|causes| {
+            Explanation::new(causes).with_remedy(format!("continue later with --from {first}"))
+        })?;
+        let Some(entries) = read else {
+            let cause = format!("the member has compacted entry {first} before it was read");
+            return Err(Explanation::new(cause).with_remedy("try again, or list an archive"));
+        };
+        if !entries.is_empty() {
+            return Ok(entries);
+        }
+        sleep(POLL_INTERVAL);
+    }
+}

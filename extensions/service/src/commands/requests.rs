@@ -1,0 +1,187 @@
+//! The commands `call` and `query`, which send JSON values to a running cluster.
+
+use std::fmt::Debug;
+use std::io::{self, BufRead, IsTerminal};
+use std::time::Duration;
+
+use clap::{ArgMatches, Args};
+use program::{Explain, Explanation, duration, print_error};
+use quorate::client::Remote;
+use quorate::config::ClientConfig;
+use quorate::internal::program_name;
+use quorate::machine::SerdePayload;
+use quorate::{Client, Error, Queryable, ReadLevel};
+use quorate_cli::internal::Options;
+use tokio::runtime::Runtime;
+use tokio::time::timeout;
+
+use crate::commands::exit::{Code, Exit};
+use crate::commands::json;
+use crate::commands::output::Output;
+use crate::commands::setup::flags;
+use crate::servable::Servable;
+
+/// Time to wait for the end of the session, which otherwise expires.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+#[derive(Args)]
+pub(super) struct CallFlags {
+    /// The command. A string or a variant without fields needs no quotes. By default, and with -,
+    /// each line of standard input is a command
+    #[arg(value_name = "JSON", allow_negative_numbers = true)]
+    command: Option<String>,
+    /// The time after which a command fails, including its retries; 30s by default
+    #[arg(long, value_name = "DURATION", value_parser = duration::seconds)]
+    timeout: Option<Duration>,
+}
+
+#[derive(Args)]
+pub(super) struct QueryFlags {
+    /// The query; null by default. A string or a variant without fields needs no quotes
+    #[arg(value_name = "JSON", allow_negative_numbers = true)]
+    query: Option<String>,
+    /// The consistency of the answer: linearizable, lease, or stale:DURATION, such as stale:5s
+    #[arg(long, default_value = "linearizable", value_parser = level)]
+    level: ReadLevel,
+    /// The time after which the query fails, including its retries; 30s by default
+    #[arg(long, value_name = "DURATION", value_parser = duration::seconds)]
+    timeout: Option<Duration>,
+}
+
+fn level(text: &str) -> Result<ReadLevel, String> {
+    let text = text.trim().to_ascii_lowercase();
+    match (text.as_str(), text.split_once([':', '='])) {
+        ("linearizable", _) => Ok(ReadLevel::Linearizable),
+        ("lease", _) => Ok(ReadLevel::Lease),
+        (_, Some(("stale", lag))) => Ok(ReadLevel::Stale {
+            max_lag: duration::seconds(lag)?,
+        }),
+        _ => {
+            Err("write linearizable, lease, or stale with a duration, such as stale:5s".to_owned())
+        }
+    }
+}
+
+/// Runs `call`.
+pub(super) fn call<S: Servable>(runtime: &Runtime, matches: &ArgMatches) -> Result<(), Exit> {
+    let CallFlags {
+        command,
+        timeout: request_timeout,
+    } = flags(matches)?;
+    let client = runtime.block_on(async { connect::<S>(matches, request_timeout) })?;
+    let result = for_each_command(command.as_deref(), &mut |text| {
+        let command = json::parse("command", text)?;
+        match runtime.block_on(client.execute(&command)) {
+            Ok(response) => Ok(encode_response(&response)),
+            Err(error) => Err(of_command(&error, client.why_no_leader())),
+        }
+    });
+    let _ = runtime.block_on(async { timeout(CLOSE_TIMEOUT, client.close()).await });
+    result
+}
+
+/// Runs `query`.
+pub(super) fn query<S: Servable>(runtime: &Runtime, matches: &ArgMatches) -> Result<(), Exit> {
+    let flags: QueryFlags = flags(matches)?;
+    let query = json::parse_query(flags.query.as_deref())?;
+    let client = runtime.block_on(async { connect::<S>(matches, flags.timeout) })?;
+    let answer = runtime
+        .block_on(client.query_at(flags.level, &query))
+        .map_err(|error| explain(&error, client.why_no_leader()).without_outcome())?;
+    let answer = json::encode_answer(&answer)?;
+    Output::read_only(|output| Ok(output.line(&answer)?))
+}
+
+fn connect<S: Queryable>(
+    matches: &ArgMatches,
+    timeout: Option<Duration>,
+) -> Result<Client<S>, Exit> {
+    let options: Options = flags(matches)?;
+    let mut config = ClientConfig::default();
+    if let Some(timeout) = timeout {
+        config = config.request_timeout(timeout);
+    }
+    let endpoints = options.endpoints()?;
+    let credentials = options.read_credentials()?;
+    let members = (1_u64..).zip(endpoints);
+    let members = Remote::members_with_credentials(options.cluster(), members, credentials);
+    Ok(Client::with_config(members, config))
+}
+
+/// Applies the command in a text, and returns its response as JSON.
+type Apply<'a> = dyn FnMut(&str) -> Result<String, Exit> + 'a;
+
+/// Applies `argument`, or else the lines of standard input in their order, and prints the responses.
+/// Stops at the first failure.
+fn for_each_command(argument: Option<&str>, apply: &mut Apply<'_>) -> Result<(), Exit> {
+    let mut output = Output::new();
+    let mut apply_and_print = |text: &str| {
+        let response = apply(text)?;
+        let printed = output.line(&response).and_then(|()| output.flush());
+        printed.map_err(|error| {
+            let cause =
+                format!("the command was applied, but its response cannot be printed: {error}");
+            Exit::new(Code::OutcomeUnknown, cause)
+        })
+    };
+    if let Some(text) = argument.filter(|text| text.trim() != "-") {
+        return apply_and_print(text);
+    }
+    if io::stdin().is_terminal() {
+        eprintln!("Type one command on each line, as JSON. Ctrl-D ends the input.");
+    }
+    let mut has_applied = false;
+    for (number, line) in (1_u64..).zip(io::stdin().lock().lines()) {
+        let result = match line {
+            Ok(line) if json::trim(&line).is_empty() => continue,
+            Ok(line) => apply_and_print(&line),
+            Err(error) => Err(Exit::new(
+                Code::Invalid,
+                Explanation::new(error).with_remedy("give text in UTF-8"),
+            )),
+        };
+        result.map_err(|exit| at_line(exit, number, has_applied))?;
+        has_applied = true;
+    }
+    Ok(())
+}
+
+/// Adds to `exit` the number of its line, and whether earlier lines were applied.
+fn at_line(mut exit: Exit, number: u64, has_applied: bool) -> Exit {
+    let mut context = format!("line {number} of the input");
+    if has_applied {
+        context += ", whose earlier lines were applied";
+        if exit.code != Code::OutcomeUnknown {
+            exit.code = Code::PartlyApplied;
+        }
+    }
+    Exit::new(exit.code, exit.explanation.with_context(context))
+}
+
+/// Returns `response` as JSON, or else its `Debug` output as a JSON string. A failure would invite a
+/// repetition of the command.
+fn encode_response<R: SerdePayload + Debug>(response: &R) -> String {
+    json::encode(response).unwrap_or_else(|error| {
+        let warning = format!(
+            "warning: the command was applied; its response is printed as a string, because JSON cannot represent it: {error}"
+        );
+        print_error(program_name(), &Explanation::new(warning));
+        json::string(format!("{response:?}"))
+    })
+}
+
+fn of_command(error: &Error, why_no_leader: Option<String>) -> Exit {
+    let code = if error.may_have_happened() {
+        Code::OutcomeUnknown
+    } else {
+        Code::Failed
+    };
+    Exit::new(code, explain(error, why_no_leader))
+}
+
+fn explain(error: &Error, why_no_leader: Option<String>) -> Explanation {
+    match (error, why_no_leader) {
+        (Error::NoLeader { .. }, Some(reason)) => error.explain().with_remedy(reason),
+        _ => error.explain(),
+    }
+}

@@ -1,0 +1,155 @@
+//! `log`, `replay` and `rehearse`.
+
+use std::fs;
+use std::io::{BufRead, BufReader};
+
+use bytes::Bytes;
+use quorate::NodeConfig;
+use quorate::client::{ClientReply, ClientRequest, Endpoint, InProcess};
+use quorate::engine::{DefaultEngine, Engine};
+use quorate::machine::Payload;
+use quorate::runtime::SessionAnswer;
+use quorate::storage::SessionOp;
+use serde_json::json;
+use tests::wait::eventually;
+
+use super::machines::{Command, Counter, in_memory, on_disk};
+use super::{Member, Shell};
+
+/// Sends the commands `Add(sequence)` in one session, each with its `acknowledged`.
+async fn send_in_session(member: &Member<Counter>, requests: &[(u64, u64)]) {
+    let endpoint = InProcess::new(member.node.clone());
+    let ask = |op, command| endpoint.ask(ClientRequest::Session { op, command });
+    let idle_max_ms = 3_600_000;
+    let opened = ask(SessionOp::Open { idle_max_ms }, Bytes::new()).await;
+    let Ok(ClientReply::Session(_, SessionAnswer::Opened(session))) = opened else {
+        panic!("{opened:?}");
+    };
+    for &(sequence, acknowledged) in requests {
+        let op = SessionOp::Command {
+            session,
+            sequence,
+            acknowledged,
+        };
+        let mut command = bytes::BytesMut::new();
+        Command::Add(sequence.try_into().unwrap())
+            .encode(&mut command)
+            .unwrap();
+        drop(ask(op, command.freeze()).await);
+    }
+}
+
+async fn log_omits_retries_as_replay_does<E: Engine>() {
+    let state = in_memory();
+    let mut shell = Shell::new(&state);
+    let config = NodeConfig::default();
+    let member = shell.serve_with::<E, _>(&state, "a", "data", config).await;
+    send_in_session(&member, &[(1, 0), (1, 0), (2, 0), (1, 0), (3, 3), (2, 0)]).await;
+    let note = Command::Note("a\nb".to_owned());
+    member.node.propose(note).await.unwrap();
+    let expected = [
+        json!({"Add": 1}),
+        json!({"Add": 2}),
+        json!({"Add": 3}),
+        json!({"Note": "a\nb"}),
+    ];
+    eventually("the log", async || {
+        shell.column("log", "command") == expected
+    })
+    .await;
+    let positions = shell.column("log", "position");
+    let [second, last] = [1, 3].map(|at| positions[at].as_str().unwrap());
+    let range = format!("--from {second} --until {last}");
+    assert_eq!(
+        shell.column(&format!("log {range}"), "command"),
+        expected[1..3]
+    );
+    shell.fails("log data", 1, "leave out the directory");
+
+    member.stop().await;
+    assert_eq!(shell.column("log data", "position"), positions);
+    assert_eq!(shell.column("replay data", "position"), positions);
+    let replayed = shell.ok(&format!("replay data {range} --query Total"));
+    let lines: Vec<_> = replayed.lines().collect();
+    assert!(lines[0].contains("Z Add(2) -> Total(3)"), "{replayed}");
+    assert_eq!(lines[2..], ["6"]);
+    shell.ok("log verify data");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn log_on_each_engine_omits_retries_as_replay_does() {
+    #[cfg(feature = "raft")]
+    log_omits_retries_as_replay_does::<quorate::Raft>().await;
+    #[cfg(feature = "multi-paxos")]
+    log_omits_retries_as_replay_does::<quorate::MultiPaxos>().await;
+    #[cfg(feature = "paxos")]
+    log_omits_retries_as_replay_does::<quorate::Paxos>().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn log_follows_member_and_lists_command_that_panics() {
+    let mut shell = Shell::new(&in_memory());
+    let member = shell.serve(&in_memory(), "a", "data").await;
+    let mut follower = shell.spawn("log --follow");
+    let mut lines = BufReader::new(follower.stdout.take().unwrap()).lines();
+    for amount in 1..=2 {
+        member.node.propose(Command::Add(amount)).await.unwrap();
+        let end = format!("Z Add({amount})");
+        assert!(lines.any(|line| line.unwrap().ends_with(&end)));
+    }
+    member.node.propose(Command::Panic).await.unwrap_err();
+    member.stop().await;
+    assert_eq!(follower.wait().unwrap().code(), Some(1));
+    assert_eq!(shell.column("log data", "command")[2..], ["Panic"]);
+    shell.fails("replay data", 1, "is Panic");
+    assert!(
+        shell
+            .ok("recover data")
+            .contains("counter recover data --until")
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn log_of_state_on_disk_reaches_before_checkpoint() {
+    let mut shell = Shell::new(&on_disk());
+    let member = shell.serve(&on_disk(), "a", "data").await;
+    shell.ok("call 1");
+    shell.ok("backup backup");
+    shell.ok("snapshot");
+    shell.ok("call 2");
+    member.stop().await;
+    assert_eq!(shell.column("log data", "command"), [1, 2]);
+    assert_eq!(shell.ok("replay data --query"), "3");
+    assert_eq!(
+        shell.column("replay backup --query null --scratch kept", "answer"),
+        [1]
+    );
+    shell.ok("rehearse backup --record responses");
+    shell.ok("rehearse backup --compare responses");
+    let count = |name| fs::read_dir(shell.path().join(name)).unwrap().count();
+    assert!(count("tmp") == 0 && count("kept") > 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn log_after_compaction_says_where_it_begins() {
+    let state = in_memory();
+    let mut shell = Shell::new(&state);
+    let config = NodeConfig::default().keep_bytes(0).keep_bytes_max(0);
+    let serving = shell.serve_with::<DefaultEngine, _>(&state, "a", "data", config);
+    let member = serving.await;
+    shell.ok(r#"call {"Add":1}"#);
+    shell.ok("snapshot");
+    shell.ok(r#"call {"Add":2}"#);
+    let expected = [json!({"Add": 2})];
+    eventually("the log", async || {
+        shell.column("log", "command") == expected
+    })
+    .await;
+    shell.fails("log --from 1", 1, "the log begins at");
+    member.stop().await;
+    let ran = shell.run("log data --from 1h~ago");
+    assert!(
+        ran.out.contains("Add(2)") && ran.err.contains("are missing"),
+        "{ran:?}"
+    );
+}

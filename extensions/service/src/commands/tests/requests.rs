@@ -1,0 +1,70 @@
+//! `call` and `query`.
+
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
+
+use super::Shell;
+use super::machines::{in_memory, on_disk};
+use crate::commands::json;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn call_and_query_accept_what_people_type() {
+    let mut shell = Shell::new(&in_memory());
+    let _member = shell.serve(&in_memory(), "a", "data").await;
+    assert_eq!(shell.ok(r#"call {"Add":~5}"#), r#"{"Total":5}"#);
+    for line in ["query Total", r#"query "Total" --level stale:5s"#] {
+        assert_eq!(shell.ok(line), "5");
+    }
+    shell.fails("call Ad", 2, "unknown variant `Ad`, expected one of `Add`");
+    shell.fails("call 5", 2, "expected one of `Add`");
+    shell.fails("call {Add:5}", 2, "counter: remedy: write JSON");
+    shell.fails("query", 2, "expected `Total`");
+    shell.fails("query Total --level stale", 2, "such as stale:5s");
+    assert!(shell.ok("status").contains("leader"));
+    assert!(shell.ok("completions bash").contains("rehearse"));
+
+    let _member = shell.serve(&on_disk(), "b", "other").await;
+    shell.program = "stored";
+    assert_eq!(shell.ok("call -7"), "-7");
+    assert_eq!(shell.ok("query"), "-7");
+    shell.fails("call seven", 2, "expected i64");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn call_exit_code_says_what_was_applied() {
+    let mut shell = Shell::new(&in_memory());
+    let _member = shell.serve(&in_memory(), "a", "data").await;
+    let ran = shell.run_with_input("call", "\u{feff}{\"Add\":1}\r\n\r\n{\"Add\":2}");
+    assert_eq!((ran.code, &*ran.out), (0, "{\"Total\":1}\n{\"Total\":3}\n"));
+    let ran = shell.run_with_input("call -", "{\"Add\":4}\nAd\n{\"Add\":8}\n");
+    assert!(ran.code == 5 && ran.err.contains("line 2 of"), "{ran:?}");
+    shell.fails(
+        r#"call {"Add":16} --cluster b --timeout 1s"#,
+        1,
+        "counter: ",
+    );
+    assert_eq!(shell.ok("query Total"), "7");
+
+    let ran = shell.run("call Pairs");
+    assert_eq!((ran.code, &*ran.out), (0, "\"Pairs({(1, 2): 3})\"\n"));
+    assert!(ran.err.contains("the command was applied"), "{ran:?}");
+    shell.fails("call Large --json", 4, r#""may_have_happened":true"#);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+    #[test]
+    fn parse_returns_encoded_value_and_never_panics(text: String, number: i64, word in "[a-z][a-z0-9 -]*[a-z]") {
+        prop_assert_eq!(&json::parse::<String>("", &json::string(&text)).unwrap(), &text);
+        prop_assert_eq!(json::parse::<i64>("", &format!(" {number}\r")).unwrap(), number);
+        prop_assert_eq!(json::parse::<String>("", &word).unwrap(), word);
+        drop(json::parse::<Vec<Option<u8>>>("", &text));
+    }
+}
+
+#[test]
+fn missing_or_empty_value_is_no_string() {
+    assert!(json::parse_query::<String>(None).is_err());
+    assert!(json::parse::<String>("command", "").is_err());
+}
