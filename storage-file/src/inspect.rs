@@ -145,7 +145,7 @@ impl Inspection {
             .map_err(StorageError::io("cannot open", path))?
             .flatten();
         if !names.any(|name| name.file_name().to_str().is_some_and(is_log_file)) {
-            return Err(quarantined(path).unwrap_or(NO_LOG));
+            return Err(NO_LOG);
         }
         let directory = ReadOnlyFolder::new(path.to_owned());
         let maybe_lock = directory
@@ -362,7 +362,7 @@ fn recover_read_only(
     progress: &mut dyn FnMut(u64),
 ) -> Result<ReadOnlyRecovery, ReadError> {
     if !validation::exists(directory)? {
-        return Err(NO_LOG.into());
+        return Err(quarantined(directory.path()).unwrap_or(NO_LOG).into());
     }
     let owner = identity::owner(directory)?;
     let copied = match copy_guard::check(directory, owner.store, false) {

@@ -9,7 +9,7 @@ use program::{Explain, Explanation, duration, print_error};
 use quorate::client::Remote;
 use quorate::config::ClientConfig;
 use quorate::internal::program_name;
-use quorate::machine::SerdePayload;
+use quorate::machine::{Index, SerdePayload};
 use quorate::{Client, Error, Queryable, ReadLevel};
 use quorate_cli::internal::Options;
 use tokio::runtime::Runtime;
@@ -40,13 +40,16 @@ pub(super) struct QueryFlags {
     /// The query; null by default. A string or a variant without fields needs no quotes
     #[arg(value_name = "JSON", allow_negative_numbers = true)]
     query: Option<String>,
-    /// The consistency of the answer: linearizable, lease, or stale:DURATION, such as stale:5s
+    /// The consistency of the answer: linearizable, lease, stale:DURATION or at-least:INDEX
     #[arg(long, default_value = "linearizable", value_parser = level)]
     level: ReadLevel,
     /// The time after which the query fails, including its retries; 30s by default
     #[arg(long, value_name = "DURATION", value_parser = duration::seconds)]
     timeout: Option<Duration>,
 }
+
+const LEVELS: &str =
+    "write linearizable, lease, or a level with its value, such as stale:5s or at-least:17";
 
 fn level(text: &str) -> Result<ReadLevel, String> {
     let text = text.trim().to_ascii_lowercase();
@@ -56,9 +59,11 @@ fn level(text: &str) -> Result<ReadLevel, String> {
         (_, Some(("stale", lag))) => Ok(ReadLevel::Stale {
             max_lag: duration::seconds(lag)?,
         }),
-        _ => {
-            Err("write linearizable, lease, or stale with a duration, such as stale:5s".to_owned())
-        }
+        (_, Some(("at-least", index))) => match index.trim().parse() {
+            Ok(index) => Ok(ReadLevel::AtLeast(Index(index))),
+            Err(_) => Err(LEVELS.to_owned()),
+        },
+        _ => Err(LEVELS.to_owned()),
     }
 }
 
@@ -68,7 +73,7 @@ pub(super) fn call<S: Servable>(runtime: &Runtime, matches: &ArgMatches) -> Resu
         command,
         timeout: request_timeout,
     } = flags(matches)?;
-    let client = runtime.block_on(async { connect::<S>(matches, request_timeout) })?;
+    let client = connect::<S>(runtime, matches, request_timeout)?;
     let result = for_each_command(command.as_deref(), &mut |text| {
         let command = json::parse("command", text)?;
         match runtime.block_on(client.execute(&command)) {
@@ -84,7 +89,7 @@ pub(super) fn call<S: Servable>(runtime: &Runtime, matches: &ArgMatches) -> Resu
 pub(super) fn query<S: Servable>(runtime: &Runtime, matches: &ArgMatches) -> Result<(), Exit> {
     let flags: QueryFlags = flags(matches)?;
     let query = json::parse_query(flags.query.as_deref())?;
-    let client = runtime.block_on(async { connect::<S>(matches, flags.timeout) })?;
+    let client = connect::<S>(runtime, matches, flags.timeout)?;
     let answer = runtime
         .block_on(client.query_at(flags.level, &query))
         .map_err(|error| explain(&error, client.why_no_leader()).without_outcome())?;
@@ -93,6 +98,7 @@ pub(super) fn query<S: Servable>(runtime: &Runtime, matches: &ArgMatches) -> Res
 }
 
 fn connect<S: Queryable>(
+    runtime: &Runtime,
     matches: &ArgMatches,
     timeout: Option<Duration>,
 ) -> Result<Client<S>, Exit> {
@@ -103,8 +109,14 @@ fn connect<S: Queryable>(
     }
     let endpoints = options.endpoints()?;
     let credentials = options.read_credentials()?;
+    let _context = runtime.enter();
+    let mut cluster = options.cluster().to_owned();
+    if cluster.is_empty() {
+        let health = runtime.block_on(options.admin(&endpoints, &credentials).health());
+        cluster = health.map_err(Explanation::from)?.cluster;
+    }
     let members = (1_u64..).zip(endpoints);
-    let members = Remote::members_with_credentials(options.cluster(), members, credentials);
+    let members = Remote::members_with_credentials(cluster, members, credentials);
     Ok(Client::with_config(members, config))
 }
 

@@ -1,7 +1,6 @@
 //! `log`, `replay` and `rehearse`.
 
 use std::fs;
-use std::io::{BufRead, BufReader};
 
 use bytes::Bytes;
 use quorate::NodeConfig;
@@ -11,6 +10,7 @@ use quorate::machine::Payload;
 use quorate::runtime::SessionAnswer;
 use quorate::storage::SessionOp;
 use serde_json::json;
+use tests::process::Process;
 use tests::wait::eventually;
 
 use super::machines::{Command, Counter, in_memory, on_disk};
@@ -90,16 +90,14 @@ async fn log_on_each_engine_omits_retries_as_replay_does() {
 async fn log_follows_member_and_lists_command_that_panics() {
     let mut shell = Shell::new(&in_memory());
     let member = shell.serve(&in_memory(), "a", "data").await;
-    let mut follower = shell.spawn("log --follow");
-    let mut lines = BufReader::new(follower.stdout.take().unwrap()).lines();
+    let follower = Process::start(&mut shell.command("log --follow"));
     for amount in 1..=2 {
         member.node.propose(Command::Add(amount)).await.unwrap();
-        let end = format!("Z Add({amount})");
-        assert!(lines.any(|line| line.unwrap().ends_with(&end)));
+        follower.wait_for_output(&format!("Z Add({amount})"));
     }
     member.node.propose(Command::Panic).await.unwrap_err();
     member.stop().await;
-    assert_eq!(follower.wait().unwrap().code(), Some(1));
+    assert_eq!(follower.wait().code(), Some(1));
     assert_eq!(shell.column("log data", "command")[2..], ["Panic"]);
     shell.fails("replay data", 1, "is Panic");
     assert!(
@@ -138,13 +136,15 @@ async fn log_after_compaction_says_where_it_begins() {
     let serving = shell.serve_with::<DefaultEngine, _>(&state, "a", "data", config);
     let member = serving.await;
     shell.ok(r#"call {"Add":1}"#);
+    // A node compacts its log in steps of many bytes.
+    for _ in 0..3 {
+        let note = Command::Note("x".repeat(100_000));
+        member.node.propose(note).await.unwrap();
+    }
     shell.ok("snapshot");
     shell.ok(r#"call {"Add":2}"#);
-    let expected = [json!({"Add": 2})];
-    eventually("the log", async || {
-        shell.column("log", "command") == expected
-    })
-    .await;
+    let is_compacted = |log: String| log.contains("Add(2)") && !log.contains("Add(1)");
+    eventually("the log", async || is_compacted(shell.ok("log"))).await;
     shell.fails("log --from 1", 1, "the log begins at");
     member.stop().await;
     let ran = shell.run("log data --from 1h~ago");

@@ -28,15 +28,16 @@ pub(super) enum Command {
     Panic,
     /// Responds with a value that JSON cannot represent.
     Pairs,
-    /// Responds with more than a session keeps.
-    Large,
+    /// Responds with a value that cannot be sent.
+    Secret,
 }
 
 #[derive(Serialize, Deserialize, Debug)]
 pub(super) enum Response {
     Total(i64),
     Pairs(BTreeMap<(u8, u8), u8>),
-    Large(String),
+    #[serde(skip)]
+    Secret,
 }
 
 #[derive(Serialize, Deserialize, Debug)]
@@ -54,7 +55,7 @@ impl StateMachine for Counter {
             Command::Note(_) => {}
             Command::Panic => panic!("a faulty command"),
             Command::Pairs => return Response::Pairs([((1, 2), 3)].into()),
-            Command::Large => return Response::Large("x".repeat(2 << 20)),
+            Command::Secret => return Response::Secret,
         }
         Response::Total(self.0)
     }

@@ -7,9 +7,10 @@ mod requests;
 
 use std::io::Write;
 use std::path::Path;
-use std::process::{self, Child, ExitCode, Stdio};
+use std::process::{self, ExitCode, Stdio};
 use std::{env, fs};
 
+use quorate::client::{ClientAccess, Permission};
 use quorate::config::ClientListenerConfig;
 use quorate::engine::{DefaultEngine, Engine};
 use quorate::{ClientListener, FileLog, Node, NodeConfig, Tcp};
@@ -117,18 +118,21 @@ impl Shell {
             .storage(FileLog::open(state.log_directory(&data)).unwrap())
             .transport(Tcp::bind(1, &[(1, "127.0.0.1:0")]).await.unwrap());
         let node = builder.start_async().await.unwrap();
-        let listener = ClientListenerConfig::default().open("127.0.0.1:0", node.clone());
+        let access = ClientAccess::default().anonymous(Permission::Administer);
+        let listener =
+            ClientListenerConfig::default().open_with_access("127.0.0.1:0", node.clone(), access);
         let listener = listener.await.unwrap();
         tests::wait::eventually("a cluster ID", async || node.cluster_id()).await;
         self.endpoint = Some(listener.local_addr().to_string());
         Member { node, listener }
     }
 
-    /// Starts the command `line`, whose words are separated by spaces. `~` is a space in a word.
-    fn spawn(&self, line: &str) -> Child {
+    /// Returns the command `line`, whose words are separated by spaces. `~` is a space in a word.
+    fn command(&self, line: &str) -> process::Command {
         let words = line.split(' ').map(|word| word.replace('~', " "));
         let words: Vec<_> = [self.program.to_owned()].into_iter().chain(words).collect();
-        process::Command::new(env::current_exe().unwrap())
+        let mut command = process::Command::new(env::current_exe().unwrap());
+        command
             .args([
                 "--exact",
                 "commands::tests::child_process_runs_its_command",
@@ -138,16 +142,18 @@ impl Shell {
             // Without a member, the empty list keeps a command from using the default endpoint.
             .env("QUORATE_ENDPOINTS", self.endpoint.as_deref().unwrap_or(","))
             .env("TMPDIR", self.path().join("tmp"))
-            .current_dir(self.path())
+            .current_dir(self.path());
+        command
+    }
+
+    fn run_with_input(&self, line: &str, input: &str) -> Ran {
+        let mut child = self
+            .command(line)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn()
-            .unwrap()
-    }
-
-    fn run_with_input(&self, line: &str, input: &str) -> Ran {
-        let mut child = self.spawn(line);
+            .unwrap();
         child
             .stdin
             .take()

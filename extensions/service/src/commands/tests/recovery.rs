@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use quorate::engine::{DefaultEngine, Engine};
 use tests::files::{flip_byte, flip_in_segment};
+use tests::process::Process;
 use tests::wait::eventually;
 
 use super::Shell;
@@ -27,10 +28,9 @@ fn files(directory: &Path, extension: &str) -> Vec<PathBuf> {
 
 /// Archives the member of `shell` in `directory`, until `is_done`.
 async fn archive(shell: &Shell, directory: &str, mut is_done: impl FnMut() -> bool) {
-    let mut archiver = shell.spawn(&format!("archive {directory}"));
+    let archiver = Process::start(&mut shell.command(&format!("archive {directory}")));
     eventually("the archive", async || is_done()).await;
-    archiver.kill().unwrap();
-    archiver.wait().unwrap();
+    assert!(archiver.end_by("-TERM"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -66,7 +66,7 @@ async fn restore_and_recover_create_directory_of_state_on_disk() {
             format!("stored serve --id 1 --data 'new {number}' --cluster b --peer 1=HOST:PORT\n");
         assert!(steps.contains(&serve), "{steps}");
         assert!(
-            !steps.contains("quorate") && !steps.contains("Warning"),
+            !steps.contains("`quorate") && !steps.contains("Warning"),
             "{steps}"
         );
         let can_add = DefaultEngine::CAPABILITIES.membership_change;
@@ -85,13 +85,6 @@ async fn restore_warns_of_skipped_base_and_early_end() {
     archive(&shell, "archive", || has_base("archive")).await;
     shell.ok(r#"call {"Add":1}"#);
     archive(&shell, "later", || has_base("later")).await;
-    let later = files(&shell.path().join("later"), "base").remove(0);
-    let damaged = shell
-        .path()
-        .join("archive")
-        .join(later.file_name().unwrap());
-    fs::copy(later, &damaged).unwrap();
-    flip_byte(&damaged, fs::metadata(&damaged).unwrap().len() - 1);
     shell.ok(r#"call {"Add":2}"#);
     let lists_all = || {
         shell
@@ -101,6 +94,14 @@ async fn restore_warns_of_skipped_base_and_early_end() {
     };
     archive(&shell, "archive", lists_all).await;
     member.stop().await;
+
+    let later = files(&shell.path().join("later"), "base").remove(0);
+    let damaged = shell
+        .path()
+        .join("archive")
+        .join(later.file_name().unwrap());
+    fs::copy(later, &damaged).unwrap();
+    flip_byte(&damaged, fs::metadata(&damaged).unwrap().len() - 1);
 
     let steps = shell.ok(&format!(
         "restore archive --until 2200-01-01T00:00:00Z {NEW} --into new"

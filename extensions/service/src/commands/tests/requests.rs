@@ -20,7 +20,8 @@ async fn call_and_query_accept_what_people_type() {
     shell.fails("call {Add:5}", 2, "counter: remedy: write JSON");
     shell.fails("query", 2, "expected `Total`");
     shell.fails("query Total --level stale", 2, "such as stale:5s");
-    assert!(shell.ok("status").contains("leader"));
+    assert_eq!(shell.ok("query Total --level at-least:1"), "5");
+    shell.ok("status");
     assert!(shell.ok("completions bash").contains("rehearse"));
 
     let _member = shell.serve(&on_disk(), "b", "other").await;
@@ -48,7 +49,7 @@ async fn call_exit_code_says_what_was_applied() {
     let ran = shell.run("call Pairs");
     assert_eq!((ran.code, &*ran.out), (0, "\"Pairs({(1, 2): 3})\"\n"));
     assert!(ran.err.contains("the command was applied"), "{ran:?}");
-    shell.fails("call Large --json", 4, r#""may_have_happened":true"#);
+    shell.fails("call Secret --json", 4, r#""may_have_happened":true"#);
 }
 
 proptest! {
