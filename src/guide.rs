@@ -9,7 +9,7 @@
 //! | Guides: many logs | [Groups](groups), [Partitions](partitions), [Transactions](transactions) |
 //! | Guides: extending | [Coordination](coordination), [Custom storage](custom_storage), [Custom transport](custom_transport), [Custom engine](custom_engine) |
 //! | Operations | [Deployment](deployment), [Membership](membership), [Discovery](discovery), [Health](health), [Monitoring](monitoring), [Troubleshooting](faq), [Rotation](rotation), [Upgrading](upgrading), [Backup and recovery](recovery), [Continuous archive](archive), [Replay](replay), [Scrub and repair](scrub), [Tuning](tuning), [quorate-etcd](etcd) |
-//! | Reference | [Guarantees](guarantees), [Configuration](configuration), [Storage errors](storage_errors), [Performance](performance), [Comparison](comparison), [Log format](log_format), [Wire format](wire_format) |
+//! | Reference | [Guarantees](guarantees), [Configuration](configuration), [The commands of a service](commands), [Storage errors](storage_errors), [Performance](performance), [Comparison](comparison), [Log format](log_format), [Wire format](wire_format) |
 
 /// Declares a module for each page, and appends the script that adapts the page's links to rustdoc.
 macro_rules! pages {
@@ -68,6 +68,7 @@ pages! {
     etcd "etcd",
     guarantees "guarantees",
     configuration "configuration",
+    commands "commands",
     storage_errors "storage-errors",
     performance "performance",
     comparison "comparison",
