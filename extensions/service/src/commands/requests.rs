@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use clap::{ArgMatches, Args};
 use program::{Explain, Explanation, duration, print_error};
-use quorate::client::Remote;
 use quorate::config::ClientConfig;
 use quorate::internal::program_name;
 use quorate::machine::{Index, SerdePayload};
@@ -110,14 +109,12 @@ fn connect<S: Queryable>(
     let endpoints = options.endpoints()?;
     let credentials = options.read_credentials()?;
     let _context = runtime.enter();
-    let mut cluster = options.cluster().to_owned();
-    if cluster.is_empty() {
-        let health = runtime.block_on(options.admin(&endpoints, &credentials).health());
-        cluster = health.map_err(Explanation::from)?.cluster;
-    }
-    let members = (1_u64..).zip(endpoints);
-    let members = Remote::members_with_credentials(cluster, members, credentials);
-    Ok(Client::with_config(members, config))
+    Ok(Client::connect(
+        options.cluster(),
+        endpoints,
+        credentials,
+        config,
+    ))
 }
 
 /// Applies the command in a text, and returns its response as JSON.
