@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use consensus_api::{ChangePosition, Entry, EntryKind, Index, LogTime, SessionId, SessionOp};
-use replica::internal::InternalRequest;
+use replica::internal::{InternalRequest, RequestHeader};
 
 /// Maximum number of sessions whose retries are recognized. The oldest session is forgotten first.
 const SESSIONS_MAX: usize = 1 << 17;
@@ -24,8 +24,8 @@ pub struct LoggedCommand {
 }
 
 /// Finds the commands in consecutive entries. It omits a command only if these entries prove that
-/// the applier skips the command. So it keeps a retry whose first attempt precedes the entries, and
-/// a command whose session has expired.
+/// the applier skips the command. So it keeps a retry whose first attempt precedes the entries, a
+/// command whose session has expired, and every attempt with an idempotency key.
 #[derive(Debug)]
 pub struct CommandFinder {
     time: LogTime,
@@ -66,7 +66,8 @@ impl CommandFinder {
         let mut commands = Vec::new();
         for (offset, mut bytes) in (0..).zip(entry.commands().map_while(Result::ok)) {
             if entry.kind == EntryKind::Commands
-                || SessionOp::decode(&mut bytes).is_ok_and(|op| self.may_apply(op, index))
+                || RequestHeader::decode(&mut bytes)
+                    .is_ok_and(|header| self.may_apply(header, index))
             {
                 commands.push(LoggedCommand {
                     position: ChangePosition { index, offset },
@@ -78,8 +79,12 @@ impl CommandFinder {
         commands
     }
 
-    /// Records `op` of the entry `index`. Returns whether it has a command that may be applied.
-    fn may_apply(&mut self, op: SessionOp, index: Index) -> bool {
+    /// Records a request of the entry `index`. Returns whether it has a command that may be applied.
+    fn may_apply(&mut self, header: RequestHeader, index: Index) -> bool {
+        // A full table may have refused the earlier attempts with the same idempotency key.
+        let RequestHeader::Session(op) = header else {
+            return header.has_command();
+        };
         match (InternalRequest::decode(op), op) {
             (Some(InternalRequest::Timer { seen, due }), _) => self.may_fire(seen, due, index),
             (
