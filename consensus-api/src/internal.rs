@@ -19,6 +19,7 @@ pub use crate::primitives::decimal::Decimal;
 pub use crate::primitives::display::{are_node_ids_hexadecimal, show_node_ids_in_hexadecimal};
 pub use crate::primitives::duration::parse_duration;
 pub use crate::primitives::identity::Lineage;
+pub use crate::program_name::{program_name, set_program_name};
 pub use crate::retry::backoff::{Backoff, BackoffUnit};
 pub use crate::retry::failures::{FailureKind, Failures, RetryError, RetrySafety};
 pub use crate::retry::policy::Retry;

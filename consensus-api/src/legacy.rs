@@ -8,6 +8,7 @@
 use std::fmt;
 
 use crate::StoreId;
+use crate::program_name::program_name;
 
 /// The meaning of the `cause` of an [`Error::Stopped`](crate::Error::Stopped).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -155,10 +156,12 @@ impl fmt::Display for CorruptionRemedy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Quarantine { store } => {
-                f.write_str(
-                    "to rejoin the cluster without this log, run `quorate log quarantine` on its \
+                let program = program_name();
+                write!(
+                    f,
+                    "to rejoin the cluster without this log, run `{program} log quarantine` on its \
                      directory (the recovery mode Quarantine); if no majority is left to readmit it, \
-                     keep the directory: `quorate log truncate` saves the data before the damage",
+                     keep the directory: `{program} log truncate` saves the data before the damage",
                 )?;
                 match store {
                     Some(store) => write!(f, "{STORE}{store})"),

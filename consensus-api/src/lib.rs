@@ -113,6 +113,7 @@ pub mod mutation;
 mod options;
 mod poison;
 mod primitives;
+mod program_name;
 pub mod quorum;
 pub mod record;
 mod retry;
@@ -129,9 +130,9 @@ pub use compat::{
 #[cfg(feature = "json")]
 pub use encoding::json::Json;
 pub use encoding::payload::{Payload, PayloadError, Raw};
-pub use encoding::serde_payload::SerdePayload;
 #[cfg(feature = "protobuf")]
 pub use encoding::protobuf::Protobuf;
+pub use encoding::serde_payload::SerdePayload;
 #[doc(hidden)] // for `snapshot_with_serde!`
 pub use encoding::serde_snapshot::OldState;
 pub use encoding::serde_snapshot::{SerdeForm, SerdeSnapshot};

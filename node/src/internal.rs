@@ -4,7 +4,6 @@ pub use replica::internal::{
     Activity, ArchiveReport, CauseWithRemedy, ForcibleRefusal, Incompatibility, UNIQUE_SESSION,
     WritePipeline, approximate, byte_size, caught, outline_of_engine, sentence,
 };
-pub use replica::internal::{program_name, set_program_name};
 
 pub use crate::archive::entry_file::EntryFile;
 pub use crate::archive::writer::{ArchiveEnd, ArchiveWriter, StagedBase};

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use consensus_api::NodeId;
-use node::internal::program_name;
+use consensus_api::internal::program_name;
 use node::{EngineKind, NewCluster};
 
 /// An initial member of a new cluster, and the directory for its log.

@@ -10,13 +10,12 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use consensus_api::health::{Condition, ProblemKind};
-use consensus_api::internal::Corruption;
 use consensus_api::internal::lock;
+use consensus_api::internal::{Corruption, program_name};
 use consensus_api::{GroupId, Index, Repair, StorageError};
 use rustix::io::Errno;
 
 use crate::format::operation::LogId;
-use crate::program_name::program_name;
 
 const IDENTITY_REMEDY: &str = "the node cannot restart without this file: overwrite it with the file `snapshots/IDENTITY` of the same \
                                data directory, and check the disk";

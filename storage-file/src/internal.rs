@@ -2,7 +2,6 @@
 
 pub use crate::format::stop_file::{recover_command, shell_word};
 pub use crate::legacy::DirectoryOfHost;
-pub use crate::program_name::{program_name, set_program_name};
 #[cfg(feature = "tool")]
 pub use crate::tool::repair::locate as locate_own_log;
 #[cfg(any(test, feature = "test-disks"))]

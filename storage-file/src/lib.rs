@@ -155,7 +155,6 @@ mod io_thread;
 mod legacy;
 mod log;
 mod owner;
-mod program_name;
 mod reader;
 mod recovery;
 mod scrub;

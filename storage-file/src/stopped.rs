@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::{fs, io};
 
+use consensus_api::internal::program_name;
 use consensus_api::{
     Batch, GroupId, Identity, LogStorage, NodeId, Recovered, SnapshotStorage, StopRecord,
     StorageError, WriteSeq,
@@ -20,7 +21,6 @@ use crate::format::segment;
 use crate::format::stop_file::{SUBDIRECTORY, StopFile};
 use crate::legacy::DirectoryOfHost;
 use crate::log::FileLog;
-use crate::program_name::program_name;
 use crate::reader::FileReader;
 use crate::snapshots::{FileSnapshots, SnapshotDirectory, directory_name};
 use crate::startup::{set_aside, validation};

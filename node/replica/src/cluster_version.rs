@@ -12,10 +12,10 @@ use std::fmt;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, TryGetError};
+use consensus_api::internal::program_name;
 use consensus_api::{Error, Failure, NodeId, wire};
 
 use crate::legacy::texts::Incompatibility;
-use crate::program_name::program_name;
 
 /// The level of quorate's own replicated behaviour in this build. A change of that behaviour must
 /// raise the level, and must depend on the agreed version

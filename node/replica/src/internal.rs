@@ -24,7 +24,6 @@ pub use crate::message::admin_request::without_stores;
 pub use crate::origin::SharedOrigin;
 pub use crate::origin::initial_state::Digesting;
 pub use crate::panics::{caught, message as panic_message};
-pub use crate::program_name::{program_name, set_program_name};
 pub use crate::replica::NODE_STOPPED;
 pub use crate::replica::apply::committed_entries::AppliedEntries;
 pub use crate::replica::log::write_pipeline::WritePipeline;

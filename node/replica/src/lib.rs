@@ -41,7 +41,6 @@ mod origin;
 mod panics;
 mod peer_support;
 mod placement_status;
-mod program_name;
 mod read_level;
 mod replica;
 mod reply;

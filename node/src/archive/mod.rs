@@ -22,9 +22,8 @@ pub(crate) mod writer;
 
 use std::path::{Path, PathBuf};
 
-use consensus_api::internal::Cancellation;
+use consensus_api::internal::{Cancellation, program_name};
 use consensus_api::{ClusterId, Entry, Index};
-use replica::internal::program_name;
 
 pub use self::survey::{ArchiveRange, ArchiveSurvey};
 use crate::archive::chain::Chain;

@@ -18,10 +18,10 @@ use std::sync::LazyLock;
 
 use bytes::{Buf, BufMut};
 use consensus_api::internal::mutation::mutated;
+use consensus_api::internal::program_name;
 use consensus_api::{StorageError, StoreId};
 
 use crate::disk::Folder;
-use crate::program_name::program_name;
 
 pub(crate) const FILE: &str = "PLACE";
 const FILE_NEW: &str = "PLACE.new";

@@ -7,12 +7,12 @@ use std::io;
 use std::sync::LazyLock;
 
 use bytes::{Buf, BufMut};
+use consensus_api::internal::program_name;
 use consensus_api::{Identity, NodeId, StorageError, StoreId};
 
 use crate::disk::Folder;
 use crate::error::{DamagedLog, ReadError};
 use crate::format::segment::{self, ASIDE, CHECKSUM_FIELD, checksum};
-use crate::program_name::program_name;
 
 pub(crate) const FILE: &str = "IDENTITY";
 

@@ -7,6 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
+use consensus_api::internal::program_name;
 use consensus_api::{
     ClusterName, EngineName, Identity, Incarnation, NodeId, StartError, StorageError, StoreId,
 };
@@ -19,7 +20,6 @@ use crate::error::{DamageKind, DamagedLog, ReadError};
 use crate::format::stop_file::shell_word;
 use crate::format::{copy_guard, identity};
 use crate::log::{FileLog, LOCK};
-use crate::program_name::program_name;
 use crate::startup::{set_aside, validation};
 use crate::stopped::{StoppedLog, no_log};
 use crate::{reader, recovery};

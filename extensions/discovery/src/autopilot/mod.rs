@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use consensus_api::NodeId;
 use consensus_api::health::{Condition, ProblemKind};
-use node::internal::program_name;
+use consensus_api::internal::program_name;
 
 use crate::datagram::JoinRequest;
 use crate::diagnosis::{OPEN_UDP, list};

@@ -9,12 +9,11 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use consensus_api::health::{Condition, ProblemKind};
-use consensus_api::internal::Text;
+use consensus_api::internal::{Text, program_name};
 use consensus_api::{LogTime, Time, Wire, wire};
 
 use crate::health::Problem;
 use crate::health::text::{approximate, truncate};
-use crate::program_name::program_name;
 
 /// Maximum number of archives that a member remembers.
 const ARCHIVES_MAX: usize = 8;

@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use consensus_api::health::{Condition, ProblemKind, Severity};
+use consensus_api::internal::program_name;
 use consensus_api::{Index, NodeId};
 
 use crate::health::links::{Pairs, attribute, broken_links, is_running, peers_of};
 use crate::health::text::{approximate, node_list};
 use crate::health::{Contact, Health, MemberHealth, MemberReport, Problem, problem};
-use crate::program_name::program_name;
 
 const CHECK_NETWORK: &str =
     "check the network and the firewalls between these machines, in both directions";

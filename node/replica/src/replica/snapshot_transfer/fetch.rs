@@ -10,11 +10,11 @@
 //! an entry that only advances log time, the timestamp that all nodes share.
 
 use consensus_api::health::{Condition, Findings, ProblemKind};
+use consensus_api::internal::program_name;
 use consensus_api::{Engine, Event, Index, NodeId, SnapshotMark, Time};
 
 use crate::legacy::reserved_sessions::time_tick;
 use crate::message::peer_message::PeerMessage;
-use crate::program_name::program_name;
 use crate::replica::Replica;
 use crate::replica::context::Context;
 use crate::replica::requests::proposals::InternalProposal;
