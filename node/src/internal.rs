@@ -9,15 +9,15 @@ pub use crate::archive::entry_file::EntryFile;
 pub use crate::archive::writer::{ArchiveEnd, ArchiveWriter, StagedBase};
 pub use crate::archive::{Archive, ArchiveRange, ArchiveSurvey};
 pub use crate::backup::Utc;
-pub use crate::backup::format::CheckedReader;
+pub use crate::backup::format::{CheckedReader, PARTITIONS_BACKUP_MAGIC};
 pub use crate::disk::usage::{StateFiles, UsageMonitor};
 pub use crate::handle::archive::{ArchiveSource, ArchiveTail, Continuation};
 pub use crate::handle::erased::{AnyNode, Erased};
 pub use crate::handle::log_position::LogPosition;
 pub use crate::handle::shared::INTERNAL_COMMAND;
 pub use crate::history::{
-    BackupHistory, Base, EntriesUntil, History, HistoryError, HistoryInfo, Loss, ParseUntilError,
-    Until, entries_until,
+    BackupHistory, Base, CommandFinder, EntriesUntil, History, HistoryError, HistoryInfo,
+    LoggedCommand, Loss, ParseUntilError, Until, entries_until,
 };
 pub use crate::host::group_transport::RegistrationError;
 pub use crate::metrics::exposition::{Exposition, Family};

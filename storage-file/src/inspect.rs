@@ -32,6 +32,7 @@ use crate::recovery::scan::{Scan, ScanError};
 use crate::recovery::{self, RecoveredLog};
 use crate::snapshots::{self, SnapshotDirectory};
 use crate::startup::validation;
+use crate::stopped::quarantined;
 
 /// A log that is open for read-only inspection.
 pub struct Inspection {
@@ -361,7 +362,7 @@ fn recover_read_only(
     progress: &mut dyn FnMut(u64),
 ) -> Result<ReadOnlyRecovery, ReadError> {
     if !validation::exists(directory)? {
-        return Err(NO_LOG.into());
+        return Err(quarantined(directory.path()).unwrap_or(NO_LOG).into());
     }
     let owner = identity::owner(directory)?;
     let copied = match copy_guard::check(directory, owner.store, false) {

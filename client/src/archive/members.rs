@@ -69,9 +69,9 @@ pub(super) struct Member {
 }
 
 impl Member {
-    fn new(client: MemberClient) -> Arc<Self> {
+    pub(super) const fn new(client: MemberClient) -> Self {
         let applied = AtomicU64::new(0);
-        Arc::new(Self { client, applied })
+        Self { client, applied }
     }
 
     /// Returns the member's state and its entries after `tail`. Fails unless the member belongs to
@@ -219,7 +219,7 @@ pub(super) struct Members {
 impl Members {
     pub(super) fn new(admin: AdminClient) -> Result<Self, ArchiverError> {
         let (given, tracker) = admin.into_members();
-        let all: Vec<_> = given.into_iter().map(Member::new).collect();
+        let all: Vec<_> = given.into_iter().map(Member::new).map(Arc::new).collect();
         if all.is_empty() {
             let problem = "the archiver knows no member; configure at least 1 address";
             return Err(ArchiverError::Refused(problem.to_owned()));
@@ -304,7 +304,7 @@ impl Members {
         for (node, remote) in &view.reached {
             let is_given = |given: &Arc<Member>| given.client.address() == remote.address();
             if !self.found.contains_key(node) && !self.all.iter().any(is_given) {
-                let member = Member::new(MemberClient::new(remote.untracked()));
+                let member = Arc::new(Member::new(MemberClient::new(remote.untracked())));
                 let reporter = self
                     .reporters
                     .spawn(member.clone().report(reporting.clone()));

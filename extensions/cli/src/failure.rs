@@ -2,20 +2,18 @@
 
 use program::{Explain, Explanation, print_error};
 use quorate::Error;
+use quorate::internal::program_name;
 use serde_json::json;
 
 use crate::text::printable;
 
-/// The name at the beginning of each line of a failure.
-const PROGRAM: &str = "quorate";
-
 /// The error of a command.
 #[derive(Debug)]
-pub(crate) struct Failure {
+pub struct Failure {
     /// The message. Its cause may have several lines, such as one for each endpoint.
-    pub(crate) explanation: Explanation,
+    pub explanation: Explanation,
     /// Whether the change may have been applied, wholly or in part. If false, nothing has changed.
-    pub(crate) may_have_happened: bool,
+    pub may_have_happened: bool,
 }
 
 impl Failure {
@@ -36,7 +34,7 @@ impl Failure {
     }
 
     /// Prints the failure to standard error, as a single line of JSON or as text.
-    pub(crate) fn report(&self, is_json: bool) {
+    pub fn report(&self, is_json: bool) {
         if is_json {
             let text = self.explanation.to_string();
             eprintln!(
@@ -50,9 +48,9 @@ impl Failure {
         let mut last = self.explanation.clone();
         last.cause = lines.pop().unwrap_or_default();
         for line in lines {
-            print_error(PROGRAM, &Explanation::from(line));
+            print_error(program_name(), &Explanation::from(line));
         }
-        print_error(PROGRAM, &last);
+        print_error(program_name(), &last);
     }
 }
 

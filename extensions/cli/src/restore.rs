@@ -69,13 +69,14 @@ pub(crate) async fn into_host(settings: &Settings, options: &Options) -> Result<
     let file = backup::open(&settings.file).await?;
     BackupInfo::read(file).await.map_err(Explanation::from)?;
     let history = BackupHistory::open(&settings.file).map_err(Explanation::from)?;
-    from_history(history, settings, options).await
+    from_history(history, |_| Vec::new(), settings, options).await
 }
 
 /// Prints what `--until` leaves out of `history`, and restores the rest with `--into` or
-/// `--replace-in-host`.
+/// `--replace-in-host`. `warn` returns the warnings about the source.
 pub(crate) async fn from_history(
     mut history: impl History + 'static,
+    warn: impl FnOnce(&Loss) -> Vec<String>,
     settings: &Settings,
     options: &Options,
 ) -> Result<(), Failure> {
@@ -93,15 +94,21 @@ pub(crate) async fn from_history(
     let until = settings.until.unwrap_or_default();
     let base = history.base(until).map_err(Explanation::from)?;
     let loss = Loss::of(&mut WithProgress::new(&mut history), until).map_err(Explanation::from)?;
+    let warnings = warn(&loss);
+    let mut description = loss.to_string();
+    for warning in &warnings {
+        description.extend(["\nWarning: ", warning]);
+    }
     let past = PastState {
         history,
-        description: loss.to_string(),
+        description,
         json: json!({
             "file": settings.file.display().to_string(),
             "cluster": info.cluster.as_str(),
             "engine": info.engine,
             "index": loss.last_kept().0,
             "loss": until::loss_json(&loss),
+            "warnings": warnings,
         }),
         loss,
         database: None,
@@ -124,9 +131,10 @@ pub(crate) async fn from_history(
         }
         (None, Some(into)) => {
             let engine = settings.engine_or(&info.engine)?;
+            let log = options.log_directory(into);
             let member = settings
                 .new
-                .member(into, NodeId(1), engine, base.membership())?;
+                .member(&log, NodeId(1), engine, base.membership())?;
             past.into_cluster(&member, engine).await
         }
         (None, None) => Err("name the new directory with --into".to_owned().into()),
@@ -151,16 +159,18 @@ pub(crate) async fn into_directory(
         .check_until(settings.until.unwrap_or_default())
         .map_err(Explanation::from)?;
     let engine = settings.engine_or(&described.engine)?;
+    let log = options.log_directory(into);
     let member = settings
         .new
-        .member(into, NodeId(1), engine, &described.membership)?;
+        .member(&log, NodeId(1), engine, &described.membership)?;
     let info = source.restore_unchecked(engine, &member).await?;
     let text = if options.json {
         let mut json = backup::json(&info, file);
         json["new"] = new_member::done_json(&member, engine, None);
         format!("{json}\n")
     } else {
-        backup::text(&info, file) + &new_member::done_text(&member, engine, info.index.0, None)
+        backup::text(&info, file)
+            + &new_member::done_text(&member, engine, info.index.0, None, options)
     };
     print(&text).map_err(Failure::after_change)
 }

@@ -12,6 +12,7 @@ use std::fmt;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, TryGetError};
+use consensus_api::internal::program_name;
 use consensus_api::{Error, Failure, NodeId, wire};
 
 use crate::legacy::texts::Incompatibility;
@@ -189,8 +190,9 @@ impl Upgrade {
         }
         if self.awaits_finalize {
             let reason = format!(
-                "{needs}, and version {} is agreed; upgrade all members, and then run `quorate upgrade finalize`",
-                self.agreed.machine
+                "{needs}, and version {} is agreed; upgrade all members, and then run `{} upgrade finalize`",
+                self.agreed.machine,
+                program_name()
             );
             return Some(Err(Error::Refused { reason }));
         }

@@ -22,7 +22,7 @@ pub(crate) mod writer;
 
 use std::path::{Path, PathBuf};
 
-use consensus_api::internal::Cancellation;
+use consensus_api::internal::{Cancellation, program_name};
 use consensus_api::{ClusterId, Entry, Index};
 
 pub use self::survey::{ArchiveRange, ArchiveSurvey};
@@ -69,8 +69,9 @@ impl Archive {
     }
 
     fn read(root: &Path) -> Result<Self, String> {
+        let program = program_name();
         let mut fault = format!(
-            "{} has no base of an archive; name the directory of `quorate archive`, and wait until its first base, or the copy, is complete. For the directory of a stopped member, use `quorate recover`",
+            "{} has no base of an archive; name the directory of `{program} archive`, and wait until its first base, or the copy, is complete. For the directory of a stopped member, use `{program} recover`",
             root.display()
         );
         let Some((layout, bases)) = Layout::find(root)? else {
@@ -98,6 +99,11 @@ impl Archive {
     /// Returns the ID of the archived cluster, or of the archived group of a host.
     pub const fn cluster_id(&self) -> ClusterId {
         self.layout.cluster
+    }
+
+    /// Returns the faults of the damaged bases that the last call of [`History::base`] has skipped.
+    pub fn skipped_bases(&self) -> impl Iterator<Item = &str> {
+        self.damaged.iter().map(|(_, fault)| fault.as_str())
     }
 
     /// Returns the ranges that can be restored. Trusts the names of the files, so it finds missing
@@ -142,8 +148,7 @@ impl Archive {
         let is_readable = |span: &Span| lost.is_none_or(|lost| !span.contains(lost));
         let survey = Surveyor::new(&self.layout, &bases).list(is_readable);
         let ranges = survey.map(|survey| survey.ranges).unwrap_or_default();
-        let faults = self.damaged.iter().map(|(_, fault)| fault.as_str());
-        let causes: Vec<&str> = faults.chain([cause.as_str()]).collect();
+        let causes: Vec<&str> = self.skipped_bases().chain([cause.as_str()]).collect();
         HistoryError::Unreachable {
             cause: causes.join("; "),
             ranges: ranges

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use bytes::{Buf, BufMut};
+use consensus_api::internal::program_name;
 use consensus_api::{ChangePosition, GroupId, Index, StopRecord, StoreId};
 
 const FILE: &str = "STOPPED";
@@ -69,11 +70,12 @@ impl StopFile<'_> {
 pub fn recover_command(directory: &Path, group: Option<GroupId>, until: ChangePosition) -> String {
     let group = group.map_or_else(String::new, |group| format!(" --group {}", group.0));
     let directory = shell_word(&directory.to_string_lossy());
-    format!("quorate{group} recover {directory} --until {until}")
+    let program = program_name();
+    format!("{program}{group} recover {directory} --until {until}")
 }
 
 /// Quotes `text` for a POSIX shell, if necessary.
-fn shell_word(text: &str) -> String {
+pub fn shell_word(text: &str) -> String {
     let is_plain = |sign: char| sign.is_alphanumeric() || "/._-+:@,".contains(sign);
     if text.chars().all(is_plain) {
         text.to_owned()

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use consensus_api::health::{Condition, ProblemKind};
-use consensus_api::internal::Text;
+use consensus_api::internal::{Text, program_name};
 use consensus_api::{LogTime, Time, Wire, wire};
 
 use crate::health::Problem;
@@ -137,7 +137,10 @@ impl Archives {
             let ArchiveReport { id, directory, .. } = &known.report;
             let lag = approximate(Duration::from_millis(known.lag_ms(now)));
             let cause = format!("the archive in {directory:?} may lack the writes of the last {lag}");
-            let remedy = "start its archiver, or read the archiver's output. If the archive is no longer wanted, run `quorate archive --forget`";
+            let remedy = format!(
+                "start its archiver, or read the archiver's output. If the archive is no longer wanted, run `{} archive --forget`",
+                program_name()
+            );
             let condition = Condition::warning(ProblemKind::ArchiveLag, cause, remedy);
             Problem::new(None, condition.subject(format!("{id:016x}")), wall)
         })

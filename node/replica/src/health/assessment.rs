@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use consensus_api::health::{Condition, ProblemKind, Severity};
+use consensus_api::internal::program_name;
 use consensus_api::{Index, NodeId};
 
 use crate::health::links::{Pairs, attribute, broken_links, is_running, peers_of};
@@ -269,9 +270,12 @@ fn no_leader(health: &Health, broken: &Pairs) -> Option<Condition> {
             voters.clone().count() - running.len(),
             voters.count()
         );
-        let remedy = "start the missing voters, or restore the network. If their disks are permanently lost, recover the cluster from a \
-                      surviving member with `quorate recover`, or restore a backup";
-        return error(&cause, remedy);
+        let remedy = format!(
+            "start the missing voters, or restore the network. If their disks are permanently lost, recover the cluster from a \
+             surviving member with `{} recover`, or restore a backup",
+            program_name()
+        );
+        return error(&cause, &remedy);
     }
     let reached = |node| {
         let cut = peers_of(broken, node);
