@@ -28,6 +28,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
+use program::signals::Termination;
 use program::{LogOptions, address, command_line, print_error};
 use quorate::client::Remote;
 use quorate::config::{ClientConfig, ClientListenerConfig};
@@ -35,8 +36,6 @@ use quorate::{
     ApplyContext, Client, FileLog, Node, Queryable, StateMachine, Tcp, snapshot_with_serde,
 };
 use serde::{Deserialize, Serialize};
-use tokio::signal::ctrl_c;
-use tokio::signal::unix::{SignalKind, signal};
 
 /// The name of the cluster. A member rejects peers, clients and data directories of a cluster with
 /// another name.
@@ -184,7 +183,7 @@ async fn run_member(
         return Err(format!("there is no member {id}; choose an ID from 1 to {count}").into());
     };
     let peers: Vec<(u64, String)> = (1..).zip(peers).collect();
-    let mut terminate = signal(SignalKind::terminate())?;
+    let mut termination = Termination::new()?;
 
     // The first start bootstraps the cluster with these members. A later start recovers the store
     // from the data directory. The features select the engine, Raft by default. A service should
@@ -207,15 +206,9 @@ async fn run_member(
         })?;
     println!("member {id} accepts clients on {endpoint}");
 
-    let stop = async {
-        tokio::select! {
-            _ = terminate.recv() => {}
-            _ = ctrl_c() => {}
-        }
-    };
     // After the signal, the node transfers leadership, finishes the requests in flight and closes
     // its log.
-    Ok(node.run_until(stop).await?)
+    Ok(node.run_until(termination.requested()).await?)
 }
 
 /// Returns a client that tries the other members when a member does not respond. A service creates

@@ -3,7 +3,9 @@
 #[cfg(feature = "client")]
 pub use client::EntryReader;
 pub use consensus_api::internal::{program_name, set_program_name};
-pub use node::internal::{CommandFinder, ForcibleRefusal, LoggedCommand, approximate, byte_size, caught};
+pub use node::internal::{
+    CommandFinder, ForcibleRefusal, INTERNAL_COMMAND, LoggedCommand, approximate, byte_size, caught,
+};
 
 pub use crate::compiled::COMPILED_ENGINES;
 #[cfg(all(feature = "__engine", feature = "file"))]

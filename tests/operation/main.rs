@@ -14,8 +14,8 @@ mod large_entries;
 #[cfg(feature = "metrics")]
 mod metrics;
 mod pauses;
-mod slow_requests;
 mod service;
+mod slow_requests;
 mod stalls;
 mod starvation;
 mod topologies;

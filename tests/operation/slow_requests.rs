@@ -45,7 +45,7 @@ fn spent(line: &Line, stage: &str) -> Duration {
         .unwrap()
         .parse()
         .unwrap();
-    Duration::from_micros((millis * 1000.0).round() as u64)
+    Duration::from_secs_f64(millis / 1000.0)
 }
 
 /// Runs `request` in a span with a request ID. Returns the lines about slow requests meanwhile.
@@ -348,7 +348,7 @@ impl DiskStateMachine for DiskSleeper {
             Ok(())
         })?;
         for (key, value) in records {
-            self.0.lock().unwrap().insert(key, value.to_vec());
+            self.0.lock().unwrap().insert(key, value.clone());
         }
         Ok(())
     }

@@ -23,8 +23,9 @@ pub struct EntryReader {
 impl EntryReader {
     /// Returns a reader for the members of `admin`.
     pub fn new(admin: AdminClient) -> Self {
+        let (given, _) = admin.into_members();
         Self {
-            members: admin.into_members().into_iter().map(Member::new).collect(),
+            members: given.into_iter().map(Member::new).collect(),
             cluster: None,
         }
     }

@@ -5,17 +5,18 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use program::resources::memory_limit_bytes;
+use program::signals::Termination;
 use program::{address, duration, size};
-use quorate::client::{ClientAccess, Permission, Secret};
+use quorate::client::{ClientAccess, Permission};
 use quorate::config::{ClientListenerConfig, NodeConfig};
 use quorate::engine::Engine;
 use quorate::host::SharedFileLog;
 use quorate::{Host, MultiPaxos, Raft, Tcp};
 use quorate_partitions::{Partitions, PartitionsConfig, PlannerConfig};
+use quorate_service::Reloader;
 use quorate_transactions::{Table, Tablet};
 use status_page::StatusPageConfig;
 use tokio::net::TcpListener;
-use tokio::signal::unix::{SignalKind, signal};
 
 use crate::{CLUSTER, Failure};
 
@@ -102,7 +103,7 @@ impl Planner {
 
 #[derive(clap::Args)]
 #[command(
-    next_help_heading = "Secrets (without a secret for clients, every client may administer)"
+    next_help_heading = "Secrets, which SIGHUP reloads (without a secret for clients, every client may administer)"
 )]
 struct Secrets {
     /// The secret that all hosts share
@@ -120,19 +121,19 @@ struct Secrets {
 }
 
 impl Secrets {
-    fn client_access(&self) -> Result<ClientAccess, Failure> {
+    fn client_access(&self, reloader: &Reloader) -> Result<ClientAccess, Failure> {
         let files = [
-            (Permission::Read, &self.read),
-            (Permission::Write, &self.write),
-            (Permission::Administer, &self.admin),
+            (Permission::Read, "--read-secret-file", &self.read),
+            (Permission::Write, "--write-secret-file", &self.write),
+            (Permission::Administer, "--admin-secret-file", &self.admin),
         ];
         let mut access = ClientAccess::default();
-        if files.iter().all(|(_, file)| file.is_none()) {
+        if files.iter().all(|(.., file)| file.is_none()) {
             return Ok(access.anonymous(Permission::Administer));
         }
-        for (permission, file) in files {
+        for (permission, flag, file) in files {
             if let Some(file) = file {
-                access = access.secret(permission, Secret::from_file(file)?);
+                access = access.secret(permission, reloader.load_secret(flag, file)?);
             }
         }
         Ok(access)
@@ -156,13 +157,15 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
 }
 
 async fn run_on<E: Engine>(options: Options) -> Result<(), Failure> {
-    let mut terminate = signal(SignalKind::terminate())?;
-    let access = options.secrets.client_access()?;
+    let mut termination = Termination::new()?;
+    let reloader = Reloader::default();
+    reloader.reload_on_sighup()?;
+    let access = options.secrets.client_access(&reloader)?;
     let mut transport = Tcp::listen(options.listen)
         .await?
         .with_peers(options.id, &options.peers);
     if let Some(file) = &options.secrets.peer {
-        transport = transport.with_secret(Secret::from_file(file)?);
+        transport = transport.with_secret(reloader.load_secret("--peer-secret-file", file)?);
     }
     let host = Host::builder(CLUSTER, options.id)
         .engine::<E>()
@@ -204,11 +207,5 @@ async fn run_on<E: Engine>(options: Options) -> Result<(), Failure> {
     };
     println!("ready");
 
-    let stop = async {
-        tokio::select! {
-            _ = terminate.recv() => {}
-            _ = tokio::signal::ctrl_c() => {}
-        }
-    };
-    Ok(host.run_until(stop).await?)
+    Ok(host.run_until(termination.requested()).await?)
 }

@@ -191,7 +191,10 @@ impl DiskStateMachine for Texts {
 
     /// Commits an empty transaction with a sync, which makes all earlier commits durable.
     fn flush(&self) -> Result<(), DiskError> {
-        Ok(self.0.begin_write()?.commit()?)
+        let mut transaction = self.0.begin_write()?;
+        // A start after a crash then need not read the whole database.
+        transaction.set_quick_repair(true);
+        Ok(transaction.commit()?)
     }
 
     fn export(&self) -> Result<Export, DiskError> {

@@ -6,6 +6,7 @@ use std::process::ExitCode;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use disk_partitions::{CLUSTER, Command, Operation, Texts};
+use program::signals::Termination;
 use program::{LogOptions, address, command_line, print_error, size};
 use quorate::client::{ClientAccess, Permission, Secret};
 use quorate::disk::{DiskError, OnDisk};
@@ -13,7 +14,6 @@ use quorate::engine::Engine;
 use quorate::host::SharedFileLog;
 use quorate::{Host, MultiPaxos, NodeConfig, Raft, Tcp};
 use quorate_partitions::{Partitions, PartitionsConfig, RemotePartitions};
-use tokio::signal::unix::{SignalKind, signal};
 
 /// A store of texts in partitions on disk
 #[derive(Parser)]
@@ -109,7 +109,7 @@ async fn run_host<E: Engine>(options: HostOptions, secret: Secret) -> Result<(),
         page_bytes,
         ..
     } = options;
-    let mut terminate = signal(SignalKind::terminate())?;
+    let mut termination = Termination::new()?;
     let host = Host::builder(CLUSTER, id)
         .engine::<E>()
         .storage(SharedFileLog::open(data.join("log"))?)
@@ -140,13 +140,7 @@ async fn run_host<E: Engine>(options: HostOptions, secret: Secret) -> Result<(),
     let access = ClientAccess::default().secret(Permission::Administer, secret);
     let _listener = partitions.listen(client_listen, access).await?;
 
-    let stop = async {
-        tokio::select! {
-            _ = terminate.recv() => {}
-            _ = tokio::signal::ctrl_c() => {}
-        }
-    };
-    Ok(host.run_until(stop).await?)
+    Ok(host.run_until(termination.requested()).await?)
 }
 
 async fn run(

@@ -113,10 +113,12 @@ impl DiskStateMachine for Texts {
             .map(|value| value.value().to_vec()))
     }
 
-    /// Commits an empty transaction with a sync, which makes all earlier commits durable.
+    /// Commits an empty transaction with a sync, which makes all earlier commits durable. With
+    /// quick repair, a start after a crash need not read the whole database.
     fn flush(&self) -> Result<(), DiskError> {
         let mut transaction = self.0.begin_write()?;
         transaction.set_durability(Durability::Immediate)?;
+        transaction.set_quick_repair(true);
         Ok(transaction.commit()?)
     }
 

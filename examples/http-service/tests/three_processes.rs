@@ -12,10 +12,17 @@ use tests::process_cluster::ProcessCluster;
 use tests::wait::eventually_blocking;
 
 fn start_all(cluster: &mut ProcessCluster) {
-    for id in 1..=3 {
-        let arguments = "{id} --http {host}:{http} --data {data} --peers";
+    let serve = format!(
+        "serve --id {{id}} --data {{data}} --gateway-listen {{host}}:{{http}} --client-listen {{host}}:{{client}} --peer {}",
+        cluster.address_list(1..=3, "peer")
+    );
+    let released = format!(
+        "{{id}} --http {{host}}:{{http}} --data {{data}} --peers {}",
+        cluster.addresses(1..=3, "peer")
+    );
+    for (id, arguments) in (1..).zip([&serve, &released, &released]) {
         let mut command = cluster.command_for(id, env!("CARGO_BIN_EXE_http-service"), arguments);
-        cluster.launch(id, command.arg(cluster.addresses(1..=3, "peer")));
+        cluster.launch(id, &mut command);
     }
 }
 

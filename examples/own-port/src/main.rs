@@ -23,6 +23,7 @@ use axum::http::StatusCode;
 use axum::{Json, Router, routing::get};
 use clap::{Parser, Subcommand};
 use program::resources::memory_limit_bytes;
+use program::signals::Termination;
 use program::{LogOptions, address, command_line, print_error};
 use quorate::client::{ClientAccess, ClientCredentials, Permission, Remote};
 use quorate::config::{ClientConfig, ClientListenerConfig};
@@ -35,7 +36,6 @@ use quorate_service::gateway::http_port;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 use tokio::net::TcpListener;
-use tokio::signal::unix::{SignalKind, signal};
 
 const CLUSTER: &str = "counter";
 const MEMBERS_PATH: &str = "/quorate/members";
@@ -152,11 +152,10 @@ async fn serve(
         .route(CLIENTS_PATH, upgrade::route(clients.clone()))
         .with_state(node.clone());
     let mut status = node.watch();
-    let mut terminate = signal(SignalKind::terminate())?;
+    let mut termination = Termination::new()?;
     let stop = async move {
         tokio::select! {
-            _ = terminate.recv() => {}
-            _ = tokio::signal::ctrl_c() => {}
+            () = termination.requested() => {}
             _ = status.wait_for(|status| status.stopped.is_some()) => {}
         }
     };

@@ -1,6 +1,6 @@
 //! A service to operate with `quorate`: a counter on nodes of this machine, with authentication, a
-//! status page, and restore from a backup. `docs/operating.md` builds a similar service step by
-//! step.
+//! status page, and a restore over the network. It has its own `main`; most services use
+//! `quorate-service` instead.
 //!
 //! `service CLUSTER ID` starts an initial member, `service CLUSTER ID join` a node that waits to be
 //! added, and `service CLUSTER ID restore OLD` bootstraps the cluster from a backup of the cluster

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use futures::future::join;
 use program::Explanation;
+use program::signals::Termination;
 use quorate_etcd::{Server, State};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
 
 use crate::clients::ClientPorts;
@@ -33,11 +33,11 @@ async fn run_member(settings: &Settings) -> Result<(), Explanation> {
     let name = &settings.announcement.name;
     let client_ports = ClientPorts::open(settings).await?;
     let operator_port = OperatorPort::open(settings).await?;
-    let mut stop = pin!(stop_signal().map_err(Explanation::new)?);
+    let mut termination = Termination::new()?;
     let mut peer_ports = PeerPorts::open(settings).await?;
     let mut lifecycle = tokio::select! {
         prepared = Lifecycle::prepare(settings, peer_ports.tls.clone(), peer_ports.secret.clone()) => prepared?,
-        () = &mut stop => return Ok(()),
+        () = termination.requested() => return Ok(()),
     };
     peer_ports.connections = lifecycle.divert_roster_queries(peer_ports.connections);
     let id = lifecycle.origin().id;
@@ -84,21 +84,9 @@ async fn run_member(settings: &Settings) -> Result<(), Explanation> {
         // `serve` ends only when the node stops.
         () = &mut serve => return Err(Explanation::new(node.status().stopped.unwrap_or_default())),
         removed = removed => removed?,
-        () = stop => {}
+        () = termination.requested() => {}
     }
     // Keep serving until the clients have received their pending responses.
     join(node.shutdown(), serve).await;
     Ok(())
-}
-
-/// Returns a future that ends at SIGTERM or SIGINT.
-fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    Ok(async move {
-        tokio::select! {
-            _ = terminate.recv() => {}
-            _ = interrupt.recv() => {}
-        }
-    })
 }

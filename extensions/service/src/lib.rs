@@ -8,10 +8,14 @@ mod configs;
 mod credentials;
 mod engine;
 #[cfg(feature = "gateway")]
+mod finite;
+#[cfg(feature = "gateway")]
 pub mod gateway;
 #[doc(hidden)]
 pub mod internal;
 mod member;
+#[cfg(feature = "gateway")]
+mod read_level;
 mod servable;
 #[cfg(feature = "program")]
 mod service;
@@ -24,6 +28,8 @@ pub use clap;
 pub use program::Explanation;
 pub use program::signals::Termination;
 
+#[cfg(feature = "program")]
+pub use crate::commands::ClientFlags;
 pub use crate::configs::Configs;
 pub use crate::credentials::{ClientSecretOptions, CredentialOptions, Credentials, Reloader};
 pub use crate::engine::Engine;

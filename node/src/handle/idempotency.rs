@@ -217,7 +217,9 @@ impl<S: StateMachine, D> Node<S, D> {
     }
 }
 
-fn to_response<R: Payload>(reply: Result<(Index, KeyedReply), Error>) -> Result<KeyedResponse<R>, KeyedError> {
+fn to_response<R: Payload>(
+    reply: Result<(Index, KeyedReply), Error>,
+) -> Result<KeyedResponse<R>, KeyedError> {
     let lost = |cause: LostResponse| Error::OutcomeUnknown {
         reason: cause.to_text(),
     };

@@ -13,9 +13,9 @@ pub(crate) mod exposition;
 mod family;
 pub(crate) mod histogram;
 mod latencies;
+mod service;
 mod slow_request;
 mod timeline;
-mod service;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -33,9 +33,9 @@ use disabled::{Exporter, LatencyExporter};
 use exporter::{Exporter, LatencyExporter};
 pub use family::{MetricFamily, MetricSample};
 pub(crate) use latencies::Latencies;
+pub(crate) use service::ServiceGauges;
 pub(crate) use slow_request::{RequestKind, SlowLineLimit, SlowRequest};
 pub(crate) use timeline::Timeline;
-pub(crate) use service::ServiceGauges;
 
 /// The values of a node's gauges.
 #[derive(Clone, Copy, Debug)]

@@ -35,7 +35,7 @@ impl Cluster {
 
     /// Starts a member. Member 1 bootstraps the cluster alone, and the others join.
     pub(crate) fn start(&mut self, id: u64) {
-        let arguments = "--secret secret serve {id} --data {id} --listen {host}:{client}";
+        let arguments = "serve --id {id} --data {id} --client-listen {host}:{client} --secret-file secret --client-admin-secret-file secret";
         let mut program =
             self.members
                 .command_for(id, env!("CARGO_BIN_EXE_replicated-sqlite"), arguments);

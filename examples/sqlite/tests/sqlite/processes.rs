@@ -24,6 +24,7 @@ use tokio::net::TcpListener;
 
 use crate::{create_database, transaction, value};
 
+const PROGRAM: &str = env!("CARGO_BIN_EXE_replicated-sqlite");
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// The number of transfers. The consumer of the feed stops after 40 changes of a page.
 const TRANSFERS: i64 = 50;
@@ -98,28 +99,27 @@ impl Cluster {
             "--secret secret --cluster {} --members {members}",
             self.name
         );
-        self.members
-            .command_for(1, env!("CARGO_BIN_EXE_replicated-sqlite"), &arguments)
+        self.members.command_for(1, PROGRAM, &arguments)
     }
 
+    /// Starts member 2 with the command line of release 0.1.2, as [`run`](Self::run) has it.
     fn start_member(&mut self, id: u64) {
-        let own = self.members.expand(
-            id,
-            "serve {id} --data {id} --listen {host}:{client} --feed {host}:{feed}",
+        let peers = self.members.address_list(1..=3, "peer");
+        let cluster = format!("--cluster {}", self.name);
+        let shared = format!(
+            "--data {{id}} --peers {peers} --feed {{host}}:{{feed}} --engine {} --webhook {}",
+            self.engine, self.webhook
         );
-        let mut program = self.program();
-        program
-            .args(own.split(' '))
-            .args(["--engine", self.engine, "--webhook", &self.webhook]);
-        program.args(["--peers", &self.members.address_list(1..=id.max(3), "peer")]);
-        self.members.launch(
-            id,
-            program.args(if id == 4 {
-                &["--join"][..]
-            } else {
-                &["--initial", "initial"]
-            }),
-        );
+        let current = "serve --id {id} --client-listen {host}:{client} --secret-file secret --client-admin-secret-file secret";
+        let arguments = match id {
+            2 => format!(
+                "--secret secret {cluster} serve 2 --listen {{host}}:{{client}} {shared} --initial initial"
+            ),
+            4 => format!("{current} {cluster} {shared} --peer-listen {{host}}:{{peer}}"),
+            _ => format!("{current} {cluster} {shared} --initial initial"),
+        };
+        let mut program = self.members.command_for(id, PROGRAM, &arguments);
+        self.members.launch(id, &mut program);
     }
 
     /// Runs the program as a client, and returns its output.
@@ -464,10 +464,7 @@ async fn dropped_table_is_restored_from_archive() {
     let mut archiver = cluster.members.command_for(1, quorate, arguments);
     cluster.members.launch(9, &mut archiver);
     let offline = |arguments: &str| {
-        let scratch = tempfile::tempdir().unwrap();
-        let mut program = cluster.program();
-        program.args(arguments.split(' ')).arg("--scratch");
-        tests::process::output_of(program.arg(scratch.path()))
+        tests::process::output_of(&mut cluster.members.command_for(1, PROGRAM, arguments))
     };
     eventually("the first base", async || offline("replay archive")).await;
     let update = "UPDATE accounts SET balance = 5 WHERE id = 1";

@@ -4,6 +4,7 @@ use program::Explanation;
 use quorate::machine::SerdePayload;
 
 use crate::commands::exit::{Code, Exit};
+use crate::finite;
 
 const REMEDY: &str =
     r#"write JSON, in a shell within single quotes, such as 5, Name, or '{"Name": {"field": 5}}'"#;
@@ -51,8 +52,9 @@ fn invalid(what: &str, error: &serde_json::Error) -> Exit {
     Exit::new(Code::Invalid, explanation.with_remedy(REMEDY))
 }
 
-/// Returns `value` as JSON. Fails, for example, for a map whose keys are tuples.
+/// Returns `value` as JSON. Fails, for example, for NaN, or for a map whose keys are tuples.
 pub(super) fn encode<T: SerdePayload>(value: &T) -> Result<String, serde_json::Error> {
+    finite::check(value.as_serde())?;
     serde_json::to_string(value.as_serde())
 }
 

@@ -7,6 +7,7 @@
 //! | `replay` | `replay` and `rehearse` |
 //! | `setup`, `json`, `output`, `exit` | parse flags and values, print results, and report failures |
 
+mod client_flags;
 mod entries;
 mod exit;
 mod json;
@@ -25,6 +26,7 @@ use quorate::internal::set_program_name;
 use quorate_cli::internal::{ServiceKind, run_in_service, service_commands, with_shared_flags};
 use tokio::runtime::{Builder, Runtime};
 
+pub use self::client_flags::ClientFlags;
 use self::exit::Exit;
 use crate::servable::Servable;
 use crate::state::State;

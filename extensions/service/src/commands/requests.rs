@@ -8,7 +8,7 @@ use clap::{ArgMatches, Args};
 use program::{Explain, Explanation, duration, print_error};
 use quorate::config::ClientConfig;
 use quorate::internal::program_name;
-use quorate::machine::{Index, SerdePayload};
+use quorate::machine::SerdePayload;
 use quorate::{Client, Error, Queryable, ReadLevel};
 use quorate_cli::internal::Options;
 use tokio::runtime::Runtime;
@@ -18,6 +18,7 @@ use crate::commands::exit::{Code, Exit};
 use crate::commands::json;
 use crate::commands::output::Output;
 use crate::commands::setup::flags;
+use crate::read_level;
 use crate::servable::Servable;
 
 /// Time to wait for the end of the session, which otherwise expires.
@@ -40,30 +41,11 @@ pub(super) struct QueryFlags {
     #[arg(value_name = "JSON", allow_negative_numbers = true)]
     query: Option<String>,
     /// The consistency of the answer: linearizable, lease, stale:DURATION or at-least:INDEX
-    #[arg(long, default_value = "linearizable", value_parser = level)]
+    #[arg(long, default_value = "linearizable", value_parser = read_level::parse)]
     level: ReadLevel,
     /// The time after which the query fails, including its retries; 30s by default
     #[arg(long, value_name = "DURATION", value_parser = duration::seconds)]
     timeout: Option<Duration>,
-}
-
-const LEVELS: &str =
-    "write linearizable, lease, or a level with its value, such as stale:5s or at-least:17";
-
-fn level(text: &str) -> Result<ReadLevel, String> {
-    let text = text.trim().to_ascii_lowercase();
-    match (text.as_str(), text.split_once([':', '='])) {
-        ("linearizable", _) => Ok(ReadLevel::Linearizable),
-        ("lease", _) => Ok(ReadLevel::Lease),
-        (_, Some(("stale", lag))) => Ok(ReadLevel::Stale {
-            max_lag: duration::seconds(lag)?,
-        }),
-        (_, Some(("at-least", index))) => match index.trim().parse() {
-            Ok(index) => Ok(ReadLevel::AtLeast(Index(index))),
-            Err(_) => Err(LEVELS.to_owned()),
-        },
-        _ => Err(LEVELS.to_owned()),
-    }
 }
 
 /// Runs `call`.

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use program::Explanation;
-use quorate::client::{ClientAccess, Permission, Secret};
+use quorate::client::{ClientAccess, Permission};
 
 use crate::credentials::reload::Reloader;
 
@@ -63,10 +63,8 @@ impl ClientSecretOptions {
                 );
                 continue;
             };
-            let secret = Secret::from_file(file).map_err(|error| error.to_string())?;
-            reloader.add_secret(option, secret.clone());
             access = access
-                .secret(permission, secret)
+                .secret(permission, reloader.load_secret(option, file)?)
                 .credential_name(permission, format!("the secret in the member's {option}"));
         }
         Ok(access)

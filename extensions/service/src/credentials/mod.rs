@@ -76,11 +76,8 @@ pub struct Credentials {
 impl CredentialOptions {
     /// Reads the files, and adds them to `reloader`. An error names the file and the fault.
     pub fn load(&self, reloader: Reloader) -> Result<Credentials, Explanation> {
-        let secret = self.secret_file.as_ref().map(Secret::from_file).transpose();
-        let secret = secret.map_err(|error| error.to_string())?;
-        if let Some(secret) = &secret {
-            reloader.add_secret("--secret-file", secret.clone());
-        }
+        let load = |path| reloader.load_secret("--secret-file", path);
+        let secret = self.secret_file.as_deref().map(load).transpose()?;
         #[cfg(feature = "tls")]
         {
             let tls = self

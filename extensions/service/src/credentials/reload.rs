@@ -1,6 +1,7 @@
 //! [`Reloader`]: reloads the files of all secrets, passwords and certificates on SIGHUP.
 
 use std::fmt;
+use std::path::Path;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use consensus_api::internal::lock;
@@ -58,8 +59,11 @@ impl Reloader {
         lock(&self.0.credentials).push((subject, Box::new(reload)));
     }
 
-    /// Adds the secret of the command-line `option`.
-    pub fn add_secret(&self, option: &'static str, secret: Secret) {
+    /// Reads the secret of the command-line `option` from the file at `path`, and adds it. An error
+    /// names the file and the fault.
+    pub fn load_secret(&self, option: &'static str, path: &Path) -> Result<Secret, Explanation> {
+        let loaded = Secret::from_file(path).map_err(Explanation::new)?;
+        let secret = loaded.clone();
         self.add(option, move || {
             secret.reload().map_err(|error| error.to_string())?;
             Ok(format!(
@@ -67,6 +71,7 @@ impl Reloader {
                 secret.accepted_count()
             ))
         });
+        Ok(loaded)
     }
 
     /// Sets the node ID for later messages.

@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use serde_json::error::Category;
 
 use super::error::GatewayError;
-use super::finite;
+use crate::finite;
 
 /// Maximum size in bytes of a response, or of a line of the change stream.
 const LINE_BYTES_MAX: usize = 64 << 20;

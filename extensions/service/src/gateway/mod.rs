@@ -11,7 +11,6 @@
 mod access;
 mod changes;
 mod error;
-mod finite;
 pub mod http_port;
 mod idempotency;
 mod json;

@@ -9,7 +9,7 @@ use axum::response::Response;
 use axum::routing::post;
 use bytes::Bytes;
 use credentials::internal::{LoadShedder, ResponseBudget};
-use quorate::internal::caught;
+use quorate::internal::{INTERNAL_COMMAND, caught};
 use quorate::machine::{Index, SerdePayload};
 use quorate::runtime::{IdempotencyKey, KeyedError};
 use quorate::{Node, ReadLevel};
@@ -19,7 +19,7 @@ use super::error::{GatewayError, json_response};
 use super::idempotency::idempotency_key;
 use super::routes::{COMMANDS, QUERIES};
 use super::{json, response};
-use crate::Servable;
+use crate::{Servable, read_level};
 
 /// The state of both routes.
 struct Requests<S: Servable> {
@@ -78,11 +78,10 @@ async fn command<S: Servable>(
     let has_key = key.is_some();
     let command = S::Command::from_serde(json::parse(&body, "command")?);
     if S::is_internal_command(&command) {
-        let cause = "only the service itself may send this command";
         return Err(GatewayError::new(
             StatusCode::FORBIDDEN,
             "internal_command",
-            cause,
+            INTERNAL_COMMAND,
         ));
     }
     let bytes = body.len();
@@ -180,17 +179,7 @@ async fn query<S: Servable>(
 
 /// Parses `linearizable`, `lease`, `at-least:INDEX` or `stale:DURATION`.
 pub(super) fn parse_level(text: &str) -> Result<ReadLevel, GatewayError> {
-    let level = match text.split_once(':') {
-        None if text == "linearizable" => Some(ReadLevel::Linearizable),
-        None if text == "lease" => Some(ReadLevel::Lease),
-        Some(("at-least", index)) => index.parse().map(Index).map(ReadLevel::AtLeast).ok(),
-        Some(("stale", lag)) => program::duration::seconds(lag)
-            .map(|max_lag| ReadLevel::Stale { max_lag })
-            .ok(),
-        _ => None,
-    };
-    level.ok_or_else(|| {
-        GatewayError::invalid(format!("{text:?} is no read level"))
-            .with_remedy("use linearizable, lease, at-least:INDEX, or a bound such as stale:2s")
+    read_level::parse(text).map_err(|remedy| {
+        GatewayError::invalid(format!("{text:?} is no read level")).with_remedy(remedy)
     })
 }

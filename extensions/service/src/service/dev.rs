@@ -50,12 +50,11 @@ fn address(first: u16, id: u16) -> String {
 
 /// Returns the definition of the command.
 pub(super) fn command(program: &str) -> Command {
-    let default = |text: String| |arg: clap::Arg| arg.required(false).default_value(text);
+    let data = format!("{program}-dev");
     DevOptions::augment_args(Command::new("dev"))
         .about("Run three members on this machine, with no configuration")
         .long_about(None)
-        .mut_arg("cluster", default(program.to_owned()))
-        .mut_arg("data", default(format!("{program}-dev")))
+        .mut_arg("data", |flag| flag.required(false).default_value(data))
 }
 
 /// Starts the members.

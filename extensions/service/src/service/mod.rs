@@ -2,6 +2,7 @@
 
 mod dev;
 mod hooks;
+mod leading_flags;
 mod members;
 mod serve;
 
@@ -14,9 +15,10 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use axum::Router;
-use clap::{ArgMatches, Args, Command, FromArgMatches};
+use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 use program::{Explanation, report_error};
 use quorate::disk::{DiskError, DiskStateMachine, OnDisk};
+use quorate::internal::set_program_name;
 use quorate::outbox::{Delivery, Outbox};
 use tokio::runtime::Runtime;
 
@@ -72,6 +74,8 @@ pub struct Service<S: Servable, F = NoFlags> {
 /// The parts of a [`Service`] that do not depend on the type of its flags.
 struct Definition<S: Servable> {
     name: String,
+    /// The default of `--cluster`.
+    cluster: String,
     /// The program without its subcommands.
     root: Command,
     state: State<S>,
@@ -98,6 +102,7 @@ impl<S: Servable> Service<S> {
             .version(concat!("with quorate ", env!("CARGO_PKG_VERSION")));
         let definition = Definition {
             name: name.to_owned(),
+            cluster: name.to_owned(),
             root,
             state,
             engine: Engine::default(),
@@ -146,6 +151,12 @@ impl<S: Servable, F: Args + Send + 'static> Service<S, F> {
     /// Sets the version that `--version` prints, usually `env!("CARGO_PKG_VERSION")`.
     pub fn version(mut self, version: &str) -> Self {
         self.definition.root = self.definition.root.version(version.to_owned());
+        self
+    }
+
+    /// Sets the cluster's name if the operator gives none. It is the program's name by default.
+    pub fn cluster(mut self, name: &str) -> Self {
+        name.clone_into(&mut self.definition.cluster);
         self
     }
 
@@ -228,14 +239,19 @@ impl<S: Servable, F: Args + Send + 'static> Service<S, F> {
         })
     }
 
-    /// Adds a subcommand with the flags `A`, whose doc comment is its description. It replaces a
+    /// Adds a subcommand with the flags `A`, which may include [`ClientFlags`](crate::ClientFlags). It replaces a
     /// built-in command of the same name. `run` gets a tokio runtime, and its error ends the program
     /// with the exit code 1.
-    pub fn subcommand<A: Args, T>(mut self, name: &str, run: impl FnOnce(A) -> T + 'static) -> Self
+    pub fn subcommand<A: Args, T>(
+        mut self,
+        name: &str,
+        about: &str,
+        run: impl FnOnce(A) -> T + 'static,
+    ) -> Self
     where
         T: Future<Output = Result<(), ServiceError>> + Send + 'static,
     {
-        let command = A::augment_args(Command::new(name.to_owned()));
+        let command = A::augment_args(Command::new(name.to_owned())).about(about.to_owned());
         let start = move |matches: &ArgMatches| -> Result<Work, clap::Error> {
             Ok(Box::pin(run(A::from_arg_matches(matches)?)))
         };
@@ -283,6 +299,8 @@ impl<S: Servable> Definition<S> {
             .about("Print a configuration file that has every setting of `serve` as a comment");
         let own = self.subcommands.iter().map(|(command, _)| command.clone());
         let is_kept = |command: &Command| !self.has_subcommand(command.get_name());
+        let cluster = |flag: Arg| flag.required(false).default_value(self.cluster.clone());
+        let [serve, dev] = [serve, dev].map(|command| command.mut_arg("cluster", cluster));
         let running = [settings::configurable(serve, name), dev, config];
         let operating = commands::subcommands(name, is_on_disk);
         self.root
@@ -311,8 +329,10 @@ impl<S: Servable> Definition<S> {
         configs
     }
 
-    fn run(mut self, add_flags: fn(Command) -> Command, words: Vec<OsString>) -> ExitCode {
+    fn run(mut self, add_flags: fn(Command) -> Command, mut words: Vec<OsString>) -> ExitCode {
+        set_program_name(&self.name);
         let root = self.command(add_flags);
+        leading_flags::move_after_subcommand(&root, &mut words);
         let matches = match settings::parse(root.clone(), &self.name, words) {
             Ok(matches) => matches,
             Err(error) => return usage(&error),

@@ -100,9 +100,6 @@ pub(super) fn command(program: &str, is_on_disk: bool) -> Command {
         .about("Run a member. The same command line starts, joins and restarts it")
         .long_about(None)
         .after_help(examples)
-        .mut_arg("cluster", |arg| {
-            arg.required(false).default_value(program.to_owned())
-        })
         .mut_arg("client_listen", |arg| arg.default_value("127.0.0.1:6400"))
         .mut_arg("initial", |arg| arg.hide(!is_on_disk))
         .mut_group("http_ports", |group| group.arg("gateway_listen"))

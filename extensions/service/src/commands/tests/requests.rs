@@ -69,3 +69,9 @@ fn missing_or_empty_value_is_no_string() {
     assert!(json::parse_query::<String>(None).is_err());
     assert!(json::parse::<String>("command", "").is_err());
 }
+
+#[test]
+fn number_that_is_not_finite_is_not_printed_as_null() {
+    assert_eq!(json::encode(&Some(0.5)).unwrap(), "0.5");
+    assert!(json::encode(&Some(f64::NAN)).is_err());
+}

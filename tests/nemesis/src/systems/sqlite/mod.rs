@@ -54,7 +54,8 @@ fn command_line(engine: Engine, id: u64, joins: bool, members: &[u64]) -> String
     let webhook = Webhook::address();
     let join = if joins { "--join" } else { "" };
     format!(
-        "replicated-sqlite --secret {SECRET_FILE} serve {id} --engine {engine} --data {data} --listen {listen} \
+        "replicated-sqlite serve --id {id} --engine {engine} --data {data} --client-listen {listen} \
+         --secret-file {SECRET_FILE} --client-admin-secret-file {SECRET_FILE} \
          --peers {peers} --feed {feed} --webhook http://{webhook}/ {join}"
     )
 }

@@ -7,6 +7,7 @@
 //!
 //! The *agreed version* is the version that all members support, as the log records it.
 
+use consensus_api::internal::program_name;
 use consensus_api::{Engine, Error, Membership, Time};
 
 use crate::cluster_version::{ClusterVersion, unreported_version};
@@ -79,8 +80,9 @@ impl Versions {
         } else if holds_back && lowest_machine > self.agreed.machine {
             // No member runs the old program, so nothing shows that it supports the level.
             let reason = format!(
-                "the first idempotency key could prevent a rollback to version {} of the state machine; run `quorate upgrade finalize` first",
-                self.agreed.machine
+                "the first idempotency key could prevent a rollback to version {} of the state machine; run `{} upgrade finalize` first",
+                self.agreed.machine,
+                program_name()
             );
             Some(KeyAgreement::Refused(Error::Refused { reason }))
         } else {

@@ -7,7 +7,7 @@ use serde::ser::{self, Error as _, Serialize};
 use serde_json::{Error, Result};
 
 /// Fails if `value` contains a number that is not finite.
-pub(super) fn check<T: Serialize + ?Sized>(value: &T) -> Result<()> {
+pub(crate) fn check<T: Serialize + ?Sized>(value: &T) -> Result<()> {
     value.serialize(Checker)
 }
 

@@ -1,0 +1,47 @@
+//! [`ClientFlags`]: the flags with which a subcommand reaches a running cluster.
+
+use clap::{ArgMatches, Args, Command, FromArgMatches};
+use program::Explanation;
+use quorate::config::ClientConfig;
+use quorate::{Client, Queryable};
+use quorate_cli::internal::{Options, with_shared_flags};
+
+/// The flags and the environment variables that the built-in commands have for the endpoints and
+/// the credentials. Flatten them into the flags of your own
+/// [subcommand](crate::Service::subcommand).
+#[derive(Debug)]
+pub struct ClientFlags(Options);
+
+impl ClientFlags {
+    /// Reads the credentials, and returns a client that follows the members.
+    pub fn connect<S: Queryable>(&self, config: ClientConfig) -> Result<Client<S>, Explanation> {
+        let Self(options) = self;
+        let credentials = options.read_credentials()?;
+        Ok(Client::connect(
+            options.cluster(),
+            options.endpoints()?,
+            credentials,
+            config,
+        ))
+    }
+}
+
+impl FromArgMatches for ClientFlags {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        Options::from_arg_matches(matches).map(Self)
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        self.0.update_from_arg_matches(matches)
+    }
+}
+
+impl Args for ClientFlags {
+    fn augment_args(command: Command) -> Command {
+        with_shared_flags(command)
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        with_shared_flags(command)
+    }
+}
