@@ -1,17 +1,24 @@
-//! Converts the command line of release 0.1.2, which has no subcommand. A new service does not need
+//! Supports the command line of release 0.1.2, which has no subcommand. A new service does not need
 //! this module.
 
 use std::env;
 use std::ffi::OsString;
+use std::future::pending;
+use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser};
-use program::command_line;
+use program::{address, command_line};
+use quorate_service::gateway::http_port;
+use quorate_service::{Context, NoFlags, Service, ServiceError};
+use tokio::net::TcpListener;
+
+use crate::{BODY_BYTES_MAX, Settings, routes};
 
 #[derive(Parser)]
 struct Released {
     id: u64,
-    #[arg(long)]
-    http: OsString,
+    #[arg(long, value_parser = address::listen)]
+    http: String,
     #[arg(long)]
     data: OsString,
     #[arg(
@@ -24,38 +31,46 @@ struct Released {
     log_format: Option<OsString>,
 }
 
-/// Returns the arguments of this process in today's form.
-pub(crate) fn words() -> Vec<OsString> {
-    let words: Vec<_> = env::args_os().collect();
-    let parsed = command_line::try_parse(Released::command(), words.clone());
-    let Ok(released) = parsed else {
-        return words;
+/// Runs `service` with either form of the command line.
+pub(crate) fn run(service: Service<Settings, NoFlags>) -> ExitCode {
+    let begins_with_id = env::args_os()
+        .nth(1)
+        .is_some_and(|word| word.to_string_lossy().parse::<u64>().is_ok());
+    let released: Released = match command_line::try_parse(Released::command(), env::args_os()) {
+        Ok(released) => released,
+        Err(error) if begins_with_id => error.exit(),
+        Err(_) => return service.run(),
     };
-    let Released {
-        id,
-        http,
-        data,
-        peers,
-        log_format,
-    } = released;
-    let peers = (1..)
-        .zip(peers)
-        .map(|(id, address)| format!("--peer={id}={address}").into());
-    let fixed = ["http-service", "serve", "--client-listen=127.0.0.1:0"].map(OsString::from);
-    let own = [
-        format!("--id={id}").into(),
-        "--gateway-listen".into(),
-        http,
-        "--data".into(),
-        data,
-    ];
-    let log = log_format
-        .into_iter()
-        .flat_map(|format| ["--log-format".into(), format]);
-    fixed
-        .into_iter()
-        .chain(own)
-        .chain(peers)
-        .chain(log)
-        .collect()
+    let address = released.http.clone();
+    service
+        .before_start(|_, setup| {
+            setup.options.client_listen = None;
+            Ok(())
+        })
+        .task("http", move |context| serve(address.clone(), context))
+        .run_with(released.into_words())
+}
+
+/// Serves the routes alone, and for any host name. A gateway would also accept other commands.
+async fn serve(address: String, context: Context<Settings, NoFlags>) -> Result<(), ServiceError> {
+    let listener = TcpListener::bind(&address).await;
+    let listener = listener.map_err(|error| format!("--http {address}: {error}"))?;
+    // A request is in memory as a body, as a command and as a response.
+    let connections_max = http_port::connections_max(3 * BODY_BYTES_MAX);
+    http_port::serve(listener, routes(context.node), connections_max, pending()).await;
+    Ok(())
+}
+
+impl Released {
+    /// Returns the command line in today's form.
+    fn into_words(self) -> Vec<OsString> {
+        let mut words = Vec::from(["http-service", "serve", "--data"].map(OsString::from));
+        words.extend([self.data, format!("--id={}", self.id).into()]);
+        let peers = (1..).zip(self.peers);
+        words.extend(peers.map(|(id, address)| format!("--peer={id}={address}").into()));
+        if let Some(format) = self.log_format {
+            words.extend(["--log-format".into(), format]);
+        }
+        words
+    }
 }

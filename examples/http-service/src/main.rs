@@ -21,12 +21,12 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router, routing::get};
 use quorate::{ApplyContext, Error, Node, Queryable, StateMachine, snapshot_with_serde};
-use quorate_service::{Context, NoFlags, Service};
+use quorate_service::Service;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 /// Maximum size of the body of a request.
-const BODY_BYTES_MAX: usize = 64 << 10;
+const BODY_BYTES_MAX: usize = 2 << 20;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Settings(BTreeMap<String, Setting>);
@@ -146,7 +146,7 @@ impl IntoResponse for HttpError {
     }
 }
 
-fn routes(Context { node, .. }: Context<Settings, NoFlags>) -> Router {
+fn routes(node: Node<Settings>) -> Router {
     Router::new()
         .route("/settings/{name}", get(read).put(write))
         .route("/health", get(health))
@@ -155,10 +155,10 @@ fn routes(Context { node, .. }: Context<Settings, NoFlags>) -> Router {
 }
 
 fn main() -> ExitCode {
-    Service::in_memory("http-service", Settings::default)
+    let service = Service::in_memory("http-service", Settings::default)
         .about("Settings with versions, over HTTP")
         .version(env!("CARGO_PKG_VERSION"))
         .cluster("settings")
-        .routes(routes)
-        .run_with(legacy::words())
+        .routes(|context| routes(context.node));
+    legacy::run(service)
 }

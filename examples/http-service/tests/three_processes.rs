@@ -89,6 +89,12 @@ fn settings_survive_kill_and_full_restart() {
         "{status} {problem}"
     );
     assert_eq!(three.send("GET", "/health", "").0, 200);
+    // The released command line serves every origin, and only the service's own routes.
+    let origin = "Origin: https://example.com\r\n";
+    for (request, expected) in [("GET /health", 200), ("GET /v1/changes", 404)] {
+        let response = http::send(&three.0, request, origin, "").unwrap();
+        assert_eq!(http::status_and_body(&response).0, expected, "{request}");
+    }
 
     cluster.kill(1);
     let mut response = two.put("light", 1);

@@ -3,12 +3,14 @@
 use std::path::Path;
 
 use quorate::ApplyContext;
-use quorate::disk::{ApplyBatch, DiskError, DiskQueryable, DiskStateMachine, Export};
+use quorate::disk::{
+    ApplyBatch, DigestView, DiskError, DiskQueryable, DiskStateMachine, Export, RowDigest,
+};
 use quorate::machine::LogTime;
 use quorate::outbox::Outbox;
 use redb::{
-    Database, Durability, Key, ReadOnlyTable, ReadableDatabase, ReadableTable, TableDefinition,
-    Value, WriteTransaction,
+    Database, Durability, Key, ReadOnlyTable, ReadTransaction, ReadableDatabase, ReadableTable,
+    TableDefinition, TableHandle, Value, WriteTransaction,
 };
 use serde::{Deserialize, Serialize};
 
@@ -151,6 +153,15 @@ impl DiskStateMachine for Reminders {
         }))
     }
 
+    fn digest_view(&self) -> Result<DigestView, DiskError> {
+        let view = self.0.begin_read()?;
+        Ok(DigestView::new(move |digest| {
+            add_rows(digest, &view, WAITING)?;
+            add_rows(digest, &view, OUTBOX)?;
+            add_rows(digest, &view, SEQUENCES)
+        }))
+    }
+
     fn next_timer(&self) -> Result<Option<(LogTime, Command)>, DiskError> {
         let earliest = self.waiting(1)?.pop();
         Ok(earliest.map(|reminder| (LogTime(reminder.due_ms), Command::Release)))
@@ -186,4 +197,21 @@ impl Outbox<Command> for Reminders {
     fn acknowledge(sequence: u64) -> Command {
         Command::Delivered(sequence)
     }
+}
+
+/// Adds the rows of a table to the digest by which replicas are compared.
+fn add_rows<K: Key, V: Value>(
+    digest: &mut RowDigest,
+    view: &ReadTransaction,
+    table: TableDefinition<K, V>,
+) -> Result<(), DiskError> {
+    for row in view.open_table(table)?.iter()? {
+        let (key, value) = row?;
+        digest.add([
+            table.name().as_bytes(),
+            K::as_bytes(&key.value()).as_ref(),
+            V::as_bytes(&value.value()).as_ref(),
+        ])?;
+    }
+    Ok(())
 }

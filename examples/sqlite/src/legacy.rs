@@ -4,7 +4,8 @@
 use std::env;
 use std::ffi::OsString;
 
-use clap::{Parser, Subcommand};
+use clap::error::ErrorKind;
+use clap::{CommandFactory, Parser, Subcommand};
 use program::{command_line, list};
 use replicated_sqlite::cluster_name;
 
@@ -62,7 +63,13 @@ pub(crate) fn words() -> Vec<OsString> {
     if !words.iter().any(is_secret) {
         return words;
     }
-    let released: Released = command_line::parse();
+    let released: Released = match command_line::try_parse(Released::command(), &words) {
+        Ok(released) => released,
+        Err(error) if error.kind() == ErrorKind::DisplayHelp => {
+            return words.into_iter().take(1).chain(["--help".into()]).collect();
+        }
+        Err(error) => error.exit(),
+    };
     let mut flags = vec![
         ("--secret-file", Some(released.secret.clone())),
         ("--cluster", Some(released.cluster.into())),

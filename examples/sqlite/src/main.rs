@@ -7,6 +7,7 @@ mod legacy;
 
 use std::io::{Write, stdout};
 use std::process::ExitCode;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::http::Uri;
 use clap::Args;
@@ -66,7 +67,11 @@ async fn call_webhook(
 async fn serve_feed(
     Context { node, flags, .. }: Context<Database, Flags>,
 ) -> Result<(), ServiceError> {
-    if let Some(address) = flags.feed {
+    // The members of `dev` share this process and its flags, so only one of them can listen.
+    static IS_SERVED: AtomicBool = AtomicBool::new(false);
+    if let Some(address) = flags.feed
+        && !IS_SERVED.swap(true, Ordering::Relaxed)
+    {
         let listener = TcpListener::bind(&address).await;
         let listener = listener.map_err(|error| format!("--feed {address}: {error}"))?;
         http::serve_feed(listener, node).await;

@@ -120,7 +120,7 @@ pub(crate) fn done_text(
     let name = &member.cluster.name;
     let directory = member.directory.display();
     let (start, join) = match options.service {
-        Some(service) => serve_commands(member, service),
+        Some(service) => serve_commands(member, engine, service),
         None => settings_to_give(member, engine, state),
     };
     printable_lines(&format!(
@@ -156,7 +156,11 @@ fn settings_to_give(
 
 /// Returns the commands of this program that start `member`, and a further member. Only the
 /// operator knows the new addresses.
-fn serve_commands(member: &NewMember, service: ServiceKind) -> (String, String) {
+fn serve_commands(
+    member: &NewMember,
+    engine: EngineKind,
+    service: ServiceKind,
+) -> (String, String) {
     let program = program_name();
     let data = shell_word(&service.data_directory(&member.directory).to_string_lossy());
     let name = shell_word(&member.cluster.name);
@@ -167,8 +171,10 @@ fn serve_commands(member: &NewMember, service: ServiceKind) -> (String, String) 
         "{program} serve --id {} --data {data} {cluster}",
         member.node
     );
-    let join =
-        format!("{program} serve --id ID --data EMPTY-DIRECTORY {cluster} --peer-listen HOST:PORT");
+    let join = format!(
+        "{program} serve --id ID --data EMPTY-DIRECTORY {cluster} --peer-listen HOST:PORT --engine {}",
+        engine.name
+    );
     (start, join)
 }
 

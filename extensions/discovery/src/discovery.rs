@@ -366,7 +366,9 @@ async fn supervise(mut tasks: JoinSet<()>, assigned: watch::Sender<AssignmentSta
 
 /// Returns the node ID of the log in `directory`, if there is a log.
 fn node_of_log(cluster: &str, directory: &Path) -> Result<Option<NodeId>, DiscoveryError> {
-    match storage_file::log_owner(directory) {
+    // A node with a state on disk has its log in a subdirectory.
+    let log = storage_file::StoppedLog::locate(directory);
+    match storage_file::log_owner(log.as_deref().unwrap_or(directory)) {
         Ok(Some((owner, _))) if owner != cluster => Err(DiscoveryError(format!(
             "{} holds a log of cluster {owner:?}, not of {cluster:?}; start with that cluster's name, or with an empty directory",
             directory.display()

@@ -2,7 +2,6 @@
 
 use serde_json::{Value, json};
 use tests::process::is_installed;
-use tests::wait::eventually_blocking;
 
 use crate::cluster::Cluster;
 
@@ -40,19 +39,19 @@ fn life_cycle(engine: &str, changes_members: bool) {
         assert_eq!(cluster.add(4, DAY_MS, "dentist"), 1);
     }
 
+    cluster.operate(1, "compare").unwrap();
+
     assert_eq!(cluster.add(1, DAY_MS, "mistake"), 3);
-    let position = eventually_blocking("the archive to have the mistake", || {
-        let log = cluster.operate(1, "log first/archive-1 --json")?;
-        let line = log.lines().find(|line| line.contains("mistake"));
-        let line: Value = serde_json::from_str(line.ok_or(log.clone())?).unwrap();
-        Ok::<_, String>(line["position"].as_str().unwrap().to_owned())
-    });
+    for id in cluster.members.running() {
+        cluster.members.terminate(id);
+        let log = cluster.members.log(id);
+        assert!(!log.contains("listener"), "the archiver warns: {log}");
+    }
+    let log = cluster.operate(1, "log first/archive-1 --json").unwrap();
+    let line = log.lines().find(|line| line.contains("mistake"));
+    let line: Value = serde_json::from_str(line.expect("a stop drains the archive")).unwrap();
+    let position = line["position"].as_str().unwrap();
     cluster.operate(1, "rehearse first/archive-1").unwrap();
-    cluster
-        .members
-        .running()
-        .into_iter()
-        .for_each(|id| cluster.members.terminate(id));
 
     let restore =
         format!("restore first/archive-1 --until {position} --new-cluster second --into second/1");

@@ -41,6 +41,39 @@ fn dev_after_restart_has_its_data() {
 }
 
 #[test]
+fn discovery_runs_restored_database() {
+    let mut process = ProcessCluster::default();
+    process.write_file("operator.secret", "the secret of the operators");
+    let serve = "serve --seeds {host}:{peer} --peer-listen {host}:{peer} --expect 1 \
+                 --client-listen {host}:{client} --client-admin-secret-file operator.secret";
+    let operate = |process: &ProcessCluster, words: &str| {
+        let mut command = process.command_for(1, PROGRAM, "");
+        command.args(words.split(' '));
+        command.env("QUORATE_ENDPOINTS", process.address(1, "client"));
+        output_of(command.env("QUORATE_SECRET_FILE", "operator.secret")).unwrap()
+    };
+    let add = r#"call {"Add":{"after_ms":86400000,"text":"tea"}}"#;
+    let mut first = process.command_for(1, PROGRAM, &format!("{serve} --data first"));
+    process
+        .launch(1, &mut first)
+        .wait_for_log(" serves members on ");
+    assert_eq!(operate(&process, add), "1");
+    operate(&process, "backup backup");
+    process.terminate(1);
+
+    operate(
+        &process,
+        "restore backup --new-cluster second --into second",
+    );
+    let words = format!("{serve} --data second --cluster second --no-bootstrap");
+    let mut second = process.command_for(1, PROGRAM, &words);
+    process
+        .launch(1, &mut second)
+        .wait_for_log("of cluster second serves");
+    assert_eq!(operate(&process, add), "2");
+}
+
+#[test]
 fn serve_under_systemd_notifies_once_ports_are_open() {
     let mut process = ProcessCluster::default();
     let socket = UnixDatagram::bind(process.path("notify")).unwrap();
@@ -98,6 +131,7 @@ fn serve_with_mistake_fails_before_it_creates_data() {
     for (flags, expected) in [
         ("--gateway-listen {host}:{client}", "use the same port"),
         ("--node.heartbeat 5s", "--node."),
+        ("--archive {data}", "the same directory"),
         ("--secret-file missing", "missing"),
         ("--id 2", "--peer does not list this member, 2"),
     ] {

@@ -3,29 +3,40 @@
 use std::io;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use program::{Explain, Explanation};
 use quorate::admin::AdminClient;
-use quorate::archive::{Archiver, ArchiverConfig};
-use quorate::client::{ClientAccess, ClientCredentials, Permission};
+use quorate::archive::{Archiver, ArchiverConfig, ArchiverEvent};
+use quorate::client::{ClientAccess, ClientCredentials, Permission, Secret};
 use quorate::config::ClientListenerConfig;
 use quorate::health::{Condition, HealthCheckGuard, ProblemKind};
-use quorate::transport::Incoming;
+use quorate::machine::Index;
+use quorate::transport::{Incoming, IncomingSender};
 use quorate::{ClientListener, Node, Queryable};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
+use tokio::time::timeout;
 
 /// The address under which the archiver reaches its member. Log lines show it.
 const OWN_MEMBER: &str = "this process";
+/// Only this process reaches the listener, but a listener without a secret would log a warning.
+const SECRET: &str = "the archiver of this process";
 /// The buffer of a connection between the archiver and its member, in bytes.
 const BUFFER_BYTES: usize = 256 << 10;
+/// Time for which a stop waits until the archive has the entries that the member has applied.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A running archiver. It reads from its own member through a listener in memory, so it needs no
-/// secret and no certificate.
+/// A running archiver. It reads from its own member through a listener in memory, so it needs none
+/// of the operator's secrets or certificates.
 pub(crate) struct MemberArchiver {
     stop: oneshot::Sender<()>,
     task: JoinHandle<()>,
-    _listener: ClientListener,
+    /// The last entry that the archiver has written since its start.
+    archived: watch::Receiver<Index>,
+    listener: ClientListener,
+    /// Outlives the listener, which would log the end of its connections as an error.
+    _connections: IncomingSender,
     _health_check: HealthCheckGuard,
 }
 
@@ -40,19 +51,21 @@ impl MemberArchiver {
         config: ArchiverConfig,
     ) -> Result<Self, Explanation> {
         let (connections, incoming) = Incoming::channel();
-        let access = ClientAccess::default().anonymous(Permission::Administer);
+        let secret = Secret::new(SECRET).map_err(Explanation::new)?;
+        let access = ClientAccess::default().secret(Permission::Administer, secret.clone());
         let listener = ClientListenerConfig::default().serve(incoming, node.clone(), access);
         let listener = listener.map_err(Explanation::new)?;
+        let sender = connections.clone();
         let dial = move |address: String| {
             let (near, far) = tokio::io::duplex(BUFFER_BYTES);
             let sent = if address == OWN_MEMBER {
-                connections.send(far)
+                sender.send(far)
             } else {
-                Err(io::ErrorKind::AddrNotAvailable.into())
+                Err(io::Error::other("--archive reads only from its own member"))
             };
             async move { sent.map(|()| near) }
         };
-        let credentials = ClientCredentials::default().dialer(dial);
+        let credentials = ClientCredentials::from(secret).dialer(dial);
         let admin =
             AdminClient::with_credentials(node.cluster().as_str(), [OWN_MEMBER], credentials);
         let archiver = Archiver::open(directory, admin, config).await;
@@ -63,9 +76,10 @@ impl MemberArchiver {
         let health_check = node
             .add_health_check(move |findings| findings.conditions.extend(reported.get().cloned()));
         let (stop, stopped) = oneshot::channel();
+        let (progress, archived) = watch::channel(Index::ZERO);
         let task = tokio::spawn(async move {
             let stopped = async { drop(stopped.await) };
-            if let Err(error) = archiver.run(stopped, |event| event.log()).await {
+            if let Err(error) = archiver.run(stopped, observer(progress)).await {
                 tracing::error!("the archiver has stopped: {error}");
                 failure.get_or_init(|| condition(error.explain()));
             }
@@ -73,15 +87,45 @@ impl MemberArchiver {
         Ok(Self {
             stop,
             task,
-            _listener: listener,
+            archived,
+            listener,
+            _connections: connections,
             _health_check: health_check,
         })
+    }
+
+    /// Waits until the archive has the entry `applied`. A stop of the whole cluster would otherwise
+    /// leave the last acknowledged commands out of the archive.
+    pub(crate) async fn drain(&mut self, applied: Index) {
+        let has_entry = self.archived.wait_for(|archived| *archived >= applied);
+        if !matches!(timeout(DRAIN_TIMEOUT, has_entry).await, Ok(Ok(_))) {
+            tracing::warn!("archiver: the archive may end before entry {applied}");
+        }
     }
 
     /// Writes the entries that the archiver has read, and unlocks the archive.
     pub(crate) async fn stop(self) {
         drop(self.stop);
         let _ = self.task.await;
+        self.listener.close().await;
+    }
+}
+
+/// Returns the function that logs the archiver's events, and sends its `progress`.
+fn observer(progress: watch::Sender<Index>) -> impl FnMut(ArchiverEvent) + Send {
+    let mut is_first = true;
+    move |event| {
+        match event {
+            // A member that has just started is not ready. A lasting fault is reported again.
+            ArchiverEvent::Retrying { .. } if is_first => tracing::debug!("archiver: {event}"),
+            _ => event.log(),
+        }
+        is_first = false;
+        if let ArchiverEvent::Archived { index, .. } | ArchiverEvent::BaseTaken { index, .. } =
+            event
+        {
+            progress.send_modify(|archived| *archived = index.max(*archived));
+        }
     }
 }
 

@@ -158,7 +158,10 @@ impl<S: StateMachine> Member<S> {
     /// closes the log and the ports. Returns the cause if the node had failed.
     pub async fn stop(mut self) -> Result<(), Explanation> {
         let cause = self.node.status().stopped;
-        if let Some(archiver) = self.archiver.take() {
+        if let Some(mut archiver) = self.archiver.take() {
+            if cause.is_none() {
+                archiver.drain(self.node.status().applied).await;
+            }
             archiver.stop().await;
         }
         self.node.shutdown().await;

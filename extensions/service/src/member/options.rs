@@ -41,8 +41,8 @@ pub struct MemberOptions {
     #[arg(long, value_name = "ADDR", value_parser = address::listen)]
     pub peer_listen: Option<String>,
     /// Waits to be added to the running cluster although --peer lists this member, for example
-    /// because the member has lost its disk.
-    #[arg(long)]
+    /// because the member has lost its disk. With --seeds, use --no-bootstrap instead.
+    #[arg(long, conflicts_with = "seeds")]
     pub join: bool,
     /// The address of the client port, for clients and for the operator's commands, such as
     /// 0.0.0.0:6400.

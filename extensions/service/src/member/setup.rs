@@ -111,6 +111,12 @@ impl MemberSetup {
     /// Finds invalid options before anything is written to the data directory.
     async fn check(&self) -> Result<(), Explanation> {
         self.configs.check()?;
+        if self.options.archive.as_ref() == Some(&self.options.data) {
+            return Err(
+                Explanation::new("--archive and --data name the same directory")
+                    .with_remedy("give the archive its own directory, on another disk"),
+            );
+        }
         check_distinct(self.ports()).await
     }
 
