@@ -53,8 +53,9 @@ fn life_cycle(engine: &str, changes_members: bool) {
     let position = line["position"].as_str().unwrap();
     cluster.operate(1, "rehearse first/archive-1").unwrap();
 
-    let restore =
-        format!("restore first/archive-1 --until {position} --new-cluster second --into second/1");
+    let restore = format!(
+        "restore first/archive-1 --until {position} --new-cluster second --into second/1 --initial-members 1"
+    );
     let printed = cluster.operate(1, &restore).unwrap();
     assert!(printed.contains("reminders serve "), "{printed}");
     cluster.name = "second";

@@ -100,9 +100,10 @@ fn serve_with_unprotected_ports_warns_about_each() {
         "{ALONE} --peer-listen {{peer}} --client-listen {{client}} --gateway-listen {{gateway}} --http {{page}}"
     );
     let mut command = process.command_for(1, PROGRAM, &words);
-    let log = process
+    process
         .launch(1, &mut command)
         .wait_for_log(" serves members on ");
+    let log = process.log(1);
     for name in ["peer", "client", "gateway", "page"] {
         let address = format!("0.0.0.0:{}", process.port(1, name));
         let warns =

@@ -113,19 +113,19 @@ impl MemberArchiver {
 
 /// Returns the function that logs the archiver's events, and sends its `progress`.
 fn observer(progress: watch::Sender<Index>) -> impl FnMut(ArchiverEvent) + Send {
-    let mut is_first = true;
-    move |event| {
-        match event {
-            // A member that has just started is not ready. A lasting fault is reported again.
-            ArchiverEvent::Retrying { .. } if is_first => tracing::debug!("archiver: {event}"),
-            _ => event.log(),
+    let mut is_starting = true;
+    move |event| match event {
+        // A member that has just started is not ready. A lasting fault is reported again.
+        ArchiverEvent::Retrying { .. } if is_starting => {
+            is_starting = false;
+            tracing::debug!("archiver: {event}");
         }
-        is_first = false;
-        if let ArchiverEvent::Archived { index, .. } | ArchiverEvent::BaseTaken { index, .. } =
-            event
-        {
+        ArchiverEvent::Archived { index, .. } | ArchiverEvent::BaseTaken { index, .. } => {
+            is_starting = false;
             progress.send_modify(|archived| *archived = index.max(*archived));
+            event.log();
         }
+        _ => event.log(),
     }
 }
 

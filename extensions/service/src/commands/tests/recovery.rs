@@ -71,6 +71,7 @@ async fn restore_and_recover_create_directory_of_state_on_disk() {
         );
         let can_add = DefaultEngine::CAPABILITIES.membership_change;
         assert_eq!(steps.contains("stored add ID HOST:PORT"), can_add);
+        assert_eq!(steps.contains(" --engine "), can_add);
         let member = shell.serve(&on_disk(), "b", &format!("new {number}")).await;
         assert_eq!(shell.ok("query"), total, "{command}");
         member.stop().await;
