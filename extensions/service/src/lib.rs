@@ -1,4 +1,26 @@
-#![doc = include_str!("../README.md")]
+//! Turns a state machine of quorate into a server program:
+//!
+//! ```no_run
+//! # #[cfg(feature = "program")]
+//! fn run<S: quorate_service::Servable + Default>() -> std::process::ExitCode {
+//!     quorate_service::Service::in_memory("counter", S::default).run()
+//! }
+//! ```
+//!
+//! The program runs a member with TLS, a status page, a JSON gateway and an archive, from flags,
+//! environment variables or a TOML file. It also runs a cluster for development, calls the service,
+//! and has the operator's commands.
+//!
+//! Start at `Service`. A program with its own `main` starts at `MemberSetup`. The pages "Operating a
+//! cluster" and "A service's program" in quorate's manual describe both.
+//!
+//! | feature | adds |
+//! |---|---|
+//! | `program`, on by default | `Service`; includes `gateway` |
+//! | `gateway` | the JSON gateway; includes `tls` |
+//! | `tls` | TLS for all ports |
+//! | `raft`, on by default; `multi-paxos`; `paxos` | that engine; at least one is needed |
+
 // The example kv of the root package has this crate as a dependency under any combination of features.
 #![cfg(feature = "__engine")]
 

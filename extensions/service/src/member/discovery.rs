@@ -9,7 +9,7 @@ use program::{Explanation, address, duration};
 use quorate_discovery::{Discovery, DiscoveryConfig};
 
 use crate::credentials::Credentials;
-use crate::member::common::CommonOptions;
+use crate::member::common_options::CommonOptions;
 
 /// The flags for discovery.
 #[derive(Clone, Default, Debug, Args)]

@@ -5,7 +5,7 @@
 //! members, and [`BoundMember::start`] starts the node and its listeners.
 
 mod archive;
-mod common;
+mod common_options;
 mod discovery;
 mod options;
 mod page;
@@ -27,7 +27,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use self::archive::MemberArchiver;
-pub use self::common::CommonOptions;
+pub use self::common_options::CommonOptions;
 pub use self::discovery::DiscoveryOptions;
 pub use self::options::MemberOptions;
 pub use self::page::PageOptions;

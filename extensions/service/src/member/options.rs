@@ -6,7 +6,7 @@ use clap::Args;
 use program::address;
 
 use crate::credentials::CredentialOptions;
-use crate::member::common::CommonOptions;
+use crate::member::common_options::CommonOptions;
 use crate::member::discovery::DiscoveryOptions;
 use crate::member::page::PageOptions;
 use crate::member::peer::{Peer, member_id};
