@@ -8,3 +8,6 @@ pub mod mpsc;
 pub use std::sync::{Arc, LockResult, PoisonError, Weak};
 
 pub use locks::{Condvar, Mutex, MutexGuard, OnceLock, WaitTimeoutResult};
+
+// Only the texts of error messages use it, so loom need not model it.
+pub use std::sync::LazyLock;
