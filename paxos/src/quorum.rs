@@ -5,7 +5,12 @@ use std::num::NonZeroU16;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use consensus_api::internal::mutation::mutated;
-use consensus_api::{Membership, MessageError, NodeId, OptionError, Wire, quorum};
+use consensus_api::{
+    Membership, MembershipChange, MessageError, NodeId, OptionError, Refusal, Wire, quorum,
+};
+
+const QUORUMS_DISJOINT: &str =
+    "quorums of the configured sizes would not intersect among so many voters";
 
 /// The quorum sizes of the two phases. `None` means a majority.
 ///
@@ -51,6 +56,16 @@ impl Quorums {
              exceed {members}, or they might not intersect"
         );
         Err(OptionError::new("phase_1_quorum", problem))
+    }
+
+    /// Checks that `target` is a valid target of a membership change.
+    pub(crate) fn check_target(self, target: &Membership) -> Result<(), Refusal> {
+        MembershipChange::check_target(target)?;
+        if target.effective_from().is_some() {
+            return Err(MembershipChange::OUTGOING);
+        }
+        self.check(target)
+            .map_err(|_| Refusal::Invalid(QUORUMS_DISJOINT))
     }
 
     /// Returns the quorum size of `phase` among `members` voters.

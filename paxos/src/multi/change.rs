@@ -35,8 +35,6 @@ use super::peer::{Peer, Removal};
 use super::{Message, MultiPaxos, State};
 use crate::quorum::Phase;
 
-const QUORUMS_DISJOINT: &str =
-    "quorums of the configured sizes would not intersect among so many voters";
 const LEADER_NOT_READY: &str =
     "the leader is still recovering or is transferring leadership; retry the request";
 
@@ -64,13 +62,7 @@ impl MultiPaxos {
         let State::Proposing(leading) = &self.state else {
             return Err(Refusal::NotLeader);
         };
-        MembershipChange::check_target(target)?;
-        if target.effective_from().is_some() {
-            return Err(MembershipChange::OUTGOING);
-        }
-        if self.quorums.check(target).is_err() {
-            return Err(Refusal::Invalid(QUORUMS_DISJOINT));
-        }
+        self.quorums.check_target(target)?;
         if self.change.changes_voters(self.configurations.newest()) {
             return Err(MembershipChange::IN_PROGRESS);
         }
