@@ -1,7 +1,8 @@
 //! Safe membership changes: every quorum of a committed membership intersects every quorum of the
 //! next membership, so that no 2 quorums decide independently (Raft thesis, sections 4.1 and 4.3).
-//! If changes take effect at a log index, each membership names its predecessor and that index. A
-//! change that was acknowledged to an operator is committed.
+//! If changes take effect at a log index, each membership names its predecessor and that index.
+//! Without a leader, each membership governs the slots after its own, and quorums need not
+//! intersect. A change that was acknowledged to an operator is committed.
 //!
 //! A log with *holes* may lack entries below its last entry, as in Paxos. A snapshot's *mark* is
 //! its last index, with the term and the membership at that index.
@@ -30,6 +31,8 @@ pub(super) struct Memberships {
     /// The membership by which that leader counted its quorum. The leader may have crashed before
     /// any disk stored it.
     leader_membership: Membership,
+    /// Whether each membership alone governs the slots after its own.
+    governs_next_slot: bool,
 }
 
 impl Memberships {
@@ -38,6 +41,15 @@ impl Memberships {
             leader_commit: Index::ZERO,
             leader_membership: initial_members.clone(),
             committed: BTreeMap::from([(Index::ZERO, initial_members)]),
+            governs_next_slot: false,
+        }
+    }
+
+    /// Returns the checker for the engine `E`.
+    pub(super) fn of<E: Engine>(initial_members: Membership) -> Self {
+        Self {
+            governs_next_slot: E::CAPABILITIES.holes && !E::CAPABILITIES.leader,
+            ..Self::new(initial_members)
         }
     }
 
@@ -80,6 +92,8 @@ impl Memberships {
                 format!("entry {} makes {membership:?} of {before:?}", entry.index)
             })?;
             None
+        } else if self.governs_next_slot {
+            None // `chosen` and `durability` count the voters of each slot
         } else {
             disjoint_quorum(&before, &membership)
         };

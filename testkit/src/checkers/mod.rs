@@ -108,7 +108,7 @@ impl<E: Engine> Checkers<E> {
     pub(crate) fn new(initial_members: Membership, count: usize, enabled: Enabled) -> Self {
         Self {
             enabled,
-            memberships: memberships::Memberships::new(initial_members.clone()),
+            memberships: memberships::Memberships::of::<E>(initial_members.clone()),
             initial_members,
             agreement: agreement::Agreement::default(),
             chosen: chosen::Chosen::default(),

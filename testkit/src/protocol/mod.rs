@@ -133,7 +133,8 @@ pub struct Cluster<E: Engine> {
     pub committed: BTreeMap<Index, Entry>,
     /// The value that each generation proposed at each index.
     proposed: BTreeMap<(Index, Generation), Value>,
-    sequence: u64,
+    /// The sequence number of the last proposal.
+    pub(crate) sequence: u64,
     /// Number of invariants evaluated.
     pub laws: u64,
 }

@@ -60,11 +60,10 @@ const WITH_LEADERS: [&str; 5] = [
 ];
 
 /// Marks that need membership changes.
-const WITH_CHANGES: [&str; 11] = [
+const WITH_CHANGES: [&str; 10] = [
     "learners added",
     "voters promoted",
     "members removed",
-    "leaders removed",
     "memberships replaced",
     "addresses changed",
     "admin requests refused",
@@ -109,6 +108,10 @@ pub fn absent(
             (true, &ALWAYS),
             (engine.leader, &WITH_LEADERS),
             (engine.membership_change, &WITH_CHANGES),
+            (
+                engine.membership_change && engine.leader,
+                &["leaders removed"],
+            ),
             (engine.leadership_transfer, &WITH_TRANSFERS),
             (on_media, &ON_MEDIA),
         ],

@@ -49,14 +49,16 @@ impl<E: Engine> Simulation<E> {
         self.process_ended(at, "removed members switched off", how, Duration::ZERO);
     }
 
-    /// Returns whether the membership of the newest leader contains `node`.
+    /// Returns whether the membership of the newest leader or peer contains `node`.
     fn is_member_again(&self, node: NodeId) -> bool {
         let leading = self.members.iter().filter_map(|member| {
             let engine = member.engine()?;
             let status = engine.standing();
-            (status.role == Role::Leader).then_some((status.generation, engine.membership()))
+            let progress = (status.generation, status.commit);
+            matches!(status.role, Role::Leader | Role::Peer)
+                .then_some((progress, engine.membership()))
         });
-        let newest = leading.max_by_key(|(generation, _)| *generation);
+        let newest = leading.max_by_key(|(progress, _)| *progress);
         newest.is_some_and(|(_, members)| members.clone().without_outgoing().contains(node))
     }
 }

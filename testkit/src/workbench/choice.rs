@@ -86,7 +86,7 @@ impl<E: Engine> Workbench<E> {
     }
 
     /// Executes a choice, checks all invariants of the engines, and checks that committed entries
-    /// never change. Returns false if the choice is not possible.
+    /// never change and that reads are linearizable. Returns false if the choice is not possible.
     ///
     /// # Panics
     /// If an invariant is violated.
@@ -114,6 +114,9 @@ impl<E: Engine> Workbench<E> {
             }
             Choice::Read(node) => {
                 self.reads += 1;
+                let floor = self.committed().keys().next_back().copied();
+                self.read_floors
+                    .insert(self.reads, floor.unwrap_or_default());
                 self.cluster.read(node.0, self.reads);
             }
             _ => return false,
@@ -127,7 +130,22 @@ impl<E: Engine> Workbench<E> {
             .values()
             .find_map(|member| member.fatal.as_ref());
         assert!(stuck.is_none(), "a node is stuck: {stuck:?}");
+        self.check_reads();
         true
+    }
+
+    /// Checks the index of each read that has completed since the last call.
+    fn check_reads(&mut self) {
+        for member in self.cluster.members.values() {
+            for (read, response) in &member.reads {
+                if let (Some(floor), Ok(index)) = (self.read_floors.remove(&read.0), response) {
+                    assert!(
+                        *index >= floor,
+                        "a read sees what was committed before it: {index} is below {floor}"
+                    );
+                }
+            }
+        }
     }
 
     /// Proposes `command` on `node`.

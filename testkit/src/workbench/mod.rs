@@ -32,6 +32,22 @@ pub struct Workbench<E: Engine> {
     proposals: u64,
     reads: u64,
     crashes: u64,
+    /// For each read, the highest index that any member had committed when the read began.
+    read_floors: BTreeMap<u64, Index>,
+}
+
+/// Continues a scripted run, such as a membership change, by choices.
+impl<E: Engine> From<Cluster<E>> for Workbench<E> {
+    fn from(cluster: Cluster<E>) -> Self {
+        Self {
+            cluster,
+            sync_at_once: false,
+            proposals: 0,
+            reads: 0,
+            crashes: 0,
+            read_floors: BTreeMap::new(),
+        }
+    }
 }
 
 impl<E: Engine> Workbench<E> {
@@ -46,13 +62,7 @@ impl<E: Engine> Workbench<E> {
         cluster.founders = Membership::of_voters((1..=count).map(NodeId)).unwrap_or_default();
         cluster.limits = limits;
         (1..=count).for_each(|id| cluster.add(id, Image::default()));
-        Self {
-            cluster,
-            sync_at_once: false,
-            proposals: 0,
-            reads: 0,
-            crashes: 0,
-        }
+        cluster.into()
     }
 
     /// Returns the ids of all members.
@@ -118,7 +128,7 @@ impl<E: Engine> Workbench<E> {
         let proposal = ProposalId {
             node,
             incarnation: consensus_api::Incarnation(1),
-            sequence: self.proposals,
+            sequence: self.cluster.sequence + self.proposals,
         };
         let mut body = bytes::BytesMut::new();
         let pushed = Commands::push(&mut body, command);
@@ -136,7 +146,7 @@ impl<E: Engine> Workbench<E> {
     /// are excluded.
     pub fn fingerprint(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
-        (self.proposals, self.reads, self.crashes).hash(&mut hasher);
+        (self.proposals, self.reads, self.crashes, &self.read_floors).hash(&mut hasher);
         self.cluster
             .members
             .values()

@@ -12,8 +12,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use consensus_api::{
-    Engine, Entry, EntryKind, FlowLimits, Generation, Index, Membership, NodeId, Outcome,
-    ProposalId,
+    Engine, EntryKind, FlowLimits, Generation, Index, Membership, NodeId, Outcome, ProposalId,
 };
 
 use crate::protocol::{Cluster, timing};
@@ -87,7 +86,7 @@ struct Stats {
     reads_from_leases: u64,
     snapshots_restored: u64,
     admin_requests_done: u64,
-    joint_memberships: usize,
+    voter_changes: usize,
 }
 
 impl<E: Engine> Schedule<E> {
@@ -186,13 +185,7 @@ impl<E: Engine> Schedule<E> {
             self.cluster.load(id);
         }
         for _ in 0..RECOVERY_SECONDS_MAX {
-            self.cluster.run(Duration::from_secs(1));
-            for from in self.cluster.ids() {
-                for to in std::mem::take(&mut self.cluster.member_mut(from).snapshots_needed) {
-                    self.deliver_snapshot(from, to);
-                }
-            }
-            self.collect_outcomes();
+            self.run_one_second();
             if self.has_converged() {
                 break;
             }
@@ -206,13 +199,14 @@ impl<E: Engine> Schedule<E> {
         self.cluster.read(leader, u64::MAX);
         self.cluster.run(timing().heartbeat * 5);
         self.collect_outcomes();
-        // Without a leader, a proposal may wait for a backoff of several election timeouts.
+        // Without a leader, a proposal or a membership may wait for a backoff of several election
+        // timeouts.
         for _ in 0..RECOVERY_SECONDS_MAX {
-            if E::CAPABILITIES.leader || self.pending_proposal().is_none() {
+            if E::CAPABILITIES.leader || (self.pending_proposal().is_none() && self.has_converged())
+            {
                 break;
             }
-            self.cluster.run(Duration::from_secs(1));
-            self.collect_outcomes();
+            self.run_one_second();
         }
         let statuses = self
             .cluster
@@ -227,13 +221,25 @@ impl<E: Engine> Schedule<E> {
         );
     }
 
-    /// Returns the leader, or node 1 for a leaderless engine.
+    /// Runs for 1 s without faults, and delivers the requested snapshots.
+    fn run_one_second(&mut self) {
+        self.cluster.run(Duration::from_secs(1));
+        for from in self.cluster.ids() {
+            for to in std::mem::take(&mut self.cluster.member_mut(from).snapshots_needed) {
+                self.deliver_snapshot(from, to);
+            }
+        }
+        self.collect_outcomes();
+    }
+
+    /// Returns the leader, or the most advanced member of a leaderless engine.
     fn leader(&self) -> Option<u64> {
         if E::CAPABILITIES.leader {
-            self.cluster.leader()
-        } else {
-            Some(1)
+            return self.cluster.leader();
         }
+        let ids = self.cluster.ids().into_iter().rev();
+        ids.filter(|id| self.cluster.engine(*id).standing().leader.is_some())
+            .max_by_key(|id| self.cluster.commit(*id))
     }
 
     fn has_converged(&self) -> bool {
@@ -279,6 +285,7 @@ impl<E: Engine> Schedule<E> {
             .iter()
             .filter(|(_, generation)| **generation >= newest);
         open.map(|(proposal, _)| *proposal)
+            .filter(|proposal| !self.refused.contains(proposal))
             .find(|it| !committed.contains(it) && !self.forgotten.contains(it))
     }
 
@@ -322,9 +329,16 @@ impl<E: Engine> Schedule<E> {
     }
 }
 
-fn is_joint(entry: &Entry) -> bool {
-    entry.kind == EntryKind::Membership
-        && Membership::decode(&entry.body).is_ok_and(|membership| membership.is_joint())
+/// Returns the number of committed memberships whose voters differ from the voters before them.
+fn count_voter_changes<E: Engine>(cluster: &Cluster<E>) -> usize {
+    let entries = cluster.committed.values();
+    let committed = entries
+        .filter(|entry| entry.kind == EntryKind::Membership)
+        .filter_map(|entry| Membership::decode(&entry.body).ok());
+    let mut memberships = vec![cluster.founders.clone()];
+    memberships.extend(committed);
+    memberships.dedup_by(|next, previous| next.voters() == previous.voters());
+    memberships.len() - 1
 }
 
 /// Runs all random schedules, and panics if a check fails. `draw_options` returns the engine
@@ -353,11 +367,7 @@ pub fn check_all_properties<E: Engine>(odds: Odds, draw_options: impl Fn(Plan) -
         total.reads_from_leases += stats.reads_from_leases;
         total.snapshots_restored += stats.snapshots_restored;
         total.admin_requests_done += stats.admin_requests_done;
-        total.joint_memberships += cluster
-            .committed
-            .values()
-            .filter(|entry| is_joint(entry))
-            .count();
+        total.voter_changes += count_voter_changes(&cluster);
     }
     println!("engine {}, seeds {seeds:?}: {total:?}", E::NAME);
     let capabilities = E::CAPABILITIES;
@@ -378,7 +388,7 @@ pub fn check_all_properties<E: Engine>(odds: Odds, draw_options: impl Fn(Plan) -
         "{total:?}"
     );
     assert!(
-        !capabilities.membership_change || total.joint_memberships > 0,
+        !capabilities.membership_change || total.voter_changes > 0,
         "{total:?}"
     );
 }
