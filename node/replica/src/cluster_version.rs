@@ -35,7 +35,8 @@ const KEYS: u32 = 2;
 #[non_exhaustive]
 pub struct ClusterVersion {
     /// The level of quorate's own replicated behaviour, apart from the state machine. Releases
-    /// 0.1.0 and 0.1.1 have level 0. A cluster reaches level 2 with its first idempotency key.
+    /// 0.1.0 and 0.1.1 have level 0. A cluster reaches level 2 with its first idempotency key, or
+    /// on leaderless Paxos once all members support that level.
     pub core: u32,
     /// The version of the state machine: see
     /// [`StateMachine::machine_version`](consensus_api::StateMachine::machine_version).
@@ -79,6 +80,10 @@ impl ClusterVersion {
         core: CLUSTER_IDS,
         machine: 0,
     };
+
+    /// The lowest version at which a leaderless engine changes its members. The members of such an
+    /// engine always offer it.
+    pub(crate) const WITH_LEADERLESS_CHANGES: Self = Self::WITH_KEYS;
 
     /// Returns whether this version supports cluster IDs.
     pub(crate) const fn has_cluster_ids(self) -> bool {

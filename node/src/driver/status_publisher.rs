@@ -366,6 +366,9 @@ fn log_role<E: Engine, P, R>(replica: &Replica<E, P, R>, now: Time, published: O
         (Role::Leader, _) => "became leader".to_owned(),
         (Role::Peer, _) => "became a member; this engine has no leader".to_owned(),
         (Role::Candidate, _) => "started an election".to_owned(),
+        (Role::Learner, Some(leader)) if leader == replica.identity().node => {
+            "became a learner; this engine has no leader".to_owned()
+        }
         (_, Some(leader)) => format!("follows leader {leader}"),
         (_, None) if has_lost_leadership => return,
         (_, None) => "no leader".to_owned(),

@@ -40,7 +40,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         })
     }
 
-    fn hears_quorum(&self) -> bool {
+    pub(super) fn hears_quorum(&self) -> bool {
         let voters = self.engine.membership().voters().iter();
         let heard = voters.filter(|voter| self.engine.hears(**voter) == Some(true));
         heard.count() >= self.engine.voters_needed()

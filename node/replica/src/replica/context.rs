@@ -47,6 +47,10 @@ pub(crate) struct Context {
     pub(crate) engine_status: EngineStatus,
     /// The first generation (term or ballot) that this incarnation of the node led.
     pub(crate) led: Option<Generation>,
+    /// Whether this member of a leaderless engine reaches no quorum.
+    pub(crate) is_cut_off: bool,
+    /// Whether this member of a leaderless engine does the leader's upkeep of the membership.
+    pub(crate) is_coordinator: bool,
     pub(crate) warnings: Warnings,
     /// The optional messages that each peer can decode.
     pub(crate) peer_support: PeerSupport,
@@ -86,6 +90,8 @@ impl Context {
             wall: LogTime::ZERO,
             engine_status,
             led: None,
+            is_cut_off: false,
+            is_coordinator: false,
             warnings: Warnings::default(),
             peer_support: PeerSupport::default(),
             frames: Vec::new(),
@@ -105,6 +111,16 @@ impl Context {
 
     pub(crate) fn leads(&self) -> bool {
         self.engine_status.role == Role::Leader
+    }
+
+    /// Returns whether this node knows a leader or, with a leaderless engine, reaches a quorum.
+    pub(crate) const fn has_leader(&self) -> bool {
+        self.engine_status.leader.is_some() && !self.is_cut_off
+    }
+
+    /// Returns whether this node records addresses and readmits quarantined members.
+    pub(crate) fn coordinates(&self) -> bool {
+        self.leads() || self.is_coordinator
     }
 
     /// Returns whether this node is the leader of `generation`.

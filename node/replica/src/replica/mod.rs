@@ -290,7 +290,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             self.step(Event::Applied(known));
             self.step(Event::Tick);
             self.watch_commit();
+            self.review_contacts();
         }
+        self.maintain_members(Self::review_contacts);
         self.requests.forwarding.backoff.clear_if_over(now);
         if self.cx.activity == Activity::Awake {
             self.maintain_members(Self::exchange_versions);

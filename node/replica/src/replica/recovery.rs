@@ -163,14 +163,17 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         Ok(replica)
     }
 
-    /// Informs the engine that the state machine was restored from `snapshot`, and has applied the
-    /// entries up to `restored`. `logged` is the snapshot index that the log records.
+    /// Informs the engine of its store, and that the state machine was restored from `snapshot` and
+    /// has applied the entries up to `restored`. `logged` is the snapshot index that the log
+    /// records.
     fn report_restored_state(
         &mut self,
         snapshot: Option<SnapshotMark>,
         logged: Index,
         restored: Index,
     ) {
+        self.set_machine_version(0); // also sets the level that the engine needs
+        self.report_own_store();
         if let Some(mark) = snapshot
             && mark.index > logged
         {

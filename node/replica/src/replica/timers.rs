@@ -21,7 +21,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             members,
             ..
         } = self;
-        let may_tick = members.is_steady() || members.may_tick(engine.membership(), cx);
+        // A leaderless engine knows its store, and needs ticks to catch up.
+        let may_tick = members.is_steady()
+            || members.may_tick(engine.membership(), cx)
+            || (Self::CHANGES_LEADERLESS && !members.is_bootstrapping());
         if may_tick && cx.activity != Activity::Quiescent {
             engine.deadline()
         } else {

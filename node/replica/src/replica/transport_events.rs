@@ -10,7 +10,7 @@
 
 use consensus_api::internal::mutation::mutated;
 use consensus_api::{
-    Engine, Entry, Event, Frame, Generation, LogTime, NodeId, ProposalId, StoreId, Time,
+    Engine, Entry, Event, Frame, Generation, LogTime, NodeId, ProposalId, Role, StoreId, Time,
     TransportEvent,
 };
 
@@ -213,10 +213,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// On the leader, records the store of a member whose store is not in the membership yet.
+    /// On a leader or peer, records the store of a member whose store is not in the membership yet.
     pub(super) fn record_store(&mut self, member: NodeId, store: StoreId) {
         let members = self.engine.membership();
-        if !self.cx.leads() || members.store(member).is_some() {
+        let proposes = matches!(self.cx.engine_status.role, Role::Leader | Role::Peer);
+        if !proposes || members.store(member).is_some() || !self.may_change_members() {
             return; // the common case
         }
         let records_stores = members.store(self.cx.identity.node).is_some();

@@ -301,7 +301,7 @@ impl AdminRequests {
     fn update_deadlines(&mut self, effective: &Membership, cx: &Context) {
         let engine_status = cx.engine_status;
         // A candidate may know the last leader, but has no contact with it.
-        let has_leader = engine_status.leader.is_some() && engine_status.role != Role::Candidate;
+        let has_leader = cx.has_leader() && engine_status.role != Role::Candidate;
         let give_up_at = cx.now + cx.config.request_deadline;
         self.leaderless_deadline = if has_leader {
             Time::MAX

@@ -29,7 +29,11 @@ use crate::replica::requests::proposals::InternalProposal;
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Sets the state machine version that this node runs. The default is 0.
     pub fn set_machine_version(&mut self, machine: u32) {
-        self.members.versions.own = ClusterVersion::with_machine(machine);
+        let mut own = ClusterVersion::with_machine(machine);
+        if Self::CHANGES_LEADERLESS {
+            own = own.highest(ClusterVersion::WITH_LEADERLESS_CHANGES);
+        }
+        self.members.versions.own = own;
     }
 
     /// Sets the schema of this node's commands, which is unknown until then.
@@ -111,7 +115,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             std::mem::take(&mut peers.discovery.have_connections_changed);
         peers.records.set_leadership(
             cx.now,
-            cx.leads().then_some(cx.engine_status.generation),
+            cx.coordinates().then_some(cx.engine_status.generation),
             have_connections_changed,
         );
         if peers.records.resume_transfer() {
@@ -230,6 +234,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             _ if E::CAPABILITIES.leader && !self.cx.leads_in(check.generation) => {
                 AdminOutcome::NotTaken
             }
+            Ok(Some(_)) if !self.may_change_members() => self.outcome_before_agreement(),
             Ok(Some(next)) => {
                 let next = self.members.peers.with_moves(next, effective, &self.cx);
                 let status = match too_long(effective, &next, &self.cx) {
@@ -294,25 +299,34 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if mutated("node/promoted-before-applied") {
             return;
         }
-        if self.cx.leads() {
+        if self.cx.leads() || Self::CHANGES_LEADERLESS {
             self.engine.record_applied(learner, applied);
         }
     }
 
     /// Sends the applied index to `peer`, if this node is a learner and `peer` is its leader. Each
     /// report follows a message of the leader, so a lost report needs no timer, and a quiescent
-    /// group sends no reports.
+    /// group sends no reports. Without a leader, any member may execute the promotion.
     #[cold]
     pub(crate) fn report_applied(&mut self, peer: NodeId) {
-        if self.cx.engine_status.leader != Some(peer) {
+        if self.cx.engine_status.leader != Some(peer) && !Self::CHANGES_LEADERLESS {
             return;
         }
         self.report_applied_at = self.cx.now + self.cx.config.heartbeat / 2;
-        if !self.engine.membership().is_voter(self.cx.identity.node)
-            && self.cx.origin.get().is_some()
-        {
-            self.cx
-                .send(peer, PeerMessage::Applied(self.apply.queue.applied()));
+        let me = self.cx.identity.node;
+        let members = self.engine.membership();
+        if members.is_voter(me) || self.cx.origin.get().is_none() {
+            return;
+        }
+        let applied = self.apply.queue.applied();
+        if !Self::CHANGES_LEADERLESS {
+            return self.cx.send(peer, PeerMessage::Applied(applied));
+        }
+        if members.contains(me) {
+            for member in members.members().filter(|member| *member != me) {
+                self.cx.send(member, PeerMessage::Applied(applied));
+            }
+            self.learner_applied(me, applied);
         }
     }
 

@@ -185,6 +185,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             self.effects.write(op);
         }
         self.store_origin();
+        self.report_own_store();
         if self.cx.is_hosted {
             self.engine.hasten_election(self.cx.now, false);
         }

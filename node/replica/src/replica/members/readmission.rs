@@ -5,7 +5,7 @@
 //! messages are rejected until its member is admitted again:
 //!
 //! 1. The new store sends [`Readmit`](crate::message::peer_message::PeerMessage::Readmit) to each
-//!    member that rejects it. Only the leader acts on that message.
+//!    member that rejects it. Only the leader or the coordinator acts on that message.
 //! 2. If the member is a voter, it becomes a learner that
 //!    [returns](consensus_api::Membership::returns). It keeps the damaged store's ID until that
 //!    change is committed. From then on the other voters decide alone, and any quorum of them holds
@@ -38,7 +38,7 @@ impl<O> Members<O> {
         effective: &Membership,
         cx: &Context,
     ) {
-        if cx.leads() && effective.store(node) == Some(lost) {
+        if cx.coordinates() && effective.store(node) == Some(lost) {
             self.queue_once(AdminRequest::Readmit { node, lost, store }, cx);
         }
     }

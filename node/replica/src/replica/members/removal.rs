@@ -197,7 +197,7 @@ impl RemovalDetector {
     /// Handles a report that node `by` does not know this node. The report is ignored while this
     /// node has a leader.
     pub(crate) fn reported_unknown(&mut self, by: NodeId, as_of: Index, cx: &Context) {
-        if cx.engine_status.leader.is_none() {
+        if !cx.has_leader() {
             self.reported_by(cx.now, by, as_of);
         }
     }
@@ -206,7 +206,7 @@ impl RemovalDetector {
     /// should not wait for a leader.
     #[inline]
     pub(crate) fn check(&mut self, effective: &Membership, cx: &mut Context) -> Option<Index> {
-        if cx.engine_status.leader.is_some() && self.removed.is_none() && !self.is_confirmed {
+        if cx.has_leader() && self.removed.is_none() && !self.is_confirmed {
             self.query_at = None;
             self.deadline = Time::MAX;
             return None; // the common case
@@ -219,7 +219,7 @@ impl RemovalDetector {
     #[cold]
     fn check_evidence(&mut self, effective: &Membership, cx: &mut Context) -> Option<Index> {
         let timeout = cx.config.election_timeout_max;
-        let has_leader = cx.engine_status.leader.is_some();
+        let has_leader = cx.has_leader();
         let is_listed = effective.contains(self.me);
         self.deadline = Time::MAX;
         let was_confirmed = self.is_confirmed;

@@ -77,6 +77,11 @@ impl<O> WatchedMembers<O> {
         });
     }
 
+    /// Clears the steady flag.
+    pub(crate) fn mark_unsteady(&mut self) {
+        self.steady = None;
+    }
+
     /// Recomputes the steady flag.
     pub(crate) fn review(&mut self, effective: &Membership, cx: &Context) {
         self.steady = self.members.has_no_work(effective, cx).then(|| Steady {
@@ -91,7 +96,7 @@ impl<O> Members<O> {
     /// Returns whether the members are steady. Of `cx`, the result depends only on the node's
     /// identity and on the leadership.
     pub(crate) fn has_no_work(&self, effective: &Membership, cx: &Context) -> bool {
-        cx.engine_status.leader.is_some()
+        cx.has_leader()
             && self.may_tick(effective, cx)
             && !self.admin.is_busy()
             && self.stores.refuses_none()

@@ -87,6 +87,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub fn chunk_read(&mut self, now: Time, to: NodeId, chunk: Result<Chunk, String>) {
         self.cx.now = now;
         match chunk {
+            Ok(chunk) if self.lacks_stores(&chunk.mark.membership) => {
+                self.apply.repairs.want_for_peer();
+                self.end_transfer(to, None);
+            }
             Ok(chunk) => {
                 if self.transfers.sending.record_sent(now, to, &chunk) {
                     let Chunk {

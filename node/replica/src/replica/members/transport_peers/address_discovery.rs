@@ -128,9 +128,10 @@ impl AddressDiscovery {
             return;
         }
         let is_urgent = self.lacks_any(members, me);
-        self.leaderless_since = match cx.engine_status.leader {
-            Some(_) => None,
-            None => Some(self.leaderless_since.unwrap_or(cx.now)),
+        self.leaderless_since = if cx.has_leader() {
+            None
+        } else {
+            Some(self.leaderless_since.unwrap_or(cx.now))
         };
         let from = if is_urgent {
             Some(cx.now)

@@ -38,8 +38,8 @@ pub(crate) struct AddressRecords {
     no_response_since: BTreeMap<NodeId, Time>,
     /// Addresses that an operator has announced while the log cannot record moves.
     announced: BTreeMap<NodeId, String>,
-    /// The generation that this node leads, or zero if it is not the leader.
-    generation: Generation,
+    /// The generation that this node leads or coordinates, if any.
+    generation: Option<Generation>,
     /// Whether an entry with addresses is in flight.
     is_writing: bool,
     /// Whether a leadership transfer waits for that entry.
@@ -68,7 +68,7 @@ impl AddressRecords {
             reports: BTreeMap::new(),
             no_response_since: BTreeMap::new(),
             announced: BTreeMap::new(),
-            generation: Generation::ZERO,
+            generation: None,
             is_writing: false,
             has_deferred_transfer: false,
             query_at: Time::ZERO,
@@ -83,11 +83,7 @@ impl AddressRecords {
 
     /// Returns whether the recorded leadership is current, and no leadership transfer is deferred.
     pub(crate) fn is_steady(&self, cx: &Context) -> bool {
-        let led = if cx.leads() {
-            cx.engine_status.generation
-        } else {
-            Generation::ZERO
-        };
+        let led = cx.coordinates().then_some(cx.engine_status.generation);
         self.generation == led && !self.has_deferred_transfer
     }
 
@@ -110,7 +106,7 @@ impl AddressRecords {
 
     /// Schedules an immediate query, if this node is the leader.
     fn query_now(&mut self, now: Time) {
-        if self.generation != Generation::ZERO {
+        if self.generation.is_some() {
             self.query_at = now;
             self.wait = Duration::ZERO;
             self.deadline = now;
@@ -126,7 +122,7 @@ impl AddressRecords {
 
     /// Records the addresses that `from` reports for itself and for this node.
     pub(crate) fn record_report(&mut self, from: NodeId, me: NodeId, members: &Membership) {
-        if self.generation != Generation::ZERO && members.contains(me) {
+        if self.generation.is_some() && members.contains(me) {
             let address = |node| members.address(node).map(str::to_owned);
             self.reports.insert(
                 from,
@@ -149,9 +145,8 @@ impl AddressRecords {
         leads: Option<Generation>,
         have_connections_changed: bool,
     ) {
-        let generation = leads.unwrap_or_default();
-        if self.generation != generation {
-            self.generation = generation;
+        if self.generation != leads {
+            self.generation = leads;
             self.deadline = Time::MAX;
             self.is_writing = false;
             self.reset(now);
@@ -172,7 +167,7 @@ impl AddressRecords {
     pub(crate) fn handle_outcome(&mut self, outcome: &AdminOutcome, cx: &Context) {
         let timing = cx.config.timing();
         self.is_writing = false;
-        if self.generation != Generation::ZERO {
+        if self.generation.is_some() {
             self.deadline = match outcome {
                 AdminOutcome::Done => cx.now,
                 AdminOutcome::NotTaken => cx.now + timing.heartbeat,

@@ -33,11 +33,8 @@ impl UnknownPeers {
     /// Removes the added peers that are not members, once this node follows a leader that its
     /// membership lists.
     pub(crate) fn review(&mut self, members: &Membership, cx: &mut Context) {
-        if cx
-            .engine_status
-            .leader
-            .is_some_and(|leader| members.contains(leader))
-        {
+        let leader = cx.engine_status.leader;
+        if cx.has_leader() && leader.is_some_and(|leader| members.contains(leader)) {
             let others = std::mem::take(self)
                 .added
                 .into_iter()
@@ -62,7 +59,7 @@ impl TransportPeers {
         let is_connected =
             |node| node == me || self.discovery.connected_peers().any(|peer| peer == node);
         let is_member = cx.engine_status.last > Index::ZERO && members.contains(me);
-        let is_cut_off = cx.engine_status.leader.is_none() && !members.quorum_holds(is_connected);
+        let is_cut_off = !cx.has_leader() && !members.quorum_holds(is_connected);
         if !(cx.capabilities.membership_change && is_member && is_cut_off) {
             return;
         }

@@ -1,0 +1,107 @@
+//! Membership upkeep with a leaderless engine that can change its members.
+//!
+//! Each member executes its own admin requests. The *coordinator*, which is the first reachable
+//! voter, does what a leader does unasked: it records addresses, and readmits quarantined members.
+//! Two coordinators do no harm, because the engine refuses a change that another change overtakes.
+//! A member that reaches no quorum acts like a member without a leader.
+//!
+//! Releases before 0.1.3 cannot follow a membership entry of such an engine. So no change begins
+//! before all members have agreed on a level that excludes those releases. A dead member reports no
+//! version, so that agreement cannot wait until a member has to be replaced.
+//!
+//! A *store* is a node's disk, identified by a random ID.
+
+use consensus_api::{Engine, Event, Membership, Role};
+
+use crate::cluster_version::{ClusterVersion, unreported_version};
+use crate::message::admin_request::AdminOutcome;
+use crate::replica::Replica;
+
+impl<E: Engine, P, R> Replica<E, P, R> {
+    /// Whether the engine changes its members without a leader.
+    pub(crate) const CHANGES_LEADERLESS: bool =
+        E::CAPABILITIES.membership_change && !E::CAPABILITIES.leader;
+
+    /// Tells a new engine on which store it runs. A leaderless engine has no election that the
+    /// replica could withhold, so the engine itself must not act for a lost store.
+    pub(crate) fn report_own_store(&mut self) {
+        if Self::CHANGES_LEADERLESS {
+            let member = self.cx.identity.node;
+            let store = self.cx.identity.store;
+            self.step(Event::StoreMet { member, store });
+        }
+    }
+
+    /// Returns whether the members have agreed on a level at which the engine may change them.
+    pub(crate) fn may_change_members(&self) -> bool {
+        let agreed = self.members.versions.agreed;
+        !Self::CHANGES_LEADERLESS || agreed.covers(ClusterVersion::WITH_LEADERLESS_CHANGES)
+    }
+
+    /// Updates whether this member reaches a quorum, and whether it is the coordinator.
+    pub(crate) fn review_contacts(&mut self) {
+        if !Self::CHANGES_LEADERLESS {
+            return;
+        }
+        let voters = self.engine.membership().voters().iter();
+        let mut heard = voters.filter(|voter| self.engine.hears(**voter) == Some(true));
+        let is_cut_off = !self.hears_quorum();
+        let is_coordinator = !is_cut_off
+            && self.cx.engine_status.role == Role::Peer
+            && heard.next() == Some(&self.cx.identity.node)
+            && self.may_change_members();
+        if (is_cut_off, is_coordinator) != (self.cx.is_cut_off, self.cx.is_coordinator) {
+            self.cx.is_cut_off = is_cut_off;
+            self.cx.is_coordinator = is_coordinator;
+            self.members.mark_unsteady();
+        }
+    }
+
+    /// Returns the outcome of an admin request that arrives before
+    /// [`may_change_members`](Self::may_change_members).
+    pub(crate) fn outcome_before_agreement(&self) -> AdminOutcome {
+        let upgrade = self
+            .members
+            .versions
+            .upgrade(self.cx.identity.node, self.engine.membership());
+        // After a restart, the agreement may be among the entries that are not dispatched yet.
+        let is_replaying = self.apply.queue.next() < self.cx.engine_status.last;
+        let mut obstacles = Vec::new();
+        for (node, version) in upgrade.behind {
+            match version {
+                Some(version) if !version.covers(ClusterVersion::WITH_LEADERLESS_CHANGES) => {
+                    obstacles.push(format!(
+                        "node {node} runs quorate before 0.1.3; upgrade it first"
+                    ));
+                }
+                None if !is_replaying => obstacles.push(unreported_version(node)),
+                _ => {}
+            }
+        }
+        if obstacles.is_empty() && upgrade.awaits_finalize && !is_replaying {
+            obstacles.push("run `quorate upgrade finalize` first".to_owned());
+        }
+        if obstacles.is_empty() {
+            return AdminOutcome::NotTaken;
+        }
+        AdminOutcome::Refused(format!(
+            "the engine {} changes members only after all of them were upgraded: {}",
+            E::NAME,
+            obstacles.join("; ")
+        ))
+    }
+
+    /// Returns whether a snapshot with the membership `members` lacks the stores that the log
+    /// records, as the snapshot of a backup does. With such a snapshot, a new store would take
+    /// itself for the initial member of the same ID.
+    pub(crate) fn lacks_stores(&self, members: &Membership) -> bool {
+        let has_stores = |members: &Membership| {
+            let mut voters = members.voters().iter();
+            voters.any(|voter| members.store(*voter).is_some())
+        };
+        Self::CHANGES_LEADERLESS
+            && !members.voters().is_empty()
+            && !has_stores(members)
+            && has_stores(self.engine.membership())
+    }
+}
