@@ -198,7 +198,7 @@ fn warnings(health: &Health) -> Option<String> {
 fn headline(status: &Status) -> String {
     let term = status.generation.round;
     match status.leader {
-        _ if status.role == Role::Peer => {
+        _ if status.is_leaderless() => {
             format!(
                 "The cluster has no leader, as {} needs none.",
                 status.engine

@@ -150,7 +150,7 @@ fn role(id: NodeId, status: &Status) -> Role {
         status.role
     } else if !status.membership.is_voter(id) {
         Role::Learner
-    } else if status.role == Role::Peer {
+    } else if status.is_leaderless() {
         Role::Peer
     } else if status.leader == Some(id) {
         Role::Leader

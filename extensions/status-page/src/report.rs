@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{ClusterId, Role};
+use consensus_api::ClusterId;
 use node::{Health, PlacementStatus, Status};
 use serde::Serialize;
 
@@ -124,7 +124,7 @@ impl Report {
             role: status.role.as_str(),
             leader: status
                 .leader
-                .filter(|_| status.role != Role::Peer)
+                .filter(|_| !status.is_leaderless())
                 .map(|leader| leader.to_string()),
             leader_placement: None,
             term: status.generation.round,

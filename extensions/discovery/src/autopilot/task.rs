@@ -128,7 +128,9 @@ impl<S: StateMachine> Task<S> {
             return None;
         }
         let has_leader = status.role != Role::Candidate
-            && status.leader.is_some_and(|it| is_connected(&status, it));
+            && status
+                .coordinator()
+                .is_some_and(|it| is_connected(&status, it));
         self.presence
             .observe_log(status.last, status.removed.map(|removal| removal.at));
         let presence =
@@ -143,7 +145,7 @@ impl<S: StateMachine> Task<S> {
                 .lasting(self.began.elapsed(), self.autopilot.conditions()),
         );
         self.warn_about_suspects(&status.membership);
-        if status.role == Role::Leader
+        if runs_autopilot(&status)
             && !status.membership.is_joint()
             && let Some((step, reason)) = self.autopilot.next_step()
         {
@@ -166,6 +168,8 @@ impl<S: StateMachine> Task<S> {
             let progress = status.peers.iter().find(|progress| progress.peer == node);
             let matched = match progress {
                 Some(progress) if !progress.needs_snapshot => progress.matched,
+                // A peer tracks no progress. The promotion itself waits for the catch-up.
+                _ if status.role == Role::Peer && is_connected(status, node) => status.commit,
                 _ => Index::ZERO,
             };
             ObservedMember {
@@ -231,15 +235,9 @@ impl<S: StateMachine> Task<S> {
     async fn admit(&mut self, request: &JoinRequest) -> JoinOutcome {
         loop {
             let status = self.node.status();
-            match (status.role, status.leader) {
-                (Role::Leader, _) => {}
-                (Role::Peer, _) => {
-                    let engine = status.engine;
-                    return JoinOutcome::NotYet(format!(
-                        "the members of the engine {engine} are fixed; stop this machine"
-                    ));
-                }
-                (_, Some(leader)) if leader != status.node => {
+            match status.coordinator() {
+                _ if runs_autopilot(&status) => {}
+                Some(leader) if leader != status.node => {
                     return JoinOutcome::Redirect { leader: leader.0 };
                 }
                 _ => return JoinOutcome::NotYet("the cluster has no leader".to_owned()),
@@ -327,6 +325,11 @@ impl<S: StateMachine> Task<S> {
             .change_membership(changed.with_member_info_of(&members))
             .await
     }
+}
+
+/// Returns true on the leader, and on the peer that stands in for it in a leaderless engine.
+fn runs_autopilot(status: &Status) -> bool {
+    matches!(status.role, Role::Leader | Role::Peer) && status.coordinator() == Some(status.node)
 }
 
 /// Adds the current `conditions` to each health check of `node`, until the result is dropped.

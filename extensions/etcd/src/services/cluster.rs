@@ -312,7 +312,7 @@ impl MemberHandle {
     pub(crate) async fn promote_pending_voters(&self) {
         let status = self.status().borrow().clone();
         let learners = status.membership.learners();
-        if learners.is_empty() || status.leader != Some(status.node) {
+        if learners.is_empty() || status.coordinator() != Some(status.node) {
             return;
         }
         let Ok(announcements) = self.read(LOCAL, |state| state.members.clone()).await else {

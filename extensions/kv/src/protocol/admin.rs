@@ -9,7 +9,7 @@ use std::fmt::Write;
 use quorate::admin::Membership;
 use quorate::internal::ForcibleRefusal;
 use quorate::machine::Index;
-use quorate::runtime::{ClusterId, Role};
+use quorate::runtime::ClusterId;
 use quorate::transport::ConnectionState;
 use quorate::{Error, Node, NodeId, Status};
 
@@ -141,7 +141,7 @@ fn error_reply(error: &Error, status: &Status) -> Reply {
 
 /// Returns the leader, or `None` for a leaderless engine, where each node proposes for itself.
 pub(crate) fn leader(status: &Status) -> Option<NodeId> {
-    if status.role == Role::Peer {
+    if status.is_leaderless() {
         None
     } else {
         status.leader
