@@ -148,8 +148,8 @@
 //!
 //! * `raft` (default): the Raft engine.
 //! * `multi-paxos`: the Multi-Paxos engine.
-//! * `paxos`, or `paxos-leaderless`: single-decree Paxos for each log slot, without a leader and
-//!   with a fixed membership. This feature also adds the module `registers`, which replicates
+//! * `paxos`, or `paxos-leaderless`: single-decree Paxos for each log slot, without a leader.
+//!   This feature also adds the module `registers`, which replicates
 //!   write-once and compare-and-set values without a log.
 //! * `tcp` (default): TCP between members.
 //! * `tls`: TLS with certificates between members (`transport::Tls`). With `client`, also between

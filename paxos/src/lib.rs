@@ -103,6 +103,11 @@
 //! *Reads.* The reader asks a quorum for the highest slot that each member has accepted. The read
 //! waits until all slots up to the maximum are chosen, and finishes slots that were left open.
 //!
+//! *Membership.* A membership is a value like any other, and governs the slots after its own. A
+//! proposer knows all lower slots, so it knows the voters of its slot. A new membership ends a kept
+//! ballot, and restarts the pending reads. Any member executes a change: new voters first catch up
+//! as learners, and the change is complete once a quorum of the new voters knows it durably.
+//!
 //! # Where this departs from the papers
 //!
 //! The references are Leslie Lamport, *Paxos Made Simple* (2001), and, for quorums, Howard, Malkhi
@@ -126,10 +131,10 @@
 //! * A promise contains the ballot at which a value was accepted, but not the value. The proposer
 //!   fetches the value from a member that reported the highest ballot. So promises have a fixed
 //!   size, and no message with entries has to wait for a disk.
-//! * A membership records the previous voters and the slot at which it takes effect, so a snapshot
-//!   needs no history. The window is fixed by the first promise, and only a proposer with the same
-//!   window gets promises (Lamport, Malkhi and Zhou, *Reconfiguring a State Machine*, 2009, assume
-//!   that the window is known).
+//! * In Multi-Paxos, a membership records the previous voters and the slot at which it takes
+//!   effect, so a snapshot needs no history. The window is fixed by the first promise, and only a
+//!   proposer with the same window gets promises (Lamport, Malkhi and Zhou, *Reconfiguring a State
+//!   Machine*, 2009, assume that the window is known).
 //! * Quorum sizes are fixed in the same way ([`QuorumConfig`]). Changing them through the log, like
 //!   voters, would be possible but is not implemented. A configured size stays the same when voters
 //!   are added or removed, and a change of voters is rejected if quorums might not intersect
@@ -149,7 +154,7 @@
 //! report contained. Multi-Paxos therefore never reports that a proposal will *not* commit; it
 //! reports the outcome as unknown ([`consensus_api::Effects::forget_below`]).
 //!
-//! [`Paxos`] rejects membership changes as unsupported, and has no leadership to transfer.
+//! [`Paxos`] has no leadership to transfer.
 //! [`pitfalls`] lists bugs of other implementations, with the tests that rule them out here.
 //!
 //! # Partial connectivity
@@ -173,6 +178,7 @@
 //! | `log`, `quorum`, `quorum_config`, `start` | shared by both engines: log queries, quorums, cluster-wide settings, recovery |
 //! | `ballot_backoff` | backoff between competing proposers |
 //! | `single::acceptor`, `proposer`, `learner` | leaderless Paxos, role by role |
+//! | `single::membership`, `change` | the voters of each slot; membership change |
 //! | `single::reads`, `pending_send`, `snapshot`, `messages`, `timers`, `invariants` | the other parts of leaderless Paxos |
 //! | `register` | registers: state, acceptor and journal, proposer, replacement of a lost disk |
 //! | `multi`, `multi::dispatch` | state, dispatch of events and messages |

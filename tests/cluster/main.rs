@@ -45,9 +45,9 @@ tests::on_every_engine! { tests::mount:
     hosts {
         groups_sharing_port_and_log_stay_isolated_across_restart,
         idle_groups_quiesce_and_wake_on_request needs Leader,
-        quiescent_group_removal_after_replica_failure_is_refused needs MembershipChange,
-        host_heartbeat_does_not_confirm_stopped_replica needs MembershipChange,
-        group_0_started_after_connections_records_addresses needs MembershipChange,
+        quiescent_group_removal_after_replica_failure_is_refused needs Leader,
+        host_heartbeat_does_not_confirm_stopped_replica needs Leader,
+        group_0_started_after_connections_records_addresses,
         host_with_damaged_log_does_not_bootstrap_group,
         group_restarts_only_after_stop_or_removal,
         standalone_node_is_member_of_group_0,
@@ -58,22 +58,22 @@ tests::on_every_engine! { tests::mount:
     }
     identity {
         cluster_id_is_equal_on_all_members_and_differs_between_clusters,
-        directory_of_an_earlier_cluster_is_refused_with_both_ids needs MembershipChange,
-        replica_of_a_deleted_group_is_refused_when_its_number_is_reused needs MembershipChange,
-        removed_member_with_its_own_directory_is_added_again needs MembershipChange,
-        restored_directory_added_to_another_cluster_is_refused needs MembershipChange,
+        directory_of_an_earlier_cluster_is_refused_with_both_ids,
+        replica_of_a_deleted_group_is_refused_when_its_number_is_reused,
+        removed_member_with_its_own_directory_is_added_again,
+        restored_directory_added_to_another_cluster_is_refused,
         session_opened_after_a_backup_is_unknown_to_the_restored_cluster,
         unsafe_recovery_keeps_the_commands_of_sessions_and_draws_a_new_id,
     }
     initial_states {
-        given_state_without_automatic_snapshots_reaches_a_new_member needs MembershipChange,
-        existing_database_reaches_a_new_member needs MembershipChange,
+        given_state_without_automatic_snapshots_reaches_a_new_member,
+        existing_database_reaches_a_new_member,
         database_on_one_initial_member_only_prevents_the_bootstrap,
         states_with_the_same_bytes_in_another_order_prevent_the_bootstrap,
         equal_states_in_another_hash_order_bootstrap,
         different_backups_prevent_the_bootstrap,
-        new_member_with_a_state_in_a_cluster_that_began_empty_stops needs MembershipChange,
-        new_disk_of_a_listed_member_gets_nothing_until_it_is_added_again needs MembershipChange,
+        new_member_with_a_state_in_a_cluster_that_began_empty_stops,
+        new_disk_of_a_listed_member_gets_nothing_until_it_is_added_again,
         database_of_another_cluster_is_refused_with_both_ids,
     }
     writes {
@@ -111,22 +111,22 @@ tests::on_every_engine! { tests::mount:
         reset_links_and_minority_of_false_reports_cause_no_election needs Leader,
     }
     membership {
-        cluster_under_load_grows_to_five_and_shrinks_back needs MembershipChange,
-        replacing_all_members_under_load_loses_no_write needs MembershipChange,
-        removed_node_causes_no_election needs MembershipChange,
-        removed_node_reports_removal needs MembershipChange,
+        cluster_under_load_grows_to_five_and_shrinks_back,
+        replacing_all_members_under_load_loses_no_write,
+        removed_node_causes_no_election,
+        removed_node_reports_removal,
         wiped_node_is_refused_and_rejoins_as_learner,
-        removed_leader_transfers_leadership needs MembershipChange,
-        invalid_change_is_refused_without_effect needs MembershipChange,
+        removed_leader_transfers_leadership,
+        invalid_change_is_refused_without_effect,
         request_without_engine_capability_is_refused,
-        change_after_leader_loss_ends_with_unknown_outcome needs MembershipChange,
-        membership_larger_than_entry_is_refused needs MembershipChange,
+        change_after_leader_loss_ends_with_unknown_outcome needs Leader,
+        membership_larger_than_entry_is_refused,
     }
     addresses {
         admin_request_with_invalid_address_is_refused,
     }
     joining {
-        new_node_with_one_address_discovers_other_members needs MembershipChange,
+        new_node_with_one_address_discovers_other_members,
     }
     leadership {
         leadership_transfers_on_request_and_before_shutdown needs LeadershipTransfer,
@@ -173,9 +173,9 @@ tests::on_every_engine! { tests::mount:
         damaged_files_of_idle_groups_are_replaced,
         damaged_checkpoint_at_start_is_replaced_from_database,
         damaged_checkpoint_without_database_comes_from_peer,
-        quarantined_node_with_database_rejoins needs MembershipChange,
-        readmitted_voter_with_log_behind_database_is_refused needs MembershipChange,
-        node_with_damaged_log_and_snapshot_rejoins needs MembershipChange,
+        quarantined_node_with_database_rejoins,
+        readmitted_voter_with_log_behind_database_is_refused,
+        node_with_damaged_log_and_snapshot_rejoins,
     }
     snapshot_transfer {
         slightly_lagging_follower_gets_no_snapshot,
@@ -185,7 +185,7 @@ tests::on_every_engine! { tests::mount:
     }
     unsafe_recovery {
         cluster_bootstrapped_from_survivor_keeps_its_data,
-        recovered_cluster_grows_and_refuses_former_members needs MembershipChange,
+        recovered_cluster_grows_and_refuses_former_members,
         survivor_with_longer_log_compares_greater,
     }
     backups {
@@ -216,7 +216,7 @@ tests::on_every_engine! { tests::mount:
         database_error_stops_node_and_keeps_its_type,
         lagging_member_gets_files_and_keeps_no_copy,
         install_interrupted_completes_at_next_start,
-        initial_database_reaches_a_new_member needs MembershipChange,
+        initial_database_reaches_a_new_member,
         initial_files_changed_after_first_command_are_ignored,
         initial_databases_that_differ_prevent_the_bootstrap,
     }
@@ -250,8 +250,8 @@ tests::on_every_engine! { tests::mount:
         host_groups_on_disk_send_database_and_fire_timers,
         timer_wakes_quiescent_group needs Leader,
         members_and_labels_reach_all_replicas_alike,
-        unsafe_recovery_replays_same_members needs MembershipChange,
-        new_member_replaying_log_gets_same_members needs MembershipChange,
+        unsafe_recovery_replays_same_members,
+        new_member_replaying_log_gets_same_members,
         changes_omit_retries_and_resume_on_any_member,
         changes_at_compacted_position_fail_with_first_position,
         changes_after_last_command_survive_compaction_and_restore,
@@ -268,7 +268,7 @@ tests::on_every_engine! { tests::mount:
         retries_on_all_members_apply_once_and_share_response,
         keys_on_disk_survive_transfer_power_failure_and_restore,
         changes_replay_and_recovery_omit_retries_of_keys,
-        first_key_waits_for_stopped_member_and_for_finalize,
+        first_key_waits_for_stopped_member_and_for_finalize needs Leader,
         keys_of_quiescent_groups_are_separate,
         key_for_persistent_machine_is_refused_without_agreement,
     }
@@ -295,7 +295,7 @@ tests::on_every_engine! { tests::mount:
     slow_apply {
         requests_during_slow_apply_time_out_with_that_cause,
         read_behind_slow_read_times_out_without_running,
-        learner_with_slow_state_machine_is_not_promoted needs MembershipChange,
+        learner_with_slow_state_machine_is_not_promoted,
     }
     abandoned_reads {
         read_abandoned_behind_slow_read_does_not_run,

@@ -67,11 +67,7 @@ fn properties_in_small_sample_hold<E: Engine>() {
 
 fn properties_in_sample_with_every_fault_hold<E: Engine>() {
     let events = sample::<E>(3..100);
-    let expected = EVENTS.iter().chain(
-        WITH_CHANGES
-            .iter()
-            .filter(|_| E::CAPABILITIES.membership_change),
-    );
+    let expected = EVENTS.iter().chain(&WITH_CHANGES);
     let absent: Vec<_> = expected.filter(|event| !events.contains(*event)).collect();
     assert!(
         absent.is_empty() || requested_seeds().is_some(),

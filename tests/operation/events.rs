@@ -314,10 +314,6 @@ fn global_capture() -> Capture {
 /// The global capture is shared, but only [`Talkative`] logs the texts that this test counts.
 #[tokio::test]
 async fn lines_from_other_threads_name_their_node() {
-    let test = "lines_from_other_threads_name_their_node";
-    if !selected::can_take(test, Needs::MembershipChange) {
-        return;
-    }
     let capture = global_capture();
     let places = [("north", ApplyOn::Thread), ("south", ApplyOn::Inline)];
     for (cluster, apply_on) in places {

@@ -67,7 +67,8 @@ fn replay_logs<E: Engine>(trio: &Trio<E>, command: u8) -> ([usize; 3], Option<Se
 /// session.
 fn with_leader<E: Engine>() -> (Trio<E>, u64, u64, SessionId) {
     let (mut trio, leader) = Trio::<E>::with_leader();
-    assert_eq!(trio.replica(leader).standing().role, Role::Leader);
+    let leads = trio.replica(leader).standing().role == Role::Leader;
+    assert_eq!(leads, E::CAPABILITIES.leader);
     trio.propose_in_session(
         leader,
         SessionOp::Open {

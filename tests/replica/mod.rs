@@ -7,6 +7,8 @@ mod apply_ahead;
 mod edge_cases;
 mod forwarded;
 mod full_disk;
+#[cfg(feature = "paxos")]
+mod leaderless;
 mod leadership;
 /// Only Raft removes entries from a log; a slot of Paxos is overwritten in place.
 #[cfg(feature = "raft")]
@@ -27,10 +29,10 @@ fn run(test: fn()) {
 
 tests::on_every_engine! { tests::mount:
     addresses {
-        new_node_requests_addresses_after_version_exchange needs MembershipChange,
-        announced_address_change_is_not_reverted needs MembershipChange,
-        addresses_are_not_logged_while_a_version_is_unknown needs MembershipChange,
-        shared_address_is_logged_for_one_member_only needs MembershipChange,
+        new_node_requests_addresses_after_version_exchange,
+        announced_address_change_is_not_reverted,
+        addresses_are_not_logged_while_a_version_is_unknown,
+        shared_address_is_logged_for_one_member_only,
     }
     apply_ahead {
         apply_ahead_disabled_waits_for_local_disk,
@@ -42,16 +44,16 @@ tests::on_every_engine! { tests::mount:
         retained_log_is_released_on_catch_up_or_full_disk,
     }
     admin_requests {
-        lost_admin_request_is_retried needs MembershipChange,
-        lost_admin_response_is_resent needs MembershipChange,
-        overtaken_admin_request_is_still_executed needs MembershipChange,
-        lost_admin_refusal_is_resent needs MembershipChange,
-        admin_request_on_partitioned_member_times_out_early needs MembershipChange,
-        removal_of_voter_needed_for_quorum_is_refused needs MembershipChange,
-        removal_just_after_a_follower_failed_is_refused needs MembershipChange,
-        response_to_an_earlier_probe_confirms_no_quorum needs MembershipChange,
-        removal_with_lost_probes_succeeds_on_retry needs MembershipChange,
-        promotion_of_a_failed_learner_that_the_quorum_needs_is_refused needs MembershipChange,
+        lost_admin_request_is_retried needs Leader,
+        lost_admin_response_is_resent needs Leader,
+        overtaken_admin_request_is_still_executed needs Leader,
+        lost_admin_refusal_is_resent needs Leader,
+        admin_request_on_partitioned_member_times_out_early needs Leader,
+        removal_of_voter_needed_for_quorum_is_refused,
+        removal_just_after_a_follower_failed_is_refused,
+        response_to_an_earlier_probe_confirms_no_quorum,
+        removal_with_lost_probes_succeeds_on_retry,
+        promotion_of_a_failed_learner_that_the_quorum_needs_is_refused,
     }
     forwarded {
         duplicated_forward_is_applied_once needs Leader,
@@ -61,10 +63,10 @@ tests::on_every_engine! { tests::mount:
         unsent_proposal_waits_for_next_leader needs Leader,
         unsent_proposal_without_leader_fails_without_effect needs Leader,
         forwarding_resumes_on_message_from_leader needs Leader,
-        writes_during_removal_end_with_known_outcome needs MembershipChange,
-        write_after_leader_removal_completes_within_two_election_timeouts needs MembershipChange,
-        forward_from_removed_member_is_refused needs MembershipChange,
-        proposal_that_overtakes_the_handshake_is_retried needs MembershipChange,
+        writes_during_removal_end_with_known_outcome,
+        write_after_leader_removal_completes_within_two_election_timeouts,
+        forward_from_removed_member_is_refused needs Leader,
+        proposal_that_overtakes_the_handshake_is_retried needs Leader,
     }
     leadership {
         stopping_leader_transfers_leadership needs LeadershipTransfer,
@@ -75,7 +77,7 @@ tests::on_every_engine! { tests::mount:
     succession {
         stopping_leader_skips_impaired_voter needs LeadershipTransfer,
         transfer_without_target_skips_impaired_voter needs LeadershipTransfer,
-        removed_leader_skips_impaired_voter needs MembershipChange,
+        removed_leader_skips_impaired_voter needs LeadershipTransfer,
         leader_with_full_disk_skips_impaired_voter needs LeadershipTransfer,
         stopping_leader_without_ready_voter_picks_least_impaired needs LeadershipTransfer,
         leader_with_stuck_apply_hands_over_once needs LeadershipTransfer,
@@ -138,10 +140,10 @@ tests::on_every_engine! { tests::mount:
         bootstrap_waits_for_all_initial_members,
         initial_member_with_different_list_warns,
         message_from_new_node_does_not_affect_bootstrap,
-        lagging_learner_follows_leader_with_new_disk needs MembershipChange,
-        quarantined_node_is_readmitted_before_it_votes needs MembershipChange,
-        quarantined_node_retries_while_admin_queue_is_full needs MembershipChange,
-        node_readmitted_by_deposed_leader_asks_next_leader needs MembershipChange,
+        lagging_learner_follows_leader_with_new_disk,
+        quarantined_node_is_readmitted_before_it_votes,
+        quarantined_node_retries_while_admin_queue_is_full,
+        node_readmitted_by_deposed_leader_asks_next_leader,
         replacement_disks_do_not_bootstrap,
         two_nodes_commit_if_third_stops_right_after_bootstrap,
     }

@@ -181,18 +181,16 @@ pub(crate) fn lagging_learner_follows_leader_with_new_disk<E: Engine>() {
         },
     );
     trio.execute(2, AdminRequest::Promote { node: NodeId(1) });
-    trio.execute(
-        2,
-        AdminRequest::Transfer {
-            to: Some(NodeId(1)),
-        },
-    );
+    if E::CAPABILITIES.leadership_transfer {
+        let to = Some(NodeId(1));
+        trio.execute(2, AdminRequest::Transfer { to });
+    }
     trio.decide(1, 2);
     trio.connect(&[1, 2, 3]);
     trio.advance(Duration::from_secs(10));
     assert_eq!(
-        trio.replica(3).standing().leader,
-        Some(NodeId(1)),
+        trio.leader_of(3),
+        if E::CAPABILITIES.leader { 1 } else { 3 },
         "{}",
         E::NAME
     );

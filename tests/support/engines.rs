@@ -89,8 +89,6 @@ pub enum Needs {
     Leader,
     /// The engine must support leadership transfer.
     LeadershipTransfer,
-    /// The engine must support membership changes.
-    MembershipChange,
 }
 
 impl Needs {
@@ -101,12 +99,7 @@ impl Needs {
             Self::LeadershipTransfer if !capabilities.leadership_transfer => {
                 Some("it cannot transfer leadership")
             }
-            Self::MembershipChange if !capabilities.membership_change => {
-                Some("its members are fixed")
-            }
-            Self::Nothing | Self::Leader | Self::LeadershipTransfer | Self::MembershipChange => {
-                None
-            }
+            Self::Nothing | Self::Leader | Self::LeadershipTransfer => None,
         }
     }
 }

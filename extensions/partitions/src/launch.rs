@@ -37,8 +37,7 @@ use crate::timer::unless;
 
 /// The host channel that carries the RPCs between routers.
 const CHANNEL: u32 = u32::MAX - 1;
-/// The unsupported engine: without a leader, every replica would drive a split, and no replica
-/// could be added.
+/// The unsupported engine: without a leader, every replica would drive a split.
 const LEADERLESS: EngineName = EngineName("paxos");
 
 /// The checked settings of a [`PartitionsBuilder`](crate::PartitionsBuilder), without its types.

@@ -7,9 +7,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use consensus_api::health::ProblemKind;
 pub use consensus_api::health::Severity;
-use consensus_api::{Index, LogTime, NodeId, Role};
+use consensus_api::{Index, LogTime, NodeId};
 use node::internal::sentence;
-use node::{Health, MemberHealth, Status};
+use node::{Health, Status};
 use serde::Serialize;
 
 use crate::partition_remedies::{self, Advice};
@@ -140,9 +140,8 @@ fn commands(
     health: &Health,
     admin_command: Option<&str>,
 ) -> Vec<(&'static str, String)> {
-    // Only a leader can move or remove a member.
-    let mut reports = health.members.iter().filter_map(MemberHealth::report);
-    let has_leader = reports.any(|report| report.has_leader() && report.role != Role::Peer);
+    // Moving or removing a member needs a quorum.
+    let has_leader = health.has_leader();
     let is_absent = |node: &NodeId| {
         health
             .member(*node)

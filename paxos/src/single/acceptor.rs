@@ -1,10 +1,11 @@
 //! The acceptor's message handlers (Lamport 2001, section 2.2, P1a). One promise covers all slots,
 //! as in Multi-Paxos. That is stricter than a promise per slot, and needs only one number.
 
-use consensus_api::{After, Effects, Entry, EntryKind, Generation, Index, NodeId};
+use consensus_api::{After, Effects, Entry, Generation, Index, NodeId};
 
+use super::membership::Rights;
 use super::{Body, Message, Paxos};
-use crate::log::Ballots as _;
+use crate::log::{Ballots as _, is_well_formed};
 
 impl Paxos {
     /// Handles a phase 1 request for a promise and for the ballot accepted in `slot`.
@@ -22,7 +23,7 @@ impl Paxos {
         if ballot.node != from {
             return;
         }
-        if slot <= self.commit {
+        if slot <= self.commit || self.rights != Rights::Voter {
             return self.send_status(from, effects);
         }
         if !self.acceptor.allows(ballot) {
@@ -40,6 +41,7 @@ impl Paxos {
     }
 
     /// Handles a phase 2 request. The slot is accepted independently of lower and higher slots.
+    /// A node without a vote stores the value, but does not acknowledge it.
     pub(super) fn on_accept(
         &mut self,
         from: NodeId,
@@ -48,7 +50,7 @@ impl Paxos {
         effects: &mut Effects<Message>,
     ) {
         let [entry] = entries else { return };
-        if ballot.node != from || entry.generation != ballot || !is_valid_proposal(entry) {
+        if ballot.node != from || entry.generation != ballot || !is_well_formed(entries) {
             return; // read from the proposer's log before the proposer proposed in this slot; treat as lost
         }
         let slot = entry.index;
@@ -63,6 +65,9 @@ impl Paxos {
         self.promise(ballot, effects);
         if self.log.ballot_at(slot) != Some(ballot) {
             self.accept(entry.clone(), effects);
+        }
+        if self.rights != Rights::Voter {
+            return;
         }
         let body = Body::Accepted { slot };
         effects.send(
@@ -86,9 +91,7 @@ impl Paxos {
         if ballot <= self.acceptor.promised() {
             return;
         }
-        if self.attempt.take().is_some()
-            || (self.own_proposal.is_some() && ballot.node != self.node)
-        {
+        if self.attempt.take().is_some() || (self.has_own_value() && ballot.node != self.node) {
             self.back_off_for(ballot.node);
         }
         self.held_ballot = None;
@@ -102,10 +105,4 @@ impl Paxos {
         };
         effects.send(to, After::Now, self.message(ballot, body));
     }
-}
-
-/// Returns true if a correct member could have proposed `entry`. This engine never proposes
-/// memberships.
-pub(super) fn is_valid_proposal(entry: &Entry) -> bool {
-    entry.index > Index::ZERO && entry.index.0 < u64::MAX && entry.kind != EntryKind::Membership
 }

@@ -5,9 +5,10 @@
 //! An *attempt* is one try to get a value chosen at one ballot. A slot is *open* until it is known
 //! to be chosen.
 
-use consensus_api::{Index, Invariants};
+use consensus_api::Invariants;
 
 use super::Paxos;
+use super::membership::Rights;
 use super::proposer::{Attempt, Stage};
 use crate::chosen::invariants::{ChosenState, check_quorums};
 use crate::log::Ballots as _;
@@ -51,7 +52,17 @@ pub(super) fn check(paxos: &Paxos) -> u64 {
             "only accepted values have a proposal id",
         );
     }
-    check_quorums(paxos.quorums, &paxos.membership, &mut invariants);
+    if !paxos.membership.voters().is_empty() {
+        check_quorums(paxos.quorums, &paxos.membership, &mut invariants);
+    }
+    invariants.hold(
+        paxos.membership_slot <= paxos.commit,
+        "only a chosen membership governs a slot",
+    );
+    invariants.hold(
+        paxos.rights != Rights::None || (paxos.attempt.is_none() && !paxos.has_own_value()),
+        "only a member proposes",
+    );
     if let Some(held_ballot) = &paxos.held_ballot {
         invariants.hold(
             held_ballot.ballot.node == paxos.node,
@@ -211,16 +222,21 @@ fn check_order(members: &[&Paxos], invariants: &mut Invariants) {
         .map(|member| member.log.last())
         .max()
         .unwrap_or_default();
-    let Some(furthest) = members.iter().find(|member| member.log.last() == last) else {
+    let below = last.prev();
+    let knows_voters = |member: &&&Paxos| {
+        member.membership_slot < below
+            && member.commit.next() >= below
+            && !member.membership.voters().is_empty()
+    };
+    let Some(informed) = members.iter().find(knows_voters) else {
         return;
     };
-    let has_all_members = furthest
+    let has_all_members = informed
         .membership
         .voters()
         .iter()
         .all(|id| members.iter().any(|member| member.node == *id));
-    let below = last.prev();
-    if !has_all_members || below == Index::ZERO {
+    if !has_all_members {
         return;
     }
     let holds = |id| {
@@ -228,9 +244,9 @@ fn check_order(members: &[&Paxos], invariants: &mut Invariants) {
         found.is_some_and(|member| member.commit >= below || member.log.ballot_at(below).is_some())
     };
     invariants.hold(
-        furthest
+        informed
             .quorums
-            .holds(Phase::Two, &furthest.membership, holds),
+            .holds(Phase::Two, &informed.membership, holds),
         "no value is accepted above a slot that is not chosen",
     );
 }

@@ -4,7 +4,7 @@
 use consensus_api::internal::mutation::mutated;
 use consensus_api::{After, Effects, Entry, Generation, Index, NodeId};
 
-use super::acceptor::is_valid_proposal;
+use super::membership::Rights;
 use super::{Body, Message, Paxos, Won};
 use crate::log::{Ballots as _, are_chosen};
 
@@ -32,8 +32,8 @@ impl Paxos {
     }
 
     /// Handles the commit index that another member has reported. A member with a pending proposal,
-    /// attempt or read requests missing entries at once. Any other member waits for the entries in
-    /// flight.
+    /// attempt or read requests missing entries at once, as does a node that joins. Any other
+    /// member waits for the entries in flight.
     pub(super) fn on_peer_commit(
         &mut self,
         from: NodeId,
@@ -42,8 +42,9 @@ impl Paxos {
     ) {
         self.learner.observe_commit(from, commit);
         let has_pending_work =
-            self.own_proposal.is_some() || self.attempt.is_some() || !self.reads.is_empty();
-        if has_pending_work && !self.learner.is_request_in_flight {
+            self.has_own_value() || self.attempt.is_some() || !self.reads.is_empty();
+        let is_joining = self.rights == Rights::None;
+        if (has_pending_work || is_joining) && !self.learner.is_request_in_flight {
             let source = self.learner.ask(self.commit);
             self.request_chosen(source, effects);
         }
@@ -58,6 +59,15 @@ impl Paxos {
         }
     }
 
+    /// Handles a request for the chosen entries from `slot` on. A node that the membership lacks
+    /// gets them only until it knows that membership.
+    pub(super) fn on_ask(&mut self, from: NodeId, slot: Index, effects: &mut Effects<Message>) {
+        if slot <= self.membership_slot || self.membership.contains(from) {
+            self.pending_sends
+                .on_ask(from, slot, &self.log, self.commit, effects);
+        }
+    }
+
     /// Stores chosen entries, as far as they extend the commit index without a gap. `ballot` is at
     /// or above the ballot at which the entries were chosen.
     pub(super) fn on_learn(
@@ -68,7 +78,7 @@ impl Paxos {
         entries: &[Entry],
         effects: &mut Effects<Message>,
     ) {
-        if !are_chosen(entries, ballot, commit) || !entries.iter().all(is_valid_proposal) {
+        if !are_chosen(entries, ballot, commit) {
             return;
         }
         self.learner.is_request_in_flight = false;
@@ -108,7 +118,7 @@ impl Paxos {
         if is_done {
             self.own_proposal = None;
         }
-        self.commit = index;
+        let before = std::mem::replace(&mut self.commit, index);
         effects.commit(index);
         if self
             .attempt
@@ -119,12 +129,17 @@ impl Paxos {
             self.timers.begun = None; // another member decided the slot, so this is no sample of this ballot's latency
         }
         self.timers.finish_at = consensus_api::Time::MAX;
+        let newest_first = self.log.memberships().iter().rev();
+        let mut new_memberships = newest_first.take_while(|entry| entry.index > before);
+        if self.log.snapshot_index() > before || new_memberships.any(|entry| entry.index <= index) {
+            self.follow_membership(before, effects);
+        }
     }
 
     /// Sends this member's commit index to member `to`.
     pub(super) fn send_status(&self, to: NodeId, effects: &mut Effects<Message>) {
         let body = Body::Status {
-            commit: self.commit,
+            commit: self.reported_commit(),
         };
         effects.send(to, After::Now, self.message(super::NO_BALLOT, body));
     }
@@ -136,8 +151,19 @@ impl Paxos {
         self.learner.is_request_in_flight = false; // the member that was asked may be down
         let source = self.learner.catch_up(self.commit);
         self.request_chosen(source, effects);
-        for member in self.others() {
-            self.send_status(member, effects);
+        self.broadcast_status(effects);
+    }
+
+    /// Sends the commit index to all members, and to the other nodes that have sent a message
+    /// recently. Those nodes were removed, or were added by an entry that this node lacks.
+    pub(super) fn broadcast_status(&mut self, effects: &mut Effects<Message>) {
+        let mut contacts = std::mem::take(&mut self.contacts);
+        contacts.retain(|node, contact| self.membership.contains(*node) || self.is_recent(contact));
+        self.contacts = contacts;
+        let is_unlisted = |node: &NodeId| *node != self.node && !self.membership.contains(*node);
+        let unlisted = self.contacts.keys().copied().filter(is_unlisted);
+        for node in self.others().chain(unlisted) {
+            self.send_status(node, effects);
         }
     }
 }

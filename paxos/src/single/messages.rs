@@ -97,7 +97,7 @@ pub enum Body {
     },
     /// Announces the sender's commit index.
     Status {
-        /// The sender's commit index.
+        /// The sender's commit index. The sender knows the memberships up to it durably.
         commit: Index,
     },
     /// Catch-up request for chosen entries.

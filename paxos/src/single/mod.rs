@@ -6,9 +6,11 @@
 //! node's process.
 
 mod acceptor;
+mod change;
 mod config;
 mod invariants;
 mod learner;
+mod membership;
 mod messages;
 mod pending_send;
 mod proposer;
@@ -23,7 +25,7 @@ use std::hash::{Hash, Hasher};
 use consensus_api::{
     Capabilities, DurableState, Effects, Engine, EngineName, EngineStatus, Entry, Event,
     FlowLimits, Generation, Index, LogSummary, Membership, NodeId, Outcome, PeerProgress,
-    ProposalId, Refusal, Role, Setup, StartError, Time, TrackedLog, UnhashedTime,
+    ProposalId, Refusal, Role, Setup, StartError, StoreId, Time, TrackedLog, UnhashedTime,
 };
 
 pub use config::PaxosConfig;
@@ -33,6 +35,8 @@ pub use messages::{Body, Message, PollRound, Won};
 #[allow(deprecated, reason = "re-exports a deprecated name")]
 pub use crate::compat::SingleOptions as Options;
 
+use self::change::Change;
+use self::membership::{Rights, UnsyncedMembership};
 use self::pending_send::FetchRequest;
 use self::proposer::{Attempt, HeldBallot, Promised};
 use self::reads::Reads;
@@ -48,7 +52,16 @@ use crate::quorum_config::{Mismatched, QuorumConfig};
 #[derive(Clone, Debug)]
 pub struct Paxos {
     node: NodeId,
+    /// This node's store, once the node has reported it.
+    store: Option<StoreId>,
+    /// The newest chosen membership, which governs the first open slot. Empty while this node waits
+    /// to be added.
     membership: Membership,
+    /// The slot in which `membership` was chosen, or the index of the snapshot that holds it.
+    membership_slot: Index,
+    unsynced_membership: Option<UnsyncedMembership>,
+    /// This node's rights in `membership`. Cached, because every step reads them.
+    rights: Rights,
     quorums: Quorums,
     limits: FlowLimits,
 
@@ -67,6 +80,7 @@ pub struct Paxos {
 
     /// This member's own proposal, until the member learns that it is chosen.
     own_proposal: Option<Entry>,
+    change: Change,
     /// The attempt in progress to get a value chosen in the first open slot.
     attempt: Option<Attempt>,
     /// This member's ballot that a quorum has promised, with which it may skip phase 1.
@@ -78,11 +92,20 @@ pub struct Paxos {
     reads: Reads,
     /// The entries that other members are waiting for.
     pending_sends: PendingSends<FetchRequest>,
-    /// Arrival time of the last message from each other member.
-    contacts: BTreeMap<NodeId, UnhashedTime>,
+    /// The other members, and the other nodes that have sent a message recently.
+    contacts: BTreeMap<NodeId, Contact>,
     /// The highest slot for which a large value is in transit between any members, or zero.
     in_transit: Index,
     timers: Timers,
+}
+
+/// What a member knows of another node.
+#[derive(Clone, Copy, Hash, Debug)]
+struct Contact {
+    /// Arrival time of the node's last message.
+    at: UnhashedTime,
+    /// The commit index in the node's last [`Body::Status`].
+    commit: Index,
 }
 
 /// The placeholder for messages and values that belong to no ballot.
@@ -93,7 +116,7 @@ impl Engine for Paxos {
     const CAPABILITIES: Capabilities = Capabilities {
         leader: false,
         leadership_transfer: false,
-        membership_change: false,
+        membership_change: true,
         holes: true,
     };
     type Message = Message;
@@ -113,19 +136,21 @@ impl Engine for Paxos {
             } => self.on_message(from, message, entries, effects),
             Event::Propose(entry) => self.on_propose(entry, effects),
             Event::Read(id) | Event::LeaseRead(id) => self.on_read(id, effects),
-            Event::ChangeMembership { proposal, .. } => {
-                refuse(proposal, "a change of membership", effects);
-            }
+            Event::ChangeMembership {
+                proposal,
+                membership,
+            } => self.on_change_membership(proposal, membership, effects),
             Event::TransferLeadership { proposal, .. } => {
-                refuse(
-                    proposal,
-                    "a transfer of leadership: it has no leader",
-                    effects,
-                );
+                let refusal = Refusal::Unsupported("a transfer of leadership: it has no leader");
+                effects
+                    .proposals
+                    .push((proposal, Outcome::Refused(refusal)));
             }
+            Event::StoreMet { member, store } => self.on_store_met(member, store),
             Event::Durable(seq) => {
                 self.log.made_durable(seq);
                 self.acceptor.made_durable(seq);
+                self.on_membership_durable(seq, effects);
                 self.on_own_durable(seq, effects);
             }
             Event::Applied(index) => {
@@ -145,15 +170,12 @@ impl Engine for Paxos {
                     .snapshot_taken((self.timers.now, self.commit), (mark, keep_from), effects);
             }
             Event::SnapshotReceived { mark, .. } => self.on_snapshot_received(mark, effects),
-            // No action: lost messages are retransmitted, a lagging member asks again, and the
-            // initial members' disks are already recorded.
-            Event::Unreachable(_)
-            | Event::SnapshotSent { .. }
-            | Event::StoreMet { .. }
-            | Event::Lull => {}
+            // No action: lost messages are retransmitted, and a lagging member asks again.
+            Event::Unreachable(_) | Event::SnapshotSent { .. } | Event::Lull => {}
             Event::Tick => self.on_tick(effects),
         }
         self.complete_reads(effects);
+        self.drive_change(effects);
         self.propose_if_due(effects);
         self.send_requested_entries(effects);
         self.log.write_watermark(self.commit, effects);
@@ -189,15 +211,12 @@ impl Engine for Paxos {
     /// rejected proposal certainly has no effect, whereas the outcome of an accepted proposal would
     /// be unknown.
     fn takes_proposals(&self) -> bool {
-        let is_disk_hung = self.log.is_disk_hung(self.timers.now, &self.timers.timing);
-        let is_active = |member| self.is_active(member);
-        let active = |phase| self.quorums.holds(phase, &self.membership, is_active);
-        self.own_proposal.is_none() && !is_disk_hung && active(Phase::One) && active(Phase::Two)
+        self.own_proposal.is_none() && self.can_propose()
     }
 
     /// Returns the engine's status. Every member proposes for itself, so it is its own leader.
     fn standing(&self) -> EngineStatus {
-        let role = if self.membership.is_voter(self.node) {
+        let role = if self.rights == Rights::Voter {
             Role::Peer
         } else {
             Role::Learner
@@ -205,7 +224,7 @@ impl Engine for Paxos {
         EngineStatus {
             role,
             generation: NO_BALLOT,
-            leader: Some(self.node),
+            leader: (self.rights != Rights::None).then_some(self.node),
             commit: self.commit,
             last: self.log.last(),
         }
@@ -223,14 +242,26 @@ impl Engine for Paxos {
         self.quorums.largest(self.membership().voters().len())
     }
 
+    /// Returns the larger quorum, because a new membership needs both phases for its first value.
+    fn commit_quorum(&self) -> usize {
+        self.voters_needed()
+    }
+
     fn progress(&self, _: &mut Vec<PeerProgress>) {}
 
     fn hears(&self, member: NodeId) -> Option<bool> {
-        Some(self.is_active(member))
+        let timers = &self.timers;
+        let has_waited = timers.now.since(timers.started) >= timers.timing.election_timeout_min;
+        let is_active = self.is_active(member);
+        (is_active || has_waited).then_some(is_active)
     }
 
     fn record_entry_in_transit(&mut self, index: Index) {
         self.in_transit = index;
+    }
+
+    fn record_applied(&mut self, member: NodeId, applied: Index) {
+        self.change.steps.record_applied(member, applied);
     }
 
     fn check(&self) -> u64 {
@@ -261,12 +292,33 @@ impl Paxos {
     /// Returns true for this member, and for a member that has sent a message within the minimum
     /// election timeout.
     fn is_active(&self, member: NodeId) -> bool {
-        let is_recent = |contact: &UnhashedTime| {
-            self.timers.now.since(contact.0) < self.timers.timing.election_timeout_min
-        };
-        member == self.node || self.contacts.get(&member).is_some_and(is_recent)
+        let contact = self.contacts.get(&member);
+        member == self.node || contact.is_some_and(|contact| self.is_recent(contact))
     }
 
+    fn is_recent(&self, contact: &Contact) -> bool {
+        self.timers.now.since(contact.at.0) < self.timers.timing.election_timeout_min
+    }
+
+    /// Returns true if this node is a member with a working disk that reaches quorums of both
+    /// phases.
+    fn can_propose(&self) -> bool {
+        let is_disk_hung = self.log.is_disk_hung(self.timers.now, &self.timers.timing);
+        let is_active = |member| self.is_active(member);
+        let active = |phase| self.quorums.holds(phase, &self.membership, is_active);
+        self.rights != Rights::None && !is_disk_hung && active(Phase::One) && active(Phase::Two)
+    }
+
+    /// Returns the commit index that `member` has reported, and the time of its last message.
+    fn progress_of(&self, member: NodeId) -> Option<(Index, Time)> {
+        if member == self.node {
+            return Some((self.reported_commit(), self.timers.now));
+        }
+        let contact = self.contacts.get(&member)?;
+        Some((contact.commit, contact.at.0))
+    }
+
+    /// Handles a message. The sender need not be in the membership, because either node may lag.
     fn on_message(
         &mut self,
         from: NodeId,
@@ -276,7 +328,7 @@ impl Paxos {
     ) {
         // A proposer sends itself only values that it has accepted, read from its own log.
         let own_value = matches!(message.body, Body::Value { .. });
-        if !self.membership.contains(from) || (from == self.node && !own_value) {
+        if from == self.node && !own_value {
             return;
         }
         // Ignore a member with different settings. It gets no response, so it never persists those
@@ -298,7 +350,10 @@ impl Paxos {
                 return;
             }
         }
-        self.contacts.insert(from, UnhashedTime(self.timers.now));
+        let at = UnhashedTime(self.timers.now);
+        let commit = Index::ZERO;
+        let contact = self.contacts.entry(from).or_insert(Contact { at, commit });
+        contact.at = at;
         let ballot = message.ballot;
         match message.body {
             Body::Prepare { slot } => self.on_prepare(from, ballot, slot, effects),
@@ -343,11 +398,11 @@ impl Paxos {
                 self.on_polled(from, round, last);
                 self.on_peer_commit(from, commit, effects);
             }
-            Body::Status { commit } => self.on_peer_commit(from, commit, effects),
-            Body::Ask { from: slot } => {
-                self.pending_sends
-                    .on_ask(from, slot, &self.log, self.commit, effects);
+            Body::Status { commit } => {
+                contact.commit = commit;
+                self.on_peer_commit(from, commit, effects);
             }
+            Body::Ask { from: slot } => self.on_ask(from, slot, effects),
             Body::Learn { commit } => self.on_learn(from, ballot, commit, entries, effects),
         }
     }
@@ -395,13 +450,6 @@ impl Paxos {
     }
 }
 
-/// Rejects a request for the feature `what`, which this engine does not support.
-fn refuse(proposal: ProposalId, what: &'static str, effects: &mut Effects<Message>) {
-    effects
-        .proposals
-        .push((proposal, Outcome::Refused(Refusal::Unsupported(what))));
-}
-
 /// Hashes the protocol state for model checking, without times and random numbers.
 impl Hash for Paxos {
     fn hash<H: Hasher>(&self, state: &mut H) {
@@ -429,7 +477,8 @@ impl Hash for Paxos {
             proposal_ids,
         )
             .hash(state);
-        (&self.learner, &self.own_proposal).hash(state);
+        (self.store, self.membership_slot, self.unsynced_membership).hash(state);
+        (&self.learner, &self.own_proposal, &self.change).hash(state);
         (
             &self.attempt,
             &self.held_ballot,

@@ -16,10 +16,10 @@ use consensus_api::{
     Refusal, Time, WriteSeq,
 };
 
-use super::acceptor::is_valid_proposal;
+use super::membership::Rights;
 use super::pending_send::FetchRequest;
 use super::{Body, Message, Paxos, Won};
-use crate::log::Ballots as _;
+use crate::log::{Ballots as _, is_well_formed};
 use crate::quorum::Phase;
 
 /// An attempt to get a value chosen in a slot, at a ballot.
@@ -104,9 +104,10 @@ impl Paxos {
     /// Returns the start time of the next attempt, or `None` if an attempt is in progress, is not
     /// needed, or would preempt a value in transit.
     pub(super) fn attempt_due(&self) -> Option<Time> {
-        if self.attempt.is_some() || (self.is_value_in_transit() && self.held_ballot.is_none()) {
+        let would_preempt = self.is_value_in_transit() && self.held_ballot.is_none();
+        if self.attempt.is_some() || would_preempt || self.rights == Rights::None {
             None
-        } else if self.own_proposal.is_some() {
+        } else if self.has_own_value() {
             Some(self.timers.not_before)
         } else if self.is_left_open() {
             Some(self.timers.not_before.max(self.timers.finish_at))
@@ -171,10 +172,16 @@ impl Paxos {
         });
     }
 
-    /// Returns the value for an empty slot: this member's own proposal, or a no-op.
+    /// Returns true if this member has a proposal or a membership to get chosen.
+    pub(super) const fn has_own_value(&self) -> bool {
+        self.own_proposal.is_some() || self.change.has_value()
+    }
+
+    /// Returns the value for an empty slot: this member's membership or proposal, or a no-op.
     fn own_value(&self) -> Entry {
-        self.own_proposal
-            .clone()
+        self.change
+            .value()
+            .or_else(|| self.own_proposal.clone())
             .unwrap_or_else(|| Entry::noop(super::NO_BALLOT, Index::ZERO))
     }
 
@@ -347,7 +354,7 @@ impl Paxos {
             return;
         };
         let [entry] = entries else { return };
-        if entry.index == *slot && entry.generation == fetching.accepted && is_valid_proposal(entry)
+        if entry.index == *slot && entry.generation == fetching.accepted && is_well_formed(entries)
         {
             self.propose(entry.clone(), effects);
         }
@@ -450,14 +457,16 @@ impl Paxos {
         self.won_ballot = ballot;
         self.won = Won { first, last: slot };
         self.timers.record_success();
-        self.commit_upto(slot, effects);
-        // Finish higher slots that an earlier incarnation or another member left open at once,
-        // instead of one slot per timeout.
-        self.timers.finish_at = self.timers.now;
+        // The announcement precedes the commit, so that it reaches the members that the slot
+        // removes.
         let message = self.message(ballot, Body::Chosen { won: self.won });
         for member in self.others() {
             effects.send(member, After::Now, message);
         }
+        self.commit_upto(slot, effects);
+        // Finish higher slots that an earlier incarnation or another member left open at once,
+        // instead of one slot per timeout.
+        self.timers.finish_at = self.timers.now;
     }
 
     /// Returns the slots in which the values of `ballot` were chosen so far.
@@ -477,7 +486,11 @@ impl Paxos {
         promised: Generation,
         effects: &mut Effects<Message>,
     ) {
-        if let Err(problem) = self.acceptor.on_nack(self.node, promised) {
+        if self.membership.store(self.node).is_some() {
+            // An unknown ballot with this member's id may stem from a store that was replaced. The
+            // node itself detects the rollback of a recorded store.
+            self.acceptor.observe(promised);
+        } else if let Err(problem) = self.acceptor.on_nack(self.node, promised) {
             effects.fatal = Some(problem);
             return;
         }

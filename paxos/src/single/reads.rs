@@ -17,6 +17,7 @@ use std::hash::{Hash, Hasher};
 use consensus_api::internal::mutation::mutated;
 use consensus_api::{After, Effects, Index, NodeId, ReadId, Refusal, Time, UnhashedTime};
 
+use super::membership::Rights;
 use super::{Body, Message, Paxos, PollRound};
 use crate::quorum::Phase;
 
@@ -104,7 +105,30 @@ impl Reads {
 impl Paxos {
     /// Starts a poll for a linearizable read.
     pub(super) fn on_read(&mut self, read: ReadId, effects: &mut Effects<Message>) {
-        let since = UnhashedTime(self.timers.now);
+        self.begin_poll(read, UnhashedTime(self.timers.now), effects);
+        self.poll_again(effects);
+        self.count_responses();
+    }
+
+    /// Polls again for all pending reads, because the voters may have changed.
+    pub(super) fn restart_reads(&mut self, effects: &mut Effects<Message>) {
+        let waiting = std::mem::take(&mut self.reads.waiting);
+        let polling = std::mem::take(&mut self.reads.polling);
+        for read in waiting {
+            self.begin_poll(read.id, read.since, effects);
+        }
+        for poll in polling {
+            self.begin_poll(poll.read, poll.since, effects);
+        }
+        self.poll_again(effects);
+        self.count_responses();
+    }
+
+    /// Adds a poll without sending it. A node that is not a member rejects the read instead.
+    fn begin_poll(&mut self, read: ReadId, since: UnhashedTime, effects: &mut Effects<Message>) {
+        if self.rights == Rights::None {
+            return effects.reads.push((read, Err(Refusal::NotLeader)));
+        }
         let last = self.log.last().max(self.commit);
         self.reads.polls += 1;
         self.reads.polling.push_back(Poll {
@@ -113,8 +137,6 @@ impl Paxos {
             responders: vec![self.node],
             last,
         });
-        self.poll_again(effects);
-        self.count_responses();
     }
 
     /// Sends the newest poll to the voters that have not responded. A response counts for the
@@ -140,6 +162,9 @@ impl Paxos {
     /// Responds to a poll with this member's highest accepted slot. Values that are not durable yet
     /// count too, which can only make the read wait for more.
     pub(super) fn on_poll(&self, from: NodeId, round: PollRound, effects: &mut Effects<Message>) {
+        if self.rights != Rights::Voter {
+            return self.send_status(from, effects);
+        }
         let last = self.log.last().max(self.commit);
         let commit = self.commit;
         let body = Body::Polled {

@@ -23,6 +23,7 @@ impl Paxos {
             .compact(self.timers.now, mark.clone(), index, effects);
         effects.restore = Some(mark);
         self.own_proposal = None;
+        self.change.on_snapshot(effects);
         self.commit_upto(index, effects);
     }
 }

@@ -4,8 +4,10 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::{Generation, Index, LogSummary, OptionError, Setup, StartError, TrackedLog};
+use consensus_api::{Generation, Index, LogSummary, Setup, StartError, TrackedLog};
 
+use super::change::Change;
+use super::membership::{self, Rights};
 use super::reads::Reads;
 use super::timers::Timers;
 use super::{Paxos, PaxosConfig, Won};
@@ -36,19 +38,21 @@ pub(super) fn recover(
     let acceptor = recover_acceptor(node, summary, QuorumConfig { window: 0, quorums })?;
     let commit = recover_commit(summary);
     let log = TrackedLog::recover(summary.clone(), commit);
-    let membership = log
-        .membership_as_of(commit, &initial_members)
+    let (membership, membership_slot) = membership::load(&log, commit, &initial_members)
         .map_err(|problem| refuse(node, problem))?;
-    if membership.voters().is_empty() {
-        let reason = "is not possible, because leaderless Paxos has fixed members; start the node as an initial member";
-        return Err(OptionError::new("join", reason).into());
+    // A node that waits to be added knows no voters.
+    if !membership.voters().is_empty() {
+        quorums.check(&membership)?;
     }
-    quorums.check(&membership)?;
     let mut timers = Timers::new(timing, now, seed, node);
     let reads = Reads::new(timers.roll());
     Ok(Paxos {
         node,
+        store: None,
+        rights: Rights::of(node, None, &membership),
         membership,
+        membership_slot,
+        unsynced_membership: None,
         quorums,
         limits: flow,
         acceptor,
@@ -59,6 +63,7 @@ pub(super) fn recover(
         proposal_ids: BTreeMap::new(),
         learner: Learner::default(),
         own_proposal: None,
+        change: Change::new(options.catch_up_timeout),
         attempt: None,
         held_ballot: None,
         won_ballot: Generation::ZERO,

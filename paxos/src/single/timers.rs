@@ -2,7 +2,7 @@
 //! hash.
 //!
 //! An *attempt* is one try to get a value chosen at one ballot. A slot is *open* until it is known
-//! to be chosen.
+//! to be chosen. An *incarnation* is one run of a node's process.
 
 use std::time::Duration;
 
@@ -17,6 +17,8 @@ pub(super) struct Timers {
     pub(super) timing: Timing,
     /// The time of the current step. Monotonic.
     pub(super) now: Time,
+    /// The start time of this incarnation.
+    pub(super) started: Time,
     /// Time of the next commit index broadcast.
     pub(super) status_at: Time,
     /// Time of the next retransmission for the attempt in progress.
@@ -39,6 +41,7 @@ impl Timers {
         Self {
             timing,
             now,
+            started: now,
             status_at: now,
             retry: now,
             not_before: now,

@@ -108,11 +108,14 @@ pub(crate) async fn admin_client_changes_membership_through_any_member<E: Engine
         .unwrap();
     let both = [listener.local_addr(), next.local_addr()].map(|address| address.to_string());
     let operator = AdminClient::remote("counters", [&both[1]], None);
-    operator.transfer_leadership(Some(NodeId(4))).await.unwrap();
-    assert_eq!(
-        operator.statuses().await[0].1.as_ref().unwrap().role,
+    let role = if E::CAPABILITIES.leadership_transfer {
+        operator.transfer_leadership(Some(NodeId(4))).await.unwrap();
         Role::Leader
-    );
+    } else {
+        operator.members().await.unwrap();
+        Role::Peer
+    };
+    assert_eq!(operator.statuses().await[0].1.as_ref().unwrap().role, role);
     let operator = AdminClient::remote("counters", &both, Some(secret(Permission::Administer)));
     let refused = operator.members().await.unwrap_err();
     assert!(

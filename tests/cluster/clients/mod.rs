@@ -26,7 +26,7 @@ tests::on_every_engine! { tests::mount:
     }
     access {
         client_with_secret_is_limited_to_its_permission,
-        admin_client_changes_membership_through_any_member needs MembershipChange,
+        admin_client_changes_membership_through_any_member,
     }
     backups {
         slow_backup_blocks_no_request_and_restores,
@@ -36,7 +36,7 @@ tests::on_every_engine! { tests::mount:
         commands_under_faults_apply_exactly_once,
         client_reads_own_writes_on_every_member,
         expired_session_without_pending_effect_is_replaced,
-        client_continues_while_all_members_are_replaced needs MembershipChange,
+        client_continues_while_all_members_are_replaced,
     }
     listeners {
         invalid_input_is_refused_and_listener_stays_open,
@@ -58,7 +58,7 @@ mod on_streams {
 
     tests::on_every_engine! { tests::mount:
         streams {
-            member_is_added_and_moved_by_url needs MembershipChange,
+            member_is_added_and_moved_by_url,
             hosts_serve_groups_on_in_memory_streams,
             backup_and_restore_work_on_in_memory_streams,
             unix_socket_admits_only_secret_and_tls,

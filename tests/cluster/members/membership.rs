@@ -11,7 +11,6 @@ use quorate::local::MemoryLog;
 use quorate::runtime::Role;
 use quorate::{Error, Node, NodeConfig, NodeId, Status};
 use testkit::protocol::voters;
-use tests::engines::{Needs, can_take};
 use tests::wait::eventually;
 use tokio::task::JoinHandle;
 
@@ -245,10 +244,6 @@ pub(crate) async fn wiped_node_is_refused_and_rejoins_as_learner<E: Engine>() {
         "there was no election"
     );
     remaining.propose(number(2)).await.unwrap();
-    let rejoin = "membership::wiped_node_is_refused_and_rejoins_as_learner, its return";
-    if !can_take::<E>(rejoin, Needs::MembershipChange) {
-        return;
-    }
     remaining.remove(wiped).await.unwrap();
     remaining.add_learner(wiped, "").await.unwrap();
     remaining.promote(wiped).await.unwrap();
@@ -330,9 +325,9 @@ pub(crate) async fn removed_node_reports_removal<E: Engine>() {
         "the isolated node cannot know of its removal"
     );
     cluster.network.heal();
-    // Another member reports the removal. With Multi-Paxos any member sends chosen entries, so the
+    // Another member reports the removal. With Paxos any member sends chosen entries, so the
     // log entry may arrive first.
-    wait_for_removal((E::NAME.0 != "multi-paxos").then_some(true)).await;
+    wait_for_removal((!E::CAPABILITIES.holes).then_some(true)).await;
     remaining.shutdown().await;
 }
 
@@ -340,9 +335,6 @@ pub(crate) async fn request_without_engine_capability_is_refused<E: Engine>() {
     let cluster = ledgers::<E>([1]).start(Ledger::default);
     let node = cluster.node(1);
     node.propose(number(1)).await.unwrap();
-    if !E::CAPABILITIES.membership_change {
-        assert!(refusal(node.add_learner(2, "").await).contains("does not support"));
-    }
     if !E::CAPABILITIES.leadership_transfer {
         assert!(refusal(node.transfer_leadership(None).await).contains("does not support"));
     }

@@ -197,11 +197,9 @@ async fn check_cluster<E: Engine>(options: &NodeConfig, engine: &E::Options) -> 
     let mut trial = Trial::bootstrap::<E>(options, engine.clone())?;
     trial.write(WRITES).await?;
     trial.check_idle().await?;
-    if E::CAPABILITIES.membership_change {
-        trial.replace_one().await?;
-        trial.write(WRITES).await?;
-        trial.check_idle().await?;
-    }
+    trial.replace_one().await?;
+    trial.write(WRITES).await?;
+    trial.check_idle().await?;
     Ok(())
 }
 
@@ -225,6 +223,10 @@ fn choose_for<E: Engine>(choose: Choose<'_>) -> E::Options {
     #[cfg(feature = "multi-paxos")]
     if let Some(multi_paxos) = any.downcast_mut::<quorate::config::MultiPaxosConfig>() {
         *multi_paxos = multi_paxos.clone().choose(choose);
+    }
+    #[cfg(feature = "paxos")]
+    if let Some(paxos) = any.downcast_mut::<quorate::config::PaxosConfig>() {
+        *paxos = paxos.clone().choose(choose);
     }
     options
 }

@@ -68,7 +68,8 @@ async fn assert_refused<S: Service>(node: &Node<S>, reason: &str) {
         }
     })
     .await;
-    assert_eq!(node.upgrade().agreed.core, 1);
+    // Leaderless Paxos raises the level for its membership changes.
+    assert!(node.upgrade().agreed.core == 1 || node.status().is_leaderless());
 }
 
 pub(crate) async fn retries_on_all_members_apply_once_and_share_response<E: Engine>() {
@@ -76,7 +77,7 @@ pub(crate) async fn retries_on_all_members_apply_once_and_share_response<E: Engi
     let mut cluster = setup.start(<Jobs>::default);
     let nodes = cluster.nodes();
     eventually("a read", async || nodes[0].read(|_| ()).await).await;
-    assert_eq!(nodes[0].upgrade().agreed.core, 1);
+    assert!(nodes[0].upgrade().agreed.core == 1 || !E::CAPABILITIES.leader);
     let attempts = nodes.iter().chain(nodes).map(|node| add(node, 1));
     assert_eq!(join_all(attempts).await, [1; 6]);
     let reused = settle(&nodes[1], key(1), Command::Add(2)).await;

@@ -129,7 +129,8 @@ pub(super) async fn finalize_with_old_or_absent_member_is_refused<E: Engine>() {
     three.shutdown().await;
     assert_finalize_is_refused(&two, "node 3 has not reported which version it runs").await;
     let mut nodes = vec![one, two, version_1(&setup, 3)];
-    if E::CAPABILITIES.membership_change {
+    // On leaderless Paxos, the level for membership changes waits for the finalization too.
+    if E::CAPABILITIES.leader {
         let learner = version_0(&setup, 4);
         eventually("a learner", async || nodes[0].add_learner(4, "").await).await;
         assert_finalize_is_refused(&nodes[1], "node 4 runs version 0").await;

@@ -97,9 +97,6 @@ async fn until_bootstrapped<S: StateMachine>(node: &Node<S>) {
 /// The initial state also reaches a member that joins while the first regular snapshot is being
 /// written.
 pub(crate) async fn initial_state_of_three_members_reaches_new_node<E: Engine>() {
-    if !E::CAPABILITIES.membership_change {
-        return;
-    }
     let setup = ClusterSetup::<E>::new("restored", 1..=3);
     let start = |id, slow| setup.start_node(id, slow);
     let (initial_members, gates) = start_gated(&["a", "b"], start);
@@ -118,9 +115,6 @@ pub(crate) async fn initial_state_of_three_members_reaches_new_node<E: Engine>()
 /// The members stop during their first regular snapshot. So their logs still begin at entry 1, and
 /// record many later commits.
 pub(crate) async fn initial_state_after_interrupted_snapshot_reaches_new_node<E: Engine>() {
-    if !E::CAPABILITIES.membership_change {
-        return;
-    }
     let setup = on_files::<E>();
     let start = |id, slow| setup.start_node(id, slow);
     let (nodes, gates) = start_gated(&["given"], start);
@@ -208,9 +202,6 @@ pub(crate) async fn initial_members_with_different_states_do_not_bootstrap<E: En
 
 /// The log does not contain the initial state, so a member that joins must receive a snapshot.
 pub(crate) async fn initial_state_of_single_member_reaches_new_node<E: Engine>() {
-    if !E::CAPABILITIES.membership_change {
-        return;
-    }
     let setup = ClusterSetup::<E>::new("restored", [1]).on_files();
     let start = |id, waiting: &[&str]| {
         setup.start_node(

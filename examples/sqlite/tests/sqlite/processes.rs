@@ -282,15 +282,12 @@ async fn members_serve_timer_webhook_and_feed<E: Engine>() {
                 .unwrap_err();
         }
     }
-    // Leaderless Paxos has a fixed membership. Only a snapshot can give the new member the initial
-    // rows.
-    if E::CAPABILITIES.membership_change {
-        cluster.start_member(4);
-        cluster
-            .run(&["add", "4", &cluster.members.address(4, "peer")])
-            .await;
-        assert_eq!(cluster.page(4, &feed_start).await.0, 410);
-    }
+    // Only a snapshot can give the new member the initial rows.
+    cluster.start_member(4);
+    cluster
+        .run(&["add", "4", &cluster.members.address(4, "peer")])
+        .await;
+    assert_eq!(cluster.page(4, &feed_start).await.0, 410);
 
     let members: Vec<_> = cluster
         .members

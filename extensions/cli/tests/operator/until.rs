@@ -134,7 +134,6 @@ async fn recover_from_panic<E: EngineChoice + 'static, S: Service>() {
     let commands = [Command::Add(2), PANICS, Command::Add(3)];
     join_all(commands.map(|command| nodes[0].propose(command))).await;
     let (message, recover) = exit_message(&nodes[0]).await;
-    let engine = nodes[0].status().engine;
     stop(nodes).await;
     assert!(recover.ends_with(".1"), "the entry is cut: {message}");
 
@@ -150,14 +149,13 @@ async fn recover_from_panic<E: EngineChoice + 'static, S: Service>() {
         assert!(refused.contains("use a position from "), "{refused}");
     }
     for id in 1..=3 {
-        // The printed command has the members only for an engine that cannot add them later.
-        let members = if engine.0 == "paxos" {
-            ""
-        } else {
-            " --initial-members 1,2,3"
-        };
         let into = old.directory(format!("new-{id}"));
-        accept(&recover, &into, &format!(" --id {id}{members}")).await;
+        accept(
+            &recover,
+            &into,
+            &format!(" --id {id} --initial-members 1,2,3"),
+        )
+        .await;
     }
     let nodes = start_all(&old.other_cluster("new", 1..=3));
     assert_eq!(numbers(&nodes[1]).await, [1, 2]);

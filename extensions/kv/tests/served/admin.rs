@@ -2,7 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use tests::engines::Needs;
 use tests::process::Process;
 use tests::wait::eventually_blocking;
 
@@ -13,16 +12,8 @@ use crate::selected;
 /// unexpected election is noticeable.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Returns whether the engine supports membership changes. If not, reports `test` as skipped.
-fn can_change_members(test: &str) -> bool {
-    selected::can_take(&format!("admin::{test}"), Needs::MembershipChange)
-}
-
 #[test]
 fn replacing_the_leader_does_not_stall_writes() {
-    if !can_change_members("replacing_the_leader_does_not_stall_writes") {
-        return;
-    }
     let timeout = ELECTION_TIMEOUT.as_millis().to_string();
     let mut cluster = Cluster::start_with(&["--election-timeout-ms", &timeout]);
     let leader = cluster.leader();
@@ -72,16 +63,6 @@ fn wiped_member_is_refused_until_added_again() {
             .ok()
             .filter(|status| status.contains(&output))
     });
-    if !can_change_members("wiped_member_is_refused_until_added_again, its return") {
-        let refused = cluster
-            .admin(remaining_member, &["remove", &wiped.to_string()])
-            .unwrap_err();
-        assert!(
-            refused.contains("does not support a change of membership"),
-            "{refused}"
-        );
-        return;
-    }
     cluster
         .admin(remaining_member, &["remove", &wiped.to_string()])
         .unwrap();
@@ -98,9 +79,6 @@ fn wiped_member_is_refused_until_added_again() {
 
 #[test]
 fn moved_member_is_reached_after_admin_address() {
-    if !can_change_members("moved_member_is_reached_after_admin_address") {
-        return;
-    }
     let mut cluster = Cluster::start();
     let remaining_member = cluster.leader();
     let moved_member = remaining_member % 3 + 1;
@@ -132,9 +110,6 @@ fn moved_member_is_reached_after_admin_address() {
 
 #[test]
 fn remove_voter_needed_for_quorum_requires_force() {
-    if !can_change_members("remove_voter_needed_for_quorum_requires_force") {
-        return;
-    }
     let mut cluster = Cluster::start_with(&["--election-timeout-ms", "1000"]);
     let leader = cluster.leader();
     let killed = leader % 3 + 1;
@@ -227,12 +202,13 @@ fn admin_invalid_request_error_names_remedy() {
         leaders,
         "{members_reply}"
     );
-    if can_change_members("admin_invalid_request_error_names_remedy, of members") {
-        assert!(refused(&["promote", "9"]).contains("node 9 is no member; add it first"));
-        let leader = cluster.leader();
-        cluster
-            .admin(1, &["transfer", &(leader % 3 + 1).to_string()])
-            .unwrap();
-        eventually_blocking("another leader", || cluster.leader() != leader);
+    assert!(refused(&["promote", "9"]).contains("node 9 is no member; add it first"));
+    if !selected::capabilities().leadership_transfer {
+        return;
     }
+    let leader = cluster.leader();
+    cluster
+        .admin(1, &["transfer", &(leader % 3 + 1).to_string()])
+        .unwrap();
+    eventually_blocking("another leader", || cluster.leader() != leader);
 }

@@ -4,26 +4,17 @@ mod machines;
 mod restore;
 mod voters;
 
-use tests::engines::Needs;
 use tests::process::{RERUN, output_of};
 use tests::wait::eventually_blocking;
 
 use crate::processes::kv;
-use crate::selected;
 use machines::Machines;
-
-fn can_change_members(test: &str) -> bool {
-    selected::can_take(&format!("discovery::{test}"), Needs::MembershipChange)
-}
 
 #[test]
 fn discovery_bootstraps_follows_move_and_replaces_dead_member() {
     let mut machines = Machines::new();
     let options = &["--replace-after", "10"];
     machines.start_three(options);
-    if !selected::capabilities().membership_change {
-        return;
-    }
     machines.start(3, options);
     machines.wait_for_members(1, 3, 1);
 

@@ -10,7 +10,6 @@ use tests::programs::operator_tool;
 
 use crate::health::OBSERVED;
 use crate::processes::{Cluster, MEMBERS};
-use crate::selected;
 
 const TEST: &str = "cut_link_isolation_and_crash_have_different_diagnoses";
 
@@ -77,11 +76,7 @@ fn check_diagnoses(network: &Network) {
     cluster.kill(3);
     let row = format!("{} unreachable", cluster.address(3, "peer"));
     let status = cluster.wait_for_problem(1, "member_unreachable", &row);
-    assert_eq!(
-        status.contains("quorate remove 3"),
-        selected::capabilities().membership_change,
-        "{status}"
-    );
+    assert!(status.contains("quorate remove 3"), "{status}");
 }
 
 /// Checks in a browser that the page shows `problem` and each member's version and free space, at

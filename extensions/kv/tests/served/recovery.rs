@@ -11,7 +11,6 @@ use tests::wait::eventually_blocking;
 
 use crate::processes::kv;
 use crate::processes::{Cluster, MEMBERS};
-use crate::selected;
 
 /// Runs `kv unsafely-recover` on the data directory of member 1.
 fn recover(data: &Path, words: &[&str]) -> Result<String, String> {
@@ -87,11 +86,9 @@ fn recovery_needs_confirmation_for_its_disk_and_keeps_data() {
         "{refused}"
     );
     cluster.add_options(&["--cluster", "kv-2"]);
-    if selected::capabilities().membership_change {
-        recover_accepting(store).unwrap();
-        cluster.start_member(1);
-        assert_eq!(cluster.contents(1), contents);
-    }
+    recover_accepting(store).unwrap();
+    cluster.start_member(1);
+    assert_eq!(cluster.contents(1), contents);
 }
 
 /// Initial members compare their states and their sessions. So the cluster starts only if both

@@ -5,14 +5,12 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use tests::engines::Needs;
 use tests::files::{copy_directory, flip_in_segment};
 use tests::process::output_of;
 use tests::programs;
 use tests::wait::eventually_blocking;
 
 use crate::processes::Cluster;
-use crate::selected;
 
 const VALUE: &str = "a value that is found in a file";
 
@@ -104,9 +102,6 @@ fn quarantine_lets_damaged_member_rejoin() {
             .contains("set aside already")
     );
     cluster.start_member(1);
-    if !selected::capabilities().membership_change {
-        return;
-    }
     eventually_blocking("member 1 to catch up", || {
         cluster
             .query::<String>(1, &["GET", "k"])
@@ -167,12 +162,6 @@ fn truncate_after_confirmation_saves_data_before_damage() {
 /// The member recovers without any action of an operator.
 #[test]
 fn member_with_damaged_log_rejoins_automatically() {
-    if !selected::can_take(
-        "repairs::member_with_damaged_log_rejoins_automatically",
-        Needs::MembershipChange,
-    ) {
-        return;
-    }
     let mut cluster = Cluster::start_with(&["--rejoin-if-damaged"]);
     let leader = cluster.leader();
     let damaged = leader % 3 + 1;

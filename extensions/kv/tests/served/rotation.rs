@@ -15,7 +15,6 @@ use tests::wait::eventually_blocking;
 use crate::files::Files;
 use crate::health::OBSERVED;
 use crate::processes::{Cluster, MEMBERS, command, connect};
-use crate::selected;
 
 /// The options for secrets and passwords, each with the name of its file.
 const CREDENTIALS: [(&str, &str); 7] = [
@@ -193,12 +192,10 @@ fn rotation_of_all_secrets_refuses_no_member() {
             "{log}"
         );
     }
-    if selected::capabilities().membership_change {
-        // Only gossip with the new key can admit this machine.
-        machines.write_secrets(3, "new", None);
-        machines.start(3, &[]);
-        machines.write(3, "new");
-    }
+    // Only gossip with the new key can admit this machine.
+    machines.write_secrets(3, "new", None);
+    machines.start(3, &[]);
+    machines.write(3, "new");
 }
 
 #[test]

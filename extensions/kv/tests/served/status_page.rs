@@ -37,8 +37,7 @@ fn status_page_with_killed_members_reports_them() {
         .expect("the cluster has 3 members");
     cluster.kill(killed);
     let reports_killed_member = |status: &String| {
-        let has_remedy =
-            !selected::capabilities().leader || status.contains(&format!(" remove {killed}\""));
+        let has_remedy = status.contains(&format!(" remove {killed}\""));
         status.contains("\"state\":\"degraded\"")
             && status.contains("\"connection\":\"closed\"")
             && has_remedy

@@ -5,6 +5,7 @@ mod acceptors;
 #[allow(clippy::duplicate_mod, reason = "both engines have it")]
 #[path = "../acceptors.rs"]
 mod acceptors_of_both;
+mod changes;
 mod fairness;
 mod learning;
 mod partitions;

@@ -92,7 +92,7 @@ impl Operator for Group<'_> {
 
     fn changes(&self) -> &'static [Change] {
         match self.engine {
-            Engine::Paxos => &[Change::Snapshot],
+            Engine::Paxos => &[Change::Snapshot, Change::ReplaceMember, Change::LoseDisk],
             _ => &[
                 Change::Snapshot,
                 Change::TransferLeadership,

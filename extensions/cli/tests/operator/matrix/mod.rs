@@ -37,7 +37,6 @@ enum Cell {
 
 const NO_RECOVERY: Cell = Refused("restore a backup");
 const OTHER_ENGINE: Cell = Refused("engine");
-const FIXED_MEMBERS: Cell = Refused("members");
 
 /// The columns are a node, a host's group and a partition, each in memory and on disk.
 #[rustfmt::skip]
@@ -54,15 +53,6 @@ const MATRIX: [(Procedure, [[Cell; 2]; 3]); 11] = [
     (Procedure::EngineChange,     [[Works, Refused("restore a backup")], [OTHER_ENGINE; 2], [OTHER_ENGINE; 2]]),
     (Procedure::RollingUpgrade,   [[Works; 2], [Works; 2], [Works; 2]]),
 ];
-
-/// Adjusts a cell for an engine whose members are fixed. Partitions do not start on such an engine.
-const fn with_fixed_members(procedure: Procedure, place: Place, cell: Cell) -> Cell {
-    match (procedure, place) {
-        (_, Place::Partition) => Skipped,
-        (Procedure::Quarantine | Procedure::LostLog | Procedure::NewMember, _) => FIXED_MEMBERS,
-        _ => cell,
-    }
-}
 
 async fn check_cell<S: State>(engine: EngineKind, place: Place, procedure: Procedure, cell: Cell) {
     let mut cluster = Cluster::<S>::new(
@@ -105,16 +95,9 @@ async fn check<S: State>(engine: EngineKind) {
             .zip(row)
             .map(move |(place, cells)| {
                 let cell = cells[usize::from(S::IS_ON_DISK)];
-                let has_changes = engine.capabilities.membership_change;
-                (
-                    place,
-                    procedure,
-                    if has_changes {
-                        cell
-                    } else {
-                        with_fixed_members(procedure, place, cell)
-                    },
-                )
+                // Partitions do not start on an engine without a leader.
+                let starts = engine.capabilities.leader || place != Place::Partition;
+                (place, procedure, if starts { cell } else { Skipped })
             })
     });
     let run = |(place, procedure, cell)| async move {

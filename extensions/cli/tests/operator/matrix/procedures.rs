@@ -58,7 +58,6 @@ impl Procedure {
                 cluster.start(IDS).await;
             }
             Self::Quarantine => {
-                require_membership_changes(cluster).await?;
                 stop_and_damage(cluster, 3).await;
                 cluster
                     .try_start(3, RecoveryMode::Quarantine)
@@ -104,7 +103,6 @@ impl Procedure {
                     .unwrap();
             }
             Self::NewMember => {
-                require_membership_changes(cluster).await?;
                 cluster.start([4]).await;
                 add(cluster, 4).await;
             }
@@ -131,16 +129,6 @@ impl Procedure {
         }
         Ok(())
     }
-}
-
-/// Fails with the engine's refusal if the members are fixed.
-async fn require_membership_changes<S: State>(cluster: &Cluster<S>) -> Result<(), Refusal> {
-    if cluster.engine.capabilities.membership_change {
-        return Ok(());
-    }
-    Err(refusal(
-        cluster.node(1).add_learner(4, "").await.unwrap_err(),
-    ))
 }
 
 /// Stops member `id`, and damages an entry that follows all commands of the workload. Asserts that
@@ -191,7 +179,6 @@ async fn add<S: State>(cluster: &Cluster<S>, id: u64) {
 /// A host of partitions returns by itself. Any other member is removed, and added again with empty
 /// directories.
 async fn lose_log<S: State>(cluster: &mut Cluster<S>) -> Result<(), Refusal> {
-    require_membership_changes(cluster).await?;
     cluster.stop([3]).await;
     fs::remove_dir_all(cluster.log_directory(3)).unwrap();
     let started = cluster.try_start(3, RecoveryMode::Strict).await;

@@ -4,10 +4,8 @@ use std::fs;
 
 use tests::process::output_of;
 
-use super::can_change_members;
 use super::machines::Machines;
 use crate::processes::{engine_option, kv};
-use crate::selected;
 
 const RESTORED: &[&str] = &["--cluster", "kv-2", "--no-bootstrap"];
 
@@ -49,9 +47,6 @@ fn restore(machines: &Machines, at: u64, options: &[&str]) {
 
 #[test]
 fn restored_machine_started_last_is_joined_by_waiting_machines() {
-    if !can_change_members("restore::restored_machine_started_last_is_joined_by_waiting_machines") {
-        return;
-    }
     let mut machines = machines_with_backup();
     (0..3).for_each(|at| machines.start(at, RESTORED));
     // The first warning comes later than a bootstrap would.
@@ -78,18 +73,13 @@ fn restored_initial_members_find_each_other() {
     machines.terminate(1);
     machines.start(1, RESTORED);
     machines.assert_has_all_keys(1);
-    if selected::capabilities().membership_change {
-        machines.start(3, RESTORED);
-        machines.assert_has_all_keys(3);
-    }
+    machines.start(3, RESTORED);
+    machines.assert_has_all_keys(3);
     machines.wait_until_healthy(0);
 }
 
 #[test]
 fn recovered_survivor_is_joined_by_empty_machines() {
-    if !can_change_members("restore::recovered_survivor_is_joined_by_empty_machines") {
-        return;
-    }
     let mut machines = Machines::new();
     machines.start_three(&[]);
     machines.assert_has_all_keys(1);
@@ -157,10 +147,6 @@ fn cluster_with_member_list_moves_to_seeds_and_keeps_data() {
     for at in 0..3 {
         machines.terminate(at);
         machines.start(at, &["--no-bootstrap"]);
-        // The log of an engine with fixed members has no addresses, so all members must restart.
-        if !selected::capabilities().membership_change {
-            continue;
-        }
         machines.write(at);
         if at == 1 {
             machines.wait_for_problem_text(
@@ -173,8 +159,6 @@ fn cluster_with_member_list_moves_to_seeds_and_keeps_data() {
     machines.write(0);
     machines.wait_until_healthy(0);
     machines.assert_has_all_keys(1);
-    if selected::capabilities().membership_change {
-        machines.start(3, &["--no-bootstrap"]);
-        machines.assert_has_all_keys(3);
-    }
+    machines.start(3, &["--no-bootstrap"]);
+    machines.assert_has_all_keys(3);
 }

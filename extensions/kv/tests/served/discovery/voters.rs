@@ -1,13 +1,9 @@
 //! The choice of the voters: replacing machines, changing the number of voters, and zones.
 
-use super::can_change_members;
 use super::machines::Machines;
 
 #[test]
 fn machines_replaced_as_by_autoscaler_keep_quorum() {
-    if !can_change_members("voters::machines_replaced_as_by_autoscaler_keep_quorum") {
-        return;
-    }
     let mut machines = Machines::new();
     machines.start_three(&["--leave-on-stop"]);
     for old in 0..3 {
@@ -25,9 +21,6 @@ fn machines_replaced_as_by_autoscaler_keep_quorum() {
 
 #[test]
 fn rolling_restart_with_or_without_standby_keeps_members() {
-    if !can_change_members("voters::rolling_restart_with_or_without_standby_keeps_members") {
-        return;
-    }
     let mut machines = Machines::new();
     machines.start_three(&[]);
     for (standbys, options) in [
@@ -52,9 +45,6 @@ fn rolling_restart_with_or_without_standby_keeps_members() {
 
 #[test]
 fn voters_option_grows_cluster_to_five_and_shrinks_it() {
-    if !can_change_members("voters::voters_option_grows_cluster_to_five_and_shrinks_it") {
-        return;
-    }
     let mut machines = Machines::new();
     machines.start_three(&["--voters", "3"]);
     (3..5).for_each(|at| machines.start(at, &["--voters", "5"]));
@@ -72,9 +62,6 @@ fn voters_option_grows_cluster_to_five_and_shrinks_it() {
 
 #[test]
 fn zone_majority_is_reported_until_third_zone_has_a_machine() {
-    if !can_change_members("voters::zone_majority_is_reported_until_third_zone_has_a_machine") {
-        return;
-    }
     let mut machines = Machines::new();
     for (at, zone) in (0..).zip(["a", "a", "b"]) {
         machines.start(at, &["--zone", zone]);

@@ -273,7 +273,7 @@ impl Operator for Etcd<'_> {
 
     fn changes(&self) -> &'static [Change] {
         match self.engine {
-            Engine::Paxos => &[],
+            Engine::Paxos => &[Change::ReplaceMember, Change::LoseDisk],
             _ => &[
                 Change::TransferLeadership,
                 Change::ReplaceMember,

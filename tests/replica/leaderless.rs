@@ -1,0 +1,107 @@
+//! Membership changes on leaderless Paxos, where they differ from those of an engine with a leader.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use node::AdminRequest;
+use quorate::engine::{Engine, EntryKind};
+use quorate::machine::Index;
+use quorate::runtime::StoreId;
+use quorate::transport::Frame;
+use quorate::{Error, NodeConfig, NodeId, Paxos};
+use testkit::protocol::voters;
+
+use crate::replica::trio::{HANDSHAKE, STEP, Trio};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn add(node: u64) -> AdminRequest {
+    AdminRequest::AddLearner {
+        node: NodeId(node),
+        address: String::new(),
+    }
+}
+
+/// Reports to node 1 that node 3, which does not run, offers `level` of quorate.
+fn report_level(pair: &mut Trio<Paxos>, level: u8) {
+    let store = pair.disk(1).id.0.to_le_bytes(); // the members of a pair have equal store IDs
+    let version = [&b"version of node:"[..], &[2, level], &[0; 15]].concat();
+    let head = [&[HANDSHAKE][..], &store, &version].concat().into();
+    let body = Bytes::new();
+    pair.arrive(3, 1, Frame { head, body });
+    pair.advance(STEP);
+}
+
+#[test]
+fn change_before_all_members_are_upgraded_names_the_member() {
+    let mut pair = Trio::<Paxos>::pair();
+    let assert_refused = |pair: &mut Trio<Paxos>, remedy: &str| {
+        pair.ask(1, add(4));
+        pair.advance(STEP);
+        let outcome = pair.last_administered();
+        let has_remedy =
+            matches!(outcome, Some(Err(Error::Refused { reason })) if reason.contains(remedy));
+        assert!(has_remedy, "{outcome:?}");
+        let mut entries = pair.disk(1).entries(Index(u64::MAX));
+        assert!(entries.all(|entry| entry.kind != EntryKind::Membership));
+    };
+    pair.advance(5 * SECOND);
+    assert_refused(&mut pair, "node 3 has not reported which version");
+    report_level(&mut pair, 1);
+    assert_refused(&mut pair, "node 3 runs quorate before 0.1.3; upgrade it");
+    pair.advance(6 * SECOND); // the members agree on level 1
+    report_level(&mut pair, 2);
+    pair.execute(1, add(4));
+}
+
+#[test]
+fn dead_member_is_removed_after_restart_of_the_others() {
+    let (mut trio, _) = Trio::<Paxos>::with_leader();
+    trio.connect(&[2, 3]);
+    for id in [2, 3] {
+        trio.start(id, trio.disk(id).clone());
+    }
+    trio.execute(3, AdminRequest::Remove { node: NodeId(1) });
+}
+
+#[test]
+fn concurrent_requests_on_all_members_all_take_effect() {
+    let (mut trio, _) = Trio::<Paxos>::with_leader();
+    (1..=3).for_each(|id| trio.ask(id, add(10 + id)));
+    trio.advance(3 * SECOND);
+    assert_eq!(trio.administered, [(0, Ok(())), (0, Ok(())), (0, Ok(()))]);
+    let members = trio.replica(2).engine().membership();
+    assert_eq!(members.learners(), [11, 12, 13].map(NodeId));
+}
+
+#[test]
+fn change_on_member_that_loses_its_quorum_ends_as_unknown() {
+    let (mut trio, _) = Trio::<Paxos>::with_leader();
+    trio.connect(&[]);
+    trio.ask(2, add(4));
+    trio.advance(10 * SECOND);
+    let outcome = trio.last_administered();
+    let is_unknown = matches!(outcome, Some(Err(Error::OutcomeUnknown { .. })));
+    assert!(is_unknown, "{outcome:?}");
+}
+
+/// The snapshot of a backup lists the initial members without their stores.
+#[test]
+fn snapshot_without_stores_is_replaced_before_it_is_sent() {
+    let mut trio = Trio::<Paxos>::with_config(0, NodeConfig::default().keep_bytes(0));
+    trio.decide(1, 1);
+    for command in 2..100 {
+        trio.write(command);
+        (1..=3).for_each(|id| trio.replica_mut(id).take_snapshot(1));
+        trio.advance(STEP);
+    }
+    trio.advance(SECOND);
+    for member in &mut trio.members {
+        member.store.snapshot.as_mut().unwrap().0.membership = voters(1..=3);
+    }
+    trio.start_fourth(false);
+    trio.execute(1, add(4));
+    assert_eq!(trio.applied(4), trio.applied(1));
+    let (mark, _) = trio.disk(4).snapshot.as_ref().unwrap();
+    assert_eq!(mark.membership.store(NodeId(1)), Some(StoreId(1)));
+}
