@@ -5,6 +5,8 @@
 //! `QUORATE_STATES=5000000 cargo test --profile proof --all-features --test model -- --nocapture`.
 //! Each test prints the depth that it reached.
 
+#[cfg(feature = "paxos")]
+mod changes;
 #[cfg(any(feature = "raft", feature = "multi-paxos"))]
 mod quiescence;
 #[cfg(all(feature = "raft", feature = "__mutations"))]
