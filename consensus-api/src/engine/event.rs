@@ -66,6 +66,9 @@ pub enum Event<'a, M> {
     /// A leader whose engine supports membership changes records the store in the membership, as
     /// soon as no other change is in progress. If the leader's own store is recorded, the leader
     /// does not promote a member without a recorded store to voter.
+    ///
+    /// A leaderless engine that supports membership changes first gets the event for its own node.
+    /// The engine must not vote or propose while its membership records another store.
     #[doc(alias = "StoreSeen")]
     StoreMet {
         /// The sender.

@@ -47,8 +47,9 @@ use crate::{
 /// 4. **Every request is answered.** A proposal is accepted or rejected in the same step. An
 ///    accepted proposal is later committed, or aborted by [`Effects::abort_below`], or declared to
 ///    have an unknown outcome by [`Effects::forget_below`]. A leaderless engine accepts proposals
-///    under generation 0 and completes each entry itself: the entry is committed, or covered by a
-///    snapshot that the node installs. A read gets a read index or is rejected.
+///    under generation 0 and completes each entry itself: the entry is committed, covered by a
+///    snapshot that the node installs, or rejected because the member was removed. A read gets a
+///    read index or is rejected.
 /// 5. **Complete.** Membership changes, snapshots, read index and leadership transfer are part of
 ///    the trait. An engine declares its features in [`CAPABILITIES`](Self::CAPABILITIES), and
 ///    rejects other requests with [`Refusal::Unsupported`].
@@ -404,7 +405,8 @@ pub struct EngineStatus {
     /// The highest generation that the engine knows. While a leader is known, this is the leader's
     /// generation. 0 for a leaderless engine.
     pub generation: Generation,
-    /// The leader of `generation`, if known. A leaderless engine always reports the node itself.
+    /// The leader of `generation`, if known. A leaderless engine reports the node itself, while
+    /// that node is a member.
     pub leader: Option<NodeId>,
     /// The commit index.
     pub commit: Index,
