@@ -40,8 +40,8 @@ tests::on_every_engine! { tests::mount:
         client_continues_while_all_members_are_replaced,
     }
     following {
-        busy_and_idle_clients_outlive_all_original_members needs MembershipChange,
-        archiver_outlives_its_only_given_member needs MembershipChange,
+        busy_and_idle_clients_outlive_all_original_members,
+        archiver_outlives_its_only_given_member,
         wrong_advertised_addresses_get_no_request,
         other_cluster_at_given_address_gets_no_command,
         only_rejection_of_new_client_ends_request_at_once,
