@@ -9,6 +9,7 @@ mod bench;
 mod book;
 mod foreign;
 mod lint;
+mod mutants;
 mod nemesis;
 mod outside;
 mod platforms;

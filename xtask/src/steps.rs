@@ -7,8 +7,8 @@ use self::Tier::{Ci, Full};
 use crate::project::Project;
 use crate::tlc::Bounds;
 use crate::{
-    bench, book, foreign, lint, nemesis, outside, platforms, simulation, specifications, suites,
-    threads,
+    bench, book, foreign, lint, mutants, nemesis, outside, platforms, simulation, specifications,
+    suites, threads,
 };
 
 /// When a step must pass.
@@ -100,6 +100,7 @@ const STEPS: &[Step] = &[
     step(Full, Foreground, "benchmarks", bench::ours, "each benchmark of the workspace runs briefly"),
     step(Full, Foreground, "benchmarks-peers", bench::peers, "each comparison with another library runs briefly"),
     step(Full, Foreground, "seeded-bugs-all", simulation::all_seeded_bugs, "every seeded bug must be caught"),
+    step(Full, Foreground, "mutants", mutants::check, "cargo-mutants: the engines' tests catch every mutant that is not listed as equivalent"),
     step(Full, Foreground, "file-systems", foreign::file_systems, "quorate-kv on 10 file systems, in a virtual machine"),
 ];
 
