@@ -44,6 +44,9 @@ jobs:
           if [ "$TIER" = full ] && [ -z "$STEPS" ]; then
             selections+=$(cargo xtask full --list | awk '$2 == "full" { printf ",\"%s\"", $1 }')
           fi
+          # The mutants exceed the time limit too. Their jobs have the selections mutants:SHARD.
+          shards=$(printf '"mutants:%s/12",' {0..11})
+          selections=${selections/'"mutants"'/${shards%,}}
           printf 'tier=%s\nselections=[%s]\n' "$TIER" "$selections" >>"$GITHUB_OUTPUT"
 
   checks:
@@ -73,5 +76,6 @@ jobs:
           STEPS: ${{ matrix.steps }}
         run: |
           git config --global --add safe.directory "$PWD"
-          read -ra steps <<<"$STEPS"
+          [[ $STEPS != *:* ]] || export QUORATE_SHARD=${STEPS#*:}
+          read -ra steps <<<"${STEPS%:*}"
           .ci/run "$TIER" "${steps[@]}"
