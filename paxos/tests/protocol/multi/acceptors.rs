@@ -3,8 +3,12 @@
 
 use consensus_api::Generation;
 use quorate_paxos::Body;
+use testkit::protocol::properties::Subject as _;
 
-use crate::multi::{ACCEPT, Cluster, ClusterExt, PREPARE, ballot, is_prepare, is_promise, timing};
+use crate::multi::{
+    ACCEPT, Cluster, ClusterExt, MultiPaxosSubject, PREPARE, ballot, is_prepare, is_promise,
+    timing, voters,
+};
 
 /// frankenpaxos stored the promised round as the accepted one; Sutra 2019 (arXiv 1906.10917) on
 /// EPaxos' single ballot.
@@ -87,5 +91,31 @@ fn ballot_of_other_member_is_ignored() {
         assert_eq!(cluster.engine(1).promised(), Generation::ZERO);
         cluster.inject(3, 1, ballot(7, 3), body, &[]);
         assert_eq!(cluster.engine(1).promised(), ballot(7, 3));
+    }
+}
+
+#[test]
+fn own_ballot_overtaken_before_it_is_durable_is_not_sent() {
+    let mut cluster = Cluster::new(3);
+    cluster.campaign(1);
+    cluster.deliver_only(|_| true);
+    cluster.deliver_only(|_| true);
+    assert_eq!(cluster.engine(1).promised(), ballot(1, 1));
+    cluster.inject(3, 1, ballot(2, 3), PREPARE, &[]);
+    cluster.complete_writes(1);
+    assert!(cluster.take(is_prepare).is_empty());
+}
+
+/// A restarted member makes no new promise while a lease may be valid, but keeps an old promise.
+#[test]
+fn promised_ballot_gets_report_during_lease_after_restart() {
+    let options = MultiPaxosSubject::with_leases(1000);
+    let mut cluster = Cluster::with_options(voters(1..=3), options, 1);
+    cluster.wait_long();
+    for _ in 0..2 {
+        cluster.inject(3, 1, ballot(1, 3), PREPARE, &[]);
+        cluster.complete_writes(1);
+        assert_eq!(cluster.take(is_promise).len(), 1);
+        cluster.restart(1);
     }
 }

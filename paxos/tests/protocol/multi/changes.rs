@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use consensus_api::{Engine, EntryKind, Index, NodeId, Outcome, ReadRound, Role};
+use consensus_api::{Effects, Engine, EntryKind, Event, Index, NodeId, Outcome, ReadRound, Role};
 use quorate_paxos::{Body, MultiPaxosConfig};
 
 use crate::multi::{
-    Cluster, ClusterExt, ballot, is_ask, is_prepare, is_promise, timing, voters, windowed,
-    with_learners,
+    Cluster, ClusterExt, ballot, is_accepted, is_ask, is_learn, is_prepare, is_promise, timing,
+    voters, windowed, with_learners, with_single_vote,
 };
 
 /// Returns the slot of the newest membership entry in a member's log.
@@ -433,4 +433,72 @@ fn read_confirmation_restarts_when_voters_change() {
         "{read_index}: at an index that the new voters confirmed"
     );
     assert!(read_index > began);
+}
+
+/// A later leader may hear from any phase 1 quorum, even if the phase 2 quorum is smaller.
+#[test]
+fn change_completes_only_once_larger_quorum_persists_commit() {
+    let mut cluster = with_single_vote(4);
+    cluster.join(4);
+    cluster.elect(1);
+    cluster.hung.insert(2);
+    let change = cluster.change(1, &[1, 2, 4], &[]);
+    cluster.run(timing().heartbeat * 8);
+    assert_eq!(cluster.voters(1), [1, 2, 4]);
+    assert!(!cluster.is_completed(1, change));
+    cluster.hung.clear();
+    cluster.turn_until_completed(1, change, timing().heartbeat);
+}
+
+#[test]
+fn last_vote_of_old_voters_also_commits_slots_of_new_voters() {
+    let mut cluster = windowed(3, 4);
+    cluster.elect(1);
+    cluster.change(1, &[1], &[2, 3]);
+    for _ in 0..3 {
+        cluster.turn();
+    }
+    assert_eq!(
+        (cluster.shape(1).as_str(), cluster.commit(1)),
+        ("nMnnnn", 2)
+    );
+    // The cluster would follow the vote with further steps, so the test steps the engine itself.
+    let mut leader = cluster.engine(1).clone();
+    let vote = Event::Message {
+        from: NodeId(2),
+        message: cluster.take(is_accepted)[0].message,
+        entries: &mut [],
+    };
+    leader.step(cluster.member(1).now, vote, &mut Effects::new());
+    assert_eq!(leader.standing().commit, Index(6));
+}
+
+/// Node 3 gets the request before it has learnt that an earlier leader has replaced the voters.
+#[test]
+fn waiting_membership_gets_no_slot_before_new_voters_promise() {
+    let mut cluster = with_learners(windowed(3, 4));
+    cluster.change(1, &[3, 4, 5], &[1, 2]);
+    let slot = cluster.commit(1) + 1;
+    while cluster.commit(1) < slot {
+        cluster.pass(timing().heartbeat);
+        cluster.turn_where(|packet| packet.to != 3);
+    }
+    // Node 2 learns that the membership is chosen, but gets none of the no-ops after it.
+    cluster.drop_all();
+    cluster.fire(1);
+    cluster.deliver_only(|packet| packet.to == 2);
+    cluster.crash(1);
+    cluster.drop_all();
+    assert_eq!((cluster.commit(2), cluster.last(2)), (slot, slot));
+    cluster.campaign(3);
+    for _ in 0..8 {
+        cluster.turn_where(|packet| packet.to <= 3 && !is_learn(packet));
+    }
+    assert_eq!(
+        (cluster.role(3), cluster.commit(3)),
+        (Role::Leader, slot - 1)
+    );
+    cluster.change(3, &[1, 2, 3], &[4]);
+    cluster.settle_without(&[4, 5]);
+    assert_eq!((cluster.last(3), cluster.commit(3)), (slot + 3, slot + 3));
 }

@@ -186,3 +186,21 @@ fn learner_without_leader_starts_no_ballot() {
         (Role::Learner, ballot(1, 1))
     );
 }
+
+#[test]
+fn learners_get_no_requests_for_votes() {
+    let mut cluster = with_learners(Cluster::new(3));
+    cluster.campaign(2);
+    let receivers: Vec<u64> = cluster.packets.iter().map(|packet| packet.to).collect();
+    assert_eq!(receivers, [1, 3]);
+}
+
+#[test]
+fn late_rejection_of_earlier_ballot_does_not_depose_leader() {
+    let mut cluster = Cluster::led(3);
+    cluster.elect(2);
+    cluster.elect(1);
+    let promised = ballot(2, 2);
+    cluster.inject(3, 1, ballot(1, 1), Body::Nack { promised }, &[]);
+    assert_eq!(cluster.role(1), Role::Leader);
+}

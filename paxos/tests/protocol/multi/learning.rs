@@ -1,11 +1,11 @@
 //! Catch-up: members learn which values are chosen.
 
-use consensus_api::Index;
+use consensus_api::{Engine, Index, Role};
 use quorate_paxos::Body;
 
 use crate::multi::{
     Cluster, ClusterExt, Packet, ballot, is_accept, is_accepted, is_ask, is_learn, is_prepare,
-    is_promise, timing,
+    is_promise, sizes, timing,
 };
 
 /// A follower requests the entries that it missed, and receives them in several frames.
@@ -219,4 +219,58 @@ fn entry_after_gap_or_above_commit_index_is_not_learned() {
     assert_eq!(learn(&mut cluster, 3, 3), 1);
     assert_eq!(learn(&mut cluster, 2, 1), 1);
     assert_eq!(learn(&mut cluster, 2, 3), 2);
+}
+
+#[test]
+fn member_without_leader_has_one_request_in_flight() {
+    let mut cluster = Cluster::new(3);
+    let body = Body::PreElect {
+        commit: Index(5),
+        sizes: sizes(1024),
+    };
+    for id in [2, 3] {
+        cluster.inject(id, 1, ballot(1, id), body, &[]);
+    }
+    assert_eq!(cluster.take(is_ask).len(), 1);
+}
+
+#[test]
+fn learnt_entry_that_closes_gap_commits_entries_after_it() {
+    let mut cluster = Cluster::led(3);
+    cluster.write_without(1, 1, &[3]);
+    cluster.write(1);
+    assert_eq!((cluster.shape(3).as_str(), cluster.commit(3)), ("n.C", 1));
+    let missing = cluster.held(1, 2).unwrap().clone();
+    cluster.inject(
+        2,
+        3,
+        ballot(1, 1),
+        Body::Learn { commit: Index(2) },
+        &[missing],
+    );
+    assert_eq!(cluster.commit(3), 3);
+}
+
+#[test]
+fn new_leader_ahead_of_all_members_sends_chosen_entries_at_once() {
+    let mut cluster = Cluster::led(3);
+    cluster.write_without(1, 1, &[3]);
+    cluster.crash(1);
+    cluster.elect_without(2, &[1]);
+    assert_eq!((cluster.shape(3).as_str(), cluster.commit(3)), ("nCn", 3));
+}
+
+/// The leader needs a snapshot that never arrives. The member that has the slots must lead.
+#[test]
+fn leader_stuck_on_chosen_slot_steps_down_and_campaigns_last() {
+    let mut cluster = Cluster::led(3);
+    cluster.write_without(1, 4, &[3]);
+    cluster.snapshot(2, 0);
+    cluster.crash(1);
+    cluster.elect_without(3, &[1]);
+    cluster.run(timing().election_timeout_min + timing().heartbeat * 3);
+    assert_eq!(cluster.role(3), Role::Follower);
+    assert!(cluster.engine(3).deadline() > cluster.member(3).now + timing().election_timeout_max);
+    cluster.run(timing().election_timeout_max);
+    assert_eq!(cluster.leader(), Some(2));
 }

@@ -8,21 +8,29 @@ mod acceptors_of_both;
 mod changes;
 mod disks;
 mod elections;
+mod flow_control;
+mod invalid_messages;
 /// The tests that all leader-based engines share.
 mod leader_properties {
     testkit::leader_tests!(crate::multi::MultiPaxosSubject);
 }
 mod learning;
 mod leases;
+mod node_reports;
 mod noops;
 mod partitions;
 mod phase_one;
 mod phase_two;
+mod quiescence;
 mod quorum_config;
+mod removals;
+mod reports;
 mod snapshots;
+mod status;
+mod stores;
 mod transfers;
 
-use consensus_api::{Entry, Generation, Index, NodeId, ReadRound};
+use consensus_api::{Entry, Event, Generation, Index, NodeId, ReadRound, StoreId};
 use quorate_paxos::{
     Body, LeaderInfo, Message, MultiPaxos, MultiPaxosConfig, QuorumConfig, Quorums,
 };
@@ -73,6 +81,22 @@ pub(crate) fn windowed(count: u64, window: u64) -> Cluster {
     )
 }
 
+/// Returns three voters that must all promise a ballot, so that a single vote chooses a value.
+pub(crate) fn with_single_vote(window: u64) -> Cluster {
+    let options = MultiPaxosConfig::default()
+        .window_entries_max(window)
+        .phase_1_quorum(Some(3))
+        .phase_2_quorum(Some(1));
+    Cluster::with_options(voters(1..=3), options, 1)
+}
+
+/// Returns three voters that are led by node 1, and whose commit indices the leader knows.
+pub(crate) fn idle() -> Cluster {
+    let mut cluster = Cluster::led(3);
+    cluster.run(timing().heartbeat * 2);
+    cluster
+}
+
 /// Elects node 1 of the voters 1, 2 and 3, and adds the caught-up learners 4 and 5.
 pub(crate) fn with_learners(mut cluster: Cluster) -> Cluster {
     cluster.join(4);
@@ -111,6 +135,17 @@ pub(crate) const PREPARE: Body = Body::Prepare {
     sizes: sizes(1024),
 };
 
+/// Returns the promise of a member that has accepted nothing above its commit index.
+pub(crate) const fn empty_report(commit: u64) -> Body {
+    Body::Promise {
+        from: Index(commit + 1),
+        upto: Index(u64::MAX),
+        accepted: Generation::ZERO,
+        commit: Index(commit),
+        last: Index(commit),
+    }
+}
+
 /// Extension methods of the test cluster for Multi-Paxos.
 pub(crate) trait ClusterExt {
     /// Makes node `id` win the pre-vote and persist its own promise, so that its `Prepare` messages
@@ -118,6 +153,12 @@ pub(crate) trait ClusterExt {
     fn begin_ballot(&mut self, id: u64) -> Generation;
     /// Delivers a handcrafted message to a member.
     fn inject(&mut self, from: u64, to: u64, ballot: Generation, body: Body, entries: &[Entry]);
+
+    /// Returns the engine of a running member, for the calls that are not events.
+    fn engine_mut(&mut self, id: u64) -> &mut MultiPaxos;
+
+    /// Tells node `id` that `member` has connected with the disk `store`.
+    fn meet_store(&mut self, id: u64, member: u64, store: u128);
 }
 
 impl ClusterExt for Cluster {
@@ -144,9 +185,20 @@ impl ClusterExt for Cluster {
             entries: entries.to_vec(),
         });
     }
+
+    fn engine_mut(&mut self, id: u64) -> &mut MultiPaxos {
+        let engine = self.member_mut(id).engine.as_mut();
+        engine.expect("the member is running")
+    }
+
+    fn meet_store(&mut self, id: u64, member: u64, store: u128) {
+        let (member, store) = (NodeId(member), StoreId(store));
+        self.step(id, Event::StoreMet { member, store });
+    }
 }
 
 packet_predicates! {
+    is_heartbeat: Body::Heartbeat(_),
     is_accept: Body::Accept(_),
     is_ask: Body::Ask { .. },
     is_take_over: Body::TakeOver,

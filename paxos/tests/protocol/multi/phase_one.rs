@@ -1,5 +1,6 @@
 //! Phase 1: a new leader recovers the proposals of earlier leaders.
 
+use bytes::Bytes;
 use consensus_api::{Engine, Entry, EntryKind, FlowLimits, Generation, Index, Role};
 use quorate_paxos::{Body, MultiPaxosConfig};
 
@@ -292,4 +293,28 @@ fn value_accepted_after_hole_is_kept() {
     cluster.elect_without(1, &[3]);
     assert_eq!(cluster.held(1, 7).map(value), Some(value(&late)));
     assert_eq!(cluster.shape(1), "CnnnnnCn");
+}
+
+/// A range of no-ops carries no proposal ID and no time, so it cannot stand for these entries.
+#[test]
+fn adopted_noops_with_proposal_ids_keep_their_ids() {
+    let mut cluster = Cluster::new(3);
+    let noop = |slot| {
+        let placed = cluster.placed(slot, ballot(1, 2));
+        let mut noop = Entry::new(
+            EntryKind::Noop,
+            0,
+            placed.proposal,
+            placed.time,
+            Bytes::new(),
+        );
+        (noop.index, noop.generation) = (placed.index, placed.generation);
+        noop
+    };
+    let noops: Vec<Entry> = (1..=100).map(noop).collect();
+    cluster.add(2, log_of(&noops));
+    cluster.elect_without(1, &[3]);
+    for noop in &noops {
+        assert_eq!(cluster.held(2, noop.index.0).map(value), Some(value(noop)));
+    }
 }

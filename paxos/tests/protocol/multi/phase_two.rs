@@ -1,6 +1,6 @@
 //! Phase 2: values are chosen per slot, by a quorum of members, at one ballot.
 
-use consensus_api::{FlowLimits, Index, Outcome, ReadRound, Refusal, Role};
+use consensus_api::{FlowLimits, Generation, Index, Outcome, ReadRound, Refusal, Role};
 use quorate_paxos::Body;
 
 use crate::multi::{ACCEPT, Cluster, ClusterExt, Packet, ballot, is_accept, is_accepted, timing};
@@ -216,4 +216,55 @@ fn earlier_proposals_become_unknown_once_barrier_is_chosen() {
     for id in 1..=3 {
         assert_eq!(cluster.member(id).given_up, ballot(2, 2), "node {id}");
     }
+}
+
+/// Until then, the new leader may still choose the proposals, and report them as committed.
+#[test]
+fn earlier_proposals_stay_pending_until_barrier_is_chosen() {
+    let mut cluster = Cluster::new(3);
+    cluster.begin_ballot(1);
+    cluster.turn();
+    cluster.turn();
+    cluster.deliver_only(is_accept);
+    assert_eq!((cluster.shape(2).as_str(), cluster.commit(2)), ("n", 0));
+    assert_eq!(cluster.member(2).given_up, Generation::ZERO);
+    cluster.settle();
+    assert_eq!(cluster.member(2).given_up, ballot(1, 1));
+}
+
+#[test]
+fn leader_vote_does_not_cover_slots_of_later_write() {
+    let mut cluster = Cluster::led(3);
+    cluster.propose_many(1, 2);
+    cluster.deliver_only(|packet| packet.to == 2);
+    cluster.complete_writes(2);
+    cluster.deliver_only(is_accepted);
+    for commit in [2, 3] {
+        cluster.complete_write(1);
+        assert_eq!(cluster.commit(1), commit);
+    }
+}
+
+#[test]
+fn repeated_accept_for_chosen_slot_is_acknowledged_again() {
+    let mut cluster = Cluster::led(3);
+    cluster.propose(1);
+    let accept = cluster.packets[0].clone();
+    cluster.settle();
+    assert_eq!(cluster.commit(accept.to), 2);
+    cluster.deliver(&accept);
+    assert_eq!(
+        cluster.packets.iter().map(slots).collect::<Vec<_>>(),
+        [(2, 2)]
+    );
+}
+
+/// A new leader would wait for the same disks.
+#[test]
+fn leader_waiting_for_disks_of_responsive_followers_stays() {
+    let mut cluster = Cluster::led(3);
+    cluster.hung.extend([2, 3]);
+    cluster.propose(1);
+    cluster.run(timing().election_timeout_max);
+    assert_eq!((cluster.role(1), cluster.commit(1)), (Role::Leader, 1));
 }

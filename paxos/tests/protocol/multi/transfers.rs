@@ -2,8 +2,12 @@
 
 use std::time::Duration;
 
+use consensus_api::{Outcome, Refusal, Role};
+use quorate_paxos::Body;
+
 use crate::multi::{
-    Cluster, ClusterExt as _, Packet, is_accept, is_commit, is_prepare, is_take_over, timing,
+    Cluster, ClusterExt as _, Packet, ballot, is_accept, is_commit, is_prepare, is_take_over,
+    leader_info, sizes, timing, windowed,
 };
 
 /// The new leader knows that a slot is chosen, and does not propose it again. A member that lacks
@@ -115,4 +119,38 @@ fn change_during_transfer_is_rejected() {
     );
     cluster.settle();
     assert!(cluster.is_completed(1, transfer));
+}
+
+/// The catch-up may take minutes, so the node must not keep retrying the request.
+#[test]
+fn transfer_while_new_voter_catches_up_is_rejected_for_good() {
+    let mut cluster = Cluster::led(3);
+    cluster.change(1, &[1, 2, 3, 4], &[]);
+    cluster.settle();
+    let transfer = cluster.transfer(1, Some(2));
+    assert!(matches!(
+        cluster.outcomes(1, transfer)[..],
+        [Outcome::Refused(Refusal::Invalid(_))]
+    ));
+}
+
+/// Either proposer may still fail while it recovers. Here the old leader is elected again.
+#[test]
+fn transfer_request_gets_no_response_until_leader_serves() {
+    let mut cluster = windowed(3, 1);
+    cluster.elect(1);
+    cluster.propose(1);
+    let transfer = cluster.transfer(1, Some(2));
+    let recovering = Body::Heartbeat(leader_info(sizes(1)));
+    cluster.inject(2, 1, ballot(2, 2), recovering, &[]);
+    cluster.complete_writes(1);
+    cluster.drop_all();
+    cluster.begin_ballot(1);
+    for _ in 0..10 {
+        let has_response = cluster.outcomes(1, transfer).len() > 1;
+        assert_eq!(has_response, cluster.role(1) == Role::Leader);
+        cluster.turn();
+    }
+    assert_eq!(cluster.leader(), Some(1));
+    assert!(!cluster.is_completed(1, transfer));
 }
