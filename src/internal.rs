@@ -7,6 +7,7 @@ pub use node::internal::{
     CommandFinder, ForcibleRefusal, INTERNAL_COMMAND, LoggedCommand, approximate, byte_size, caught,
 };
 
+pub use crate::by_feature::{Features, SelectEngine};
 pub use crate::compiled::COMPILED_ENGINES;
 #[cfg(all(feature = "__engine", feature = "file"))]
 pub use crate::offline::front_end::{

@@ -20,10 +20,11 @@
 //!     quorate::snapshot_with_serde!(nonblocking);
 //! }
 //!
-//! # #[cfg(feature = "__engine")]
+//! # #[cfg(feature = "raft")]
 //! #[tokio::main]
 //! async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//!     let [a, b, c] = quorate::local::cluster(Counter::default)?; // three nodes in this process
+//!     // Three nodes in this process.
+//!     let [a, b, c] = quorate::local::cluster_on::<quorate::Raft, _, 3>(Counter::default)?;
 //!     a.propose(2).await?;
 //!     b.propose(40).await?; // any node takes any request
 //!     let total = c.read(|counter| counter.0).await?; // linearizable
@@ -31,7 +32,7 @@
 //!     println!("the counter is {total}");
 //!     Ok(())
 //! }
-//! # #[cfg(not(feature = "__engine"))]
+//! # #[cfg(not(feature = "raft"))]
 //! # fn main() {}
 //! ```
 //!
@@ -143,8 +144,9 @@
 //!
 //! Features are additive, with one exception. If a service names no engine, a new log gets the
 //! first enabled of `paxos`, `multi-paxos` and `raft`. A dependency may enable another engine, so
-//! **name the engine** with `.engine::<Raft>()`. A log belongs to its engine: a node with another
-//! engine refuses to start. [`admin::change_engine`] converts the data.
+//! **name the engine** with `.engine::<Raft>()`, or select it by a feature of your own crate with
+//! [`engine_by_feature!`]. A log belongs to its engine: a node with another engine refuses to
+//! start. [`admin::change_engine`] converts the data.
 //!
 //! * `raft` (default): the Raft engine.
 //! * `multi-paxos`: the Multi-Paxos engine.
@@ -168,6 +170,7 @@ pub mod archive;
 #[cfg(feature = "__engine")]
 mod auto_engine;
 pub mod backup;
+mod by_feature;
 pub mod changes;
 #[cfg(feature = "client")]
 pub mod client;

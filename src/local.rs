@@ -2,8 +2,9 @@
 //!
 //! | need | function |
 //! |---|---|
-//! | start a cluster with the defaults | [`cluster`] |
-//! | choose the engine or the options | [`cluster_with_config`] |
+//! | start a cluster on an engine | [`cluster_on`] |
+//! | also choose the options | [`cluster_with_config`] |
+//! | use whichever engine the build has | [`cluster`] |
 
 use node::NodeConfig;
 #[doc(inline)]
@@ -14,10 +15,21 @@ pub use crate::compat::cluster_with;
 use crate::engine::{DefaultEngine, Engine};
 use crate::{Node, StartError, StateMachine};
 
-/// Starts `N` nodes with the default engine and options, for an example or a test. `new` returns
-/// the state machine of each node; all must begin in the same state.
+/// Starts `N` nodes on the engine `E` with the default options, for an example or a test. `new`
+/// returns the state machine of each node; all must begin in the same state.
 ///
 /// Call this function within a tokio runtime. The nodes stop when their handles are dropped.
+///
+/// # Errors
+/// [`StartError::NoRuntime`] outside of a runtime.
+pub fn cluster_on<E: Engine, S: StateMachine, const N: usize>(
+    new: impl Fn() -> S,
+) -> Result<[Node<S>; N], StartError> {
+    cluster_with_config::<E, S, N>(new, &NodeConfig::default())
+}
+
+/// Starts `N` nodes like [`cluster_on`], on the [`DefaultEngine`]. The features of any dependency
+/// can change that engine.
 ///
 /// # Errors
 /// [`StartError::NoRuntime`] outside of a runtime.
@@ -31,11 +43,10 @@ pub fn cluster<S: StateMachine, const N: usize>(
 where
     for<'a> DefaultEngine: Engine,
 {
-    cluster_with_config::<DefaultEngine, S, N>(new, &NodeConfig::default())
+    cluster_on::<DefaultEngine, S, N>(new)
 }
 
-/// Starts `N` nodes for a test that chooses the engine `E` or the options. Otherwise this function
-/// behaves like [`cluster`].
+/// Starts `N` nodes like [`cluster_on`], with the options `config`.
 ///
 /// # Errors
 /// [`StartError::NoRuntime`] outside of a runtime, and [`StartError::Options`] if `config` is
