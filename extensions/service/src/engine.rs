@@ -1,7 +1,8 @@
 //! [`Engine`]: the choice of an engine at run time.
 
-use clap::ValueEnum;
-use quorate::engine::Engine as _;
+use clap::{Arg, ValueEnum};
+use program::Explanation;
+use quorate::engine::{Engine as _, EngineName};
 
 /// A consensus engine. Each variant needs the Cargo feature of its name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
@@ -36,11 +37,38 @@ impl Engine {
         let engines = Self::value_variants().iter();
         engines.copied().find(|engine| engine.name() == name)
     }
+
+    /// Returns the engine of a new log in a program with this `default`. No other engine replaces a
+    /// missing default, because any dependency can change which engines are compiled in.
+    pub(crate) fn of_new_log(default: EngineName) -> Result<Self, Explanation> {
+        Self::named(default.0).ok_or_else(|| {
+            let cause = format!("this program was built without its default engine, {default}");
+            Explanation::new(cause).with_remedy(
+                "pass --engine, or build the program with that engine's feature of quorate-service",
+            )
+        })
+    }
 }
 
-/// Raft, or the first variant in a build without Raft.
-impl Default for Engine {
-    fn default() -> Self {
-        Self::value_variants()[0]
+/// The engine of a new log if neither the program nor its operator names an engine.
+pub(crate) const DEFAULT_ENGINE: EngineName = EngineName("raft");
+
+/// Gives `--engine` its help, which names the program's `default`. The flag has no default value,
+/// because an existing log keeps its engine.
+pub fn describe_engine_flag(flag: Arg, default: EngineName) -> Arg {
+    flag.help(format!(
+        "The consensus engine, the same on every member. By default the engine of the existing log, \
+         or {default} for a new log"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn default_engine_that_is_not_compiled_in_gets_no_substitute() {
+        let error = Engine::of_new_log(EngineName("solo")).unwrap_err();
+        assert!(error.to_string().contains("default engine, solo"));
     }
 }

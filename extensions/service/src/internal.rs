@@ -2,4 +2,5 @@
 
 pub use crate::credentials::handshake::throttled;
 pub use crate::credentials::tls::ListenerTls;
+pub use crate::engine::describe_engine_flag;
 pub use crate::member::peer::{member_id, unique_peers};

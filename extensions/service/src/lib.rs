@@ -3,7 +3,9 @@
 //! ```no_run
 //! # #[cfg(feature = "program")]
 //! fn run<S: quorate_service::Servable + Default>() -> std::process::ExitCode {
-//!     quorate_service::Service::in_memory("counter", S::default).run()
+//!     quorate_service::Service::in_memory("counter", S::default)
+//!         .engine::<quorate::engine_by_feature!()>()
+//!         .run()
 //! }
 //! ```
 //!

@@ -251,7 +251,7 @@ fn deadline(text: &str) -> Result<Duration, String> {
 
 #[cfg(test)]
 mod tests {
-    use clap::ValueEnum;
+    use clap::{CommandFactory, ValueEnum};
     use quorate::transport::Peers;
     use quorate_service::internal::unique_peers;
 
@@ -327,6 +327,18 @@ mod tests {
             ),
             (1 << 20, 2000)
         );
+    }
+
+    #[test]
+    fn help_of_engine_flag_names_default() {
+        let expected = format!("or {} for a new log", EngineChoice::default().name());
+        let root = Options::command();
+        let members = ["node", "join"].map(|name| root.find_subcommand(name).unwrap());
+        for command in members.into_iter().chain([&root]) {
+            let mut flags = command.get_arguments();
+            let flag = flags.find(|flag| flag.get_id() == "engine").unwrap();
+            assert!(flag.get_help().unwrap().to_string().ends_with(&expected));
+        }
     }
 
     #[test]

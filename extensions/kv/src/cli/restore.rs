@@ -39,23 +39,21 @@ pub(crate) struct Restore {
     /// added later.
     #[arg(long, alias = "founders", value_name = "IDS", value_delimiter = ',', value_parser = member_id)]
     pub initial_members: Vec<u64>,
-    /// The engine of the new cluster. By default the default engine of the enabled features.
-    #[arg(long, value_enum, ignore_case = true)]
-    pub engine: Option<EngineChoice>,
+    /// The engine of the new cluster.
+    #[arg(long, value_enum, ignore_case = true, default_value_t)]
+    pub engine: EngineChoice,
 }
 
 /// Creates the new member's log from the backup. An error names the fault of the backup or the
 /// directory, and the remedy.
 pub(crate) async fn run(options: &Restore) -> Result<(), Explanation> {
-    // The library's default would follow the features that other crates of the same build enable.
-    let engine = match options.engine.or(EngineChoice::default_of_features()) {
-        None => EngineKind::of::<quorate::engine::DefaultEngine>(),
+    let engine = match options.engine {
         #[cfg(feature = "__raft")]
-        Some(EngineChoice::Raft) => EngineKind::of::<quorate::Raft>(),
+        EngineChoice::Raft => EngineKind::of::<quorate::Raft>(),
         #[cfg(feature = "__multi-paxos")]
-        Some(EngineChoice::MultiPaxos) => EngineKind::of::<quorate::MultiPaxos>(),
+        EngineChoice::MultiPaxos => EngineKind::of::<quorate::MultiPaxos>(),
         #[cfg(feature = "__paxos")]
-        Some(EngineChoice::Paxos) => EngineKind::of::<quorate::Paxos>(),
+        EngineChoice::Paxos => EngineKind::of::<quorate::Paxos>(),
     };
     let read_error = |error| {
         format!(

@@ -95,9 +95,7 @@ impl RedisPorts {
         let reloader = Reloader::announcing(|message| console::print(message));
         let mut setup = MemberSetup::load(member, configs, reloader)?;
         passwords.add_to(setup.credentials.reloader());
-        if let Some(engine) = EngineChoice::default_of_features() {
-            setup.default_engine = engine.into();
-        }
+        setup.default_engine = EngineChoice::default().name();
         setup.own_ports.push(("--listen", listen.clone()));
         setup
             .own_ports

@@ -6,6 +6,8 @@ use clap::builder::{EnumValueParser, TypedValueParser};
 use clap::{Arg, Args, ValueEnum, value_parser};
 use program::LogOptions;
 use quorate::config::LeaderPlacement;
+use quorate::engine::EngineName;
+use quorate_service::internal::describe_engine_flag;
 use quorate_service::{Configs, Engine};
 
 use crate::protocol::limits::Limits;
@@ -24,10 +26,32 @@ pub(crate) enum EngineChoice {
 }
 
 impl EngineChoice {
-    /// Returns the engine of a new log. The library's default would follow the features that other
-    /// crates of the same build enable.
-    pub(crate) fn default_of_features() -> Option<Self> {
-        Self::value_variants().last().copied()
+    /// The engines of kv's public features. A build of the whole workspace compiles in further
+    /// engines, because the root package passes its unified features on to its example kv.
+    const OWN: &[Self] = &[
+        #[cfg(feature = "raft")]
+        Self::Raft,
+        #[cfg(feature = "multi-paxos")]
+        Self::MultiPaxos,
+        #[cfg(feature = "paxos")]
+        Self::Paxos,
+    ];
+
+    /// Returns the engine of a new log: the last of `own`. Only the example kv is built without a
+    /// public feature, and gets the last engine that is compiled in.
+    fn default_among(own: &[Self]) -> Self {
+        let engine = own.last().or(Self::value_variants().last());
+        *engine.expect("this crate is empty without an engine")
+    }
+
+    pub(crate) fn name(self) -> EngineName {
+        EngineName(Engine::from(self).name())
+    }
+}
+
+impl Default for EngineChoice {
+    fn default() -> Self {
+        Self::default_among(Self::OWN)
     }
 }
 
@@ -44,10 +68,10 @@ impl From<EngineChoice> for Engine {
     }
 }
 
-/// Limits `--engine` to the engines of kv's own features.
+/// Limits `--engine` to the engines of kv's features, and names the default in its help.
 pub(crate) fn engine_flag(flag: Arg) -> Arg {
-    flag.value_parser(EnumValueParser::<EngineChoice>::new().map(Engine::from))
-        .help("The consensus engine. By default the engine of the log, or for a new log the last of the possible values")
+    describe_engine_flag(flag, EngineChoice::default().name())
+        .value_parser(EnumValueParser::<EngineChoice>::new().map(Engine::from))
 }
 
 /// Gives `--cluster` its default. The module `cluster_name` parses the name.
@@ -134,4 +158,16 @@ fn election_timeout(text: &str) -> Result<u64, String> {
 
 fn scrub_interval(text: &str) -> Result<u64, String> {
     seconds(text, 1..=31_536_000)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn default_engine_with_further_engines_compiled_in_is_own() {
+        for &own in EngineChoice::value_variants() {
+            assert_eq!(EngineChoice::default_among(&[own]), own);
+        }
+    }
 }

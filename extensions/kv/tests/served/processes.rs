@@ -5,7 +5,6 @@ use std::ops::{Deref, DerefMut};
 use std::process::Command;
 use std::time::Duration;
 
-use quorate::engine::{DefaultEngine, Engine};
 use redis::{Client, Connection, RedisResult};
 use tests::process::{Process, output_of};
 use tests::process_cluster::ProcessCluster;
@@ -25,7 +24,7 @@ pub(crate) fn kv() -> Command {
 /// engine.
 pub(crate) fn engine_option() -> Vec<&'static str> {
     let name = selected::name();
-    if name == DefaultEngine::NAME {
+    if name == selected::DEFAULT {
         Vec::new()
     } else {
         vec!["--engine", name.0]

@@ -5,8 +5,11 @@
 
 use std::env;
 
-use quorate::engine::{Capabilities, DefaultEngine, Engine, EngineName};
+use quorate::engine::{Capabilities, Engine, EngineName};
 use tests::engines::{self, Needs};
+
+/// The engine that kv's own features select.
+pub(crate) const DEFAULT: EngineName = <quorate::engine_by_feature!()>::NAME;
 
 /// The properties of an engine that the tests read.
 struct Properties {
@@ -35,7 +38,7 @@ const ENABLED: &[Properties] = &[
 ];
 
 fn selected() -> &'static Properties {
-    let name = env::var("QUORATE_ENGINE").unwrap_or_else(|_| DefaultEngine::NAME.0.to_owned());
+    let name = env::var("QUORATE_ENGINE").unwrap_or_else(|_| DEFAULT.0.to_owned());
     let engine = ENABLED.iter().find(|engine| engine.name.0 == name);
     engine
         .unwrap_or_else(|| panic!("QUORATE_ENGINE is {name:?}, but no such engine is compiled in"))

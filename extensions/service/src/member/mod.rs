@@ -203,7 +203,7 @@ async fn start_node<S: StateMachine>(
     let engine = match (options.common.engine, builder.engine_of_log()?) {
         (Some(chosen), _) => Some(chosen),
         (None, Some(name)) => Engine::named(&name),
-        (None, None) => Some(setup.default_engine),
+        (None, None) => Some(Engine::of_new_log(setup.default_engine)?),
     };
     let started: Result<_, StartError> = match engine {
         // The library runs the log's engine if another crate has enabled it, or explains the error.

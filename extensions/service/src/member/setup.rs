@@ -7,13 +7,14 @@ use std::path::PathBuf;
 
 use program::Explanation;
 use quorate::client::ClientAccess;
+use quorate::engine::EngineName;
 use quorate::transport::{Peers, TcpListener as PeerListener};
 use quorate::{NodeId, Tcp};
 use quorate_discovery::{Assignment, Discovery};
 
 use crate::configs::Configs;
 use crate::credentials::{Credentials, Reloader};
-use crate::engine::Engine;
+use crate::engine::DEFAULT_ENGINE;
 use crate::member::options::MemberOptions;
 use crate::member::peer::unique_peers;
 use crate::member::ports::check_distinct;
@@ -32,8 +33,8 @@ pub struct MemberSetup {
     pub credentials: Credentials,
     /// The access policy of the client port.
     pub access: ClientAccess,
-    /// The engine of a new log if the flags name none.
-    pub default_engine: Engine,
+    /// The engine of a new log if the flags name none. It is Raft unless the program changes it.
+    pub default_engine: EngineName,
     /// The directory of an existing database with which a new state on disk begins.
     pub initial: Option<PathBuf>,
     /// The flag and the address of each further port of the program, so that two flags with the
@@ -57,7 +58,7 @@ impl MemberSetup {
             options,
             configs,
             credentials,
-            default_engine: Engine::default(),
+            default_engine: DEFAULT_ENGINE,
             initial: None,
             own_ports: Vec::new(),
         })

@@ -6,10 +6,10 @@ use std::path::PathBuf;
 use clap::{Args, Command, value_parser};
 use program::{Explanation, LogOptions, escaped};
 use quorate::client::Permission;
+use quorate::engine::EngineName;
 
 use crate::configs::Configs;
 use crate::credentials::Reloader;
-use crate::engine::Engine;
 use crate::member::{CommonOptions, MemberOptions, MemberSetup};
 use crate::servable::Servable;
 use crate::service::members::Members;
@@ -61,7 +61,7 @@ pub(super) fn command(program: &str) -> Command {
 pub(super) async fn start<S: Servable>(
     options: &DevOptions,
     configs: &Configs,
-    engine: Engine,
+    engine: EngineName,
     members: &mut Members<'_, S>,
 ) -> Result<(), Explanation> {
     let gateways = IDS.map(|id| address(options.gateway_port, id));

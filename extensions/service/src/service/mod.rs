@@ -18,6 +18,7 @@ use axum::Router;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 use program::{Explanation, report_error};
 use quorate::disk::{DiskError, DiskStateMachine, OnDisk};
+use quorate::engine::{Engine, EngineName};
 use quorate::internal::set_program_name;
 use quorate::outbox::{Delivery, Outbox};
 use tokio::runtime::Runtime;
@@ -28,7 +29,7 @@ use self::hooks::{Hooks, Work, explain};
 use self::members::Members;
 use self::serve::ServeOptions;
 use crate::configs::Configs;
-use crate::engine::Engine;
+use crate::engine::{DEFAULT_ENGINE, describe_engine_flag};
 use crate::member::MemberSetup;
 use crate::servable::Servable;
 use crate::state::State;
@@ -60,7 +61,9 @@ type Subcommand = dyn FnOnce(&ArgMatches) -> Result<Work, clap::Error>;
 /// #     fn query(&self, (): ()) -> u64 { self.0 }
 /// # }
 /// fn main() -> std::process::ExitCode {
-///     quorate_service::Service::in_memory("counter", Counter::default).run()
+///     quorate_service::Service::in_memory("counter", Counter::default)
+///         .engine::<quorate::engine_by_feature!()>()
+///         .run()
 /// }
 /// ```
 ///
@@ -79,7 +82,7 @@ struct Definition<S: Servable> {
     /// The program without its subcommands.
     root: Command,
     state: State<S>,
-    engine: Engine,
+    engine: EngineName,
     configs: Configs,
     hooks: Hooks<S>,
     subcommands: Vec<(Command, Box<Subcommand>)>,
@@ -105,7 +108,7 @@ impl<S: Servable> Service<S> {
             cluster: name.to_owned(),
             root,
             state,
-            engine: Engine::default(),
+            engine: DEFAULT_ENGINE,
             configs,
             hooks: Hooks::default(),
             subcommands: Vec::new(),
@@ -160,9 +163,11 @@ impl<S: Servable, F: Args + Send + 'static> Service<S, F> {
         self
     }
 
-    /// Sets the engine of a new cluster if the operator names none. It is Raft by default.
-    pub const fn engine(mut self, engine: Engine) -> Self {
-        self.definition.engine = engine;
+    /// Sets the engine of a new cluster if the operator names none: `Raft`, `MultiPaxos`, `Paxos` or
+    /// [`engine_by_feature!()`](quorate::engine_by_feature). The engine needs its feature of this
+    /// crate. Without this call, the engine is Raft, whichever features are enabled.
+    pub const fn engine<E: Engine>(mut self) -> Self {
+        self.definition.engine = E::NAME;
         self
     }
 
@@ -300,7 +305,12 @@ impl<S: Servable> Definition<S> {
         let own = self.subcommands.iter().map(|(command, _)| command.clone());
         let is_kept = |command: &Command| !self.has_subcommand(command.get_name());
         let cluster = |flag: Arg| flag.required(false).default_value(self.cluster.clone());
-        let [serve, dev] = [serve, dev].map(|command| command.mut_arg("cluster", cluster));
+        let engine = |flag: Arg| describe_engine_flag(flag, self.engine);
+        let [serve, dev] = [serve, dev].map(|command| {
+            command
+                .mut_arg("cluster", cluster)
+                .mut_arg("engine", engine)
+        });
         let running = [settings::configurable(serve, name), dev, config];
         let operating = commands::subcommands(name, is_on_disk);
         self.root

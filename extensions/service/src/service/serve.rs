@@ -6,11 +6,11 @@ use clap::{Args, Command};
 use program::{Explanation, LogOptions, address, systemd};
 use quorate::Node;
 use quorate::client::Permission;
+use quorate::engine::EngineName;
 use status_page::PagePassword;
 
 use crate::configs::Configs;
 use crate::credentials::Reloader;
-use crate::engine::Engine;
 use crate::member::{BoundMember, MemberOptions, MemberSetup};
 use crate::servable::Servable;
 use crate::service::members::Members;
@@ -136,7 +136,7 @@ fn load(
 pub(super) async fn start<S: Servable>(
     options: ServeOptions,
     configs: Configs,
-    engine: Engine,
+    engine: EngineName,
     members: &mut Members<'_, S>,
 ) -> Result<(), Explanation> {
     let gateway = options.gateway_listen.clone();
