@@ -26,9 +26,7 @@ pub(crate) struct Settings {
     pub(crate) file: PathBuf,
     #[command(flatten)]
     pub(crate) new: NewMemberOptions,
-    /// The engine that the service runs: raft, multi-paxos or paxos. By default the engine of the
-    /// backup
-    #[arg(long, value_parser = engine, requires = "into")]
+    #[arg(long, value_parser = engine, requires = "into", help = engine_help())]
     engine: Option<EngineKind>,
     #[arg(long, value_name = "POSITION|TIME", requires = "destination", help = until::HELP)]
     pub(crate) until: Option<Until>,
@@ -36,6 +34,11 @@ pub(crate) struct Settings {
 
 fn engine(name: &str) -> Result<EngineKind, String> {
     offline::engine_named(name.trim()).ok_or_else(|| format!("the engines are {}", engine_names()))
+}
+
+fn engine_help() -> String {
+    let names = engine_names();
+    format!("The engine that the service runs ({names}). By default the engine of the backup")
 }
 
 fn engine_names() -> String {

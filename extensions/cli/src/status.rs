@@ -135,7 +135,7 @@ fn describe(health: &Health, observer: &NodeState, problems: &[Problem]) -> Stri
             .collect();
         format!("{}\n{}", printable(&problem.text), table(&rows, 2))
     }));
-    parts.push(summary(health));
+    parts.push(summary(health, status));
     parts.extend(observer.placement.map(|placement| format!("{placement}\n")));
     parts.extend(warnings(health));
     parts.join("\n")
@@ -153,11 +153,12 @@ fn age(health: &Health, time: LogTime) -> Option<String> {
     ))
 }
 
-/// Formats the cluster's name, its ID and the failures that it tolerates.
-fn summary(health: &Health) -> String {
+/// Formats the cluster's name, its ID, its engine and the failures that it tolerates.
+fn summary(health: &Health, status: &Status) -> String {
     let name = (!health.cluster.is_empty())
         .then(|| format!("Cluster name {}", printable(&health.cluster)));
     let id = health.cluster_id.map(|id| format!("Cluster ID {id}"));
+    let engine = format!("Engine {}", printable(status.engine.0));
     let tolerated = format!(
         "Failures tolerated: {}",
         health
@@ -166,7 +167,7 @@ fn summary(health: &Health) -> String {
     );
     name.into_iter()
         .chain(id)
-        .chain([tolerated])
+        .chain([engine, tolerated])
         .map(|line| line + "\n")
         .collect()
 }

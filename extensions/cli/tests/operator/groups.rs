@@ -152,6 +152,7 @@ async fn group_option_affects_and_names_only_that_group() {
         code == 0 && status.starts_with("Group 7: Node "),
         "{status}"
     );
+    assert!(status.contains("\nEngine raft\n"), "{status}");
     let (_, status) = run_until(&endpoints, "status -g 7 --json", "\"status\"").await;
     assert!(status.matches("\"group\":7").count() >= 3, "{status}");
 

@@ -142,10 +142,12 @@ async fn status_and_membership_commands_succeed() {
         "{status}"
     );
     assert_eq!(status.matches("Cluster ID ").count(), 1, "{status}");
+    assert!(status.contains("\nEngine raft\n"), "{status}");
     let (code, json) = run("status --json").await;
     let json: serde_json::Value = serde_json::from_str(&json).unwrap();
     assert_eq!((code, json.as_array().unwrap().len()), (0, 3));
     assert_eq!(json[0]["status"]["node"], "1");
+    assert_eq!(json[0]["status"]["engine"], "raft");
 
     assert_eq!(
         run("add 4 127.0.0.1:7004").await,

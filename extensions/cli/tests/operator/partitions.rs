@@ -539,6 +539,7 @@ async fn status_remedies_on_hosts_of_partitions_work() {
     .await;
     let (_, status) = quorate(&endpoint, "status").await;
     assert!(!status.contains("without a quorum"), "{status}");
+    assert!(status.contains("\nEngine raft\n"), "{status}");
 }
 
 #[tokio::test]

@@ -133,6 +133,8 @@ fn page_renders_each_state_in_light_dark_and_phone_layouts() {
         let page = open(&runtime, any_port(), config, fake_node(status));
         browser.open(&format!("http://{}/", page.local_addr()));
         browser.wait_for(SHOWN);
+        let names_engine = browser.value("document.body.innerText.includes('Engine raft')");
+        assert_eq!(names_engine, true, "{name}");
         for (look, width, scheme) in [
             ("light", 1000, "light"),
             ("dark", 1000, "dark"),
