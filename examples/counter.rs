@@ -5,6 +5,9 @@ use std::error::Error;
 use quorate::{ApplyContext, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 
+/// Raft, unless this crate has the feature `multi-paxos` or `paxos` enabled.
+type Engine = quorate::engine_by_feature!();
+
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Counter(u64);
 
@@ -22,7 +25,7 @@ impl StateMachine for Counter {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let [a, b, c] = quorate::local::cluster(Counter::default)?;
+    let [a, b, c] = quorate::local::cluster_on::<Engine, _, 3>(Counter::default)?;
     println!("engine {}", a.status().engine);
     println!("a adds 2: {}", a.propose(2).await?);
     println!("b adds 40: {}", b.propose(40).await?);

@@ -12,6 +12,9 @@ use std::path::Path;
 use quorate::{ApplyContext, FileLog, Node, StateMachine, Tcp, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 
+/// Raft, unless this crate has the feature `multi-paxos` or `paxos` enabled.
+type Engine = quorate::engine_by_feature!();
+
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Counter(u64);
 
@@ -39,6 +42,7 @@ async fn start(directory: &Path) -> Result<Vec<Node<Counter>>, Box<dyn Error>> {
     let mut nodes = Vec::new();
     for (id, listener) in listeners {
         let node = Node::builder("counter", id, 1..=3, Counter::default())
+            .engine::<Engine>()
             .storage(FileLog::open(directory.join(format!("node-{id}")))?)
             .transport(listener.with_peers(id, &peers))
             .start()?;

@@ -24,6 +24,9 @@ use quorate::storage::{Identity, Recovered, Simple, SimpleLog, StorageError, rec
 use quorate::{ApplyContext, Node, NodeId, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 
+/// Raft, unless this crate has the feature `multi-paxos` or `paxos` enabled.
+type Engine = quorate::engine_by_feature!();
+
 /// A log in a single file.
 struct OneFile {
     path: PathBuf,
@@ -236,6 +239,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let network = LocalNetwork::new();
     let start = |id: u64| {
         Node::builder("counter", id, 1..=3, Counter::default())
+            .engine::<Engine>()
             .storage(OneFile::at(directory.path().join(format!("node-{id}.log"))))
             .transport(network.transport(id))
             .start()

@@ -17,6 +17,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
+/// Raft, unless this crate has the feature `multi-paxos` or `paxos` enabled.
+type Engine = quorate::engine_by_feature!();
+
 const FRAME_BYTES_MAX: usize = 16 << 20;
 type QueuedFrame = (Frame, OwnedSemaphorePermit);
 
@@ -189,6 +192,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let directory = tempfile::tempdir()?;
     let start = |id: u64| {
         Node::builder("counter", id, 1..=3_u64, Counter::default())
+            .engine::<Engine>()
             .storage(FileLog::open(directory.path().join(format!("log-{id}")))?)
             .transport(UnixSockets {
                 directory: directory.path().into(),

@@ -37,6 +37,9 @@ use quorate::{
 };
 use serde::{Deserialize, Serialize};
 
+/// Raft, unless this crate has the feature `multi-paxos` or `paxos` enabled.
+type Engine = quorate::engine_by_feature!();
+
 /// The name of the cluster. A member rejects peers, clients and data directories of a cluster with
 /// another name.
 const CLUSTER: &str = "key-value";
@@ -186,17 +189,19 @@ async fn run_member(
     let mut termination = Termination::new()?;
 
     // The first start bootstraps the cluster with these members. A later start recovers the store
-    // from the data directory. The features select the engine, Raft by default. A service should
-    // pin it with `.engine::<Raft>()`.
-    let node = Node::builder(
+    // from the data directory.
+    let builder = Node::builder(
         CLUSTER,
         id,
         peers.iter().map(|(id, _)| *id),
         Store::default(),
     )
     .storage(FileLog::open(data)?)
-    .transport(Tcp::bind(id, &peers).await?)
-    .start()?;
+    .transport(Tcp::bind(id, &peers).await?);
+    let node = match builder.engine_of_log()? {
+        Some(_) => builder.start()?, // an existing log keeps its engine
+        None => builder.engine::<Engine>().start()?,
+    };
     // The `ClientListener` accepts clients until it is dropped.
     let _listener = ClientListenerConfig::default()
         .open(&endpoint, node.clone())

@@ -3,6 +3,7 @@
 //! | name | shows |
 //! |---|---|
 //! | `counter` | 3 nodes in a single process |
+//! | `counter_service` | the counter as a server, for the tutorial on operating; needs `--features service` |
 //! | `counter_tcp` | a counter over TCP, with logs in files, through a restart |
 //! | `key_value` | a complete service: members in separate processes, and an exactly-once client |
 //! | `tenants` | a group for each tenant, on 3 hosts that each have 1 directory and 1 port for clients |

@@ -13,6 +13,9 @@ use quorate::{Host, Queryable, StateMachine, Tcp, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
 
+/// Raft, unless this crate has the feature `multi-paxos` or `paxos` enabled.
+type Engine = quorate::engine_by_feature!();
+
 type Fallible<T> = Result<T, Box<dyn Error>>;
 
 /// The total usage of a tenant.
@@ -41,12 +44,12 @@ impl Queryable for Usage {
 
 /// Starts or restarts a tenant's replica on a machine. A new group bootstraps once all three
 /// machines have started their replicas.
-fn serve(host: &Host, listener: &ClientListener, tenant: GroupId) -> Fallible<()> {
+fn serve(host: &Host<Engine>, listener: &ClientListener, tenant: GroupId) -> Fallible<()> {
     Ok(listener.add_group(host.group(tenant, 1..=3, Usage::default()).start()?)?)
 }
 
 /// Starts three machines, each with the tenants in its directory.
-async fn start(directory: &Path) -> Fallible<Vec<(Host, ClientListener)>> {
+async fn start(directory: &Path) -> Fallible<Vec<(Host<Engine>, ClientListener)>> {
     let any_port = "127.0.0.1:0";
     let sockets = [
         (1, Tcp::listen(any_port).await?),
@@ -61,6 +64,7 @@ async fn start(directory: &Path) -> Fallible<Vec<(Host, ClientListener)>> {
     for (id, socket) in sockets {
         let logs = SharedFileLog::open(directory.join(format!("host-{id}")))?;
         let host = Host::builder("usage", id)
+            .engine::<Engine>()
             .storage(logs)
             .transport(socket.with_peers(id, &peers))
             .start()?;
@@ -75,7 +79,7 @@ async fn start(directory: &Path) -> Fallible<Vec<(Host, ClientListener)>> {
     Ok(machines)
 }
 
-fn client(machines: &[(Host, ClientListener)], tenant: u32) -> Client<Usage> {
+fn client(machines: &[(Host<Engine>, ClientListener)], tenant: u32) -> Client<Usage> {
     let addresses = machines
         .iter()
         .map(|(host, listener)| (host.id(), listener.local_addr().to_string()));

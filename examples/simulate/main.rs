@@ -18,7 +18,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, ValueEnum};
 use quorate::NodeId;
-use quorate::engine::{DefaultEngine, Engine};
+use quorate::engine::Engine;
 use testkit::simulator::{FAULT_KINDS, Plan, Run};
 
 /// Simulates clusters with injected faults, and checks every step.
@@ -41,9 +41,9 @@ struct Arguments {
     /// Number of nodes. By default derived from the seed.
     #[arg(long)]
     nodes: Option<u64>,
-    /// The engine. By default the default engine of the enabled features.
-    #[arg(long, value_enum)]
-    engine: Option<EngineChoice>,
+    /// The engine.
+    #[arg(long, value_enum, default_value = <quorate::engine_by_feature!()>::NAME.0)]
+    engine: EngineChoice,
     /// Run every seed twice, and compare the traces.
     #[arg(long)]
     twice: bool,
@@ -132,13 +132,12 @@ impl Arguments {
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     match arguments.engine {
-        None => simulate::<DefaultEngine>(&arguments),
         #[cfg(feature = "raft")]
-        Some(EngineChoice::Raft) => simulate::<quorate::Raft>(&arguments),
+        EngineChoice::Raft => simulate::<quorate::Raft>(&arguments),
         #[cfg(feature = "multi-paxos")]
-        Some(EngineChoice::MultiPaxos) => simulate::<quorate::MultiPaxos>(&arguments),
+        EngineChoice::MultiPaxos => simulate::<quorate::MultiPaxos>(&arguments),
         #[cfg(feature = "paxos")]
-        Some(EngineChoice::Paxos) => simulate::<quorate::Paxos>(&arguments),
+        EngineChoice::Paxos => simulate::<quorate::Paxos>(&arguments),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use quorate::engine::{DefaultEngine, Engine};
+use quorate::engine::Engine;
 use tests::programs;
 
 /// Runs an example to completion, and returns its standard output.
@@ -20,11 +20,11 @@ fn stdout_of(example: &str) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// Runs an example, asserts that its first line names the default engine, and returns its last
-/// line.
+/// Runs an example, asserts that its first line names the engine of this package's features, and
+/// returns its last line.
 fn last_line(example: &str) -> String {
     let stdout = stdout_of(example);
-    let engine = format!("engine {}", DefaultEngine::NAME);
+    let engine = format!("engine {}", <quorate::engine_by_feature!()>::NAME);
     println!("{engine}");
     assert_eq!(stdout.lines().next(), Some(engine.as_str()));
     stdout.lines().last().unwrap_or_default().to_owned()

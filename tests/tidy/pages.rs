@@ -286,7 +286,7 @@ fn readme_matches_counter_example() {
 
 #[test]
 fn tutorial_matches_service_example() {
-    let example = page("extensions/service/examples/counter_service.rs");
+    let example = page("examples/counter_service.rs");
     let (_, program) = example.split_once("\n\n").expect("a module comment");
     assert!(
         page("docs/operating.md").contains(&format!("```rust,no_run\n{program}```")),

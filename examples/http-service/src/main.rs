@@ -20,7 +20,7 @@ use axum::extract::{DefaultBodyLimit, Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router, routing::get};
-use quorate::{ApplyContext, Error, Node, Queryable, StateMachine, snapshot_with_serde};
+use quorate::{ApplyContext, Error, Node, Queryable, Raft, StateMachine, snapshot_with_serde};
 use quorate_service::Service;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -156,6 +156,7 @@ fn routes(node: Node<Settings>) -> Router {
 
 fn main() -> ExitCode {
     let service = Service::in_memory("http-service", Settings::default)
+        .engine::<Raft>()
         .about("Settings with versions, over HTTP")
         .version(env!("CARGO_PKG_VERSION"))
         .cluster("settings")

@@ -12,6 +12,7 @@ mod reminders;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use quorate::Raft;
 use quorate::outbox::Delivery;
 use quorate_service::Service;
 use tokio::fs::File;
@@ -39,6 +40,7 @@ async fn deliver(flags: Flags, delivery: Delivery<String>) -> io::Result<()> {
 
 fn main() -> ExitCode {
     Service::on_disk("reminders", reminders::Reminders::open)
+        .engine::<Raft>()
         .about("Delivers reminders when they are due")
         .version(env!("CARGO_PKG_VERSION"))
         .flags::<Flags>()

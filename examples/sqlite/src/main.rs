@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use axum::http::Uri;
 use clap::Args;
 use program::address;
+use quorate::Raft;
 use quorate::config::ClientConfig;
 use quorate::disk::OnDisk;
 use quorate_service::{ClientFlags, Context, MemberSetup, Service, ServiceError};
@@ -111,6 +112,7 @@ fn print(outcome: Outcome) -> Result<(), ServiceError> {
 
 fn main() -> ExitCode {
     Service::on_disk("replicated-sqlite", Sqlite::open)
+        .engine::<Raft>()
         .about("A replicated SQLite database")
         .version(env!("CARGO_PKG_VERSION"))
         .cluster(&cluster_name())

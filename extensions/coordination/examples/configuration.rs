@@ -2,12 +2,14 @@
 
 use std::error::Error;
 
+use quorate::Raft;
+use quorate::local::cluster_on;
 use quorate_coordination::{Condition, Coordination, Put, Store, Transaction};
 
 #[tokio::main]
 #[cfg_attr(test, test)]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let [a, b, _c] = quorate::local::cluster(Store::default)?; // three nodes in this process
+    let [a, b, _c] = cluster_on::<Raft, _, 3>(Store::default)?; // three nodes in this process
     let a = Coordination::new(a)?;
     let b = Coordination::new(b)?;
     a.put("settings/limit", "100").await?;

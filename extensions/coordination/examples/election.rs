@@ -3,6 +3,8 @@
 
 use std::error::Error;
 
+use quorate::Raft;
+use quorate::local::cluster_on;
 use quorate_coordination::{Coordination, Store};
 
 /// Runs an instance of the service, which works only while it is the leader.
@@ -25,7 +27,7 @@ async fn work(name: &str) {
 #[tokio::main]
 #[cfg_attr(test, test)]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let [a, b, c] = quorate::local::cluster(Store::default)?; // three nodes in this process
+    let [a, b, c] = cluster_on::<Raft, _, 3>(Store::default)?; // three nodes in this process
     let a = Coordination::new(a)?;
     let b = Coordination::new(b)?;
     let c = Coordination::new(c)?;

@@ -3,6 +3,8 @@
 
 use std::{error::Error, sync::Mutex};
 
+use quorate::Raft;
+use quorate::local::cluster_on;
 use quorate_coordination::{Coordination, Store};
 
 /// A resource outside the cluster: the highest fencing token seen so far, and the text of the
@@ -34,7 +36,7 @@ impl Report {
 #[tokio::main]
 #[cfg_attr(test, test)]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let [a, b, _c] = quorate::local::cluster(Store::default)?; // three nodes in this process
+    let [a, b, _c] = cluster_on::<Raft, _, 3>(Store::default)?; // three nodes in this process
     let a = Coordination::new(a)?;
     let b = Coordination::new(b)?;
     let report = Report::default();

@@ -3,12 +3,14 @@
 use std::error::Error;
 use std::time::Duration;
 
+use quorate::Raft;
+use quorate::local::cluster_on;
 use quorate_coordination::{Coordination, KeyRange, RangeQuery, Store};
 
 #[tokio::main]
 #[cfg_attr(test, test)]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let [a, b, _c] = quorate::local::cluster(Store::default)?; // three nodes in this process
+    let [a, b, _c] = cluster_on::<Raft, _, 3>(Store::default)?; // three nodes in this process
     let a = Coordination::new(a)?;
     let b = Coordination::new(b)?;
 

@@ -29,10 +29,12 @@ const DEFAULT_LOCK_TTL: Duration = Duration::from_secs(10);
 /// Cloning is cheap.
 ///
 /// ```no_run
+/// use quorate::Raft;
+/// use quorate::local::cluster_on;
 /// use quorate_coordination::{Coordination, Store};
 ///
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-/// let [a, _b, _c] = quorate::local::cluster(Store::default)?;
+/// let [a, _b, _c] = cluster_on::<Raft, _, 3>(Store::default)?;
 /// let coordination = Coordination::new(a)?;
 /// coordination.put("settings/limit", "100").await?;
 /// let lock = coordination.lock("jobs/report").await?;

@@ -2,11 +2,13 @@
 //! configuration. *Patterns of Distributed Systems*, "Consistent Core".
 //!
 //! ```
+//! use quorate::Raft;
+//! use quorate::local::cluster_on;
 //! use quorate_coordination::{Coordination, Store};
 //!
 //! #[tokio::main]
 //! async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//!     let [a, b, _c] = quorate::local::cluster(Store::default)?; // three nodes in this process
+//!     let [a, b, _c] = cluster_on::<Raft, _, 3>(Store::default)?; // three nodes in this process
 //!     let (a, b) = (Coordination::new(a)?, Coordination::new(b)?);
 //!     a.put("settings/limit", "100").await?;
 //!     let lock = b.lock("report").await?; // until it is dropped

@@ -36,7 +36,7 @@ const SCANNED_MAX: usize = if cfg!(test) { 5 } else { 10_000 };
 ///
 /// let store = Store::default();
 /// let watches = store.watches();
-/// // Node::builder("settings", 1, [1, 2, 3], store) ...
+/// // Node::builder("settings", 1, [1, 2, 3], store).engine::<Raft>() ...
 /// // let read = node.read(|store| store.contents().clone()).await?;
 /// # let read = quorate_coordination::Contents::default();
 /// let mut watch = watches.watch(KeyRange::prefix("settings/"), Some(read.revision().next()));

@@ -6,6 +6,9 @@ use quorate::{ApplyContext, Queryable, StateMachine, snapshot_with_serde};
 use quorate_service::Service;
 use serde::{Deserialize, Serialize};
 
+/// Raft, unless this crate has the feature `multi-paxos` or `paxos` enabled.
+type Engine = quorate::engine_by_feature!();
+
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Counter(u64);
 
@@ -31,5 +34,7 @@ impl Queryable for Counter {
 }
 
 fn main() -> ExitCode {
-    Service::in_memory("counter", Counter::default).run()
+    Service::in_memory("counter", Counter::default)
+        .engine::<Engine>()
+        .run()
 }
