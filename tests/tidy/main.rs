@@ -5,6 +5,7 @@
 mod dependencies;
 mod import_cycles;
 mod incidents;
+mod named_engines;
 mod pages;
 mod patterns;
 mod skips;
