@@ -42,15 +42,19 @@ impl Quorums {
         })
     }
 
+    /// Returns true if quorums of the two phases always intersect among `voters` voters.
+    pub(crate) fn intersect(self, voters: usize) -> bool {
+        let [first, second] = [Phase::One, Phase::Two].map(|phase| self.size(phase, voters));
+        quorum::intersect(voters, first, second) || mutated("paxos/quorums-may-miss")
+    }
+
     /// Checks that quorums of the two phases always intersect among the voters of `membership`.
     pub(crate) fn check(self, membership: &Membership) -> Result<(), OptionError> {
         let members = membership.voters().len();
-        let [first, second] = [Phase::One, Phase::Two].map(|phase| self.size(phase, members));
-        let mut intersect = quorum::intersect(members, first, second);
-        intersect |= mutated("paxos/quorums-may-miss");
-        if intersect {
+        if self.intersect(members) {
             return Ok(());
         }
+        let [first, second] = [Phase::One, Phase::Two].map(|phase| self.size(phase, members));
         let problem = format!(
             "is {first}, and phase_2_quorum {second}: of {members} voters each may be 1 to {members}, and together they must \
              exceed {members}, or they might not intersect"

@@ -249,3 +249,27 @@ pub(crate) fn promotion_of_a_failed_learner_that_the_quorum_needs_is_refused<E: 
     );
     trio.decide(leader, 2);
 }
+
+/// The request seems to need no change on the member, which may still take itself for the leader.
+pub(crate) fn request_on_member_that_missed_a_change_takes_effect<E: Engine>() {
+    let (mut trio, stale) = Trio::<E>::with_leader();
+    trio.execute(stale, add(4));
+    let others: Vec<u64> = (1..=3).filter(|id| *id != stale).collect();
+    trio.connect(&others);
+    for &id in &others {
+        let now = trio.now;
+        trio.replica_mut(id).record_down(now, NodeId(stale));
+    }
+    trio.advance_until(|trio| ![0, stale].contains(&trio.leader_of(others[0])));
+    trio.ask(others[0], AdminRequest::Remove { node: NodeId(4) });
+    trio.advance_until(|trio| trio.administered.len() == 2);
+    let has_learner =
+        |trio: &Trio<E>, id| trio.replica(id).engine().membership().contains(NodeId(4));
+    assert!(has_learner(&trio, stale) && trio.leader_of(stale) == stale);
+    trio.ask(stale, add(4));
+    trio.run(2);
+    trio.connect(&[1, 2, 3]);
+    trio.advance(RETRY_TIME);
+    assert_eq!(trio.administered[1..], [(0, Ok(())), (0, Ok(()))]);
+    assert!(has_learner(&trio, others[0]));
+}

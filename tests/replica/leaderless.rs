@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use node::AdminRequest;
-use quorate::engine::{Engine, EntryKind};
+use quorate::admin::Membership;
+use quorate::engine::{Engine, Entry, EntryKind};
 use quorate::machine::Index;
 use quorate::runtime::StoreId;
 use quorate::transport::Frame;
@@ -75,14 +76,42 @@ fn concurrent_requests_on_all_members_all_take_effect() {
 }
 
 #[test]
-fn change_on_member_that_loses_its_quorum_ends_as_unknown() {
+fn change_on_member_without_quorum_fails_without_effect() {
     let (mut trio, _) = Trio::<Paxos>::with_leader();
-    trio.connect(&[]);
+    trio.connect(&[1, 3]);
     trio.ask(2, add(4));
     trio.advance(10 * SECOND);
-    let outcome = trio.last_administered();
-    let is_unknown = matches!(outcome, Some(Err(Error::OutcomeUnknown { .. })));
-    assert!(is_unknown, "{outcome:?}");
+    assert!(matches!(trio.last_administered(), Some(Err(_))));
+    trio.connect(&[1, 2, 3]);
+    trio.advance(10 * SECOND);
+    assert!(!trio.replica(2).engine().membership().contains(NodeId(4)));
+}
+
+#[test]
+fn removal_that_no_member_knows_is_not_reported() {
+    let (mut trio, _) = Trio::<Paxos>::with_leader();
+    trio.execute(1, AdminRequest::Remove { node: NodeId(3) });
+    let is_member = |trio: &Trio<Paxos>, id| {
+        let members = trio.replica(id).engine().membership();
+        members.contains(NodeId(1))
+    };
+    trio.force(1, AdminRequest::Remove { node: NodeId(1) });
+    // The link fails after node 2 has accepted the change, and before it is told of the outcome.
+    while !trio.disk(2).entries(Index(u64::MAX)).any(removes_node_1) {
+        trio.round();
+    }
+    trio.drop_incoming(2);
+    trio.advance(10 * SECOND);
+    assert_eq!([1, 2].map(|id| is_member(&trio, id)), [false, true]);
+    assert_eq!(trio.replica(1).removal(), None);
+    trio.connect(&[1, 2]);
+    trio.advance_until(|trio| trio.replica(1).removal().is_some());
+    assert!(!is_member(&trio, 2));
+}
+
+fn removes_node_1(entry: &Entry) -> bool {
+    entry.kind == EntryKind::Membership
+        && Membership::decode(&entry.body).is_ok_and(|members| !members.contains(NodeId(1)))
 }
 
 /// The snapshot of a backup lists the initial members without their stores.

@@ -49,6 +49,7 @@ tests::on_every_engine! { tests::mount:
         overtaken_admin_request_is_still_executed needs Leader,
         lost_admin_refusal_is_resent needs Leader,
         admin_request_on_partitioned_member_times_out_early needs Leader,
+        request_on_member_that_missed_a_change_takes_effect,
         removal_of_voter_needed_for_quorum_is_refused,
         removal_just_after_a_follower_failed_is_refused,
         response_to_an_earlier_probe_confirms_no_quorum,

@@ -59,9 +59,9 @@ impl MultiPaxos {
 
     /// Checks that this member is a leader that can start a change to `target` now.
     fn admit_change(&self, target: &Membership) -> Result<(), Refusal> {
-        let State::Proposing(leading) = &self.state else {
+        if !matches!(self.state, State::Proposing(_)) {
             return Err(Refusal::NotLeader);
-        };
+        }
         self.quorums.check_target(target)?;
         if self.change.changes_voters(self.configurations.newest()) {
             return Err(MembershipChange::IN_PROGRESS);
@@ -69,22 +69,27 @@ impl MultiPaxos {
         if self.change.is_in_progress() || self.is_change_open() || !self.is_settled() {
             return Err(MembershipChange::ENDING); // possibly the change of an earlier leader
         }
-        if leading.barrier().is_none() || self.transfer.is_in_progress() {
+        if !self.may_derive_membership() {
             return Err(Refusal::NotYet(LEADER_NOT_READY));
         }
         Ok(())
+    }
+
+    /// Returns true if this member is a leader that stays, and knows all slots of earlier leaders.
+    /// A membership that is derived from an outdated one would undo a completed change.
+    fn may_derive_membership(&self) -> bool {
+        let State::Proposing(leading) = &self.state else {
+            return false;
+        };
+        leading.barrier().is_some_and(|slot| slot <= self.commit) && !self.transfer.is_in_progress()
     }
 
     /// Records in the log the store id of a member that has none yet. The entry is never proposed
     /// between two steps of a membership change, but may precede the step that promotes a member to
     /// voter.
     pub(super) fn record_store(&mut self, member: NodeId, store: StoreId) {
-        let State::Proposing(leading) = &self.state else {
-            return;
-        };
-        let may_propose = leading.barrier().is_some() && !self.transfer.is_in_progress();
         let newest = self.configurations.newest();
-        if !may_propose
+        if !self.may_derive_membership()
             || self.change.is_written()
             || self.is_change_open()
             || !self.is_settled()

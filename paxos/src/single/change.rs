@@ -9,6 +9,9 @@
 //! not undo a later membership. So the change is refused once another member's change is chosen.
 //! The exception is a membership that only adds a missing store or address, which is merged.
 //!
+//! A member that loses its quorum gives up its change, as a deposed leader does. Otherwise the
+//! member would apply the change at its return, when the operator no longer expects that.
+//!
 //! A membership is *settled* when quorums of its voters know it durably. A *store* is a node's
 //! disk, identified by a random ID.
 
@@ -25,6 +28,11 @@ use super::{Message, NO_BALLOT, Paxos};
 
 const OVERTAKEN: Refusal = Refusal::Invalid(
     "another member has changed the membership meanwhile; check the members, and ask again",
+);
+
+const NO_ROOM_FOR_LEARNER: Refusal = Refusal::Invalid(
+    "quorums of the configured sizes would not intersect with a further voter, so no learner is \
+     added; remove a voter first",
 );
 
 /// The change that this member executes, if any.
@@ -117,6 +125,13 @@ impl Paxos {
             return Err(Refusal::NotLeader);
         }
         self.quorums.check_target(target)?;
+        // Programs of earlier releases rely on this refusal.
+        let is_new = |learner: &NodeId| !self.membership.contains(*learner);
+        if target.learners().iter().any(is_new)
+            && !self.quorums.intersect(target.voters().len() + 1)
+        {
+            return Err(NO_ROOM_FOR_LEARNER);
+        }
         if self.change.steps.changes_voters(&self.membership) {
             return Err(MembershipChange::IN_PROGRESS);
         }
@@ -180,6 +195,12 @@ impl Paxos {
 
     /// Takes the next step of the change, once the previous step is chosen.
     pub(super) fn drive_change(&mut self, effects: &mut Effects<Message>) {
+        let change = &self.change;
+        let is_catching_up = change.steps.is_in_progress() && !change.steps.is_written();
+        if (is_catching_up || change.has_value()) && !self.can_propose() {
+            self.change.queued = None;
+            self.change.steps.stop_leading(false, effects);
+        }
         if !self.change.steps.is_in_progress() || self.change.has_value() {
             return;
         }

@@ -97,7 +97,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         );
         self.execute_each(
             |effects| &mut effects.reads,
-            |replica, (id, index)| replica.requests.read_ended(id, index, &mut replica.cx),
+            |replica, (id, index)| {
+                replica.admin_read_ended(id, index.ok());
+                replica.requests.read_ended(id, index, &mut replica.cx);
+            },
         );
         self.execute_each(|effects| &mut effects.sends, Self::send);
         self.execute_each(

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use consensus_api::{Effects, Engine, EntryKind, Event, Index, NodeId, Outcome, ReadRound, Role};
+use consensus_api::{
+    Effects, Engine, EntryKind, Event, Index, NodeId, Outcome, ReadRound, Refusal, Role,
+};
 use quorate_paxos::{Body, MultiPaxosConfig};
 
 use crate::multi::{
@@ -475,7 +477,7 @@ fn last_vote_of_old_voters_also_commits_slots_of_new_voters() {
 
 /// Node 3 gets the request before it has learnt that an earlier leader has replaced the voters.
 #[test]
-fn waiting_membership_gets_no_slot_before_new_voters_promise() {
+fn change_on_leader_that_lacks_chosen_slots_must_be_retried() {
     let mut cluster = with_learners(windowed(3, 4));
     cluster.change(1, &[3, 4, 5], &[1, 2]);
     let slot = cluster.commit(1) + 1;
@@ -498,7 +500,10 @@ fn waiting_membership_gets_no_slot_before_new_voters_promise() {
         (cluster.role(3), cluster.commit(3)),
         (Role::Leader, slot - 1)
     );
-    cluster.change(3, &[1, 2, 3], &[4]);
-    cluster.settle_without(&[4, 5]);
-    assert_eq!((cluster.last(3), cluster.commit(3)), (slot + 3, slot + 3));
+    let change = cluster.change(3, &[1, 2, 3], &[4]);
+    let outcomes = cluster.outcomes(3, change);
+    assert!(matches!(
+        outcomes[..],
+        [Outcome::Refused(Refusal::NotYet(_))]
+    ));
 }

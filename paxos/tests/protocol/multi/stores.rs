@@ -2,7 +2,7 @@
 
 use consensus_api::{Engine, MembershipChange, NodeId, Outcome, Refusal};
 
-use crate::multi::{Cluster, ClusterExt, idle, is_accepted};
+use crate::multi::{Cluster, ClusterExt, idle, is_accepted, is_learn, with_learners};
 
 /// Returns the store that node 1 knows for `member`.
 fn store_of(cluster: &Cluster, member: u64) -> Option<u128> {
@@ -67,4 +67,27 @@ fn progress_of_member_survives_recording_of_its_store() {
     cluster.deliver_only(is_accepted);
     assert_eq!(store_of(&cluster, 2), Some(7));
     assert!(cluster.progress(1, 2).matched >= before);
+}
+
+#[test]
+fn store_met_before_catch_up_keeps_completed_change() {
+    let mut cluster = with_learners(Cluster::new(3));
+    let change = cluster.change(1, &[1, 2, 3], &[5]);
+    cluster.settle_without(&[3]);
+    assert!(cluster.is_completed(1, change));
+    cluster.crash(1);
+    cluster.campaign(3);
+    for _ in 0..8 {
+        cluster.turn_where(|packet| !is_learn(packet));
+    }
+    assert_eq!(cluster.leader(), Some(3));
+    cluster.meet_store(3, 2, 7);
+    cluster.settle();
+    let members: Vec<u64> = cluster
+        .engine(3)
+        .membership()
+        .members()
+        .map(|id| id.0)
+        .collect();
+    assert_eq!(members, [1, 2, 3, 5], "{}", cluster.shape(3));
 }

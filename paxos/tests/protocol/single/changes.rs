@@ -223,10 +223,12 @@ fn invalid_change_is_refused_with_reason() {
     let mut cluster = Cluster::with_options(voters(1..=3), options, 1);
     cluster.exchange_status();
     let joint = Membership::new([NodeId(1)], [NodeId(2)], []).expect("two members");
+    let with_learner = Membership::new([1, 2, 3].map(NodeId), [], [NodeId(4)]).expect("4 members");
     for (target, reason) in [
         (Membership::default(), "without voters"),
         (joint, "without outgoing voters"),
         (voters(1..=4), "would not intersect"),
+        (with_learner, "no learner is added"),
     ] {
         let change = cluster.change_to(1, target);
         assert!(cluster.refusal(1, change).contains(reason));
@@ -234,6 +236,38 @@ fn invalid_change_is_refused_with_reason() {
     cluster.change(1, &[1, 2], &[]);
     let second = cluster.change(1, &[1, 3], &[]);
     assert!(cluster.refusal(1, second).contains("in progress"));
+}
+
+#[test]
+fn configured_quorums_allow_a_learner_after_a_removal() {
+    let options = PaxosConfig::default()
+        .phase_1_quorum(Some(2))
+        .phase_2_quorum(Some(2));
+    let mut cluster = Cluster::with_options(voters(1..=3), options, 1);
+    cluster.exchange_status();
+    cluster.join(4);
+    for (voters, learners) in [(&[1, 2][..], &[][..]), (&[1, 2], &[4]), (&[1, 2, 4], &[])] {
+        let change = cluster.change(1, voters, learners);
+        cluster.run(SECOND);
+        assert!(cluster.is_completed(1, change), "{voters:?} {learners:?}");
+    }
+}
+
+#[test]
+fn change_of_member_that_loses_its_quorum_is_not_resumed_at_its_return() {
+    for (target, lost) in [(&[1, 2][..], &[2][..]), (&[1, 2, 3, 4], &[2, 4])] {
+        let mut cluster = Cluster::connected(3);
+        cluster.join(4);
+        let change = cluster.change(2, target, &[]);
+        if target.contains(&4) {
+            cluster.run_without(SECOND / 10, &[4]); // node 4 is a learner that lags
+        }
+        cluster.run_without(timing().election_timeout_max, lost);
+        assert_eq!(cluster.outcomes(2, change)[1..], [Outcome::Unknown]);
+        cluster.write(1);
+        cluster.run(2 * SECOND);
+        assert_eq!(cluster.voters(2), [1, 2, 3], "{target:?}");
+    }
 }
 
 /// The node refuses a change that needs an unreachable member.

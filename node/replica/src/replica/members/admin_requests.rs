@@ -263,7 +263,8 @@ impl AdminRequests {
             if is_late {
                 let reason = match pending.orphaned {
                     true => LEADER_LOST,
-                    false if is_cut_off => CUT_OFF,
+                    false if is_cut_off && cx.capabilities.leader => CUT_OFF,
+                    false if is_cut_off => QUORUM_LOST,
                     false => TIMED_OUT,
                 };
                 cx.actions.push(Action::AnswerAdmin(
@@ -349,8 +350,11 @@ impl AdminRequests {
                 return self.retry(sequence, cx.now + cx.config.heartbeat / 4);
             }
             AdminOutcome::Refused(reason) => Err(Error::Refused { reason }),
-            AdminOutcome::Unknown => Err(Error::OutcomeUnknown {
+            AdminOutcome::Unknown if cx.capabilities.leader => Err(Error::OutcomeUnknown {
                 reason: LEADER_LOST,
+            }),
+            AdminOutcome::Unknown => Err(Error::OutcomeUnknown {
+                reason: QUORUM_LOST,
             }),
         };
         if let Some(pending) = self.pending.remove(&sequence) {
@@ -429,6 +433,9 @@ const LEADER_LOST: &str =
     "the leader that began the change lost leadership; check the current members";
 /// Reason for an unknown outcome: this node has had no leader for a request timeout.
 const CUT_OFF: &str = "this node has no leader to ask for the outcome; check the current members";
+/// Reason for an unknown outcome on a leaderless engine.
+const QUORUM_LOST: &str =
+    "this node lost contact with a quorum during the change; check the current members";
 
 #[cfg(test)]
 mod tests {

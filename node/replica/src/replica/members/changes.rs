@@ -10,7 +10,8 @@ use std::time::Duration;
 use consensus_api::internal::PayloadSchema;
 use consensus_api::internal::mutation::mutated;
 use consensus_api::{
-    Engine, Error, Event, Generation, Index, Membership, NodeId, PeerConnection, ProposalId, Time,
+    Engine, Error, Event, Generation, Index, Membership, NodeId, PeerConnection, ProposalId,
+    ReadId, Time,
 };
 
 use crate::cluster_version::ClusterVersion;
@@ -23,7 +24,9 @@ use crate::placement_status::MoveReason;
 use crate::replica::Replica;
 use crate::replica::members::admin_requests::AdminRequests;
 use crate::replica::members::admin_requests::leader_side::too_long;
-use crate::replica::members::admin_requests::quorum_check::{QuorumCheck, QuorumStatus};
+use crate::replica::members::admin_requests::quorum_check::{
+    MembershipRead, QuorumCheck, QuorumStatus,
+};
 use crate::replica::requests::proposals::InternalProposal;
 
 impl<E: Engine, P, R> Replica<E, P, R> {
@@ -215,12 +218,25 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Starts the quorum check of a request on the leader.
     fn begin_admin_request(&mut self, id: ProposalId, request: &AdminRequest) {
-        let check = self
-            .members
-            .admin
-            .checks
-            .begin(id, request.clone(), &self.cx);
-        self.continue_admin_request(check);
+        let read_id = self.requests.reads.allocate_id();
+        let read = match request {
+            AdminRequest::Transfer { .. } => MembershipRead::Confirmed(Index::ZERO),
+            _ => MembershipRead::Pending(read_id),
+        };
+        let checks = &self.members.admin.checks;
+        self.continue_admin_request(checks.begin(id, request.clone(), read, &self.cx));
+        if self.members.admin.checks.awaits_read(read_id) {
+            self.step(Event::Read(read_id));
+        }
+    }
+
+    /// Passes the result of the read `id` to the admin request that waits for it, if any. `index`
+    /// is `None` for a rejection.
+    pub(crate) fn admin_read_ended(&mut self, id: ReadId, index: Option<Index>) {
+        if self.members.admin.checks.awaits_read(id) {
+            let result = index.map_or(MembershipRead::Rejected, MembershipRead::Confirmed);
+            self.members.admin.checks.end_read(id, result, self.cx.now);
+        }
     }
 
     /// Passes a request to the engine once its new quorum is confirmed. Each call applies the
@@ -230,8 +246,18 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let effective = self.engine.membership();
         let is_forced =
             AdminSequence::decode(id.sequence).is_some_and(AdminSequence::skips_quorum_check);
+        let is_current =
+            matches!(check.read, MembershipRead::Confirmed(index) if index <= self.log.commit);
         let outcome = match check.request.apply(effective) {
             _ if E::CAPABILITIES.leader && !self.cx.leads_in(check.generation) => {
+                AdminOutcome::NotTaken
+            }
+            _ if check.read == MembershipRead::Rejected => AdminOutcome::NotTaken,
+            _ if !is_current => {
+                let checks = &mut self.members.admin.checks;
+                if checks.keep(check, effective, effective, &mut self.cx) {
+                    return;
+                }
                 AdminOutcome::NotTaken
             }
             Ok(Some(_)) if !self.may_change_members() => self.outcome_before_agreement(),

@@ -11,6 +11,7 @@
 //!
 //! A *store* is a node's disk, identified by a random ID.
 
+use consensus_api::internal::program_name;
 use consensus_api::{Engine, Event, Membership, Role};
 
 use crate::cluster_version::{ClusterVersion, unreported_version};
@@ -74,12 +75,15 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                         "node {node} runs quorate before 0.1.3; upgrade it first"
                     ));
                 }
-                None if !is_replaying => obstacles.push(unreported_version(node)),
+                None if !is_replaying => obstacles.push(format!(
+                    "{} (if its disk is lost, restore a backup into a new cluster)",
+                    unreported_version(node)
+                )),
                 _ => {}
             }
         }
         if obstacles.is_empty() && upgrade.awaits_finalize && !is_replaying {
-            obstacles.push("run `quorate upgrade finalize` first".to_owned());
+            obstacles.push(format!("run `{} upgrade finalize` first", program_name()));
         }
         if obstacles.is_empty() {
             return AdminOutcome::NotTaken;

@@ -6,6 +6,10 @@
 //! node, and has reached at least the entry that made this node a member. A lagging member or an
 //! uncommitted removal proves nothing.
 //!
+//! With a leaderless engine, the removed node may be the only one to know that its removal is
+//! committed, and the members may need this node to learn that. So the evidence of its own log
+//! counts only once a member agrees.
+//!
 //! A *store* is a node's disk, identified by a random ID. The *effective* membership is the
 //! engine's membership, which may be uncommitted.
 
@@ -36,6 +40,8 @@ pub(crate) struct RemovalDetector {
     removed: Option<(Removal, Time)>,
     /// Whether `removed` has held for long enough to be reported.
     is_confirmed: bool,
+    /// Whether a member has reported that it does not know this node as of `members`.
+    is_known_to_member: bool,
     /// The time of the next query whether the other members know this node. Set while this node has
     /// no leader.
     query_at: Option<Time>,
@@ -58,6 +64,7 @@ impl RemovalDetector {
             promotion_at: Time::ZERO,
             removed: None,
             is_confirmed: false,
+            is_known_to_member: false,
             query_at: None,
             deadline: Time::MAX,
         }
@@ -118,6 +125,7 @@ impl RemovalDetector {
         is_back &= !mutated("node/removed-for-ever");
         if is_back {
             self.removed = None;
+            self.is_known_to_member = false;
         } else if is_removed && self.removed.is_none() {
             self.removed = Some((Removal { at, told_by: None }, now));
         }
@@ -142,8 +150,9 @@ impl RemovalDetector {
 
     /// Records that node `by`, which has reached entry `as_of`, does not know this node.
     fn reported_by(&mut self, now: Time, by: NodeId, as_of: Index) {
-        let mut may_know =
-            self.members.contains(self.me) && self.members.contains(by) && as_of >= self.at;
+        let is_informed = self.members.contains(by) && as_of >= self.at;
+        self.is_known_to_member |= is_informed && self.removed.is_some();
+        let mut may_know = is_informed && self.members.contains(self.me);
         may_know |= mutated("node/removal-from-any-sender");
         if may_know {
             self.removed = Some((
@@ -225,6 +234,7 @@ impl RemovalDetector {
         let was_confirmed = self.is_confirmed;
         self.is_confirmed = false;
         let mut removed_at = None;
+        let mut needs_report = false;
         if let Some((removal, found_at)) = self.removed {
             let is_reported = removal.told_by.is_some();
             let still_holds = if is_reported { !has_leader } else { !is_listed };
@@ -239,8 +249,9 @@ impl RemovalDetector {
                 // Requests fail before the removal is confirmed. If this node is being added again,
                 // its clients merely retry on another member.
                 removed_at = Some(removal.at);
+                needs_report = !(cx.capabilities.leader || is_reported || self.is_known_to_member);
                 if confirmed_at <= cx.now {
-                    self.is_confirmed = true;
+                    self.is_confirmed = !needs_report;
                 } else {
                     self.deadline = confirmed_at;
                 }
@@ -255,21 +266,22 @@ impl RemovalDetector {
                 None => "this node is a member of the cluster again".to_owned(),
             });
         }
-        self.ask_whether_known(has_leader, cx);
+        if needs_report {
+            self.ask_whether_known(Duration::ZERO, cx.config.election_timeout_min, cx);
+        } else if !has_leader && self.members.contains(self.me) {
+            self.ask_whether_known(timeout * 2, timeout, cx);
+        } else {
+            self.query_at = None;
+        }
         removed_at
     }
 
-    /// Asks the other members whether they know this node, once it has had no leader for twice
-    /// `election_timeout_max`.
-    fn ask_whether_known(&mut self, has_leader: bool, cx: &mut Context) {
-        let timeout = cx.config.election_timeout_max;
-        if has_leader || !self.members.contains(self.me) {
-            self.query_at = None;
-            return;
-        }
-        let mut next = self.query_at.unwrap_or(cx.now + timeout * 2);
+    /// Asks the other members whether they know this node, first after `delay` and then once per
+    /// `interval`.
+    fn ask_whether_known(&mut self, delay: Duration, interval: Duration, cx: &mut Context) {
+        let mut next = self.query_at.unwrap_or(cx.now + delay);
         if next <= cx.now {
-            next = cx.now + timeout;
+            next = cx.now + interval;
             for node in self.members.members().filter(|node| *node != self.me) {
                 cx.send(node, PeerMessage::StoreQuery);
             }

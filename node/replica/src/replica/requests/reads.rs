@@ -226,9 +226,14 @@ impl<R> Reads<R> {
         }))
     }
 
-    fn insert(&mut self, round: Round<R>) -> ReadId {
+    /// Returns an ID that no other request to the engine has.
+    pub(crate) const fn allocate_id(&mut self) -> ReadId {
         self.next_id += 1;
-        let id = ReadId(self.next_id);
+        ReadId(self.next_id)
+    }
+
+    fn insert(&mut self, round: Round<R>) -> ReadId {
+        let id = self.allocate_id();
         self.rounds.insert(id, round);
         id
     }

@@ -9,10 +9,16 @@
 //! The probe is a [`ClockMessage::Query`]. Members of every release respond to it, and the response
 //! repeats the time of the query.
 //!
+//! The node that executes the request may have missed a membership: it may be deposed, or still be
+//! learning the slots of an earlier leader, or its engine has no leader. It could then answer that
+//! nothing needs to change. So the check begins with a linearizable read.
+//!
 //! A *generation* is a term or a ballot. An *incarnation* is one run of a node.
 
 use consensus_api::quorum::majority;
-use consensus_api::{Engine, Generation, Membership, NodeId, ProposalId, Refusal, Time};
+use consensus_api::{
+    Engine, Generation, Index, Membership, NodeId, ProposalId, ReadId, Refusal, Time,
+};
 
 use crate::legacy::texts::ForcibleRefusal;
 use crate::message::admin_request::{AdminOutcome, AdminRequest};
@@ -42,6 +48,7 @@ pub(crate) struct QuorumCheck {
     pub(crate) request: AdminRequest,
     /// The generation in which this node accepted the request.
     pub(crate) generation: Generation,
+    pub(crate) read: MembershipRead,
     arrived: Time,
     /// Queries up to this time may have been sent before the request arrived.
     stale_until: Time,
@@ -49,6 +56,17 @@ pub(crate) struct QuorumCheck {
     responded: Vec<NodeId>,
     /// The time of the next probe.
     probe_at: Time,
+}
+
+/// The read that finds every membership that was committed before a request arrived.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum MembershipRead {
+    /// The engine has not responded yet.
+    Pending(ReadId),
+    /// The membership is current once this index is committed.
+    Confirmed(Index),
+    /// The engine has rejected the read.
+    Rejected,
 }
 
 /// The result of a check so far.
@@ -76,11 +94,18 @@ impl QuorumChecks {
     }
 
     /// Creates the check for a request that has just arrived.
-    pub(crate) fn begin(&self, id: ProposalId, request: AdminRequest, cx: &Context) -> QuorumCheck {
+    pub(crate) fn begin(
+        &self,
+        id: ProposalId,
+        request: AdminRequest,
+        read: MembershipRead,
+        cx: &Context,
+    ) -> QuorumCheck {
         QuorumCheck {
             id,
             request,
             generation: cx.engine_status.generation,
+            read,
             arrived: cx.now,
             stale_until: cx.now.max(self.last_probe),
             responded: Vec::new(),
@@ -118,6 +143,22 @@ impl QuorumChecks {
         }
         self.checks.push(check);
         true
+    }
+
+    /// Returns whether a check waits for the read `id`.
+    pub(crate) fn awaits_read(&self, id: ReadId) -> bool {
+        let pending = MembershipRead::Pending(id);
+        self.checks.iter().any(|check| check.read == pending)
+    }
+
+    /// Records the result of the read `id`, and makes its check due.
+    pub(crate) fn end_read(&mut self, id: ReadId, result: MembershipRead, now: Time) {
+        for check in &mut self.checks {
+            if check.read == MembershipRead::Pending(id) {
+                check.read = result;
+                check.probe_at = now;
+            }
+        }
     }
 
     /// Counts a message about clocks, if it responds to a query that was sent after a request
