@@ -486,3 +486,33 @@ fn change_during_other_change_is_rejected() {
         assert!(cluster.is_completed(1, first));
     }
 }
+
+#[test]
+fn removed_member_is_contacted_until_it_learns_or_times_out() {
+    let mut cluster = Cluster::led(3);
+    cluster.change(1, &[1, 2], &[]);
+    cluster.settle_without(&[3]);
+    cluster.write_without(1, 1, &[3]);
+    cluster.run_without(timing().heartbeat * 3, &[3]);
+
+    let mut returning = cluster.clone();
+    returning.run(timing().heartbeat * 3);
+    assert_eq!(
+        (returning.voters(3), returning.commit(3)),
+        (vec![1, 2], returning.commit(1))
+    );
+    assert_eq!(returning.engine(1).heartbeat(NodeId(3)), None);
+
+    cluster.run_without(timing().election_timeout_max, &[3]);
+    assert_eq!(cluster.engine(1).heartbeat(NodeId(3)), None);
+}
+
+#[test]
+fn change_of_crashed_leader_is_reported_complete_by_successor() {
+    let mut cluster = Cluster::led(3);
+    let change = cluster.change(1, &[2, 3], &[]);
+    cluster.turn_where(is_append);
+    cluster.crash(1);
+    cluster.elect(2);
+    assert_eq!(cluster.outcomes(2, change), [Outcome::Completed]);
+}

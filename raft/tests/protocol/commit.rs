@@ -196,3 +196,14 @@ fn append_conflicting_with_committed_entry_is_fatal() {
     );
     assert_eq!(cluster.rounds(3), [1]);
 }
+
+#[test]
+fn leader_write_completing_quorum_commits_immediately() {
+    let mut cluster = Cluster::led(2);
+    cluster.hung.insert(1);
+    cluster.write(1);
+    assert_eq!(cluster.commit(1), 1);
+    cluster.hung.clear();
+    cluster.complete_writes(1);
+    assert_eq!(cluster.commit(1), 2);
+}

@@ -8,7 +8,9 @@ use testkit::protocol::{Image, timing, voters};
 
 use crate::Cluster;
 use crate::logs::{hard_state, start_with_log};
-use crate::packets::{HEARTBEAT, append, inject, is_append, is_granted_vote, is_vote_request};
+use crate::packets::{
+    HEARTBEAT, append, inject, is_append, is_granted_vote, is_pre_vote_request, is_vote_request,
+};
 
 pub(crate) fn nodes(ids: impl IntoIterator<Item = u64>) -> Vec<NodeId> {
     ids.into_iter().map(NodeId).collect()
@@ -401,4 +403,77 @@ fn restarted_follower_does_not_disrupt_leader() {
         (cluster.leader(), cluster.round(leader)),
         (Some(leader), term)
     );
+}
+
+const fn granted_vote(pre: bool) -> Body {
+    Body::Vote { pre, granted: true }
+}
+
+#[test]
+fn failed_pre_vote_is_retried_after_new_timeout() {
+    let mut cluster = Cluster::new(3);
+    cluster.campaign(1);
+    assert!(cluster.engine(1).deadline() >= cluster.member(1).now + timing().election_timeout_min);
+}
+
+/// The rejection tells the candidate the current term.
+#[test]
+fn pre_vote_for_current_term_is_rejected_and_keeps_leader() {
+    for last in [0, 1] {
+        let mut cluster = Cluster::led(3);
+        inject(&mut cluster, 3, 2, 1, vote_request(true, last, last), &[]);
+        let sent: Vec<_> = cluster
+            .packets
+            .iter()
+            .map(|packet| (packet.message.term, packet.message.body))
+            .collect();
+        assert_eq!(
+            sent,
+            [(
+                Term(1),
+                Body::Vote {
+                    pre: true,
+                    granted: false
+                }
+            )]
+        );
+        assert_eq!(cluster.engine(2).standing().leader, Some(NodeId(1)));
+    }
+}
+
+#[test]
+fn follower_granting_pre_vote_does_not_compete() {
+    let mut cluster = Cluster::led(3);
+    cluster.wait_long();
+    inject(&mut cluster, 3, 2, 2, vote_request(true, 1, 1), &[]);
+    assert_eq!(cluster.packets[0].message.body, granted_vote(true));
+    assert_eq!(cluster.role(2), Role::Follower);
+}
+
+/// The rival may have ignored the first request, because it still had a leader then.
+#[test]
+fn pre_candidate_asks_again_if_lagging_rival_has_not_granted() {
+    for has_granted in [false, true] {
+        let mut cluster = Cluster::led(5);
+        cluster.campaign(2);
+        cluster.drop_all();
+        if has_granted {
+            inject(&mut cluster, 3, 2, 2, granted_vote(true), &[]);
+        }
+        inject(&mut cluster, 3, 2, 2, vote_request(true, 0, 0), &[]);
+        assert_eq!(cluster.take(is_pre_vote_request).is_empty(), has_granted);
+    }
+}
+
+#[test]
+fn votes_and_pre_votes_do_not_count_for_each_other() {
+    let mut cluster = Cluster::new(3);
+    cluster.campaign(1);
+    inject(&mut cluster, 2, 1, 1, granted_vote(true), &[]);
+    cluster.complete_writes(1);
+    inject(&mut cluster, 2, 1, 2, granted_vote(true), &[]);
+    assert_eq!((cluster.role(1), cluster.round(1)), (Role::Candidate, 1));
+    cluster.fire(1);
+    inject(&mut cluster, 2, 1, 1, granted_vote(false), &[]);
+    assert_eq!((cluster.role(1), cluster.round(1)), (Role::Candidate, 1));
 }

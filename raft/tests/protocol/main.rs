@@ -15,13 +15,22 @@ mod messages;
 mod packets;
 mod partitions;
 mod persistence;
+mod quiescence;
 mod random;
 mod reads;
 mod replication;
+mod reports;
 mod snapshots;
+mod stores;
 mod transfers;
 
 use quorate_raft::Raft;
 
 /// A simulated Raft cluster whose messages, disks and clocks the test controls.
 type Cluster = testkit::protocol::Cluster<Raft>;
+
+/// Returns the engine of a running member, for the calls that are not events.
+fn engine_mut(cluster: &mut Cluster, id: u64) -> &mut Raft {
+    let engine = cluster.member_mut(id).engine.as_mut();
+    engine.expect("the member is running")
+}

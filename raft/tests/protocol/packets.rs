@@ -98,3 +98,21 @@ pub(crate) fn is_granted_vote(packet: &Packet) -> bool {
         }
     )
 }
+
+pub(crate) fn is_pre_vote_request(packet: &Packet) -> bool {
+    matches!(
+        packet.message.body,
+        Body::RequestVote {
+            candidacy: Candidacy::Pre,
+            ..
+        }
+    )
+}
+
+/// Returns an acknowledgement of the log up to `matched`.
+pub(crate) const fn accepted(matched: u64) -> Body {
+    Body::Accepted {
+        matched: Index(matched),
+        round: ReadRound(0),
+    }
+}

@@ -2,15 +2,18 @@
 
 use bytes::Bytes;
 use consensus_api::{
-    Effects, Engine, Entry, Event, Generation, Index, LogSummary, NodeId, Op, Outcome, Role,
-    StartError, Time, WriteSeq,
+    DurableState, Effects, Engine, Entry, Event, Generation, Index, LogSummary, Message as _,
+    NodeId, Op, Outcome, Role, StartError, Time, WriteSeq,
 };
-use quorate_raft::{Body, Candidacy, Raft, Term};
+use quorate_raft::{Body, Candidacy, Message, Raft, Term};
 use testkit::protocol::timing;
 
 use crate::Cluster;
+use crate::election::vote_request;
 use crate::logs::{generation_of, hard_state, log_of, start_with_log};
-use crate::packets::{HEARTBEAT, append, inject, is_append, is_granted_vote, is_vote_request};
+use crate::packets::{
+    HEARTBEAT, accepted, append, inject, is_append, is_granted_vote, is_vote_request,
+};
 
 const VOTE_REQUEST: Body = Body::RequestVote {
     candidacy: Candidacy::Open,
@@ -268,7 +271,19 @@ fn recover_invalid_log_fails_with_reason() {
         image.outline().clone()
     };
     let noop = |term, index| Op::Put(Entry::noop(generation_of(term), Index(index)));
+    let with_hard_state = |version: u8, len: usize| {
+        let mut bytes = vec![version, 3];
+        bytes.resize(len, 0);
+        summary_after(vec![Op::HardState(bytes.into())])
+    };
+    let below_snapshot = log_of(10, 3, &[0], &cluster.founders);
     let cases = [
+        (with_hard_state(2, 18), "term and vote cannot be read"),
+        (with_hard_state(1, 19), "term and vote cannot be read"),
+        (
+            below_snapshot.outline().clone(),
+            "the term falls at entry 11",
+        ),
         (summary_after(vec![noop(3, 5)]), "entry 4 is missing"),
         (summary_after(vec![noop(2, 4)]), "the term falls at entry 4"),
         (summary_after(vec![noop(4, 4)]), "later term than t3"),
@@ -292,6 +307,7 @@ fn recover_invalid_log_fails_with_reason() {
         assert!(found.contains(problem), "{found}");
     }
     assert!(recover(valid.outline()).is_ok());
+    assert!(recover(&with_hard_state(1, 18)).is_ok());
     assert!(recover(&summary_after(vec![hard_state(9, Some(2))])).is_ok());
 }
 
@@ -323,4 +339,54 @@ fn step_with_equal_inputs_gives_equal_effects() {
     assert_eq!(run(0), run(0));
     assert_eq!(run(0).0, run(1_000_000).0);
     assert_ne!(run(0).0, fingerprint(&before));
+}
+
+const fn durable_state(term: u64, index: u64) -> DurableState {
+    DurableState::new(Generation::new(term, NodeId(0)), Index(index))
+}
+
+/// The node detects a rolled-back disk by comparing these states with the recovered state.
+#[test]
+fn message_asserts_only_what_its_sender_has_persisted() {
+    let vote = |pre, granted| Body::Vote { pre, granted };
+    for (body, index) in [
+        (accepted(7), Some(7)),
+        (VOTE_REQUEST, Some(0)),
+        (vote(false, true), Some(0)),
+        (append(7, generation_of(3), 7), Some(0)),
+        (vote_request(true, 7, 2), None),
+        (vote(true, true), None),
+        (vote(false, false), None),
+        (HEARTBEAT, None),
+    ] {
+        let message = Message {
+            term: Term(3),
+            body,
+        };
+        assert_eq!(
+            message.asserts(),
+            index.map(|index| durable_state(3, index)),
+            "{body:?}"
+        );
+    }
+}
+
+/// A snapshot of an earlier term may have replaced acknowledged entries, so a log with nothing but
+/// such a snapshot gives no bound on the index.
+#[test]
+fn recovered_state_covers_all_that_may_have_been_acknowledged() {
+    for (base, term, terms, index) in [
+        (0, 3, &[][..], 0),
+        (0, 3, &[1, 2], 2),
+        (10, 3, &[1], 11),
+        (10, 1, &[], 10),
+        (10, 3, &[], u64::MAX),
+    ] {
+        let mut cluster = Cluster::new(3);
+        start_with_log(&mut cluster, 1, base, term, terms);
+        assert_eq!(
+            cluster.engine(1).recovered_state(),
+            Some(durable_state(term, index))
+        );
+    }
 }

@@ -12,7 +12,7 @@ use testkit::protocol::timing;
 
 use crate::Cluster;
 use crate::logs::{generation_of, start_with_log};
-use crate::packets::{Packet, append, inject, is_append, is_heartbeat};
+use crate::packets::{Packet, accepted, append, inject, is_append, is_heartbeat};
 
 fn limits(frames: usize, bytes: usize) -> FlowLimits {
     FlowLimits {
@@ -241,8 +241,8 @@ fn interleaved_heartbeats_do_not_affect_replication() {
     assert_eq!([1, 2, 3].map(|id| cluster.commit(id)), [6, 6, 6]);
 }
 
-/// An append that no correct leader can send (a gap, a decreasing term, a future term) is dropped
-/// as a whole.
+/// An append that no correct leader can send (a gap, a decreasing term, a future term, 2 leaders of
+/// a term) is dropped as a whole.
 #[test]
 fn malformed_append_is_dropped() {
     let noop = |term, index| Entry::noop(generation_of(term), Index(index));
@@ -251,6 +251,10 @@ fn malformed_append_is_dropped() {
         vec![noop(2, 1), noop(2, 3)],
         vec![noop(2, 1), noop(1, 2)],
         vec![noop(9, 1)],
+        vec![
+            noop(2, 1),
+            Entry::noop(Generation::new(2, NodeId(1)), Index(2)),
+        ],
         vec![Entry {
             kind: EntryKind::Membership,
             body: Bytes::from_static(b"?"),
@@ -387,4 +391,97 @@ fn leader_partitioned_steps_down_in_same_term() {
     assert_eq!(cluster.round(1), 1);
     assert_eq!(cluster.answer(1, 1), Some(Err(Refusal::NotLeader)));
     assert_eq!(cluster.engine(1).standing().leader, None);
+}
+
+#[test]
+fn rejection_hints_at_last_entry_that_may_match() {
+    for (prev, prev_term, hint, hint_term) in [
+        (20, 6, 14, 5),
+        (14, 4, 12, 3),
+        (11, 4, 11, 3),
+        (14, 2, 10, 1),
+    ] {
+        let mut cluster = Cluster::new(3);
+        start_with_log(&mut cluster, 2, 10, 6, &[3, 3, 5, 5]);
+        inject(
+            &mut cluster,
+            1,
+            2,
+            6,
+            append(prev, generation_of(prev_term), 0),
+            &[],
+        );
+        let rejected = Body::Rejected {
+            prev: Index(prev),
+            hint: Index(hint),
+            hint_term: Term(hint_term),
+            round: ReadRound(0),
+        };
+        assert_eq!(cluster.packets[0].message.body, rejected);
+    }
+}
+
+#[test]
+fn follower_behind_compacted_log_costs_1_rejection() {
+    let mut cluster = Cluster::new(2);
+    start_with_log(&mut cluster, 1, 10, 1, &[1, 1]);
+    start_with_log(&mut cluster, 2, 0, 1, &[1; 5]);
+    cluster.campaign(1);
+    let rejections = (0..12)
+        .flat_map(|_| cluster.turn())
+        .filter(is_rejection)
+        .count();
+    assert_eq!(rejections, 1);
+    assert_eq!(cluster.member(1).snapshots_needed, [2]);
+}
+
+#[test]
+fn backlog_of_several_frames_is_pipelined() {
+    let mut cluster = limited(
+        2,
+        FlowLimits {
+            frame_bytes_max: 1,
+            ..FlowLimits::default()
+        },
+    );
+    cluster.slow_readers.insert(1);
+    cluster.propose_many(1, 5);
+    cluster.load(1);
+    assert_eq!(cluster.take(is_append).len(), 5);
+}
+
+#[test]
+fn unreachable_peer_gets_no_entries_until_it_responds() {
+    let mut cluster = Cluster::led(2);
+    cluster.step(1, Event::Unreachable(NodeId(2)));
+    cluster.propose(1);
+    assert!(cluster.packets.is_empty());
+    cluster.run(timing().heartbeat);
+    assert_eq!(cluster.commit(2), 2);
+}
+
+#[test]
+fn duplicated_acknowledgement_does_not_delay_retransmission() {
+    let mut cluster = Cluster::led(2);
+    cluster.propose(1);
+    cluster.drop_all();
+    cluster.fire(1);
+    inject(&mut cluster, 2, 1, 1, accepted(1), &[]);
+    cluster.settle();
+    assert_eq!(cluster.commit(1), 2);
+}
+
+#[test]
+fn delayed_rejection_of_acknowledged_entry_is_ignored() {
+    let mut cluster = Cluster::led(2);
+    cluster.propose(1);
+    cluster.drop_all();
+    let rejected = Body::Rejected {
+        prev: Index(1),
+        hint: Index::ZERO,
+        hint_term: Term(0),
+        round: ReadRound(0),
+    };
+    inject(&mut cluster, 2, 1, 1, rejected, &[]);
+    assert!(cluster.packets.is_empty());
 }

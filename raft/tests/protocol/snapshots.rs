@@ -8,7 +8,7 @@ use quorate_raft::Body;
 use crate::Cluster;
 use crate::election::nodes;
 use crate::logs::{generation_of, start_with_log};
-use crate::packets::{append, inject};
+use crate::packets::{accepted, append, inject};
 
 /// Returns a cluster in which node 3 missed `writes` writes that the leader, node 1, has compacted.
 /// The leader has requested a snapshot.
@@ -237,4 +237,43 @@ fn briefly_unreachable_old_leader_needs_no_snapshot() {
         (cluster.member(2).snapshots_needed.len(), cluster.last(1)),
         (0, cluster.last(2))
     );
+}
+
+#[test]
+fn snapshot_at_commit_index_is_not_installed() {
+    let mut cluster = Cluster::led(3);
+    cluster.snapshot(1, 0);
+    cluster.carry_snapshot(1, 3);
+    assert_eq!(cluster.member(3).restored, None);
+}
+
+#[test]
+fn snapshot_is_acknowledged_only_to_leader() {
+    let mut cluster = Cluster::led(3);
+    for (from, acknowledgements) in [(2, 0), (1, 1)] {
+        cluster.snapshot(from, 0);
+        cluster.carry_snapshot(from, 3);
+        assert_eq!(cluster.packets.len(), acknowledgements);
+    }
+}
+
+/// The acknowledgement may arrive before the report of the transfer.
+#[test]
+fn wait_for_snapshot_ends_with_acknowledgement_that_covers_it() {
+    let mut cluster = with_follower_behind_snapshot(3);
+    inject(&mut cluster, 3, 1, 1, accepted(1), &[]);
+    assert_eq!(cluster.member(1).snapshots_needed, [3]);
+    let members = cluster.founders.clone();
+    cluster.receive_snapshot((1, 3), 4, Generation::new(1, NodeId(1)), &members);
+    cluster.write(1);
+    assert_eq!(cluster.progress(1, 3).matched, Index(5));
+}
+
+#[test]
+fn repeated_snapshot_writes_nothing() {
+    let mut cluster = Cluster::led(1);
+    cluster.snapshot(1, 0);
+    assert!(cluster.complete_writes(1));
+    cluster.snapshot(1, 0);
+    assert!(!cluster.complete_writes(1));
 }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use consensus_api::Role;
+use consensus_api::{Engine, Outcome, Role, TransferRequest};
 use quorate_raft::{Body, RaftConfig};
 use testkit::protocol::timing;
 
@@ -117,4 +117,81 @@ fn timeout_now_to_learner_is_ignored() {
     cluster.run(timing().heartbeat * 4);
     inject(&mut cluster, 1, 3, 1, Body::TimeoutNow, &[]);
     assert_eq!((cluster.role(3), cluster.round(3)), (Role::Learner, 1));
+}
+
+#[test]
+fn transfer_timing_out_between_heartbeats_keeps_leader() {
+    let mut cluster = Cluster::led(3);
+    let elected = cluster.member(1).now;
+    cluster.crash(2);
+    cluster.advance(1, timing().heartbeat / 2);
+    let transfer = cluster.transfer(1, Some(2));
+    for _ in 0..10 {
+        cluster.fire(1);
+        cluster.settle();
+    }
+    assert_eq!(cluster.outcomes(1, transfer).len(), 1);
+    cluster.fire(1);
+    assert_eq!(
+        cluster.outcomes(1, transfer)[1..],
+        [Outcome::Refused(TransferRequest::NOT_TAKEN)]
+    );
+    assert_eq!(cluster.role(1), Role::Leader);
+    assert_eq!(
+        cluster.engine(1).deadline(),
+        elected + timing().heartbeat * 11,
+        "the heartbeats keep their interval"
+    );
+}
+
+/// Returns a cluster of `count` voters, of which node 2 has the highest priority.
+fn preferring_node_2(count: u64) -> Cluster {
+    let mut cluster = Cluster::new(count);
+    cluster
+        .options_of
+        .insert(2, RaftConfig::default().priority(1));
+    cluster.restart(2);
+    cluster
+}
+
+/// The leader accepts no proposals during a transfer, so continuous attempts would stop all writes.
+#[test]
+fn failed_transfer_by_priority_is_retried_after_backoff() {
+    let mut cluster = preferring_node_2(2);
+    cluster.elect(1);
+    let mut sent_at = Vec::new();
+    for _ in 0..120 {
+        cluster.fire(1);
+        if !cluster.take(is_timeout_now).is_empty() {
+            sent_at.push(cluster.member(1).now);
+        }
+        cluster.settle();
+    }
+    let longest_pause = sent_at.windows(2).map(|pair| pair[1].since(pair[0])).max();
+    assert!(
+        longest_pause > Some(timing().election_timeout_max * 2),
+        "{longest_pause:?}"
+    );
+}
+
+#[test]
+fn transfer_by_priority_waits_for_membership_change() {
+    let mut cluster = preferring_node_2(3);
+    cluster.elect(1);
+    cluster.change(1, &[1, 2, 3, 4], &[]);
+    cluster.run_without(timing().heartbeat * 3, &[4]);
+    assert_eq!(cluster.leader(), Some(1));
+}
+
+#[test]
+fn transfer_by_priority_waits_for_first_commit_of_term() {
+    let mut cluster = preferring_node_2(5);
+    cluster.campaign(1);
+    while cluster.role(1) != Role::Leader {
+        assert!(!cluster.turn().is_empty(), "the election proceeds");
+    }
+    cluster.run_without(timing().heartbeat * 3, &[3, 4, 5]);
+    assert_eq!((cluster.leader(), cluster.commit(1)), (Some(1), 0));
+    cluster.run(timing().heartbeat * 3);
+    assert_eq!(cluster.leader(), Some(2));
 }
