@@ -4,14 +4,17 @@
 mod batch;
 mod canonical;
 mod effects;
+mod election_timers;
 mod entry;
 mod log_summary;
 mod membership;
 mod payload;
+mod prng;
 mod record;
 mod run;
 mod session;
 mod simple_log;
 mod strategies;
 mod timing;
+mod window;
 mod wire;
