@@ -65,9 +65,14 @@ impl Process {
         self.child.id()
     }
 
+    /// Sends a request without waiting for its response.
+    pub fn send(&mut self, request: impl Display) -> Result<(), Failure> {
+        Ok(writeln!(self.requests, "{request}")?)
+    }
+
     /// Sends a request, and waits for its response.
     pub fn ask(&mut self, request: impl Display) -> Result<String, Failure> {
-        writeln!(self.requests, "{request}")?;
+        self.send(request)?;
         self.read_response()
     }
 
