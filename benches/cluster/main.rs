@@ -3,8 +3,6 @@
 //! `cargo bench --bench cluster` prints all tables. `-- --only durable --seconds 5` prints one
 //! table, with longer measurements.
 
-#[cfg(all(feature = "raft", feature = "multi-paxos"))]
-mod engines;
 mod faults;
 mod report;
 mod scaling;
@@ -68,9 +66,6 @@ enum Table {
     Payload,
     /// Writes by log length.
     LogLength,
-    /// Raft compared with Multi-Paxos. Needs the feature `multi-paxos`.
-    #[cfg(all(feature = "raft", feature = "multi-paxos"))]
-    Engines,
 }
 
 const CLIENTS: [usize; 7] = [1, 4, 16, 64, 256, 1024, 4096];
@@ -125,8 +120,6 @@ fn main() -> Result<(), Failure> {
                 Table::Nodes => scaling::nodes(rounds, time).await,
                 Table::Payload => scaling::payload(rounds, time).await,
                 Table::LogLength => scaling::log_length(options.entries, time).await,
-                #[cfg(all(feature = "raft", feature = "multi-paxos"))]
-                Table::Engines => engines::print_table(rounds, time).await,
             }
         })?;
     }

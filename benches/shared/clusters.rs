@@ -37,22 +37,13 @@ pub struct Cluster {
 impl Cluster {
     /// Starts `count` nodes with in-memory logs and an in-process network.
     pub async fn in_memory(count: u64) -> Result<Self, Failure> {
-        Self::in_memory_with::<MeasuredEngine>(count, NodeConfig::default()).await
-    }
-
-    /// Starts a cluster like [`in_memory`](Self::in_memory), with the engine `E` and `config`.
-    pub async fn in_memory_with<E: Engine>(
-        count: u64,
-        config: NodeConfig,
-    ) -> Result<Self, Failure> {
         let network = LocalNetwork::new();
         let started: Result<Vec<_>, _> = (1..=count)
             .map(|id| {
                 Node::builder("bench", id, 1..=count, Sink::default())
                     .storage(MemoryLog::new())
                     .transport(network.transport(id))
-                    .engine::<E>()
-                    .config(config.clone())
+                    .engine::<MeasuredEngine>()
                     .start()
             })
             .collect();
@@ -179,7 +170,7 @@ impl Cluster {
 
 /// Waits until the new log in `directory` has preallocated its next segment. That one-time write of
 /// zeros would distort measurements.
-async fn wait_for_preallocation(directory: &Path) -> Result<(), Failure> {
+pub(crate) async fn wait_for_preallocation(directory: &Path) -> Result<(), Failure> {
     // A new log has a header-only segment 1 and writes to segment 2, so segment 3 is the
     // preallocated file.
     let is_next_segment =

@@ -1,11 +1,9 @@
 //! Measures how 3 faulty members of 7 affect the write throughput of the 4 healthy members.
 //!
-//! `cargo bench --bench faulty` runs two clusters of processes, and loads them alternately. In the
+//! `cargo bench --bench troubled` runs two clusters of processes, and loads them alternately. In the
 //! baseline cluster, the 3 other members are down: nothing listens at their addresses. In the
 //! faulty cluster, one member is paused by SIGSTOP, one member's connections are reset repeatedly,
 //! and one member's address discards all data. `-- --rounds 3 --seconds 1` shortens the run.
-
-mod member;
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -13,9 +11,11 @@ use std::process::Command;
 use std::time::Duration;
 
 use benches::Failure;
+use benches::clients::{Figures, Load};
+use benches::clusters::MeasuredEngine;
 use benches::median::median;
+use benches::member::{self, Member, Request};
 use benches::process::{self, number};
-use member::Member;
 use tests::ports::free_ports;
 use tests::proxy::{Fault, Wire};
 use tokio::time::sleep;
@@ -32,7 +32,7 @@ const FLAP_INTERVAL: Duration = Duration::from_millis(300);
 
 fn main() -> Result<(), Failure> {
     if let Some(arguments) = process::arguments() {
-        return member::run(&arguments);
+        return member::run::<MeasuredEngine>(&arguments);
     }
     let rounds = number("--rounds", 7)?;
     let seconds = number("--seconds", 3)?;
@@ -80,6 +80,13 @@ async fn inject_faults(silent: Wire, flapping: Vec<Wire>) {
     }
 }
 
+/// Runs closed-loop clients in the process of `member`, and returns the writes per second. Failed
+/// writes are acceptable, because faults may cause an election.
+fn load(member: &mut Member, clients: usize, seconds: u64) -> Result<f64, Failure> {
+    let request = Request::Measure(Load::Clients(clients), Duration::from_secs(seconds));
+    Ok(member.ask::<Figures>(request)?.per_second)
+}
+
 /// A cluster of 7 members, of which the last 3 are down or faulty.
 struct Cluster {
     members: Vec<Member>,
@@ -107,14 +114,14 @@ impl Cluster {
         };
         let start = |id: u64| {
             let peers: Vec<_> = (1..=UNREACHABLE).map(|to| (to, address(id, to))).collect();
-            Member::start(id, &directory.join(id.to_string()), &peers)
+            Member::start::<MeasuredEngine>(id, &directory.join(id.to_string()), &peers)
         };
         // All members bootstrap the cluster. The faults begin afterwards.
         let mut members = (1..=UNREACHABLE)
             .map(start)
             .collect::<Result<Vec<_>, _>>()?;
         members[0].leader()?;
-        members[0].load(1, 1)?;
+        load(&mut members[0], 1, 1)?;
         if is_faulty {
             tokio::spawn(inject_faults(silent, flapping));
             members.truncate(FLAPPING as usize);
@@ -138,6 +145,10 @@ impl Cluster {
     /// Loads the current leader for `seconds`, and returns the writes per second.
     fn load(&mut self, seconds: u64) -> Result<f64, Failure> {
         (self.leader, self.latest_generation) = self.members[0].leader()?;
-        self.members[self.leader as usize - 1].load(CLIENTS, seconds)
+        load(
+            &mut self.members[self.leader as usize - 1],
+            CLIENTS,
+            seconds,
+        )
     }
 }
