@@ -7,8 +7,9 @@ use crate::project::{Project, Skipped, require};
 use crate::suites::TestBuild;
 
 /// The benchmarks of the workspace, with their options.
-const OURS: [(&str, &str); 14] = [
+const OURS: [(&str, &str); 15] = [
     ("cluster", "--seconds 0.05 --rounds 1 --entries 20000"),
+    ("engines", "--short"),
     ("costs", "--seconds 0.05"),
     ("troubled", "--seconds 1 --rounds 1"),
     ("snapshot", "--mebibytes 4 --rounds 1"),
