@@ -153,3 +153,28 @@ fn decode(bytes: &Bytes) -> Option<(Generation, QuorumConfig)> {
         None
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Quorums;
+
+    #[test]
+    fn rejection_is_fatal_only_for_own_ballot_of_unseen_round() {
+        let config = QuorumConfig {
+            window: 0,
+            quorums: Quorums::default(),
+        };
+        let node = NodeId(1);
+        let own = |round| Generation::new(round, node);
+        let mut acceptor = Acceptor::recover(None, own(3), config).expect("no hard state");
+        assert_eq!(acceptor.on_nack(node, own(3)), Ok(()));
+        assert!(acceptor.on_nack(node, own(4)).is_err());
+        assert_eq!(
+            acceptor.on_nack(node, Generation::new(7, NodeId(2))),
+            Ok(())
+        );
+        assert_eq!(acceptor.round_seen(), 7);
+        assert_eq!(acceptor.next_ballot(node), Some(own(8)));
+    }
+}

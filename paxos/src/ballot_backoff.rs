@@ -97,3 +97,38 @@ impl BallotBackoff {
             .saturating_add(prng.between(Duration::ZERO, self.latency / 2))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const RETRY: Duration = Duration::from_millis(100);
+    const SLOW: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn members_after_the_owner_get_turns_that_do_not_overlap() {
+        let membership = Membership::of_voters((1..=4).map(NodeId)).expect("4 members");
+        let mut backoff = BallotBackoff::new(RETRY, SLOW);
+        let latency = RETRY / 10;
+        backoff.record_success(latency);
+        for seed in 0..20 {
+            for (node, turn) in [(3, 2), (4, 3), (1, 4)] {
+                let mut prng = Prng::of(seed, NodeId(node));
+                let wait = backoff.wait(&membership, NodeId(2), NodeId(node), &mut prng);
+                let turn = latency * turn..latency * (turn + 1);
+                assert!(turn.contains(&wait), "node {node}: {wait:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn retransmission_slows_down_only_while_ballots_are_slow() {
+        let mut backoff = BallotBackoff::new(RETRY, SLOW);
+        backoff.record_latency(SLOW);
+        assert_eq!(backoff.retry_interval(), RETRY, "one ballot proves little");
+        (0..10).for_each(|_| backoff.record_latency(SLOW));
+        assert_eq!(backoff.retry_interval(), SLOW);
+        backoff.record_success(RETRY / 10);
+        assert_eq!(backoff.retry_interval(), RETRY);
+    }
+}

@@ -110,3 +110,38 @@ pub(crate) fn are_chosen(entries: &[Entry], ballot: Generation, commit: Index) -
             .iter()
             .all(|entry| entry.generation == ballot && entry.index <= commit)
 }
+
+#[cfg(test)]
+mod tests {
+    use consensus_api::{LogSummary, NodeId};
+
+    use super::*;
+
+    fn ballot(round: u64) -> Generation {
+        Generation::new(round, NodeId(1))
+    }
+
+    #[test]
+    fn range_with_hole_or_lower_ballot_is_not_held() {
+        let mut summary = LogSummary::default();
+        for (slot, round) in [(1, 2), (2, 1), (4, 2)] {
+            summary.replay(&Op::Put(Entry::noop(ballot(round), Index(slot))));
+        }
+        let log = TrackedLog::recover(summary, Index::ZERO);
+        assert!(log.holds(Index(1), Index(2), ballot(1)));
+        assert!(!log.holds(Index(1), Index(2), ballot(2)));
+        assert!(!log.holds(Index(1), Index(4), ballot(1)));
+    }
+
+    #[test]
+    fn entries_with_gap_invalid_slot_or_bad_membership_are_malformed() {
+        let noop = |slot| Entry::noop(ballot(1), Index(slot));
+        let mut unreadable = noop(1);
+        unreadable.kind = EntryKind::Membership;
+        assert!(is_well_formed(&[noop(1), noop(2)]));
+        assert!(!is_well_formed(&[noop(1), noop(3)]));
+        for entry in [noop(0), noop(u64::MAX), unreadable] {
+            assert!(!is_well_formed(std::slice::from_ref(&entry)), "{entry:?}");
+        }
+    }
+}

@@ -89,3 +89,25 @@ impl Mismatched {
 pub(crate) fn mismatch_error(from: NodeId, remote: QuorumConfig, local: QuorumConfig) -> String {
     format!("node {from} was given {remote}, and this node {local}; give all members the same")
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mismatch_from_before_a_matching_leader_no_longer_counts() {
+        let config = |window| QuorumConfig {
+            window,
+            quorums: Quorums::default(),
+        };
+        let voters = Membership::of_voters((1..=3).map(NodeId)).expect("3 members");
+        let differs = |mismatched: &mut Mismatched, from| {
+            mismatched.check(NodeId(from), config(8), config(16), &voters)
+        };
+        let mut mismatched = Mismatched::default();
+        assert_eq!(differs(&mut mismatched, 2), Ok(false));
+        mismatched.clear();
+        assert_eq!(differs(&mut mismatched, 3), Ok(false));
+        assert!(differs(&mut mismatched, 2).is_err());
+    }
+}

@@ -77,3 +77,28 @@ impl Learner {
         source
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SOURCE: NodeId = NodeId(2);
+
+    #[test]
+    fn request_is_repeated_only_if_catch_up_stalls() {
+        let mut learner = Learner::default();
+        learner.observe_commit(SOURCE, Index(9));
+        assert!(learner.knows_of(Index(9)) && !learner.knows_of(Index(10)));
+        assert_eq!(learner.catch_up(Index(3)), None);
+        assert_eq!(learner.catch_up(Index(3)), Some(SOURCE));
+    }
+
+    /// Otherwise each duplicated response would start another chain of requests.
+    #[test]
+    fn response_without_new_entries_causes_no_request() {
+        let mut learner = Learner::default();
+        let mut respond = |before| learner.on_entries(SOURCE, Index(9), before, Index(3));
+        assert_eq!(respond(Index::ZERO), Some(SOURCE));
+        assert_eq!(respond(Index(3)), None);
+    }
+}

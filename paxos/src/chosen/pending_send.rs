@@ -143,3 +143,20 @@ impl<A> PendingSend<A> {
         Some(Purpose::Chosen)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The model checker would take each order for another state.
+    #[test]
+    fn requests_in_any_order_are_served_in_order_of_node_id() {
+        let mut sends = PendingSends::<()>::default();
+        assert!(!sends.has_requests());
+        for to in [2, 3, 1] {
+            sends.get_or_insert(NodeId(to)).proposed = true;
+        }
+        assert!(sends.has_requests());
+        assert!(sends.idle().map(|pending| pending.to.0).eq([1, 2, 3]));
+    }
+}

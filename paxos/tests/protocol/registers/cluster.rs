@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{Batch, LogSummary, Message as _, NodeId, Op, StoreId, WriteSeq};
+use consensus_api::{Batch, Generation, LogSummary, Message as _, NodeId, Op, StoreId, WriteSeq};
 use quorate_paxos::register::{
     self, Answer, Body, Change, ChangeId, Message, RequestId, RequestOutcome, Timeouts,
 };
@@ -214,6 +214,25 @@ impl Cluster {
             .core
             .message(member.now, (*from, *store), message, &mut member.effects);
         self.execute_effects(node);
+    }
+
+    /// Delivers a handcrafted message from the current disk of node `from` to node 1.
+    pub(crate) fn inject(&mut self, from: u64, key: &str, ballot: Generation, body: Body) {
+        let key = Bytes::copy_from_slice(key.as_bytes());
+        self.deliver(&Packet {
+            from: NodeId(from),
+            to: NodeId(1),
+            message: Message { key, ballot, body },
+            store: self.members[from as usize - 1].store,
+        });
+    }
+
+    /// Makes all pending writes of node 1 durable, and removes and returns the messages in flight.
+    pub(crate) fn flush(&mut self) -> Vec<Message> {
+        while !self.members[0].pending.is_empty() {
+            self.complete_write(0);
+        }
+        self.packets.drain(..).map(|it| it.message).collect()
     }
 
     /// Advances a member's clock, and fires its timer if that is due.

@@ -1,10 +1,14 @@
 //! Registers under random and scripted schedules: message loss, duplication and reordering, lost
 //! disks, and crashes that lose pending writes. All responses must be linearizable.
 
+mod acceptors;
+mod admission;
 mod cluster;
 mod disks;
 #[path = "../../simulated/member.rs"]
 mod member;
+mod proposers;
+mod retries;
 
 use std::time::Duration;
 

@@ -58,8 +58,8 @@ fn prepare_for_chosen_slot_gets_no_promise() {
     );
 }
 
-/// An acceptor ignores messages whose ballot belongs to a node other than the sender, and entries
-/// that no log can hold.
+/// An acceptor ignores messages whose ballot belongs to a node other than the sender, entries of
+/// another ballot, and entries that no log can hold.
 #[test]
 fn message_with_foreign_ballot_or_invalid_entry_is_ignored() {
     let mut cluster = Cluster::new(3);
@@ -67,6 +67,7 @@ fn message_with_foreign_ballot_or_invalid_entry_is_ignored() {
     cluster.inject(3, 1, ballot(1, 2), ACCEPT, std::slice::from_ref(&entry));
     cluster.inject(3, 1, ballot(1, 2), PREPARE, &[]);
     cluster.inject(2, 1, ballot(1, 2), ACCEPT, &[]);
+    cluster.inject(2, 1, ballot(2, 2), ACCEPT, std::slice::from_ref(&entry));
     let mut invalid_entry = entry;
     invalid_entry.index = Index::ZERO;
     cluster.inject(2, 1, ballot(1, 2), ACCEPT, &[invalid_entry]);

@@ -1,9 +1,11 @@
 //! Catch-up: members learn which values are chosen.
 
-use consensus_api::{Engine, Index};
+use consensus_api::{Engine, Generation, Index};
 use quorate_paxos::single::{Body, Won};
 
-use super::{Cluster, ClusterExt, ballot, is_accept, is_chosen, is_learn, timing};
+use super::{
+    ACCEPT, Cluster, ClusterExt, PREPARE, ballot, is_accept, is_ask, is_chosen, is_learn, timing,
+};
 
 /// The proposer's announcement is lost. The lagging member gets the commit index from another
 /// member, and requests the entries.
@@ -168,4 +170,61 @@ fn snapshot_keeps_values_accepted_above_its_index() {
         ballot(7, 2),
         "the promise is kept too"
     );
+}
+
+#[test]
+fn announcement_of_impossible_slots_is_ignored() {
+    let mut cluster = Cluster::new(3);
+    let entry = cluster.placed(1, ballot(1, 2));
+    cluster.inject(2, 1, ballot(1, 2), ACCEPT, &[entry]);
+    cluster.read(1, 1);
+    for (first, last) in [(2, 1), (1, u64::MAX)] {
+        let won = Won {
+            first: Index(first),
+            last: Index(last),
+        };
+        cluster.inject(2, 1, ballot(1, 2), Body::Chosen { won }, &[]);
+        assert_eq!((cluster.commit(1), cluster.take(is_ask).len()), (0, 0));
+    }
+}
+
+/// An idle member waits for the entries that may be in flight.
+#[test]
+fn lagging_member_asks_at_once_only_if_it_has_work_or_joins() {
+    let mut cluster = Cluster::connected(4);
+    cluster.join(5);
+    cluster.read(3, 1);
+    cluster.propose(4);
+    cluster.inject(1, 4, ballot(2, 1), PREPARE, &[]); // node 4 backs off
+    for to in [2, 3, 4, 5, 2, 3, 4, 5] {
+        let status = Body::Status { commit: Index(1) };
+        cluster.inject(1, to, Generation::ZERO, status, &[]);
+    }
+    let askers: Vec<u64> = cluster.take(is_ask).iter().map(|ask| ask.from).collect();
+    assert_eq!(askers, [3, 4, 5]);
+}
+
+#[test]
+fn request_for_slot_that_is_not_chosen_gets_no_response() {
+    let mut cluster = Cluster::connected(3);
+    cluster.write(1);
+    cluster.propose(1);
+    cluster.drop_all();
+    for from in [Index::ZERO, Index(2)] {
+        cluster.inject(3, 1, Generation::ZERO, Body::Ask { from }, &[]);
+        assert!(cluster.packets.is_empty() && cluster.member(1).snapshots_needed.is_empty());
+    }
+}
+
+#[test]
+fn request_for_entries_compacted_while_loading_is_dropped() {
+    let mut cluster = Cluster::connected(3);
+    cluster.write_many(1, 3);
+    cluster.slow_readers.insert(1);
+    cluster.inject(3, 1, Generation::ZERO, Body::Ask { from: Index(1) }, &[]);
+    cluster.snapshot(1, 1);
+    cluster.complete_writes(1);
+    assert_eq!(cluster.shape(1), "..C");
+    cluster.load(1);
+    assert!(cluster.packets.is_empty());
 }

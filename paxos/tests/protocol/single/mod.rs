@@ -6,12 +6,15 @@ mod acceptors;
 #[path = "../acceptors.rs"]
 mod acceptors_of_both;
 mod changes;
+mod disks;
 mod fairness;
 mod learning;
+mod memberships;
 mod partitions;
 mod proposers;
 mod quorum_config;
 mod reads;
+mod retries;
 mod transit;
 
 use consensus_api::{Engine, Entry, Generation, Index, ProposalId};
@@ -97,6 +100,9 @@ packet_predicates! {
     is_accepted: Body::Accepted { .. },
     is_chosen: Body::Chosen { .. },
     is_nack: Body::Nack { .. },
+    is_fetch: Body::Fetch { .. },
+    is_status: Body::Status { .. },
+    is_ask: Body::Ask { .. },
     is_learn: Body::Learn { .. },
     is_poll: Body::Poll { .. },
     is_polled: Body::Polled { .. },

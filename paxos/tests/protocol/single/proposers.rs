@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use consensus_api::{Engine, Generation, Index, Outcome, ProposalId, Refusal};
+use quorate_paxos::single::{Body, Won};
 
 use super::{
-    Cluster, ClusterExt, Packet, ballot, is_accept, is_accepted, is_nack, is_prepare, is_promise,
-    log_of, partially_accepted, timing, value, voters,
+    Cluster, ClusterExt, Packet, ballot, is_accept, is_accepted, is_chosen, is_fetch, is_nack,
+    is_prepare, is_promise, log_of, partially_accepted, timing, value, voters,
 };
 
 /// Returns the slots in which `proposal` is chosen.
@@ -329,4 +330,68 @@ fn proposal_without_reachable_quorum_is_rejected() {
     );
     cluster.run(timing().heartbeat * 2);
     assert!(cluster.engine(1).takes_proposals());
+}
+
+#[test]
+fn promise_for_other_slot_or_with_impossible_ballot_does_not_count() {
+    let mut cluster = Cluster::connected(3);
+    cluster.propose(1);
+    cluster.complete_writes(1);
+    cluster.drop_all();
+    for (slot, accepted) in [(Index(2), Generation::ZERO), (Index(1), ballot(1, 1))] {
+        let promise = Body::Promise {
+            slot,
+            accepted,
+            last: slot,
+        };
+        cluster.inject(2, 1, ballot(1, 1), promise, &[]);
+        assert!(cluster.packets.is_empty(), "{promise:?}");
+    }
+}
+
+#[test]
+fn proposer_holding_the_reported_value_does_not_fetch_it() {
+    let mut cluster = Cluster::connected(3);
+    let adopted = partially_accepted(&mut cluster, &[2]);
+    cluster.propose(2);
+    cluster.complete_writes(2);
+    cluster.turn_where(|packet| packet.to == 1);
+    cluster.deliver_only(is_promise);
+    assert!(cluster.take(is_fetch).is_empty());
+    cluster.settle();
+    assert_eq!(slots_of(&cluster, adopted), [1]);
+}
+
+#[test]
+fn fetched_value_of_other_slot_or_ballot_is_not_proposed() {
+    let mut cluster = Cluster::connected(3);
+    partially_accepted(&mut cluster, &[]);
+    cluster.propose(2);
+    cluster.complete_writes(2);
+    cluster.turn_where(|packet| packet.to == 1);
+    cluster.deliver_only(is_promise);
+    let fetch = cluster.take(is_fetch).remove(0).message;
+    for (slot, accepted) in [(2, ballot(1, 1)), (1, ballot(1, 3))] {
+        let other = cluster.placed(slot, accepted);
+        cluster.inject(1, 2, fetch.ballot, Body::Value { slot: Index(1) }, &[other]);
+        assert_eq!(cluster.last(2), 0);
+    }
+}
+
+#[test]
+fn announcement_covers_all_consecutive_slots_of_its_ballot() {
+    let mut cluster = Cluster::connected(3);
+    cluster.write(2);
+    cluster.write_many(1, 2);
+    cluster.propose(1);
+    cluster.turn();
+    cluster.turn();
+    let won = Won {
+        first: Index(2),
+        last: Index(4),
+    };
+    assert_eq!(
+        cluster.take(is_chosen)[0].message.body,
+        Body::Chosen { won }
+    );
 }

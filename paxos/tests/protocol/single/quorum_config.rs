@@ -1,7 +1,7 @@
 //! Quorum sizes, which must be equal on all members. In leaderless Paxos every message carries
 //! them, and a member with different sizes is treated as unreachable.
 
-use consensus_api::{Generation, Index, Setup};
+use consensus_api::{Engine, Generation, Index, Setup};
 use quorate_paxos::Quorums;
 use quorate_paxos::single::{Body, Message, PaxosConfig, PollRound, Won};
 
@@ -122,5 +122,14 @@ fn restart_with_different_quorums_fails() {
             "{problem}"
         );
         cluster.restart(id);
+    }
+}
+
+#[test]
+fn voters_needed_with_unequal_quorums_is_the_larger_quorum() {
+    for options in [options(4, 2), options(2, 4)] {
+        let cluster = Cluster::with_options(voters(1..=5), options, 1);
+        let engine = cluster.engine(1);
+        assert_eq!((engine.voters_needed(), engine.commit_quorum()), (4, 4));
     }
 }

@@ -137,3 +137,27 @@ fn single_member_serves_writes_and_reads() {
     assert_eq!((cluster.answer(1, 1), cluster.commit(1)), (Some(Ok(1)), 1));
     assert!(cluster.engine(1).takes_proposals());
 }
+
+#[test]
+fn read_with_lost_poll_is_answered_exactly_once() {
+    let mut cluster = Cluster::connected(3);
+    cluster.run(timing().election_timeout_max);
+    cluster.read(1, 1);
+    cluster.drop_all();
+    cluster.run(timing().heartbeat * 2);
+    assert_eq!(cluster.answer(1, 1), Some(Ok(0)));
+    assert_eq!(cluster.member(1).reads.len(), 1);
+}
+
+/// Without a read, the member leaves the slot to its proposer for an election timeout.
+#[test]
+fn open_slot_is_finished_early_only_for_a_read() {
+    let mut cluster = Cluster::connected(3);
+    partially_accepted(&mut cluster, &[3]);
+    cluster.crash(1);
+    cluster.run(timing().heartbeat * 3);
+    assert_eq!(cluster.commit(3), 0);
+    cluster.read(3, 1);
+    cluster.run(timing().heartbeat * 2);
+    assert_eq!(cluster.answer(3, 1), Some(Ok(1)));
+}

@@ -1,8 +1,8 @@
 //! Large values, which are in transit for longer than a backoff.
 
-use consensus_api::Index;
+use consensus_api::{Engine, Index, Lane, Message as _};
 
-use super::{Cluster, ClusterExt, is_accept, is_prepare, is_promise};
+use super::{Cluster, ClusterExt, is_accept, is_prepare, is_promise, partially_accepted, timing};
 
 #[test]
 fn fetching_proposer_adopts_value_of_preempted_accept() {
@@ -27,4 +27,35 @@ fn fetching_proposer_adopts_value_of_preempted_accept() {
         assert_eq!(accept.from, 2);
         assert_eq!((entry.index, entry.proposal), (Index(1), preempted));
     }
+}
+
+#[test]
+fn proposer_starts_no_ballot_while_value_for_open_slot_is_in_transit() {
+    let mut cluster = Cluster::connected(3);
+    let report = |cluster: &mut Cluster, slot| {
+        let engine = cluster.member_mut(2).engine.as_mut().expect("node 2 runs");
+        engine.record_entry_in_transit(slot);
+    };
+    report(&mut cluster, Index(1));
+    cluster.propose(2);
+    cluster.run(timing().heartbeat * 2);
+    assert_eq!(cluster.last(2), 0);
+    report(&mut cluster, Index::ZERO);
+    cluster.run(timing().heartbeat);
+    assert_eq!(cluster.commit(2), 1);
+}
+
+/// Control messages must not wait behind a large value.
+#[test]
+fn only_messages_with_values_use_the_data_lane() {
+    let mut cluster = Cluster::connected(3);
+    partially_accepted(&mut cluster, &[]);
+    cluster.propose(2);
+    for _ in 0..12 {
+        for packet in cluster.turn() {
+            let is_data = packet.message.lane() == Lane::Data;
+            assert_eq!(is_data, !packet.entries.is_empty(), "{packet:?}");
+        }
+    }
+    assert_eq!(cluster.commit(2), 2);
 }
