@@ -77,11 +77,9 @@ impl Paxos {
         );
     }
 
-    /// Writes a value into its slot, and records its proposal id.
+    /// Writes a value into its slot, which is open, and records its proposal id.
     pub(super) fn accept(&mut self, entry: Entry, effects: &mut Effects<Message>) {
-        if entry.index > self.commit {
-            self.proposal_ids.insert(entry.index, entry.proposal);
-        }
+        self.proposal_ids.insert(entry.index, entry.proposal);
         self.log.put(self.timers.now, entry, effects);
     }
 
