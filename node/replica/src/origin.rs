@@ -6,6 +6,7 @@
 //! A *store* is a node's disk, identified by a random ID. A *lineage* is a prefix of the cluster
 //! ID, which a new cluster takes over from an earlier one.
 
+pub(crate) mod continuation;
 pub(crate) mod initial_state;
 
 use std::sync::{Arc, OnceLock};
@@ -51,6 +52,13 @@ impl Origin {
             id: ClusterId(id),
             initial: Some(initial),
         }
+    }
+
+    /// Returns whether both origins belong to one log. A change of engine keeps the cluster ID, but
+    /// begins a new log with another initial state.
+    pub fn is_same(&self, other: &Self) -> bool {
+        let states = self.initial.zip(other.initial);
+        self.id == other.id && states.is_none_or(|(own, other)| own.matches(&other))
     }
 
     /// Returns the ID that this process proposes for a cluster without an ID.

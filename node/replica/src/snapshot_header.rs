@@ -16,7 +16,7 @@
 use std::io::{self, Read, Write};
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{ClusterId, Failure, LogTime, Wire};
+use consensus_api::{ClusterId, Failure, Index, LogTime, Wire};
 
 use crate::cluster_version::ClusterVersion;
 use crate::origin::Origin;
@@ -68,6 +68,13 @@ impl SnapshotHeader {
     /// Returns the ID of the cluster, if the writer stored it.
     pub fn cluster_id(&self) -> Option<ClusterId> {
         self.origin.map(|origin| origin.id)
+    }
+
+    /// Returns whether the snapshot of entry `index` was written for the cluster whose log begins
+    /// there, and not copied from an earlier cluster.
+    pub(crate) fn is_first_of_cluster(&self, index: Index) -> bool {
+        let initial = self.origin.and_then(|origin| origin.initial);
+        initial.is_some_and(|state| state.index == index)
     }
 
     /// Writes the header in the oldest format that can hold it.

@@ -21,6 +21,7 @@ use crate::applier::{AnyApplier, catch_panic};
 use crate::cluster_version::ClusterVersion;
 use crate::legacy::unique_session::SessionIdKind;
 use crate::message::state_checksum::StateChecksum;
+use crate::origin::continuation::ClusterContinuation;
 use crate::origin::initial_state::{Digesting, InitialState};
 use crate::origin::{Origin, SharedOrigin};
 use crate::snapshot_header::SnapshotHeader;
@@ -64,6 +65,11 @@ impl AnyApplier {
         if self.applied > Index::ZERO && self.generation == Generation::ZERO {
             self.membership = members.clone();
         }
+    }
+
+    /// Makes the next snapshot the first snapshot of the cluster on its new engine.
+    pub fn continue_cluster(&mut self, continuation: &ClusterContinuation) {
+        self.origin = SharedOrigin::new(continuation.origin().into());
     }
 
     /// Clears the cluster ID, also in a persistent state machine, before the state seeds a new

@@ -711,8 +711,10 @@ impl AnyApplier {
         self.commands_end = commands_end;
         self.late = late;
         if mark.generation == Generation::ZERO {
-            // The snapshot begins a new cluster, whose members announce their own labels.
-            self.control.labels.clear();
+            // The members of a new cluster announce their own labels.
+            if !header.is_first_of_cluster(mark.index) {
+                self.control.labels.clear();
+            }
             // The log of the new cluster has no entry before the snapshot.
             self.late = LateEntries::default();
         }

@@ -14,6 +14,13 @@
 //!           the hard state above without the engine's part, if the origin is known
 //! ```
 //!
+//! After a change of engine, the new log has this hard state until it stores the origin:
+//!
+//! ```text
+//!  8 bytes  ff "engine" 01
+//!           the continuation
+//! ```
+//!
 //! The *origin* is the cluster ID, with the digest of the cluster's initial state.
 
 use bytes::{Bytes, BytesMut};
@@ -21,11 +28,14 @@ use consensus_api::internal::{Encoding, Optional, Rest};
 use consensus_api::{MessageError, Wire};
 
 use crate::origin::Origin;
+use crate::origin::continuation::ClusterContinuation;
 
 /// Marks a hard state with an origin. No engine's hard state begins with these bytes.
 const ORIGIN_PREFIX: &[u8; 8] = b"\xfforigin\x01";
 /// Marks the hard state of a disk that was rolled back.
 const ROLLBACK_PREFIX: &[u8; 8] = b"\xffrolled\x01";
+/// Marks the hard state of a log that a change of engine has created.
+const CONTINUATION_PREFIX: &[u8; 8] = b"\xffengine\x01";
 
 /// The parts of the hard state in a node's log.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -39,6 +49,10 @@ pub(crate) struct HardState {
 impl HardState {
     /// Splits the hard state of a log into its parts. Fails if the origin is cut short.
     pub(crate) fn decode(mut state: Bytes) -> Result<Self, MessageError> {
+        if state.starts_with(CONTINUATION_PREFIX) {
+            ClusterContinuation::take(&mut state.slice(CONTINUATION_PREFIX.len()..))?;
+            return Ok(Self::default());
+        }
         if is_rolled_back(&state) {
             state = state.slice(ROLLBACK_PREFIX.len()..);
             if state.is_empty() {
@@ -68,6 +82,19 @@ pub(crate) fn with_origin(origin: &Origin, engine: Option<Bytes>) -> Bytes {
     Bytes::copy_from_slice(&out)
 }
 
+/// Returns the hard state that holds `continuation`.
+pub(crate) fn with_continuation(continuation: &ClusterContinuation) -> Bytes {
+    let mut out = BytesMut::from(&CONTINUATION_PREFIX[..]);
+    continuation.put(&mut out);
+    out.freeze()
+}
+
+/// Returns the continuation in `state`, if it holds one.
+pub(crate) fn continuation(state: &Bytes) -> Option<ClusterContinuation> {
+    let fields = state.strip_prefix(CONTINUATION_PREFIX)?;
+    ClusterContinuation::take(&mut state.slice_ref(fields)).ok()
+}
+
 /// Returns the hard state of a disk that was rolled back.
 pub(crate) fn rolled_back(origin: Option<&Origin>) -> Bytes {
     let mut state = ROLLBACK_PREFIX.to_vec();
@@ -89,9 +116,28 @@ pub(crate) fn is_from_engine(state: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::ClusterId;
+    use consensus_api::{ClusterId, Index};
 
     use super::*;
+
+    #[test]
+    fn continuation_matches_documented_bytes_and_rejects_truncation() {
+        let written = ClusterContinuation {
+            id: ClusterId([7; 16]),
+            last: Index(5),
+            fingerprint: [8; 16],
+            tail_digest: [9; 16],
+        };
+        let state = with_continuation(&written);
+        let last = 5_u64.to_le_bytes();
+        let fields = [&b"\xffengine\x01"[..], &[7; 16], &last, &[8; 16], &[9; 16]];
+        assert_eq!(state, fields.concat());
+        assert_eq!(continuation(&state), Some(written));
+        assert_eq!(HardState::decode(state.clone()), Ok(HardState::default()));
+        for len in CONTINUATION_PREFIX.len()..state.len() {
+            assert!(HardState::decode(state.slice(..len)).is_err(), "{len}");
+        }
+    }
 
     #[test]
     fn hard_state_with_origin_matches_documented_bytes() {

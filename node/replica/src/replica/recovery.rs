@@ -12,6 +12,7 @@ use consensus_api::{
 };
 
 use crate::config::NodeConfig;
+use crate::origin::continuation::ClusterContinuation;
 use crate::replica::apply::Apply;
 use crate::replica::commit_watch::CommitWatch;
 use crate::replica::context::Context;
@@ -91,15 +92,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if is_rolled_back(&summary) {
             return Err(rollback_error(node));
         }
+        let continuation = ClusterContinuation::in_log(&summary);
         let origin = StoredOrigin::recover(&mut summary, node)?;
         begin_after_snapshot(&mut summary, snapshot.as_ref(), &mut effects);
         let snapshot = snapshot.map(|mark| with_logged_stores(mark, &summary));
         // A log that has a cluster ID has completed its bootstrap.
-        let bootstrap = if origin.get().is_none() {
-            Bootstrap::of(&identity, &setup, &summary, snapshot.as_ref()).map(Box::new)
-        } else {
-            None
-        };
+        let bootstrap = Bootstrap::of(&identity, &setup, &summary, snapshot.as_ref());
+        let mut bootstrap = bootstrap.filter(|_| origin.get().is_none()).map(Box::new);
+        continue_cluster(continuation, bootstrap.as_deref_mut(), &origin);
         match &bootstrap {
             Some(bootstrap) => summary = bootstrap.summary().clone(),
             None => write_initial_members(&mut summary, &initial_members, &mut effects),
@@ -183,6 +183,22 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             self.out.apply.clear(); // the state machine has already restored the snapshot
         }
         self.step(Event::Applied(restored));
+    }
+}
+
+/// Lets a log that a change of engine has created continue its cluster. A learner takes no part in
+/// the bootstrap, so it has the origin at once.
+fn continue_cluster<O>(
+    continuation: Option<ClusterContinuation>,
+    bootstrap: Option<&mut Bootstrap<O>>,
+    origin: &StoredOrigin,
+) {
+    match (continuation, bootstrap) {
+        (_, Some(bootstrap)) => bootstrap.continuation = continuation,
+        (Some(continuation), None) => {
+            origin.shared.get_or_init(|| continuation.origin());
+        }
+        (None, None) => {}
     }
 }
 

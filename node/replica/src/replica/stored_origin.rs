@@ -13,6 +13,7 @@ use bytes::Bytes;
 use consensus_api::{Batch, LogSummary, MessageError, NodeId, Op, StartError};
 
 use crate::legacy::hard_state::{self, HardState};
+use crate::origin::continuation::ClusterContinuation;
 use crate::origin::{Origin, SharedOrigin};
 
 /// The origin of a node, and the state of its write to the log.
@@ -87,8 +88,20 @@ impl StoredOrigin {
     }
 }
 
+impl ClusterContinuation {
+    /// Returns the continuation of a log, unless the log has stored its origin.
+    pub fn in_log(summary: &LogSummary) -> Option<Self> {
+        hard_state::continuation(summary.hard_state.as_ref()?)
+    }
+
+    /// Returns the hard state of the new log.
+    pub fn hard_state(&self) -> Bytes {
+        hard_state::with_continuation(self)
+    }
+}
+
 /// Returns whether `summary` records that its disk was rolled back.
-pub(crate) fn is_rolled_back(summary: &LogSummary) -> bool {
+pub fn is_rolled_back(summary: &LogSummary) -> bool {
     summary
         .hard_state
         .as_deref()

@@ -25,8 +25,8 @@ pub(crate) mod decision;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use consensus_api::internal::Lineage;
 use consensus_api::internal::mutation::mutated;
+use consensus_api::internal::{Lineage, program_name};
 use consensus_api::{
     Generation, Identity, Index, LogSummary, Membership, NodeId, Op, Setup, SnapshotMark, StoreId,
     Time,
@@ -37,6 +37,7 @@ use crate::message::hello::Hello;
 use crate::message::peer_message::{PeerMessage, StoreVerdict};
 use crate::message::state_checksum::StateChecksum;
 use crate::origin::Origin;
+use crate::origin::continuation::ClusterContinuation;
 use crate::origin::initial_state::InitialState;
 use crate::replica::context::Context;
 use crate::replica::members::handshake::other_cluster;
@@ -53,6 +54,8 @@ pub(crate) struct Bootstrap<O> {
     pub(crate) state: InitialState,
     /// The lineage that the cluster ID continues.
     pub(crate) lineage: Option<Lineage>,
+    /// The cluster that this log continues after a change of engine.
+    pub(crate) continuation: Option<ClusterContinuation>,
     /// The other initial members that have responded to this store.
     responded: BTreeMap<NodeId, Response>,
     /// The checksums of the initial states of members that run version 0.1.1.
@@ -129,6 +132,7 @@ impl<O: Clone> Bootstrap<O> {
             summary,
             state,
             lineage: None,
+            continuation: None,
             responded: BTreeMap::new(),
             checksums: BTreeMap::new(),
             is_ready: false,
@@ -220,6 +224,14 @@ impl<O: Clone> Bootstrap<O> {
     /// `mismatched` have a different initial state.
     fn warning_text(&self, mismatched: &[NodeId]) -> String {
         let initial_ids = names(self.initial().voters());
+        if !mismatched.is_empty() && self.continuation.is_some() {
+            return format!(
+                "the change of engine is not complete: this node and the members {} were not given the same logs; stop all members, \
+                copy their directories again, and repeat `{} change-engine` on each",
+                names(mismatched),
+                program_name()
+            );
+        }
         if let others @ [_, ..] = mismatched {
             return format!(
                 "the cluster is not bootstrapped: this node was given another state than the initial members {}; give all the same \
@@ -415,6 +427,8 @@ impl<O: Clone> Members<O> {
                 queries_back = !bootstrap.responded.contains_key(&from);
                 StoreVerdict::Bootstrapping
             }
+            // A learner that has changed its engine too asks again.
+            Some(bootstrap) if bootstrap.initial().contains(from) => return,
             Some(bootstrap) => {
                 bootstrap.differs = Some(from);
                 StoreVerdict::Unknown { as_of: Index::ZERO }

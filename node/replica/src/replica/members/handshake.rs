@@ -208,7 +208,7 @@ fn relation(own: &Hello, other: Option<&Hello>, known: PeerRecord) -> Relation {
     use Relation::{OtherCluster, SameCluster, Undecided};
 
     match (own.origin, other.and_then(|other| other.origin)) {
-        (Some(own), Some(other)) if own.id == other.id => SameCluster,
+        (Some(own), Some(other)) if own.is_same(&other) => SameCluster,
         (Some(_), Some(_)) => OtherCluster,
         // A version before 0.1.2 would derive different session IDs.
         (Some(_), None) if other.is_none() => Undecided,
@@ -232,6 +232,12 @@ pub(super) fn other_cluster(
     own: Option<ClusterId>,
     other: Option<ClusterId>,
 ) -> String {
+    if own.is_some() && own == other {
+        return format!(
+            "node {peer} is refused, because it and this node did not take part in the same change of engine; the node whose log \
+             differs from that of the voters needs an empty directory"
+        );
+    }
     let describe = |id: Option<ClusterId>| {
         id.map_or_else(
             || "data without a cluster ID".to_owned(),

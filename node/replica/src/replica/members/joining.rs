@@ -48,7 +48,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// compared.
     pub(crate) fn bootstrap_with(&mut self, state: Option<InitialState>) {
         if let Some(bootstrap) = &mut self.members.bootstrap {
-            bootstrap.state = state.unwrap_or(bootstrap.state);
+            let continued = bootstrap.continuation.map(|it| it.initial_state());
+            bootstrap.state = continued.or(state).unwrap_or(bootstrap.state);
         }
         self.continue_bootstrap();
     }

@@ -99,6 +99,7 @@ impl<O: Clone> Bootstrap<O> {
             }),
             None if !self.all_know_cluster_ids() => None,
             None if self.unready().next().is_some() => return None,
+            None if self.continuation.is_some() => self.continuation.map(|it| it.origin()),
             None => Some(Origin::of_bootstrap(
                 identity,
                 &members,
@@ -106,6 +107,8 @@ impl<O: Clone> Bootstrap<O> {
                 self.lineage,
             )),
         };
-        Some(BootstrapDecision { members, origin })
+        // A member without a hello has not confirmed the logs of a change of engine.
+        let is_confirmed = origin.is_some() || self.continuation.is_none();
+        is_confirmed.then_some(BootstrapDecision { members, origin })
     }
 }

@@ -1,0 +1,49 @@
+//! [`ClusterContinuation`]: the cluster that a log continues after a change of engine.
+//!
+//! It is the hard state of the new log until the member stores the *origin*, which is the cluster
+//! ID with the digest of the cluster's initial state. A voter does that when the bootstrap ends.
+
+use consensus_api::{ClusterId, Index, wire};
+
+use crate::origin::Origin;
+use crate::origin::initial_state::InitialState;
+
+/// The ID that a cluster keeps through a change of engine, and the history that it continues.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ClusterContinuation {
+    /// The ID of the cluster.
+    pub id: ClusterId,
+    /// The index of the last entry of the old engine.
+    pub last: Index,
+    /// The digest of the old logs from which the history was merged. The voters compare it.
+    pub fingerprint: [u8; 16],
+    /// The digest of the entries that this member's old log did not know to be committed.
+    pub tail_digest: [u8; 16],
+}
+
+wire!(ClusterContinuation {
+    id,
+    last,
+    fingerprint,
+    tail_digest
+});
+
+impl ClusterContinuation {
+    /// Returns the origin of the cluster on the new engine.
+    pub(crate) const fn origin(&self) -> Origin {
+        Origin {
+            id: self.id,
+            initial: Some(self.initial_state()),
+        }
+    }
+
+    /// Returns the value that the voters compare. Equal histories give equal states, whereas the
+    /// digest of a state on disk does not cover its database.
+    pub(crate) const fn initial_state(&self) -> InitialState {
+        InitialState {
+            index: self.last,
+            content: self.fingerprint,
+            stored: self.fingerprint,
+        }
+    }
+}
