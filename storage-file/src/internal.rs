@@ -2,6 +2,7 @@
 
 pub use crate::format::stop_file::{recover_command, shell_word};
 pub use crate::legacy::DirectoryOfHost;
+pub use crate::replacement::LogReplacement;
 #[cfg(feature = "tool")]
 pub use crate::tool::repair::locate as locate_own_log;
 #[cfg(any(test, feature = "test-disks"))]

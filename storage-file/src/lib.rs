@@ -157,6 +157,7 @@ mod log;
 mod owner;
 mod reader;
 mod recovery;
+mod replacement;
 mod scrub;
 mod shared;
 // Public only because its path is released. Import it from `internal`.

@@ -24,7 +24,7 @@ use crate::log::FileLog;
 use crate::reader::FileReader;
 use crate::snapshots::{FileSnapshots, SnapshotDirectory, directory_name};
 use crate::startup::{set_aside, validation};
-use crate::{recovery, snapshots};
+use crate::{recovery, replacement, snapshots};
 
 const READ_ONLY: StorageError = StorageError::Unsupported {
     what: "this log is open only for reading",
@@ -48,7 +48,9 @@ impl StoppedLog {
     /// Returns the directory of the log that belongs to `path`: `path` itself or, if only that
     /// holds a log, its subdirectory `log`. Returns `None` if neither holds a log.
     pub fn locate(path: &Path) -> Option<PathBuf> {
-        let is_log_file = |name: &str| name == identity::FILE || segment::seq_of(name).is_some();
+        let is_log_file = |name: &str| {
+            [identity::FILE, replacement::NEXT].contains(&name) || segment::seq_of(name).is_some()
+        };
         let holds_log = |path: &&PathBuf| {
             fs::read_dir(path)
                 .into_iter()

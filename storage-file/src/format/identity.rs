@@ -123,7 +123,7 @@ pub(crate) fn check(
 
 static ENGINE_REMEDY: LazyLock<String> = LazyLock::new(|| {
     format!(
-        "start with that engine, in a program that was built with it; to move the data to another engine, restore a backup with `{} restore --engine`",
+        "start with that engine, in a program that was built with it; to move the data to another engine, run `{} change-engine`",
         program_name()
     )
 });

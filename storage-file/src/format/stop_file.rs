@@ -11,7 +11,7 @@ use bytes::{Buf, BufMut};
 use consensus_api::internal::program_name;
 use consensus_api::{ChangePosition, GroupId, Index, StopRecord, StoreId};
 
-const FILE: &str = "STOPPED";
+pub(crate) const FILE: &str = "STOPPED";
 const MAGIC: [u8; 8] = *b"QRMSTOP\n";
 const VERSION: u32 = 1;
 /// The subdirectory for the log, in the data directory of a service that has further files.

@@ -18,8 +18,8 @@ use crate::format::segment::{self, Segment, UNFINISHED};
 use crate::reader;
 use crate::recovery::read_buffer::ReadBuffer;
 use crate::recovery::{self, RecoveredLog};
-use crate::snapshots;
 use crate::write::writer;
+use crate::{replacement, snapshots};
 
 /// A log that passed validation, or was newly created.
 pub(crate) struct Validated {
@@ -227,6 +227,9 @@ pub(crate) fn exists(directory: &dyn Folder) -> Result<bool, ReadError> {
     let names = directory
         .list()
         .map_err(StorageError::io("cannot list", directory.path()))?;
+    if names.iter().any(|name| name == replacement::NEXT) {
+        return Err(replacement::interrupted(directory.path()).into());
+    }
     if names.iter().any(|name| name == identity::FILE) {
         return Ok(true);
     }
