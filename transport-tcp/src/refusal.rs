@@ -39,7 +39,7 @@ pub(crate) enum Refusal {
         theirs: ClusterName,
     },
     #[error(
-        "node {peer} runs the engine {theirs:?}, node {me} runs {ours:?}; run one engine on all nodes"
+        "node {peer} runs the engine {theirs:?}, node {me} runs {ours:?}; run one engine on all nodes, and after a change of engine run the command change-engine on each member"
     )]
     Engine {
         me: NodeId,
