@@ -1,8 +1,9 @@
 //! Items that only quorate's own crates use. They may change in any release.
 
 pub use replica::internal::{
-    Activity, ArchiveReport, CauseWithRemedy, ForcibleRefusal, Incompatibility, UNIQUE_SESSION,
-    WritePipeline, approximate, byte_size, caught, outline_of_engine, sentence,
+    Activity, ArchiveReport, CauseWithRemedy, ClusterContinuation, ForcibleRefusal,
+    Incompatibility, UNIQUE_SESSION, WritePipeline, approximate, byte_size, caught,
+    outline_of_engine, sentence,
 };
 
 pub use crate::archive::entry_file::EntryFile;
@@ -27,6 +28,7 @@ pub use crate::replay::{
     Difference, FailedCommand, Rehearsal, RehearsalReport, Replay, ReplayError, ReplayStart, Step,
     wait_for_history,
 };
+pub use crate::start::conversion::{Conversion, unused_conversion};
 pub use crate::start::launch::CompiledEngine;
 pub use crate::start::restore_history::{NewLog, Restore};
 pub use crate::worker::block_on::{block_on, run_on_thread};

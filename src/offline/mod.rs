@@ -22,7 +22,7 @@
 //! | restore the state before a position or a time | [`restore_until`] |
 //! | restore it without the state machine | [`restore_until_deferred`] |
 //! | restore it into one group of a host | [`restore_group_until`] |
-//! | move a stopped cluster to another engine | [`change_engine`](crate::admin::change_engine) |
+//! | move a stopped cluster to another engine | [`change_member_engine`] |
 //!
 //! # Examples
 //!
@@ -40,6 +40,7 @@
 
 mod database;
 mod destination;
+mod engine_change;
 mod error;
 pub(crate) mod front_end;
 mod new_member;
@@ -60,6 +61,7 @@ use node::{BackupInfo, EngineKind, OpenBackup};
 pub use self::database::DatabaseCopy;
 use self::destination::Destination;
 pub use self::destination::check_empty;
+pub use self::engine_change::{EngineChange, change_member_engine};
 pub use self::error::OfflineError;
 pub use self::new_member::NewMember;
 pub use self::replay::{ReplayBuilder, replay};

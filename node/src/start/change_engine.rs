@@ -5,6 +5,7 @@
 
 use std::future::poll_fn;
 
+use bytes::Bytes;
 use consensus_api::{
     Batch, ClusterName, Engine, EngineName, Generation, Identity, Incarnation, Index, LogStorage,
     LogSummary, Membership, NodeId, Op, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotMark, StartError,
@@ -21,9 +22,12 @@ use crate::worker::fallback_runtime::FallbackRuntime;
 /// engine `Old`. Each log is paired with the ID of its node. The old log is only read. Returns the
 /// snapshot's last index.
 ///
-/// Entries after that snapshot are not migrated. `docs/engines.md` explains how to ensure that
-/// there are none. All members of the new cluster must start from the same snapshot. The members,
-/// the sessions, log time and the log indexes carry over.
+/// **Entries after that snapshot are lost.** So stop the clients, and then call `read_barrier` and
+/// `take_snapshot` on one node. All members of the new cluster must start from that snapshot. The
+/// members, the sessions, log time and the log indexes carry over.
+///
+/// This function is for a custom engine or storage. For data directories, use the command
+/// `quorate change-engine` or `quorate::offline::change_member_engine`, which lose no write.
 ///
 /// # Errors
 /// [`StartError`] if a log belongs to another node or cannot be read or written, if there is no
@@ -118,10 +122,20 @@ pub(crate) async fn begin_after_snapshot(
     new: &mut impl LogStorage,
     mark: SnapshotMark,
 ) -> Result<Index, StartError> {
+    begin_with(new, mark, None).await
+}
+
+/// Initializes a new log like [`begin_after_snapshot`], with an optional hard state.
+pub(crate) async fn begin_with(
+    new: &mut impl LogStorage,
+    mark: SnapshotMark,
+    hard_state: Option<Bytes>,
+) -> Result<Index, StartError> {
     let upto = mark.index;
     let generation = mark.generation;
     let batch: Batch = [Op::SnapshotMark(mark), Op::Compact { upto, generation }]
         .into_iter()
+        .chain(hard_state.map(Op::HardState))
         .collect();
     new.submit(WriteSeq(1), batch)?;
     while poll_fn(|cx| new.poll_durable(cx)).await? < WriteSeq(1) {}

@@ -19,6 +19,7 @@ use consensus_api::{
     ChangePosition, Entry, Generation, Index, LogTime, Membership, NodeId, SnapshotMark,
     SnapshotReader, SnapshotStorage, StartError, record,
 };
+use replica::internal::ClusterContinuation;
 use tokio::runtime::Handle;
 
 use crate::history::base::{BaseSnapshot, read_snapshot};
@@ -185,12 +186,13 @@ pub(super) fn is_deferred(snapshot: &dyn SnapshotReader, fallback: &FallbackRunt
 type Completed = (Box<dyn StartingMachine>, Box<dyn SnapshotReader>);
 
 /// Replays `deferred` into `machine`, and replaces it with a snapshot that has the members of
-/// `mark`. Blocks.
+/// `mark`. After a change of engine, the snapshot belongs to `continuation`. Blocks.
 pub(super) fn complete(
     machine: Box<dyn StartingMachine>,
     deferred: Box<dyn SnapshotReader>,
     snapshots: &dyn SnapshotStorage,
     mark: &SnapshotMark,
+    continuation: Option<ClusterContinuation>,
     node: NodeId,
     fallback: &FallbackRuntime,
 ) -> Result<Completed, StartError> {
@@ -203,7 +205,7 @@ pub(super) fn complete(
         let runtime = Handle::current();
         let work = move || {
             let _guard = runtime.enter();
-            replay(machine, deferred, snapshots, mark, node)
+            replay(machine, deferred, snapshots, mark, continuation, node)
         };
         thread::scope(|scope| {
             thread::Builder::new()
@@ -238,6 +240,7 @@ fn replay(
     deferred: Box<dyn SnapshotReader>,
     snapshots: &dyn SnapshotStorage,
     first: &SnapshotMark,
+    continuation: Option<ClusterContinuation>,
     node: NodeId,
 ) -> Result<(Box<dyn StartingMachine>, SnapshotMark), HistoryError> {
     let unreadable = |error: io::Error| HistoryError::Source(format!("its snapshot: {error}"));
@@ -271,6 +274,9 @@ fn replay(
         entries.retain(|entry| entry.index > applied);
         Ok(entries)
     }))?;
+    if let Some(continuation) = &continuation {
+        replay.continue_cluster(continuation);
+    }
     let saved = replay.save(snapshots, first)?;
     Ok((opened.close(), saved))
 }

@@ -8,7 +8,7 @@
 use consensus_api::{
     Engine, Failure, Index, Membership, NodeId, SnapshotMark, SnapshotStorage, StartError,
 };
-use replica::internal::AnyApplier;
+use replica::internal::{AnyApplier, ClusterContinuation};
 use replica::{ApplyWork, Replica};
 use tokio::sync::watch;
 
@@ -72,6 +72,7 @@ pub(super) struct RecoveredApplier {
 pub(super) fn recover_applier(
     machine: Box<dyn StartingMachine>,
     members: &Membership,
+    continuation: Option<ClusterContinuation>,
     snapshots: &dyn SnapshotStorage,
     node: NodeId,
     fallback: &FallbackRuntime,
@@ -83,8 +84,15 @@ pub(super) fn recover_applier(
                 membership: members.clone(),
                 ..newest.mark().clone()
             };
-            let (machine, saved) =
-                deferred_replay::complete(machine, newest, snapshots, &mark, node, fallback)?;
+            let (machine, saved) = deferred_replay::complete(
+                machine,
+                newest,
+                snapshots,
+                &mark,
+                continuation,
+                node,
+                fallback,
+            )?;
             (machine, Some(saved))
         }
         newest => (machine, newest),

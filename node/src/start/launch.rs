@@ -14,7 +14,7 @@ use consensus_api::{
     Clock, ClusterName, Engine, EngineName, Identity, Incarnation, LogStorage, LogSummary,
     Membership, NodeId, Recovered, SnapshotStorage, StartError, StoreId, Transport,
 };
-use replica::internal::log_field;
+use replica::internal::{ClusterContinuation, log_field};
 use replica::{NodeConfig, Replica, ReplicaSetup};
 use tokio::runtime::Handle;
 use tracing::Span;
@@ -143,11 +143,9 @@ pub(super) fn launch<E: Engine>(
         config.snapshot_every_bytes = 0;
     }
     let placement = ApplyPlacement::of(&*machine, config.apply_on, config.heartbeat);
-    let first_members = recovered
-        .outline
-        .snapshot
-        .as_ref()
-        .map_or(&initial_members, |mark| &mark.membership);
+    let logged_mark = recovered.outline.snapshot.as_ref();
+    let first_members = logged_mark.map_or(&initial_members, |mark| &mark.membership);
+    let continued = ClusterContinuation::in_log(&recovered.outline);
     let fallback = FallbackRuntime::at_start(&runtime);
     let damaged = DamagedSnapshot::find(&storage, &*snapshots, &recovered, node, &fallback)?;
     let RecoveredApplier {
@@ -156,7 +154,14 @@ pub(super) fn launch<E: Engine>(
         snapshot_bytes,
     } = match &damaged {
         Some(damaged) => damaged.open_applier(machine, first_members)?,
-        None => recover_applier(machine, first_members, &*snapshots, node, &fallback)?,
+        None => recover_applier(
+            machine,
+            first_members,
+            continued,
+            &*snapshots,
+            node,
+            &fallback,
+        )?,
     };
     applier.compare_every(config.compare_every_entries);
     if applier.persisted_index().is_some() {

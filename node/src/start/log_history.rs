@@ -14,7 +14,7 @@ use crate::start::replay::entry_gone;
 use crate::worker::block_on::block_on;
 
 /// Bytes per read from the log.
-const READ_BYTES: usize = 1 << 20;
+pub(super) const READ_BYTES: usize = 1 << 20;
 
 /// The newest snapshot of a log, and its entries up to the first gap.
 pub(super) struct LogHistory<R> {

@@ -8,7 +8,7 @@
 use std::time::{Duration, Instant};
 
 use consensus_api::{ChangePosition, Entry, Failure, Index, NodeId, SnapshotMark, SnapshotStorage};
-use replica::internal::AnyApplier;
+use replica::internal::{AnyApplier, ClusterContinuation};
 use tokio::sync::watch;
 
 use crate::history::{Base, HistoryError, last_before};
@@ -100,6 +100,11 @@ impl<'a> Replay<'a> {
             )),
             None => failure,
         }
+    }
+
+    /// Makes [`save`](Self::save) write the snapshot for the same cluster on another engine.
+    pub(super) fn continue_cluster(&mut self, continuation: &ClusterContinuation) {
+        self.applier.continue_cluster(continuation);
     }
 
     /// Writes the state as the first snapshot of the new cluster. Returns its mark: `planned`, with

@@ -11,11 +11,12 @@ use consensus_api::{
     SnapshotMark, StateMachine,
 };
 use replica::Applier;
+use replica::internal::ClusterContinuation;
 use tokio::sync::watch;
 
 use crate::history::{Base, History, HistoryError, Until, entries_until};
 use crate::start::builder::check_members;
-use crate::start::change_engine::{attach_empty, begin_after_snapshot, refuse};
+use crate::start::change_engine::{attach_empty, begin_after_snapshot, begin_with, refuse};
 use crate::start::deferred_replay::{self, Header};
 use crate::start::replay::{End, Replay};
 use crate::start::unsafe_recovery::{NewCluster, cluster_name};
@@ -28,6 +29,8 @@ pub struct NewLog {
     pub(super) node: NodeId,
     pub(super) engine: EngineName,
     pub(super) membership: Membership,
+    /// The cluster that the log continues, in a change of engine.
+    pub(super) continuation: Option<ClusterContinuation>,
 }
 
 impl NewLog {
@@ -45,6 +48,7 @@ impl NewLog {
             cluster: cluster_name(&cluster.name)?,
             node,
             engine,
+            continuation: None,
         })
     }
 
@@ -141,7 +145,8 @@ impl<H: History> Restore<H> {
         self.copy_to(&mut copy)?;
         // The log comes first: a node refuses a log without its snapshot, but would start from a
         // snapshot without a log.
-        block_on(begin_after_snapshot(&mut log, self.new.first_mark(last)))?;
+        let hard_state = self.new.continuation.map(|it| it.hard_state());
+        block_on(begin_with(&mut log, self.new.first_mark(last), hard_state))?;
         Ok(copy.finish()?)
     }
 

@@ -31,6 +31,7 @@ use crate::start::change_engine::{identity, refuse};
 use crate::start::deferred_replay;
 use crate::start::engine_kind::EngineKind;
 use crate::start::log_history::LogHistory;
+use crate::start::merged_history::MemberLog;
 use crate::start::reconcile::is_checkpoint;
 use crate::start::restore_history::{NewLog, Restore};
 use crate::worker::block_on::{block_on, run_on_thread};
@@ -63,6 +64,10 @@ pub struct UnsafeRecovery<E, L> {
     membership: Membership,
     /// The membership before the first entry that a replay applies.
     first_membership: Membership,
+    /// The summary of the log, without the hard state.
+    summary: LogSummary,
+    /// The mark of the newest snapshot.
+    snapshot: Option<SnapshotMark>,
     engine: PhantomData<fn() -> E>,
 }
 
@@ -191,6 +196,8 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
             generation,
             membership,
             first_membership,
+            summary: recovered.outline,
+            snapshot,
             engine,
         })
     }
@@ -252,6 +259,29 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
             first_membership: self.first_membership.clone(),
             needs_database: self.needs_database,
             snapshots: self.log.snapshots(),
+            reader: self.log.reader(),
+        }
+    }
+
+    /// Returns the log as an input of a merge.
+    pub(super) fn member_log(&self) -> MemberLog<L::Reader> {
+        let mut summary = self.summary.clone();
+        summary.hard_state = Some(self.hard_state.clone());
+        // Only the log has the store IDs as of a cluster's first snapshot.
+        let marks = [&self.snapshot, &self.summary.snapshot]
+            .into_iter()
+            .flatten();
+        let snapshot = marks.max_by_key(|mark| mark.index);
+        MemberLog {
+            node: self.node,
+            store: self.store,
+            summary,
+            snapshot: snapshot.cloned().unwrap_or_default(),
+            first: self.first,
+            committed: self.committed,
+            last: self.last,
+            generation: self.generation,
+            has_holes: self.kind.capabilities.holes,
             reader: self.log.reader(),
         }
     }
@@ -345,6 +375,7 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
             cluster: cluster_name(&new_cluster.name)?,
             node,
             engine: self.kind.name,
+            continuation: None,
         })
     }
 
