@@ -8,7 +8,7 @@ use clap_complete::Shell;
 
 use crate::change::Change;
 use crate::options::Options;
-use crate::{archive, bench, partitions, recover, restore, upgrade, wait};
+use crate::{archive, bench, change_engine, partitions, recover, restore, upgrade, wait};
 
 /// Shows and changes a cluster that runs on quorate, whatever its service.
 #[derive(Parser, Debug)]
@@ -75,6 +75,9 @@ pub(crate) enum Command {
     /// UNSAFE: bootstrap a new cluster from the data directory of a surviving member, after a
     /// majority of the disks is lost, or with the state before a command
     Recover(recover::Settings),
+    /// Change the engine of a stopped cluster, and keep its name, its members and all writes. Run
+    /// it on each member
+    ChangeEngine(change_engine::Settings),
     /// Measure latency against the rate of writes and linearizable reads. Leaves the service's
     /// state unchanged, but loads the cluster
     Bench(bench::Settings),

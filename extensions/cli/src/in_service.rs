@@ -103,6 +103,7 @@ fn command_line(name: &str, matches: &ArgMatches) -> Result<CommandLine, clap::E
         "archive" => Command::Archive(FromArgMatches::from_arg_matches(matches)?),
         "restore" => Command::Restore(FromArgMatches::from_arg_matches(matches)?),
         "recover" => Command::Recover(FromArgMatches::from_arg_matches(matches)?),
+        "change-engine" => Command::ChangeEngine(FromArgMatches::from_arg_matches(matches)?),
         "bench" => Command::Bench(FromArgMatches::from_arg_matches(matches)?),
         "log" => Command::Log(FromArgMatches::from_arg_matches(matches)?),
         "completions" => Command::Completions {
@@ -168,6 +169,7 @@ mod tests {
                 "backup" => "file --local",
                 "archive" | "recover" => "directory",
                 "restore" => "file --into new --new-cluster b",
+                "change-engine" => "directory copy --engine raft",
                 "log" => "verify directory",
                 "completions" => "bash",
                 _ => "",

@@ -17,6 +17,7 @@
 //! | `backup`, `target`, `paced` | write a backup |
 //! | `archive` | keep, list and check a continuous archive |
 //! | `restore`, `recover`, `new_member`, `until` | create a cluster from a backup, a survivor or a past state |
+//! | `change_engine` | change the engine of a stopped member |
 //! | `partitions` | the commands for a cluster with partitions |
 //! | `bench` | measure a cluster |
 //! | `console`, `text`, `failure`, `exit_code` | print results and errors |
@@ -25,6 +26,7 @@ mod archive;
 mod backup;
 mod bench;
 mod change;
+mod change_engine;
 mod cluster_state;
 mod command_line;
 mod compare;

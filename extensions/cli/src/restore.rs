@@ -34,7 +34,7 @@ pub(crate) struct Settings {
     pub(crate) until: Option<Until>,
 }
 
-fn engine(name: &str) -> Result<EngineKind, String> {
+pub(crate) fn engine(name: &str) -> Result<EngineKind, String> {
     offline::engine_named(name.trim()).ok_or_else(|| format!("the engines are {}", engine_names()))
 }
 

@@ -16,8 +16,8 @@ use crate::console::print;
 use crate::failure::Failure;
 use crate::options::Options;
 use crate::{
-    archive, backup, bench, change, compare, exit_code, groups, members, partitions, recover,
-    restore, status, upgrade, wait,
+    archive, backup, bench, change, change_engine, compare, exit_code, groups, members, partitions,
+    recover, restore, status, upgrade, wait,
 };
 
 /// Refresh interval of `watch`.
@@ -97,6 +97,7 @@ async fn execute(
         } => backup::check(file, options).await?,
         Command::Archive(settings) => return archive::run(settings, options).await,
         Command::Partitions(settings) => return partitions::run(settings, options).await,
+        Command::ChangeEngine(settings) => change_engine::run(settings, options).await?,
         Command::Recover(settings) => recover::run(settings, options).await?,
         Command::Restore(settings) if settings.file.is_dir() => {
             archive::restore(settings, options).await?;

@@ -4,6 +4,7 @@
 
 mod archive;
 mod bench;
+mod change_engine;
 mod changes;
 mod compare;
 mod files;
