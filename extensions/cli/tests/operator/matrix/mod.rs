@@ -3,6 +3,7 @@
 
 mod archive;
 mod cluster;
+mod engine_change;
 mod procedures;
 mod service;
 mod workload;
@@ -36,7 +37,7 @@ enum Cell {
 }
 
 const NO_RECOVERY: Cell = Refused("restore a backup");
-const OTHER_ENGINE: Cell = Refused("engine");
+const OTHER_ENGINE: Cell = Refused("restore a backup on the new engine");
 
 /// The columns are a node, a host's group and a partition, each in memory and on disk.
 #[rustfmt::skip]
@@ -50,7 +51,7 @@ const MATRIX: [(Procedure, [[Cell; 2]; 3]); 11] = [
     (Procedure::NewMember,        [[Works; 2], [Works; 2], [Works; 2]]),
     (Procedure::BackupAndRestore, [[Works; 2], [Works; 2], [Works; 2]]),
     (Procedure::Recovery,         [[Works; 2], [NO_RECOVERY; 2], [Works; 2]]),
-    (Procedure::EngineChange,     [[Works, Refused("restore a backup")], [OTHER_ENGINE; 2], [OTHER_ENGINE; 2]]),
+    (Procedure::EngineChange,     [[Works; 2], [OTHER_ENGINE; 2], [OTHER_ENGINE; 2]]),
     (Procedure::RollingUpgrade,   [[Works; 2], [Works; 2], [Works; 2]]),
 ];
 

@@ -4,18 +4,19 @@
 use std::fs;
 use std::io::Cursor;
 
-use quorate::admin::{EngineKind, change_engine};
+use quorate::admin::EngineKind;
 use quorate::backup::OpenBackup;
 use quorate::config::RecoveryMode;
 use quorate::engine::Engine;
 use quorate::offline::{self, DatabaseCopy, NewMember, Survivor};
-use quorate::{FileLog, MultiPaxos, NodeId, Paxos, Raft};
+use quorate::{MultiPaxos, NodeId, Raft};
 use quorate_partitions::Map;
 use tests::copy_directory;
 use tests::files::flip_in_segment;
 use tests::wait::eventually;
 
 use super::cluster::{Cluster, Place};
+use super::engine_change::change_engine;
 use super::service::{Operation, State};
 use super::workload::{Workload, execute, read};
 
@@ -116,7 +117,7 @@ impl Procedure {
                 cluster.stop(IDS).await;
                 recover_node(cluster).await?;
             }
-            Self::EngineChange => convert(cluster).await?,
+            Self::EngineChange => change_engine(cluster).await?,
             Self::RollingUpgrade => {
                 cluster.version = 1;
                 for id in IDS {
@@ -298,44 +299,4 @@ pub(super) fn other_engine(engine: EngineKind) -> EngineKind {
     } else {
         EngineKind::of::<Raft>()
     }
-}
-
-/// Changes the engine under the cluster's name.
-async fn convert<S: State>(cluster: &mut Cluster<S>) -> Result<(), Refusal> {
-    async fn copy<Old: Engine, New: Engine>(
-        old: FileLog,
-        id: u64,
-        new: FileLog,
-    ) -> Result<(), Refusal> {
-        change_engine::<Old, New>(super::NAME, (NodeId(1), old), (NodeId(id), new))
-            .await
-            .map(drop)
-            .map_err(refusal)
-    }
-    cluster.take_snapshot(1).await;
-    cluster.stop(IDS).await;
-    let mut new = Cluster::new(super::NAME, cluster.place, other_engine(cluster.engine), 1);
-    if cluster.place != Place::Node {
-        cluster.engine = new.engine;
-        return cluster
-            .try_start(1, RecoveryMode::Strict)
-            .await
-            .map_err(refusal);
-    }
-    for id in IDS {
-        let [old, log] =
-            [cluster.log_directory(1), new.log_directory(id)].map(|it| FileLog::open(it).unwrap());
-        match cluster.engine.name {
-            name if name == Raft::NAME => copy::<Raft, MultiPaxos>(old, id, log).await?,
-            name if name == MultiPaxos::NAME => copy::<MultiPaxos, Raft>(old, id, log).await?,
-            _ => copy::<Paxos, Raft>(old, id, log).await?,
-        }
-    }
-    for id in IDS {
-        new.try_start(id, RecoveryMode::Strict)
-            .await
-            .map_err(refusal)?;
-    }
-    *cluster = new;
-    Ok(())
 }
