@@ -3,5 +3,6 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
 mod cluster;
+mod engines;
 mod life_cycle;
 mod start;
