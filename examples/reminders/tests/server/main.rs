@@ -4,5 +4,6 @@
 
 mod cluster;
 mod default_engine;
+mod engines;
 mod life_cycle;
 mod start;
