@@ -6,10 +6,8 @@ use bytes::Bytes;
 use node::AdminRequest;
 use quorate::engine::{Engine, EntryKind};
 use quorate::machine::Index;
-use quorate::runtime::StoreId;
 use quorate::transport::Frame;
-use quorate::{Error, NodeConfig, NodeId, Paxos};
-use testkit::protocol::voters;
+use quorate::{Error, NodeId, Paxos};
 
 use crate::replica::trio::{HANDSHAKE, STEP, Trio};
 
@@ -83,25 +81,4 @@ fn change_on_member_that_loses_its_quorum_ends_as_unknown() {
     let outcome = trio.last_administered();
     let is_unknown = matches!(outcome, Some(Err(Error::OutcomeUnknown { .. })));
     assert!(is_unknown, "{outcome:?}");
-}
-
-/// The snapshot of a backup lists the initial members without their stores.
-#[test]
-fn snapshot_without_stores_is_replaced_before_it_is_sent() {
-    let mut trio = Trio::<Paxos>::with_config(0, NodeConfig::default().keep_bytes(0));
-    trio.decide(1, 1);
-    for command in 2..100 {
-        trio.write(command);
-        (1..=3).for_each(|id| trio.replica_mut(id).take_snapshot(1));
-        trio.advance(STEP);
-    }
-    trio.advance(SECOND);
-    for member in &mut trio.members {
-        member.store.snapshot.as_mut().unwrap().0.membership = voters(1..=3);
-    }
-    trio.start_fourth(false);
-    trio.execute(1, add(4));
-    assert_eq!(trio.applied(4), trio.applied(1));
-    let (mark, _) = trio.disk(4).snapshot.as_ref().unwrap();
-    assert_eq!(mark.membership.store(NodeId(1)), Some(StoreId(1)));
 }

@@ -14,6 +14,7 @@ mod leadership;
 #[cfg(feature = "raft")]
 mod overwritten;
 mod placement;
+mod restored;
 mod rolled_back;
 mod sessions;
 mod slow_snapshots;
@@ -114,6 +115,10 @@ tests::on_every_engine! { tests::mount:
         leader_with_full_disk_refuses_all_proposals needs Leader,
         leader_with_full_disk_transfers_leadership needs LeadershipTransfer,
         deferred_commit_index_is_piggybacked_or_flushed needs Leader,
+    }
+    restored {
+        new_disks_with_initial_ids_commit_nothing_after_restore,
+        later_snapshot_without_stores_is_replaced_before_it_is_sent,
     }
     rolled_back {
         follower_that_lost_acknowledged_entries_stops_and_is_not_counted,

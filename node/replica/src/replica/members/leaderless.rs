@@ -11,7 +11,7 @@
 //!
 //! A *store* is a node's disk, identified by a random ID.
 
-use consensus_api::{Engine, Event, Membership, Role};
+use consensus_api::{Engine, Event, Role};
 
 use crate::cluster_version::{ClusterVersion, unreported_version};
 use crate::message::admin_request::AdminOutcome;
@@ -89,19 +89,5 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             E::NAME,
             obstacles.join("; ")
         ))
-    }
-
-    /// Returns whether a snapshot with the membership `members` lacks the stores that the log
-    /// records, as the snapshot of a backup does. With such a snapshot, a new store would take
-    /// itself for the initial member of the same ID.
-    pub(crate) fn lacks_stores(&self, members: &Membership) -> bool {
-        let has_stores = |members: &Membership| {
-            let mut voters = members.voters().iter();
-            voters.any(|voter| members.store(*voter).is_some())
-        };
-        Self::CHANGES_LEADERLESS
-            && !members.voters().is_empty()
-            && !has_stores(members)
-            && has_stores(self.engine.membership())
     }
 }

@@ -248,6 +248,19 @@ impl<O> Members<O> {
     }
 }
 
+/// Returns whether the membership of a snapshot lacks the stores that `effective` records. Such a
+/// snapshot must be replaced before it is sent.
+///
+/// The snapshot of a restore precedes the bootstrap, so it lists the initial members without their
+/// stores. A new store with the node ID of an initial member would take itself for that voter.
+pub(crate) fn lacks_stores(snapshot: &Membership, effective: &Membership) -> bool {
+    has_stores(effective) && !has_stores(snapshot)
+}
+
+fn has_stores(members: &Membership) -> bool {
+    members.members().any(|node| members.store(node).is_some())
+}
+
 /// The end of the warning of a node whose damaged store was replaced.
 const QUARANTINED: &str =
     "this node asks to be readmitted with its new disk, and has no vote until it has caught up";

@@ -11,6 +11,7 @@ use crate::config::SnapshotSource;
 use crate::message::attachment::Attachment;
 use crate::message::peer_message::{NodeMessage, PeerMessage};
 use crate::replica::Replica;
+use crate::replica::members::stores::lacks_stores;
 use crate::replica::outputs::Chunk;
 
 impl<E: Engine, P, R> Replica<E, P, R> {
@@ -87,7 +88,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub fn chunk_read(&mut self, now: Time, to: NodeId, chunk: Result<Chunk, String>) {
         self.cx.now = now;
         match chunk {
-            Ok(chunk) if self.lacks_stores(&chunk.mark.membership) => {
+            Ok(chunk) if lacks_stores(&chunk.mark.membership, self.engine.membership()) => {
                 self.apply.repairs.want_for_peer();
                 self.end_transfer(to, None);
             }
