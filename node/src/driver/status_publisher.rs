@@ -44,8 +44,9 @@ struct StatusKey {
     snapshot: Index,
     /// Number of warnings so far.
     warnings: u64,
-    /// The counters of changes in the members' versions and in leader placement.
-    details: (u64, u64),
+    /// The counters of changes in the members' versions and in leader placement, and the
+    /// coordinator.
+    details: (u64, u64, Option<NodeId>),
     /// The counter of the transport's connection events.
     connections: u64,
 }
@@ -57,7 +58,11 @@ impl StatusKey {
             applied: replica.applied_index(),
             snapshot: replica.snapshot_index(),
             warnings: replica.noted(),
-            details: (replica.upgrade_changes(), replica.placement_changes()),
+            details: (
+                replica.upgrade_changes(),
+                replica.placement_changes(),
+                replica.coordinator(),
+            ),
             connections,
         }
     }
@@ -87,6 +92,7 @@ impl StatusPublisher {
             upgrade,
             placement: None,
             engine_priority: 0,
+            coordinator: None,
         });
         let channel = StatusChannel {
             status: watch::Sender::new(status),
@@ -223,6 +229,7 @@ impl StatusPublisher {
                 upgrade,
                 placement,
                 engine_priority,
+                coordinator: replica.coordinator(),
             });
         }
         self.channel.set(status_of(replica, transport.peers()));

@@ -59,6 +59,23 @@ impl<S: StateMachine, D> Node<S, D> {
         self.shared.status.read(|status| status.leader)
     }
 
+    /// Returns the member that should do the work that one member does for the group: the leader
+    /// or, with a leaderless engine, the first voter that this node hears. Two members may each be
+    /// the coordinator at the same time. Returns `None` without a leader or a quorum.
+    ///
+    /// Unlike [`Status::coordinator`], this also works in the groups of a host, which have no
+    /// connections of their own.
+    #[doc(hidden)]
+    pub fn coordinator(&self) -> Option<NodeId> {
+        let status = &self.shared.status;
+        let (leader, is_leaderless) = status.read(|it| (it.leader, it.is_leaderless()));
+        if is_leaderless && leader.is_some() {
+            status.coordinator()
+        } else {
+            leader
+        }
+    }
+
     /// Returns a receiver of status changes.
     pub fn watch(&self) -> watch::Receiver<Status> {
         self.shared.status.watch()

@@ -1,5 +1,6 @@
 //! [`SharedStatus`]: the handles' view of the status that a node publishes.
 
+use consensus_api::NodeId;
 use replica::{PlacementStatus, Status, Upgrade};
 use tokio::sync::watch;
 
@@ -8,6 +9,7 @@ pub(crate) struct StatusDetails {
     pub(crate) upgrade: Upgrade,
     pub(crate) placement: Option<PlacementStatus>,
     pub(crate) engine_priority: u8,
+    pub(crate) coordinator: Option<NodeId>,
 }
 
 /// Receivers of a node's [`Status`] and [`StatusDetails`]. New details are followed by a new
@@ -38,6 +40,10 @@ impl SharedStatus {
 
     pub(crate) fn engine_priority(&self) -> u8 {
         self.details.borrow().engine_priority
+    }
+
+    pub(crate) fn coordinator(&self) -> Option<NodeId> {
+        self.details.borrow().coordinator
     }
 
     pub(crate) fn read<T>(&self, read: impl FnOnce(&Status) -> T) -> T {

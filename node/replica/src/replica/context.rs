@@ -49,8 +49,8 @@ pub(crate) struct Context {
     pub(crate) led: Option<Generation>,
     /// Whether this member of a leaderless engine reaches no quorum.
     pub(crate) is_cut_off: bool,
-    /// Whether this member of a leaderless engine does the leader's upkeep of the membership.
-    pub(crate) is_coordinator: bool,
+    /// The voter of a leaderless engine that does the leader's upkeep, as this member sees it.
+    pub(crate) coordinator: Option<NodeId>,
     pub(crate) warnings: Warnings,
     /// The optional messages that each peer can decode.
     pub(crate) peer_support: PeerSupport,
@@ -91,7 +91,7 @@ impl Context {
             engine_status,
             led: None,
             is_cut_off: false,
-            is_coordinator: false,
+            coordinator: None,
             warnings: Warnings::default(),
             peer_support: PeerSupport::default(),
             frames: Vec::new(),
@@ -120,7 +120,7 @@ impl Context {
 
     /// Returns whether this node records addresses and readmits quarantined members.
     pub(crate) fn coordinates(&self) -> bool {
-        self.leads() || self.is_coordinator
+        self.leads() || self.coordinator == Some(self.identity.node)
     }
 
     /// Returns whether this node is the leader of `generation`.

@@ -11,7 +11,7 @@
 //!
 //! A *store* is a node's disk, identified by a random ID.
 
-use consensus_api::{Engine, Event, Membership, Role};
+use consensus_api::{Engine, Event, Membership, NodeId};
 
 use crate::cluster_version::{ClusterVersion, unreported_version};
 use crate::message::admin_request::AdminOutcome;
@@ -38,7 +38,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         !Self::CHANGES_LEADERLESS || agreed.covers(ClusterVersion::WITH_LEADERLESS_CHANGES)
     }
 
-    /// Updates whether this member reaches a quorum, and whether it is the coordinator.
+    /// Updates whether this member reaches a quorum, and which voter is the coordinator.
     pub(crate) fn review_contacts(&mut self) {
         if !Self::CHANGES_LEADERLESS {
             return;
@@ -46,14 +46,23 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let voters = self.engine.membership().voters().iter();
         let mut heard = voters.filter(|voter| self.engine.hears(**voter) == Some(true));
         let is_cut_off = !self.hears_quorum();
-        let is_coordinator = !is_cut_off
-            && self.cx.engine_status.role == Role::Peer
-            && heard.next() == Some(&self.cx.identity.node)
-            && self.may_change_members();
-        if (is_cut_off, is_coordinator) != (self.cx.is_cut_off, self.cx.is_coordinator) {
+        let is_member = self.cx.engine_status.leader.is_some();
+        let has_coordinator = is_member && !is_cut_off && self.may_change_members();
+        let coordinator = heard.next().copied().filter(|_| has_coordinator);
+        if (is_cut_off, coordinator) != (self.cx.is_cut_off, self.cx.coordinator) {
             self.cx.is_cut_off = is_cut_off;
-            self.cx.is_coordinator = is_coordinator;
+            self.cx.coordinator = coordinator;
             self.members.mark_unsteady();
+        }
+    }
+
+    /// Returns the coordinator, or the leader if the engine needs no coordinator.
+    #[doc(hidden)]
+    pub const fn coordinator(&self) -> Option<NodeId> {
+        if Self::CHANGES_LEADERLESS {
+            self.cx.coordinator
+        } else {
+            self.cx.engine_status.leader
         }
     }
 
