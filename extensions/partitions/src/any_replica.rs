@@ -89,7 +89,7 @@ impl Router {
         let replica = self
             .context
             .replica(group)
-            .filter(|replica| replica.known_leader().is_some());
+            .filter(|replica| replica.coordinator().is_some());
         replica.ok_or_else(|| {
             Error::unavailable(format!(
                 "host {} has no leader of group {group}",

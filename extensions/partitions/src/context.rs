@@ -243,12 +243,13 @@ impl HostContext {
         ignore_poison(self.replicas.write())
     }
 
-    /// Returns the leader of `group`, as known to the local replica.
+    /// Returns the leader of `group`, as known to the local replica. With a leaderless engine, the
+    /// first reachable voter counts as the leader. No result may depend on the leader being unique.
     pub(crate) fn leader_of(&self, group: GroupId) -> Option<NodeId> {
         if group == GroupId::ZERO {
-            self.map_replica().known_leader()
+            self.map_replica().coordinator()
         } else {
-            self.replica(group)?.known_leader()
+            self.replica(group)?.coordinator()
         }
     }
 
@@ -320,7 +321,7 @@ impl HostContext {
         let replica = self
             .replica(group)
             .ok_or_else(|| unavailable_error("replica"))?;
-        if request.needs_leader() && replica.known_leader().is_none() {
+        if request.needs_leader() && replica.coordinator().is_none() {
             return Err(unavailable_error("leader"));
         }
         self.statistics

@@ -7,7 +7,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, RwLock};
 
-use consensus_api::{EngineName, OptionError, StartError};
+use consensus_api::StartError;
 use node::Host;
 use tokio::runtime::Handle;
 
@@ -37,8 +37,6 @@ use crate::timer::unless;
 
 /// The host channel that carries the RPCs between routers.
 const CHANNEL: u32 = u32::MAX - 1;
-/// The unsupported engine: without a leader, every replica would drive a split.
-const LEADERLESS: EngineName = EngineName("paxos");
 
 /// The checked settings of a [`PartitionsBuilder`](crate::PartitionsBuilder), without its types.
 pub(crate) struct Launch {
@@ -94,10 +92,6 @@ impl Launch {
             generation: 0,
         };
         let map_replica = map_manager.start_newest()?;
-        if map_replica.status().engine == LEADERLESS {
-            let problem = "has no leader, which splits and moves need; choose Raft or Multi-Paxos";
-            return Err(OptionError::new("engine", problem).into());
-        }
         let context = Arc::new(HostContext {
             id,
             partition_type,

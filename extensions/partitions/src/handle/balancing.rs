@@ -67,9 +67,9 @@ impl<S: Partition> Partitions<S> {
     /// an imbalance that this call causes.
     ///
     /// # Errors
-    /// [`Error::Refused`] with the reason why the leader stays. [`Error::Unavailable`] if the host
-    /// does not respond, or the group has no leader. After [`Error::OutcomeUnknown`] the call can
-    /// be repeated.
+    /// [`Error::Refused`] with the reason why the leader stays, such as a leaderless engine.
+    /// [`Error::Unavailable`] if the host does not respond, or the group has no leader. After
+    /// [`Error::OutcomeUnknown`] the call can be repeated.
     pub async fn transfer_leader(
         &self,
         group: impl Into<GroupId>,

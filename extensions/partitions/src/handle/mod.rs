@@ -128,7 +128,8 @@ impl<S: Partition> Partitions<S> {
     }
 
     /// Returns the spans of the partitions that this host leads, by its local view. Use it for work
-    /// that one host does for each partition.
+    /// that one host does for each partition. Two hosts may list a span at the same time. With a
+    /// leaderless engine, the first reachable voter of a partition counts as its leader.
     pub fn led(&self) -> Vec<Span> {
         let map = self.map();
         let led = map

@@ -209,7 +209,7 @@ impl<S: Partition> Partitions<S> {
 
 /// Checks that `replica` is a voter and has applied all committed entries.
 async fn check_vote<M: StateMachine>(replica: &Node<M>) -> Result<(), String> {
-    if replica.known_leader().is_none() {
+    if replica.coordinator().is_none() {
         return Err("it has no leader".to_owned());
     }
     let members = replica.members().await.map_err(|error| error.to_string())?;

@@ -85,7 +85,9 @@ struct Driver {
 impl Driver {
     async fn run_round(&mut self, router: &Router) {
         let context = &*router.context;
-        let config = &router.context.config.planner;
+        let mut config = context.config.planner.clone();
+        // Without leadership, there is nothing to transfer.
+        config.balance_leaders &= !context.map_replica().status().is_leaderless();
         let Ok((map, report)) = collect(router, config.needs_sizes()).await else {
             return;
         };
@@ -98,7 +100,7 @@ impl Driver {
         });
         let Decisions {
             mut actions, waits, ..
-        } = decide(&map, &report, &self.history, config);
+        } = decide(&map, &report, &self.history, &config);
         self.status.waits = waits.iter().map(ToString::to_string).collect();
         // A deposed leader, or a leader with a stale map, must not act. An idle round omits the
         // read, which would wake the map's group.

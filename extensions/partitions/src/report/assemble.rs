@@ -4,6 +4,7 @@
 //! reason why a partition with a leader refuses requests. A *sample* is a replica's description of
 //! itself, and a *page* holds a host's samples.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use consensus_api::{GroupId, NodeId};
@@ -244,11 +245,12 @@ fn lag_of(host: NodeId, own: &ReplicaSample, samples: &[&ReplicaSample]) -> u64 
 }
 
 /// Returns the leader of the highest generation that any replica knows, unless that leader itself
-/// reports another role.
+/// reports another role. The replicas of a leaderless engine have no generations, and name the first
+/// voter that they reach.
 fn leader_among(samples: &[&ReplicaSample], replicas: &[ReplicaReport]) -> Option<NodeId> {
-    let (_, leader) = samples
+    let (_, Reverse(leader)) = samples
         .iter()
-        .filter_map(|sample| Some((sample.generation, sample.leader?)))
+        .filter_map(|sample| Some((sample.generation, Reverse(sample.leader?))))
         .max()?;
     let role = replicas.iter().find(|replica| replica.host == leader)?.role;
     matches!(role, ReplicaRole::Leader | ReplicaRole::Unknown).then_some(leader)

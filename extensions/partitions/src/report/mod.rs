@@ -182,7 +182,7 @@ pub struct ReplicaReport {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum ReplicaRole {
-    /// The replica leads its group.
+    /// The replica leads its group. With a leaderless engine, it is the first reachable voter.
     Leader,
     /// The replica is a voter that follows a leader, or waits for an election.
     Follower,

@@ -12,6 +12,7 @@ use consensus_api::internal::ignore_poison;
 use consensus_api::{Generation, GroupId, Index, NodeId, Role};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use node::internal::AnyNode;
 use node::{ReadLevel, Status};
 use serde::{Deserialize, Serialize};
 
@@ -82,11 +83,16 @@ pub(super) struct ReplicaSample {
 }
 
 impl ReplicaSample {
-    fn of(group: GroupId, status: Status, requests: Requests) -> Self {
+    fn of(group: GroupId, replica: &AnyNode, requests: Requests) -> Self {
+        let status = replica.status();
+        let leader = if status.is_leaderless() {
+            replica.coordinator()
+        } else {
+            status.leader
+        };
         let Status {
             node,
             generation,
-            leader,
             commit,
             applied,
             membership,
@@ -104,6 +110,7 @@ impl ReplicaSample {
         let role = match status.role {
             _ if problem.is_some() => ReplicaRole::Down,
             Role::Leader => ReplicaRole::Leader,
+            Role::Peer if leader == Some(node) => ReplicaRole::Leader,
             _ if !membership.is_voter(node) => ReplicaRole::Learner,
             Role::Candidate => ReplicaRole::Candidate,
             _ => ReplicaRole::Follower,
@@ -156,16 +163,16 @@ impl Procedure for Sample {
         let next = replicas.get(PAGE_REPLICAS_MAX).map(|(group, _)| *group);
         replicas.truncate(PAGE_REPLICAS_MAX);
         let (period, requests) = context.statistics.recent_requests(context.clock.now());
-        let sample = |group, status| {
+        let sample = |group, replica: &AnyNode| {
             ReplicaSample::of(
                 group,
-                status,
+                replica,
                 requests.get(&group).copied().unwrap_or_default(),
             )
         };
         let mut samples: Vec<_> = replicas
             .iter()
-            .map(|(group, replica)| sample(*group, replica.status()))
+            .map(|(group, replica)| sample(*group, replica))
             .collect();
         read_states(context, &replicas, &mut samples, self.with_sizes).await;
         let mut page = Page {
@@ -176,7 +183,7 @@ impl Procedure for Sample {
         };
         if self.first == GroupId::ZERO {
             page.replicas
-                .insert(0, sample(GroupId::ZERO, context.map_replica().status()));
+                .insert(0, sample(GroupId::ZERO, &context.map_replica().erased()));
             page.zone = context.statistics.zones().get(&context.id).cloned();
             page.leader_rank = context
                 .statistics
