@@ -9,7 +9,7 @@ use consensus_api::GroupId;
 use super::actors::{Actor, all_keys};
 use super::properties::{History, RESTORED_WHOLE, WriteOutcome};
 use super::table::{Lookup, Rows};
-use super::world::TestEngine::{MultiPaxos, Raft};
+use super::world::TestEngine::{MultiPaxos, Paxos, Raft};
 use super::world::{ClusterSpec, SECOND, TestEngine, Violations, World};
 use super::{assert_no_violation, seeds};
 use crate::backup::{Error, Summary};
@@ -145,6 +145,12 @@ fn backup_under_random_faults_has_acknowledged_writes() {
 fn backup_under_random_faults_with_many_seeds_has_acknowledged_writes() {
     seeds(1..6).for_each(|seed| check_backups_under_faults(Raft, seed));
     seeds(0..3).for_each(|seed| check_backups_under_faults(MultiPaxos, seed));
+}
+
+#[test]
+#[ignore = "takes long"]
+fn backup_under_random_faults_on_paxos_has_acknowledged_writes() {
+    seeds(0..3).for_each(|seed| check_backups_under_faults(Paxos, seed));
 }
 
 #[test]

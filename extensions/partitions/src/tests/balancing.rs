@@ -10,18 +10,14 @@ use node::NodeConfig;
 use testkit::hosts::ReplicaFault;
 
 use super::properties::{BALANCED, MOVES_LIMITED};
-use super::scripted::on_both_engines;
+use super::scripted::{on_each_engine, on_engines_with_leader};
 use super::table::VALUE_BYTES;
-use super::world::TestEngine::{MultiPaxos, Raft};
+use super::world::TestEngine::{MultiPaxos, Paxos, Raft};
 use super::world::{ClusterSpec, SECOND, TestEngine, Violations, World};
 use super::{assert_no_violation, seeds};
 use crate::{Error, GroupHealth, Map, PlannerConfig, PlannerReport, Report};
 
-on_both_engines! {
-    leaders_after_rolling_restart_are_balanced => rolling_restart,
-    leaders_with_balancing_disabled_stay => balancing_disabled,
-    leaders_stay_in_preferred_zone_and_are_balanced_there => preferred_zone,
-    transfer_leader_from_any_host_moves_leader_or_says_why_not => manual_transfer,
+on_each_engine! {
     new_host_gets_replicas_and_leaders_within_rate_limit => new_host,
     growing_range_splits_at_size_limit => growing_range,
     replicas_and_map_voters_spread_over_zones => zones,
@@ -29,6 +25,13 @@ on_both_engines! {
     plan_balances_by_size => plan_by_size,
     dead_host_is_replaced_across_failover_of_planner => dead_host,
     two_dead_hosts_are_not_replaced => two_dead_hosts,
+}
+
+on_engines_with_leader! {
+    leaders_after_rolling_restart_are_balanced => rolling_restart,
+    leaders_with_balancing_disabled_stay => balancing_disabled,
+    leaders_stay_in_preferred_zone_and_are_balanced_there => preferred_zone,
+    transfer_leader_from_any_host_moves_leader_or_says_why_not => manual_transfer,
 }
 
 fn slots(hosts: u64, count: u32, planner: fn(PlannerConfig) -> PlannerConfig) -> ClusterSpec {
@@ -224,7 +227,7 @@ pub(super) fn new_host(engine: TestEngine) -> Violations {
     let report = world.until_planner_stops(4);
     let leaders = leader_counts(&report);
     world.finish_balanced(
-        report.hosts.iter().all(|host| host.replicas == 6) && leaders[3] > 0,
+        report.hosts.iter().all(|host| host.replicas == 6) && (leaders[3] > 0 || engine == Paxos),
         &report,
     )
 }
@@ -367,12 +370,14 @@ fn dead_host(engine: TestEngine) -> Violations {
     assert!(world.sim.run_until(30 * SECOND, |sim| has_vote(
         &sim.app(4).unwrap().partitions.map()
     )));
-    world.run_ok_on(4, async |actor| {
-        actor.partitions.transfer_leader(GroupId::ZERO, 4).await
+    // Without transfers, the successor itself completes the replacement.
+    let last = if engine == Paxos { 2 } else { 4 };
+    world.run_ok_on(4, async move |actor| {
+        actor.partitions.transfer_leader(GroupId::ZERO, last).await
     });
     let report = world.until_planner_stops(4);
     assert!(
-        planner_of(&report).host == NodeId(4) && planner_of(&report).moves > 0,
+        planner_of(&report).host == NodeId(last) && planner_of(&report).moves > 0,
         "{report}"
     );
     world.run_ok_on(4, async move |actor| {
@@ -447,7 +452,8 @@ fn run_random_faults(engine: TestEngine, seed: u64) -> [bool; 4] {
 
 /// Runs `seeds`, and further seeds until each kind of action has occurred.
 fn check_random_faults(engine: TestEngine, seeds: Range<u64>) {
-    let mut occurred = [false; 4];
+    // Leaderless Paxos has no transfers to wait for.
+    let mut occurred = [engine == Paxos, false, false, false];
     for seed in seeds.start..seeds.end + 6 {
         let actions = run_random_faults(engine, seed);
         println!(
@@ -476,4 +482,10 @@ fn random_faults_with_planner_on_multi_paxos_keep_properties() {
 fn many_seeds_with_planner_keep_properties() {
     check_random_faults(Raft, seeds(0..6));
     check_random_faults(MultiPaxos, seeds(0..6));
+}
+
+#[test]
+#[ignore = "takes long"]
+fn many_seeds_with_planner_on_paxos_keep_properties() {
+    check_random_faults(Paxos, seeds(0..6));
 }

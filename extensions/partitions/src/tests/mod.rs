@@ -12,6 +12,7 @@ mod disasters;
 #[path = "../../../../tests/groups/files.rs"]
 mod files;
 mod hosts;
+mod leaderless;
 mod nemesis;
 mod old_disks;
 mod overload;
@@ -34,7 +35,7 @@ mod world;
 use std::ops::Range;
 
 use self::nemesis::{FaultKinds, assert_all_occur};
-use self::world::TestEngine::{MultiPaxos, Raft};
+use self::world::TestEngine::{MultiPaxos, Paxos, Raft};
 use self::world::{ClusterSpec, SECOND, TestEngine, Violations, World};
 use crate::{Map, Partition, Partitions};
 
@@ -114,7 +115,13 @@ fn random_faults_on_multi_paxos_keep_properties() {
 fn many_seeds_keep_properties() {
     check_random_faults(Raft, seeds(0..6));
     check_random_faults(MultiPaxos, seeds(0..6));
-    scripted::power_fails_amid_splits(seeds(0..48));
+    scripted::power_fails_amid_splits(&[Raft, MultiPaxos, Paxos], seeds(0..48));
+}
+
+#[test]
+#[ignore = "takes long"]
+fn many_seeds_on_paxos_keep_properties() {
+    check_random_faults(Paxos, seeds(0..6));
 }
 
 #[test]

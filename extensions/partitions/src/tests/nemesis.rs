@@ -33,7 +33,8 @@ const EXTRA_SEEDS_MAX: u64 = 12;
 /// A kind of fault. It counts as having occurred only if it had the effect described here.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum FaultKind {
-    /// A fault of a healthy machine. Network faults count only while groups are quiescent.
+    /// A fault of a healthy machine. Network faults count only while groups are quiescent, if the
+    /// engine lets groups quiesce.
     Machine(Fault),
     /// A process is paused for longer than an election timeout.
     LongPause,
@@ -115,6 +116,8 @@ struct State {
     losses_due: BTreeMap<NodeId, GroupId>,
     has_lost_a_log: bool,
     are_clients_paused: bool,
+    /// Whether the engine has no leader. Its groups never quiesce.
+    is_leaderless: bool,
 }
 
 impl FaultState {
@@ -142,6 +145,7 @@ impl FaultState {
             .host_builder("table", storage, transport)
             .engine::<E>();
         let host = builder.config(config).group_config(group_config).start()?;
+        self.state().is_leaderless = !E::CAPABILITIES.leader;
         let due = self.state().losses_due.remove(&host.id());
         if let Some(group) = due.filter(|group| host.groups().contains(group)) {
             host.remove(group).await?;
@@ -471,12 +475,14 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
                 .filter_map(|host| nemesis.sim.app(host))
                 .any(|app| app.quiescent_groups() > 0)
         };
+        let is_leaderless = self.fault_state.state().is_leaderless;
         self.fault_state.state().are_clients_paused = true;
-        let is_quiescent =
-            is_quiescent(self) || self.run_until(LONG, |nemesis| is_quiescent(nemesis));
+        let counts = is_leaderless
+            || is_quiescent(self)
+            || self.run_until(LONG, |nemesis| is_quiescent(nemesis));
         self.fault_state.state().are_clients_paused = false;
         self.occurred
-            .extend(is_quiescent.then_some(FaultKind::Machine(Fault::Storm)));
+            .extend(counts.then_some(FaultKind::Machine(Fault::Storm)));
         self.sim.inject(Fault::Storm);
     }
 

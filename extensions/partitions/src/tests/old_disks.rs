@@ -8,12 +8,12 @@ use testkit::Random;
 
 use super::actors::{Actor, all_keys};
 use super::properties::{FENCED, History};
-use super::scripted::on_both_engines;
+use super::scripted::on_each_engine;
 use super::world::TestEngine::{MultiPaxos, Raft};
 use super::world::{ClusterSpec, SECOND, TestEngine, Violations, World};
 use super::{assert_no_violation, seeds};
 
-on_both_engines! {
+on_each_engine! {
     old_disk_with_higher_epoch_deletes_nothing => moved_cluster,
     old_disk_with_recovered_map_replaces_nothing => recovered_cluster,
 }

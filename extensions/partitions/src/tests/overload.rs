@@ -22,7 +22,7 @@ const LONG: Duration = Duration::from_secs(300);
 
 #[test]
 fn split_under_backlog_of_clients_completes() {
-    for engine in [TestEngine::Raft, TestEngine::MultiPaxos] {
+    for engine in [TestEngine::Raft, TestEngine::MultiPaxos, TestEngine::Paxos] {
         let spec = ClusterSpec {
             group_config: |_, config| config.request_bytes_max(4 << 10).command_bytes_max(4 << 10),
             ..ClusterSpec::quiet(3)

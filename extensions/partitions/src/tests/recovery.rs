@@ -11,9 +11,9 @@ use testkit::hosts::{ReplicaFault, Simulation};
 use super::actors::Actor;
 use super::disasters::random_disaster;
 use super::properties::FENCED;
-use super::scripted::on_both_engines;
+use super::scripted::on_each_engine;
 use super::table::{Lookup, Table};
-use super::world::TestEngine::{MultiPaxos, Raft};
+use super::world::TestEngine::{MultiPaxos, Paxos, Raft};
 use super::world::{ClusterSpec, SECOND, TestEngine, Violations, World};
 use super::{assert_no_violation, seeds};
 use crate::map::change::Change;
@@ -22,7 +22,7 @@ use crate::map::placement::Stage;
 use crate::map::recovery::{Piece, RecoveryStep};
 use crate::{Error, Map, RecoveryPlan};
 
-on_both_engines! {
+on_each_engine! {
     partition_with_one_survivor_is_rebuilt_and_hosts_are_removed => lost_partition,
     partition_without_survivor_restarts_empty => no_survivor,
     map_and_partitions_are_rebuilt_on_last_of_three_hosts => last_host,
@@ -417,6 +417,12 @@ fn random_disasters_keep_properties() {
 fn many_random_disasters_keep_properties_and_reach_all_outcomes() {
     assert_eq!(check_random_disasters(Raft, seeds(0..12)), 5);
     assert_eq!(check_random_disasters(MultiPaxos, seeds(0..12)), 5);
+}
+
+#[test]
+#[ignore = "takes long"]
+fn many_random_disasters_on_paxos_keep_properties() {
+    assert_eq!(check_random_disasters(Paxos, seeds(0..12)), 5);
 }
 
 /// Logs hold these bytes.

@@ -4,14 +4,14 @@ use consensus_api::NodeId;
 
 use super::actors::Actor;
 use super::assert_no_violation;
-use super::scripted::on_both_engines;
+use super::scripted::on_each_engine;
 use super::world::TestEngine::{MultiPaxos, Raft};
 use super::world::{ClusterSpec, SECOND, TestEngine, Violations, World};
 use crate::Error;
 use crate::map::change::Change;
 use crate::map::placement::Stage;
 
-on_both_engines! {
+on_each_engine! {
     split_while_a_host_is_starting_waits_for_it => starting_host,
     split_while_a_host_is_down_is_refused => host_down,
     split_with_failed_member_waits_and_survives_lost_log => failed_initial_member,

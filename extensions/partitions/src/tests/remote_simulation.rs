@@ -17,7 +17,7 @@ use testkit::linearizability::Call;
 use super::actors::{Actor, all_keys};
 use super::properties::{CONVERGES, ONCE, Write, WriteOutcome};
 use super::table::{Append, Lookup, Rows, Table};
-use super::world::TestEngine::{MultiPaxos, Raft};
+use super::world::TestEngine::{MultiPaxos, Paxos, Raft};
 use super::world::{ClusterSpec, SECOND, TestEngine, Violations, World};
 use super::{assert_no_violation, seeds};
 use crate::remote::connection::{Connection, Connector};
@@ -326,6 +326,12 @@ fn remote_clients_under_random_faults_keep_properties() {
 fn remote_clients_with_many_seeds_keep_properties() {
     check_random_faults(Raft, seeds(1..6));
     check_random_faults(MultiPaxos, seeds(0..6));
+}
+
+#[test]
+#[ignore = "takes long"]
+fn remote_clients_on_paxos_keep_properties() {
+    check_random_faults(Paxos, seeds(0..6));
 }
 
 /// Every third connection breaks, while a range splits. The hosts are healthy, so every

@@ -6,15 +6,18 @@ use testkit::hosts::{ReplicaFault, Simulation};
 use super::actors::Actor;
 use super::assert_no_violation;
 use super::properties::REPORTS_FAULTS;
-use super::scripted::on_both_engines;
+use super::scripted::{on_each_engine, on_engines_with_leader};
 use super::table::{Append, STUCK, VALUE_BYTES};
 use super::world::TestEngine::{MultiPaxos, Raft};
 use super::world::{ClusterSpec, SECOND, TestEngine, Violations, World};
 use crate::{GroupHealth, HostState, Map, PlannerConfig, ReplicaRole, Report};
 
-on_both_engines! {
+on_each_engine! {
     report_shows_size_load_lag_and_work => busy_partition,
     report_without_map_quorum_shows_dead_hosts => dead_hosts,
+}
+
+on_engines_with_leader! {
     idle_cluster_stays_quiescent_under_reports_and_planner => idle,
 }
 

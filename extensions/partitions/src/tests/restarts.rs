@@ -4,13 +4,13 @@ use consensus_api::{GroupId, NodeId};
 
 use super::actors::Actor;
 use super::assert_no_violation;
-use super::scripted::on_both_engines;
+use super::scripted::on_each_engine;
 use super::world::TestEngine::{MultiPaxos, Raft};
 use super::world::{ClusterSpec, SECOND, TestEngine, Violations, World};
 use crate::Error;
 use crate::map::placement::Stage;
 
-on_both_engines! {
+on_each_engine! {
     restarted_hosts_without_map_quorum_serve => restart_without_map_quorum,
     restarted_host_with_stale_map_keeps_its_logs => restart_with_stale_map,
     rolling_restart_after_splits_keeps_all_keys_available => rolling_restart,

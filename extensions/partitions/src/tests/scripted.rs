@@ -26,7 +26,7 @@ fn keys(names: &[&str]) -> Vec<Key> {
 }
 
 /// Defines tests that run a script on Raft and on Multi-Paxos.
-macro_rules! on_both_engines {
+macro_rules! on_engines_with_leader {
     ($($test:ident => $script:ident,)*) => {$(
         #[test]
         fn $test() {
@@ -36,7 +36,27 @@ macro_rules! on_both_engines {
     )*};
 }
 
-pub(super) use on_both_engines;
+/// Defines the tests of `on_engines_with_leader`, and ignored tests on leaderless Paxos.
+macro_rules! on_each_engine {
+    ($($test:ident => $script:ident,)*) => {
+        $crate::tests::scripted::on_engines_with_leader! { $($test => $script,)* }
+
+        mod on_paxos {
+            use $crate::tests::assert_no_violation;
+            use $crate::tests::world::TestEngine::Paxos;
+
+            $(
+                #[test]
+                #[ignore = "takes long"]
+                fn $test() {
+                    assert_no_violation("Paxos", super::$script(Paxos));
+                }
+            )*
+        }
+    };
+}
+
+pub(super) use {on_each_engine, on_engines_with_leader};
 
 #[test]
 fn split_of_partition_that_is_opening_waits_for_it() {
@@ -60,13 +80,12 @@ fn split_of_partition_that_is_opening_waits_for_it() {
     }
 }
 
-on_both_engines! {
+on_each_engine! {
     router_with_stale_map_returns_correct_results => old_map,
     member_down_during_split_gets_both_halves_later => lagging_member,
     group_with_idle_initial_member_is_bootstrapped_again => idle_initial_member,
     sealed_half_in_snapshot_survives_power_loss => power_loss_with_sealed_half,
     new_group_votes_survive_power_loss => power_loss_after_first_votes,
-    split_after_leader_change_completes => deposed_amid_a_split,
     duplicate_frame_across_restart_executes_once => duplicates,
     command_with_lost_response_has_unknown_outcome => lost_response,
     move_away_and_back_under_load_completes => away_and_back,
@@ -76,6 +95,10 @@ on_both_engines! {
     split_under_load_completes => split_under_load,
     move_to_dead_host_can_be_reverted => reverted_move,
     dead_host_can_be_drained_and_removed => dead_host,
+}
+
+on_engines_with_leader! {
+    split_after_leader_change_completes => deposed_amid_a_split,
 }
 
 /// Resets the routers of a host with replicas and a host without to the maps from before a split
@@ -598,11 +621,11 @@ pub(super) fn power_loss_after_first_votes(engine: TestEngine) -> Violations {
     world.finish()
 }
 
-pub(super) fn power_fails_amid_splits(seeds: Range<u64>) {
+pub(super) fn power_fails_amid_splits(engines: &[TestEngine], seeds: Range<u64>) {
     let mut interrupted = 0;
     let mut voters = 0;
     for seed in seeds.clone() {
-        for engine in [Raft, MultiPaxos] {
+        for &engine in engines {
             let (mut world, new_group, was_in_progress) = power_fails_amid_a_split(engine, seed);
             assert_no_violation(format_args!("seed {seed}"), world.finish());
             assert_eq!(world.map(1).partitions().len(), 2, "seed {seed}");
@@ -618,19 +641,20 @@ pub(super) fn power_fails_amid_splits(seeds: Range<u64>) {
     println!(
         "{interrupted} splits were interrupted, {voters} replicas of new groups were checked for their votes"
     );
+    let runs = seeds.count() * engines.len();
     assert!(
-        interrupted >= seeds.clone().count(),
+        2 * interrupted >= runs,
         "the power has mostly failed too late"
     );
     assert!(
-        voters >= seeds.count(),
+        2 * voters >= runs,
         "the power has mostly failed before the first vote"
     );
 }
 
 #[test]
 fn split_power_loss_at_any_point_loses_nothing() {
-    power_fails_amid_splits(super::seeds(0..3));
+    power_fails_amid_splits(&[Raft, MultiPaxos], super::seeds(0..3));
 }
 
 #[test]

@@ -4,14 +4,17 @@ use consensus_api::NodeId;
 use testkit::hosts::ReplicaFault;
 
 use super::assert_no_violation;
-use super::scripted::on_both_engines;
+use super::scripted::{on_each_engine, on_engines_with_leader};
 use super::world::TestEngine::{MultiPaxos, Raft};
 use super::world::{ClusterSpec, SECOND, TestEngine, Violations, World};
 use crate::planner::procedures::balance_leader;
 use crate::{Error, Key, Map};
 
-on_both_engines! {
+on_each_engine! {
     router_after_timeout_avoids_its_own_replica => routing,
+}
+
+on_engines_with_leader! {
     balancing_moves_no_leader_to_impaired_replica => balancing,
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use consensus_api::{Engine, GroupId, NodeId};
 use node::{Host, NodeConfig};
 use quorate::config::MultiPaxosConfig;
-use quorate::{MultiPaxos, Raft};
+use quorate::{MultiPaxos, Paxos, Raft};
 use storage_file::SharedFileLog;
 use testkit::hosts::{Boot, BootError, Scenario, Setup, Simulation};
 
@@ -36,6 +36,7 @@ pub(crate) type Violations = BTreeMap<Property, String>;
 pub(crate) enum TestEngine {
     Raft,
     MultiPaxos,
+    Paxos,
 }
 
 /// The shape and background load of a simulated cluster.
@@ -288,6 +289,10 @@ impl World {
                         let open = |host: &Host<(), MultiPaxos>| {
                             spec.partitions(host).engine_options(options)
                         };
+                        Actor::start(boot, history, fault_state, groups, open).await?
+                    }
+                    TestEngine::Paxos => {
+                        let open = |host: &Host<(), Paxos>| spec.partitions(host);
                         Actor::start(boot, history, fault_state, groups, open).await?
                     }
                 };

@@ -118,10 +118,10 @@ pub(super) fn backup_slower_than_history_retention_is_consistent() {
 #[ignore = "computes for long"]
 fn backups_under_random_faults_keep_properties() {
     let run = |seed: u64| {
-        let backend = if seed % 3 == 1 {
-            Backend::MultiPaxos
-        } else {
-            Backend::Raft
+        let backend = match seed % 3 {
+            0 => Backend::Raft,
+            1 => Backend::MultiPaxos,
+            _ => Backend::Paxos,
         };
         simulate(scenario(backend, seed), true)
             .unwrap_or_else(|violation| panic!("seed {seed}: {violation:?}"))

@@ -175,6 +175,12 @@ fn many_seeds_on_multi_paxos() {
 
 #[test]
 #[ignore = "computes for long"]
+fn many_seeds_on_paxos() {
+    check_properties(Backend::Paxos, more_seeds(6));
+}
+
+#[test]
+#[ignore = "computes for long"]
 fn many_seeds_on_the_model() {
     check_properties_on_model(more_seeds(100));
 }

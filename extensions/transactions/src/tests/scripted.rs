@@ -166,6 +166,11 @@ fn coordinator_crash_at_any_step_blocks_nothing_and_retry_succeeds() {
     crash_at_each_step(Backend::MultiPaxos);
 }
 
+#[test]
+fn coordinator_crash_at_any_step_on_paxos_blocks_nothing() {
+    crash_at_each_step(Backend::Paxos);
+}
+
 /// Reproduces tikv#921.
 #[test]
 pub(super) fn prepare_and_commit_after_abort_have_no_effect() {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use consensus_api::{Engine, NodeId, Queryable};
 use node::{Host, NodeConfig};
-use quorate::{MultiPaxos, Raft};
+use quorate::{MultiPaxos, Paxos, Raft};
 use quorate_partitions::Partitions;
 use storage_file::SharedFileLog;
 use storage_file::internal::faulty::FaultPlan;
@@ -37,6 +37,7 @@ pub(super) enum Backend {
     Model,
     Raft,
     MultiPaxos,
+    Paxos,
 }
 
 /// The parameters of a run.
@@ -233,6 +234,7 @@ impl World {
                     Backend::MultiPaxos => {
                         open::<MultiPaxos>(boot, &fault_state, scenario.is_hashed).await?
                     }
+                    Backend::Paxos => open::<Paxos>(boot, &fault_state, scenario.is_hashed).await?,
                 };
                 let random = Arc::new(Mutex::new(process.random("mischief")));
                 let faulty_route = FaultyRoute {

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use consensus_api::{GroupId, NodeId, Payload};
 use node::{Host, OnDisk};
 use quorate::Raft;
+use quorate::engine::Engine;
 use tempfile::TempDir;
 
 use super::disk_table::{DiskCommand, DiskTable};
@@ -30,7 +31,7 @@ const COMMAND_BYTES_MAX: usize = 2400;
 pub(crate) trait Storage:
     Partition<Response = usize, Query = Lookup, Answer = Rows>
 {
-    fn open(host: &Host<(), Raft>, directory: &Path) -> PartitionsBuilder<Self, (), Raft>;
+    fn open<E: Engine>(host: &Host<(), E>, directory: &Path) -> PartitionsBuilder<Self, (), E>;
 
     fn command(append: Append) -> Self::Command;
 
@@ -41,7 +42,7 @@ pub(crate) type Memory = Table;
 pub(crate) type Disk = OnDisk<DiskTable>;
 
 impl Storage for Memory {
-    fn open(host: &Host<(), Raft>, _: &Path) -> PartitionsBuilder<Self, (), Raft> {
+    fn open<E: Engine>(host: &Host<(), E>, _: &Path) -> PartitionsBuilder<Self, (), E> {
         Partitions::open(host)
     }
 
@@ -55,7 +56,7 @@ impl Storage for Memory {
 }
 
 impl Storage for Disk {
-    fn open(host: &Host<(), Raft>, directory: &Path) -> PartitionsBuilder<Self, (), Raft> {
+    fn open<E: Engine>(host: &Host<(), E>, directory: &Path) -> PartitionsBuilder<Self, (), E> {
         Partitions::open_on_disk(host, directory, DiskTable::open).unwrap()
     }
 
@@ -226,11 +227,11 @@ pub(crate) struct Cluster<S: Storage> {
 
 impl<S: Storage> Cluster<S> {
     pub(crate) fn new(seed: u64, hosts: u64, has_clients: bool) -> Self {
-        Self::in_directory(tempfile::tempdir().unwrap(), seed, hosts, has_clients)
+        Self::in_directory::<Raft>(tempfile::tempdir().unwrap(), seed, hosts, has_clients)
     }
 
     /// Returns a cluster that keeps the databases of all hosts in `directory`.
-    pub(crate) fn in_directory(
+    pub(crate) fn in_directory<E: Engine>(
         directory: TempDir,
         seed: u64,
         hosts: u64,
@@ -247,7 +248,7 @@ impl<S: Storage> Cluster<S> {
                 let config = PartitionsConfig::default()
                     .piece_bytes_max(piece_bytes_max)
                     .inflight_pieces_max(3);
-                let open = |host: &Host<(), Raft>| {
+                let open = |host: &Host<(), E>| {
                     S::open(host, &directory)
                         .config(config)
                         .hosts(1..=hosts)

@@ -1,6 +1,7 @@
 //! Splits, exports and imports on a disk that has only its reserve left.
 
 use consensus_api::health::ProblemKind;
+use quorate::Raft;
 use tempfile::TempDir;
 use tests::small_disk::SmallDisk;
 use tests::wait::eventually_blocking;
@@ -19,7 +20,7 @@ fn on_small_disk(seed: u64, test: impl FnOnce(&mut Cluster<Disk>, &SmallDisk)) {
         return;
     };
     let directory = TempDir::new_in(root.path()).unwrap();
-    let mut cluster = Cluster::in_directory(directory, seed, 3, false);
+    let mut cluster = Cluster::in_directory::<Raft>(directory, seed, 3, false);
     cluster
         .world
         .run_ok_on(1, async |actor| actor.partitions.ready().await);

@@ -11,6 +11,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use consensus_api::{GroupId, NodeId};
+use quorate::engine::Engine;
+use quorate::{Paxos, Raft};
 use testkit::hosts::{NetworkFaults, ReplicaFault};
 
 use self::cluster::{Backup, Cluster, Request, Storage};
@@ -465,11 +467,12 @@ fn replica_on_disk_without_log_keeps_old_database_as_orphan() {
     );
 }
 
-fn check_random_faults<S: Storage>(seeds: Range<u64>, seconds: u32) {
+fn check_random_faults<S: Storage, E: Engine>(seeds: Range<u64>, seconds: u32) {
     let mut acknowledged = 0;
     let mut splits = 0;
     for seed in seeds {
-        let mut cluster = Cluster::<S>::new(seed, 4, true);
+        let mut cluster =
+            Cluster::<S>::in_directory::<E>(tempfile::tempdir().unwrap(), seed, 4, true);
         cluster.world.run_with_faults(seconds * SECOND, |_| ());
         assert_no_violation(format_args!("seed {seed}"), cluster.finish());
         acknowledged += cluster.world.history().acknowledged();
@@ -484,14 +487,20 @@ fn check_random_faults<S: Storage>(seeds: Range<u64>, seconds: u32) {
 
 #[test]
 fn random_faults_with_retries_and_backups_keep_properties() {
-    check_random_faults::<Memory>(seeds(0..1), 15);
+    check_random_faults::<Memory, Raft>(seeds(0..1), 15);
 }
 
 #[test]
 #[ignore = "takes long"]
 fn random_faults_on_both_storages_keep_properties() {
-    check_random_faults::<Memory>(seeds(1..4), 20);
-    check_random_faults::<Disk>(seeds(0..4), 20);
+    check_random_faults::<Memory, Raft>(seeds(1..4), 20);
+    check_random_faults::<Disk, Raft>(seeds(0..4), 20);
+}
+
+#[test]
+#[ignore = "takes long"]
+fn random_faults_on_disk_and_paxos_keep_properties() {
+    check_random_faults::<Disk, Paxos>(seeds(0..4), 20);
 }
 
 #[test]
