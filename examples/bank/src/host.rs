@@ -11,7 +11,7 @@ use quorate::client::{ClientAccess, Permission};
 use quorate::config::{ClientListenerConfig, NodeConfig};
 use quorate::engine::Engine;
 use quorate::host::SharedFileLog;
-use quorate::{Host, MultiPaxos, Raft, Tcp};
+use quorate::{Host, MultiPaxos, Paxos, Raft, Tcp};
 use quorate_partitions::{Partitions, PartitionsConfig, PlannerConfig};
 use quorate_service::Reloader;
 use quorate_transactions::{Table, Tablet};
@@ -69,6 +69,7 @@ pub(crate) struct Options {
 enum EngineChoice {
     Raft,
     MultiPaxos,
+    Paxos,
 }
 
 #[derive(clap::Args)]
@@ -153,6 +154,7 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
     match options.engine {
         EngineChoice::Raft => run_on::<Raft>(options).await,
         EngineChoice::MultiPaxos => run_on::<MultiPaxos>(options).await,
+        EngineChoice::Paxos => run_on::<Paxos>(options).await,
     }
 }
 

@@ -58,6 +58,12 @@ fn named_transfers_with_killed_hosts_on_multi_paxos_happen_once() {
     check_named_transfers("multi-paxos");
 }
 
+#[test]
+#[ignore = "takes long"]
+fn named_transfers_with_killed_hosts_on_paxos_happen_once() {
+    check_named_transfers("paxos");
+}
+
 fn check_named_transfers(engine: &str) {
     let mut hosts = ProcessCluster::default();
     for name in ["peer", "read", "write"] {

@@ -12,7 +12,7 @@ use quorate::client::{ClientAccess, Permission, Secret};
 use quorate::disk::{DiskError, OnDisk};
 use quorate::engine::Engine;
 use quorate::host::SharedFileLog;
-use quorate::{Host, MultiPaxos, NodeConfig, Raft, Tcp};
+use quorate::{Host, MultiPaxos, NodeConfig, Paxos, Raft, Tcp};
 use quorate_partitions::{Partitions, PartitionsConfig, RemotePartitions};
 
 /// A store of texts in partitions on disk
@@ -87,6 +87,7 @@ struct HostOptions {
 enum EngineChoice {
     Raft,
     MultiPaxos,
+    Paxos,
 }
 
 fn peer(text: &str) -> Result<(u64, String), String> {
@@ -159,6 +160,7 @@ async fn run(
             return match options.engine {
                 EngineChoice::Raft => run_host::<Raft>(*options, secret).await,
                 EngineChoice::MultiPaxos => run_host::<MultiPaxos>(*options, secret).await,
+                EngineChoice::Paxos => run_host::<Paxos>(*options, secret).await,
             };
         }
         Action::Get { key } => {
