@@ -71,10 +71,6 @@ pub(super) struct Hosts<'a, S> {
 impl<'a, S: Partition> Hosts<'a, S> {
     /// Starts the initial hosts.
     pub(super) fn start(cluster: &'a Cluster, options: &Options, service: Service) -> Result<Self> {
-        ensure!(
-            options.engine != Engine::Paxos,
-            "partitions need Raft or Multi-Paxos"
-        );
         let hosts = Self {
             cluster,
             runtime: runtime()?,
@@ -353,18 +349,19 @@ impl<S: Partition> Operator for Hosts<'_, S> {
 
     fn changes(&self) -> &'static [Change] {
         use Change::{BackUp, LoseDisk, MoveReplica, ReplaceMember, Split, TransferLeadership};
-        if self.has_planner {
-            // The planner may move the same replica as the operator.
-            &[Split, TransferLeadership, ReplaceMember, LoseDisk, BackUp]
-        } else {
-            &[
+        // The planner may move the same replica as the operator.
+        match (self.engine, self.has_planner) {
+            (Engine::Paxos, true) => &[Split, ReplaceMember, LoseDisk, BackUp],
+            (Engine::Paxos, false) => &[Split, MoveReplica, ReplaceMember, LoseDisk, BackUp],
+            (_, true) => &[Split, TransferLeadership, ReplaceMember, LoseDisk, BackUp],
+            (_, false) => &[
                 Split,
                 MoveReplica,
                 TransferLeadership,
                 ReplaceMember,
                 LoseDisk,
                 BackUp,
-            ]
+            ],
         }
     }
 
