@@ -245,8 +245,8 @@ fn lag_of(host: NodeId, own: &ReplicaSample, samples: &[&ReplicaSample]) -> u64 
 }
 
 /// Returns the leader of the highest generation that any replica knows, unless that leader itself
-/// reports another role. The replicas of a leaderless engine have no generations, and name the first
-/// voter that they reach.
+/// reports another role. The replicas of a leaderless engine have no generations, and name the
+/// first voter that they reach.
 fn leader_among(samples: &[&ReplicaSample], replicas: &[ReplicaReport]) -> Option<NodeId> {
     let (_, Reverse(leader)) = samples
         .iter()
