@@ -54,22 +54,12 @@ fn listed_id(text: &str) -> Result<NodeId, String> {
 }
 
 impl NewMemberOptions {
-    /// Returns the member whose log is to be created in `directory`. `old` is the membership of the
-    /// old cluster.
+    /// Returns the member whose log is to be created in `directory`.
     pub(crate) fn member(
         &self,
         directory: &Path,
         default_id: NodeId,
-        engine: EngineKind,
-        old: &Membership,
     ) -> Result<NewMember, Explanation> {
-        if self.initial_members.is_empty() && !engine.capabilities.membership_change {
-            let cause = format!("the engine {} cannot add members later", engine.name);
-            return Err(Explanation::new(cause).with_remedy(format!(
-                "name all members with --initial-members {}, and run this command for each of them with its --id",
-                list(old.voters())
-            )));
-        }
         let name = self.new_cluster.as_deref().unwrap_or_default().trim();
         let member = NewMember::new(
             name,

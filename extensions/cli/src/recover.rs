@@ -73,9 +73,7 @@ pub(crate) async fn run(settings: &Settings, options: &Options) -> Result<(), Fa
     let (log, state) = settings.layout(&survivor, into, options)?;
     let engine = survivor.engine();
     let last = survivor.log().last().0;
-    let member = settings
-        .new
-        .member(&log, survivor.node(), engine, survivor.log().membership())?;
+    let member = settings.new.member(&log, survivor.node())?;
     let database = state.as_ref().map(|(from, to)| DatabaseCopy::new(from, to));
     let recovered = survivor
         .unsafe_bootstrap_deferred(&member, accepted, database.as_ref())
@@ -148,10 +146,7 @@ async fn recover_until(
         return past.into_host(host, &settings.new).await;
     }
     let engine = survivor.engine();
-    let members = survivor.log().membership();
-    let member = settings
-        .new
-        .member(&log, survivor.node(), engine, members)?;
+    let member = settings.new.member(&log, survivor.node())?;
     past.into_cluster(&member, engine).await
 }
 
@@ -199,12 +194,7 @@ fn complete_command(survivor: &Survivor, loss: &Loss, settings: &Settings) -> St
             "{command} --replace-in-host HOST-DIRECTORY --initial-members {members} --accept-loss-of {store}"
         );
     }
-    let flags = acceptance_flags(survivor);
-    if survivor.engine().capabilities.membership_change {
-        format!("{command} {flags}")
-    } else {
-        format!("{command} --initial-members {members} {flags}")
-    }
+    format!("{command} {}", acceptance_flags(survivor))
 }
 
 /// Prints the description of the survivor, and the `remedy` that bootstraps a cluster from it.

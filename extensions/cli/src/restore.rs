@@ -135,9 +135,7 @@ pub(crate) async fn from_history(
         (None, Some(into)) => {
             let engine = settings.engine_or(&info.engine)?;
             let log = options.log_directory(into);
-            let member = settings
-                .new
-                .member(&log, NodeId(1), engine, base.membership())?;
+            let member = settings.new.member(&log, NodeId(1))?;
             past.into_cluster(&member, engine).await
         }
         (None, None) => Err("name the new directory with --into".to_owned().into()),
@@ -163,9 +161,7 @@ pub(crate) async fn into_directory(
         .map_err(Explanation::from)?;
     let engine = settings.engine_or(&described.engine)?;
     let log = options.log_directory(into);
-    let member = settings
-        .new
-        .member(&log, NodeId(1), engine, &described.membership)?;
+    let member = settings.new.member(&log, NodeId(1))?;
     let info = source.restore_unchecked(engine, &member).await?;
     let text = if options.json {
         let mut json = backup::json(&info, file);

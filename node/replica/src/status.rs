@@ -146,25 +146,6 @@ impl Status {
         self.role == Role::Peer || (self.role == Role::Learner && self.leader == Some(self.node))
     }
 
-    /// Returns the member that should make automatic membership changes: the leader or, with a
-    /// leaderless engine, the first connected voter. Returns `None` without a leader or a quorum.
-    #[doc(hidden)]
-    pub fn coordinator(&self) -> Option<NodeId> {
-        if !self.is_leaderless() {
-            return self.leader;
-        }
-        let is_connected = |node: NodeId| {
-            let mut open = self
-                .connections
-                .iter()
-                .filter(|it| it.reach == ConnectionState::Open);
-            node == self.node || open.any(|it| it.peer == node)
-        };
-        let mut voters = self.membership.voters().iter().copied();
-        let first = voters.find(|voter| is_connected(*voter));
-        first.filter(|_| self.membership.quorum_holds(is_connected))
-    }
-
     /// Explains why this node has no leader, with the remedy. Call it after an
     /// [`Error::NoLeader`](consensus_api::Error::NoLeader). Returns `None` if the node has a leader
     /// or, with a leaderless engine, if it reaches a majority.

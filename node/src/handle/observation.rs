@@ -62,9 +62,6 @@ impl<S: StateMachine, D> Node<S, D> {
     /// Returns the member that should do the work that one member does for the group: the leader
     /// or, with a leaderless engine, the first voter that this node hears. Two members may each be
     /// the coordinator at the same time. Returns `None` without a leader or a quorum.
-    ///
-    /// Unlike [`Status::coordinator`], this also works in the groups of a host, which have no
-    /// connections of their own.
     #[doc(hidden)]
     pub fn coordinator(&self) -> Option<NodeId> {
         let status = &self.shared.status;

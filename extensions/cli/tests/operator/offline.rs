@@ -120,11 +120,6 @@ async fn check_restore_into_directory(directory: &Path, backup: Vec<u8>) {
             "is of cluster counters, not of orders",
         ),
         (
-            "new --into volume --engine paxos",
-            &backup,
-            "--initial-members 1,2,3",
-        ),
-        (
             "new --into volume --initial-members 2,3",
             &backup,
             "choose one of them with --id",

@@ -127,10 +127,9 @@ impl<S: StateMachine> Task<S> {
         if status.stopped.is_some() {
             return None;
         }
+        let coordinator = self.node.coordinator();
         let has_leader = status.role != Role::Candidate
-            && status
-                .coordinator()
-                .is_some_and(|it| is_connected(&status, it));
+            && coordinator.is_some_and(|it| is_connected(&status, it));
         self.presence
             .observe_log(status.last, status.removed.map(|removal| removal.at));
         let presence =
@@ -145,7 +144,7 @@ impl<S: StateMachine> Task<S> {
                 .lasting(self.began.elapsed(), self.autopilot.conditions()),
         );
         self.warn_about_suspects(&status.membership);
-        if runs_autopilot(&status)
+        if runs_autopilot(&status, coordinator)
             && !status.membership.is_joint()
             && let Some((step, reason)) = self.autopilot.next_step()
         {
@@ -235,8 +234,8 @@ impl<S: StateMachine> Task<S> {
     async fn admit(&mut self, request: &JoinRequest) -> JoinOutcome {
         loop {
             let status = self.node.status();
-            match status.coordinator() {
-                _ if runs_autopilot(&status) => {}
+            match self.node.coordinator() {
+                coordinator if runs_autopilot(&status, coordinator) => {}
                 Some(leader) if leader != status.node => {
                     return JoinOutcome::Redirect { leader: leader.0 };
                 }
@@ -328,8 +327,8 @@ impl<S: StateMachine> Task<S> {
 }
 
 /// Returns true on the leader, and on the peer that stands in for it in a leaderless engine.
-fn runs_autopilot(status: &Status) -> bool {
-    matches!(status.role, Role::Leader | Role::Peer) && status.coordinator() == Some(status.node)
+fn runs_autopilot(status: &Status, coordinator: Option<NodeId>) -> bool {
+    matches!(status.role, Role::Leader | Role::Peer) && coordinator == Some(status.node)
 }
 
 /// Adds the current `conditions` to each health check of `node`, until the result is dropped.

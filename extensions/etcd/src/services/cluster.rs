@@ -302,7 +302,7 @@ impl MemberHandle {
             return Ok(());
         }
         match self.node().set_address(id, address).await {
-            // An engine with fixed members records no addresses, and nobody joins it.
+            // Leaderless Paxos records no addresses until all its members are upgraded.
             Ok(()) | Err(Error::Refused { .. }) => Ok(()),
             Err(error) => Err(from_admin_error(&error)),
         }
@@ -312,7 +312,7 @@ impl MemberHandle {
     pub(crate) async fn promote_pending_voters(&self) {
         let status = self.status().borrow().clone();
         let learners = status.membership.learners();
-        if learners.is_empty() || status.coordinator() != Some(status.node) {
+        if learners.is_empty() || self.node().coordinator() != Some(status.node) {
             return;
         }
         let Ok(announcements) = self.read(LOCAL, |state| state.members.clone()).await else {

@@ -51,6 +51,8 @@ pub(crate) struct Context {
     pub(crate) is_cut_off: bool,
     /// The voter of a leaderless engine that does the leader's upkeep, as this member sees it.
     pub(crate) coordinator: Option<NodeId>,
+    /// Whether this node is that voter, and the members have agreed on membership changes.
+    pub(crate) maintains_members: bool,
     pub(crate) warnings: Warnings,
     /// The optional messages that each peer can decode.
     pub(crate) peer_support: PeerSupport,
@@ -92,6 +94,7 @@ impl Context {
             led: None,
             is_cut_off: false,
             coordinator: None,
+            maintains_members: false,
             warnings: Warnings::default(),
             peer_support: PeerSupport::default(),
             frames: Vec::new(),
@@ -120,7 +123,7 @@ impl Context {
 
     /// Returns whether this node records addresses and readmits quarantined members.
     pub(crate) fn coordinates(&self) -> bool {
-        self.leads() || self.coordinator == Some(self.identity.node)
+        self.leads() || self.maintains_members
     }
 
     /// Returns whether this node is the leader of `generation`.

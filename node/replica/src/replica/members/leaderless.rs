@@ -48,13 +48,16 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let mut heard = voters.filter(|voter| self.engine.hears(**voter) == Some(true));
         let is_cut_off = !self.hears_quorum();
         let is_member = self.cx.engine_status.leader.is_some();
-        let has_coordinator = is_member && !is_cut_off && self.may_change_members();
-        let coordinator = heard.next().copied().filter(|_| has_coordinator);
-        if (is_cut_off, coordinator) != (self.cx.is_cut_off, self.cx.coordinator) {
-            self.cx.is_cut_off = is_cut_off;
-            self.cx.coordinator = coordinator;
+        let coordinator = heard.next().copied().filter(|_| is_member && !is_cut_off);
+        let maintains_members =
+            coordinator == Some(self.cx.identity.node) && self.may_change_members();
+        let cx = &mut self.cx;
+        if (is_cut_off, maintains_members) != (cx.is_cut_off, cx.maintains_members) {
             self.members.mark_unsteady();
         }
+        cx.is_cut_off = is_cut_off;
+        cx.coordinator = coordinator;
+        cx.maintains_members = maintains_members;
     }
 
     /// Returns the coordinator, or the leader if the engine needs no coordinator.
