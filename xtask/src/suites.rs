@@ -13,6 +13,13 @@ use crate::simulation::PROOF_SUITES;
 /// [`single_engine_build`] covers their engines.
 const ENGINE_SUITES: [&str; 2] = ["operation", "served"];
 
+/// The modules of other suites that run on the engine that `QUORATE_ENGINE` names, with their suites.
+const ENGINE_MODULES: [(&str, &str); 3] = [
+    ("operator", "matrix::"),
+    ("etcd", "members::joining::"),
+    ("etcd", "members::recovery::"),
+];
+
 /// The features that are enabled in the build of the README's test command.
 const README_FEATURES: [&str; 10] = [
     "__engine",
@@ -217,10 +224,13 @@ pub(crate) fn default_members(project: &Project) -> Result<()> {
     )
 }
 
-/// Runs the suites that select their engine at run time.
+/// Runs the tests that select their engine at run time.
 pub(crate) fn on_engine(project: &Project, engine: &str) -> Result<()> {
     let build = TestBuild::new(project)?;
     build.sh.set_var("QUORATE_ENGINE", engine);
+    for (suite, module) in ENGINE_MODULES {
+        build.run(&targets([suite]), Which::Named(module))?;
+    }
     build.run(&targets(ENGINE_SUITES), Which::Default)
 }
 
