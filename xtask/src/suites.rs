@@ -13,9 +13,10 @@ use crate::simulation::PROOF_SUITES;
 /// [`single_engine_build`] covers their engines.
 const ENGINE_SUITES: [&str; 2] = ["operation", "served"];
 
-/// The modules of other suites that run on the engine that `QUORATE_ENGINE` names, with their suites.
-const ENGINE_MODULES: [(&str, &str); 3] = [
-    ("operator", "matrix::"),
+/// The tests of other suites that run on the engine that `QUORATE_ENGINE` names. Each item has the
+/// suite, and the prefix of the names.
+const ENGINE_TESTS: [(&str, &str); 3] = [
+    ("operator", "matrix::matrix_"),
     ("etcd", "members::joining::"),
     ("etcd", "members::recovery::"),
 ];
@@ -228,8 +229,8 @@ pub(crate) fn default_members(project: &Project) -> Result<()> {
 pub(crate) fn on_engine(project: &Project, engine: &str) -> Result<()> {
     let build = TestBuild::new(project)?;
     build.sh.set_var("QUORATE_ENGINE", engine);
-    for (suite, module) in ENGINE_MODULES {
-        build.run(&targets([suite]), Which::Named(module))?;
+    for (suite, prefix) in ENGINE_TESTS {
+        build.run(&targets([suite]), Which::Named(prefix))?;
     }
     build.run(&targets(ENGINE_SUITES), Which::Default)
 }
