@@ -34,26 +34,19 @@ const SHORT_RUNS: [&str; 7] = [
 /// starts when the first run has ended.
 const SHORT_RUNS_AT_ONCE: usize = 6;
 
-/// The runs of the `full` tier with a single group, for each engine.
-const LONG_RUNS_OF_GROUPS: [&str; 4] = [
+/// The runs of the `full` tier, for each engine.
+const LONG_RUNS: [&str; 9] = [
+    "--system bank --recover --seconds 180",
+    "--system bank --seconds 180",
+    "--system bank --planner --seconds 180",
+    "--system disk-partitions --recover --seconds 180",
+    "--system disk-partitions --seconds 180",
     "--system kv --seconds 180",
     "--system etcd --seconds 180",
     "--system sqlite --seconds 180",
     // At this rate, a kill interrupts writes to the log.
     "--system kv --rate 200 --faults kill,kill-all --seconds 30",
 ];
-
-/// The runs of the `full` tier with partitions, for each of [`ENGINES_OF_PARTITIONS`].
-const LONG_RUNS_OF_PARTITIONS: [&str; 5] = [
-    "--system bank --recover --seconds 180",
-    "--system bank --seconds 180",
-    "--system bank --planner --seconds 180",
-    "--system disk-partitions --recover --seconds 180",
-    "--system disk-partitions --seconds 180",
-];
-
-/// The engines on which partitions run.
-const ENGINES_OF_PARTITIONS: [&str; 2] = ["raft", "multi-paxos"];
 
 /// The number of concurrent runs in the `full` tier.
 const LONG_RUNS_AT_ONCE: usize = 3;
@@ -63,16 +56,13 @@ pub(crate) fn short(project: &Project) -> Result<()> {
     run(project, &SHORT_RUNS.map(String::from), SHORT_RUNS_AT_ONCE)
 }
 
-/// Runs each system on each of its engines, with all kinds of faults.
+/// Runs each system on each engine, with all kinds of faults.
 pub(crate) fn long(project: &Project) -> Result<()> {
-    let partitions = LONG_RUNS_OF_PARTITIONS
-        .into_iter()
-        .flat_map(|run| ENGINES_OF_PARTITIONS.map(|engine| (run, engine)));
-    let groups = LONG_RUNS_OF_GROUPS
+    let runs = LONG_RUNS
         .into_iter()
         .flat_map(|run| ENGINES.map(|engine| (run, engine)));
     let runs: Vec<_> = (1..)
-        .zip(partitions.chain(groups))
+        .zip(runs)
         .map(|(seed, (run, engine))| format!("{run} --engine {engine} --seed {seed}"))
         .collect();
     run(project, &runs, LONG_RUNS_AT_ONCE)

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use program::Explanation;
 use quorate::NodeId;
-use quorate::admin::{EngineKind, Membership};
+use quorate::admin::EngineKind;
 use quorate::internal::{check_initial_member, program_name};
 use quorate::offline::{NewMember, check_empty};
 use serde_json::{Value, json};
