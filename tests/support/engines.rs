@@ -4,6 +4,7 @@
 //! Suites that start many programs or sockets do not use these macros. They run on the
 //! [`selected`](crate::selected) engine.
 
+use std::env;
 use std::ffi::OsStr;
 use std::panic::Location;
 use std::path::Path;
@@ -78,6 +79,12 @@ macro_rules! needs {
     ($needs:ident) => {
         $crate::engines::Needs::$needs
     };
+}
+
+/// Returns the name in `QUORATE_ENGINE`, or else `raft`, for tests of a program that has all
+/// engines in every build.
+pub fn requested() -> String {
+    env::var("QUORATE_ENGINE").unwrap_or_else(|_| "raft".to_owned())
 }
 
 /// The optional engine capability that a test requires.

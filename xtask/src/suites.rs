@@ -13,6 +13,14 @@ use crate::simulation::PROOF_SUITES;
 /// [`single_engine_build`] covers their engines.
 const ENGINE_SUITES: [&str; 2] = ["operation", "served"];
 
+/// The tests of other suites that run on the engine that `QUORATE_ENGINE` names. Each item has the
+/// suite, and the prefix of the names.
+const ENGINE_TESTS: [(&str, &str); 3] = [
+    ("operator", "matrix::matrix_"),
+    ("etcd", "members::joining::"),
+    ("etcd", "members::recovery::"),
+];
+
 /// The features that are enabled in the build of the README's test command.
 const README_FEATURES: [&str; 10] = [
     "__engine",
@@ -217,10 +225,13 @@ pub(crate) fn default_members(project: &Project) -> Result<()> {
     )
 }
 
-/// Runs the suites that select their engine at run time.
+/// Runs the tests that select their engine at run time.
 pub(crate) fn on_engine(project: &Project, engine: &str) -> Result<()> {
     let build = TestBuild::new(project)?;
     build.sh.set_var("QUORATE_ENGINE", engine);
+    for (suite, prefix) in ENGINE_TESTS {
+        build.run(&targets([suite]), Which::Named(prefix))?;
+    }
     build.run(&targets(ENGINE_SUITES), Which::Default)
 }
 

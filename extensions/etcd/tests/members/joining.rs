@@ -1,9 +1,11 @@
-//! Tests of members that join a cluster, and that are removed from it.
+//! Tests of members that join a cluster, and that are removed from it. `QUORATE_ENGINE` selects
+//! the engine.
 
 use std::fs;
 
 use quorate_etcd::wire::{MemberRemoveRequest, MemberRemoveResponse};
 use tests::authority::Authority;
+use tests::engines;
 
 use super::processes::Cluster;
 
@@ -26,7 +28,7 @@ async fn new_member_without_token_joins_after_failed_attempts() {
         let [certificate, key] = authority.issue(&["127.0.0.1"]);
         Some([trusted.pem(), certificate, key])
     };
-    let mut cluster = Cluster::new("raft");
+    let mut cluster = Cluster::new(&engines::requested());
     (cluster.name, cluster.certificates) = ("a-token-of-its-own", issued(&trusted));
     (1..=3).for_each(|id| cluster.spawn(id, "new"));
     cluster.put(1, "key".to_owned()).await;
@@ -54,7 +56,7 @@ async fn new_member_without_token_joins_after_failed_attempts() {
 
 #[tokio::test]
 async fn directory_of_failed_join_of_released_version_joins() {
-    let mut cluster = Cluster::start("raft").await;
+    let mut cluster = Cluster::start(&engines::requested()).await;
     let added = cluster.add(1, 4).await;
     fs::create_dir(cluster.data(4)).unwrap();
     let wrong = r#"{"cluster": "wrong", "id": 7, "joins": true, "members": [[7, "127.0.0.1:1"]]}"#;
@@ -63,8 +65,9 @@ async fn directory_of_failed_join_of_released_version_joins() {
     assert_eq!(cluster.identity(4).await.1, added);
 }
 
-async fn remove_and_replace_member(engine: &str) {
-    let mut cluster = Cluster::start(engine).await;
+#[tokio::test]
+async fn removed_member_exits_and_successor_has_new_id() {
+    let mut cluster = Cluster::start(&engines::requested()).await;
     let (_, old) = cluster.identity(3).await;
     assert_eq!(
         remove(&cluster, 3, old).await.members.len(),
@@ -90,18 +93,8 @@ async fn remove_and_replace_member(engine: &str) {
 }
 
 #[tokio::test]
-async fn raft_removed_member_exits_and_successor_has_new_id() {
-    remove_and_replace_member("raft").await;
-}
-
-#[tokio::test]
-async fn multi_paxos_removed_member_exits_and_successor_has_new_id() {
-    remove_and_replace_member("multi-paxos").await;
-}
-
-#[tokio::test]
 async fn cluster_id_with_same_flags_differs_and_survives_restart() {
-    let mut cluster = Cluster::start("raft").await;
+    let mut cluster = Cluster::start(&engines::requested()).await;
     let (first, _) = cluster.identity(1).await;
     cluster.kill(2);
     cluster.start_member(2, "new").await;

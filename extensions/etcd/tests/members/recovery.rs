@@ -1,8 +1,10 @@
 //! Tests of members that start after a lost majority, on a copied data directory, or on a damaged
-//! log.
+//! log. `QUORATE_ENGINE` selects the engine.
 
 use std::fs;
 use std::process::Command;
+
+use tests::engines;
 
 use super::processes::Cluster;
 
@@ -23,8 +25,8 @@ fn replace_by_copy(cluster: &Cluster, id: u64) {
 }
 
 /// Loses members 2 and 3, and forces a new cluster on member 1.
-async fn force_new_cluster(engine: &str) -> Cluster {
-    let mut cluster = Cluster::start(engine).await;
+async fn force_new_cluster() -> Cluster {
+    let mut cluster = Cluster::start(&engines::requested()).await;
     let revision = cluster.put(1, "key".to_owned()).await;
     let (_, member_id) = cluster.identity(1).await;
     (1..=3).for_each(|id| cluster.kill(id));
@@ -36,8 +38,7 @@ async fn force_new_cluster(engine: &str) -> Cluster {
             .await
             .unwrap()
             .mod_revision,
-        revision,
-        "{engine}"
+        revision
     );
     let members = cluster.list(1).await.members;
     assert_eq!(
@@ -53,13 +54,8 @@ async fn force_new_cluster(engine: &str) -> Cluster {
 }
 
 #[tokio::test]
-async fn forced_cluster_on_paxos_engines_keeps_data_and_member_id() {
-    tokio::join!(force_new_cluster("multi-paxos"), force_new_cluster("paxos"));
-}
-
-#[tokio::test]
 async fn forced_cluster_refuses_old_member_grows_and_ignores_kept_flag() {
-    let mut cluster = force_new_cluster("raft").await;
+    let mut cluster = force_new_cluster().await;
     cluster.spawn_until_logged(2, "new", "belongs to the cluster");
     cluster.kill(2);
     fs::remove_dir_all(cluster.data(2)).unwrap();
@@ -83,7 +79,7 @@ async fn forced_cluster_refuses_old_member_grows_and_ignores_kept_flag() {
 
 #[tokio::test]
 async fn copied_directory_starts_only_with_flag() {
-    let mut cluster = Cluster::start("raft").await;
+    let mut cluster = Cluster::start(&engines::requested()).await;
     cluster.put(1, "key".to_owned()).await;
     cluster.kill(3);
     replace_by_copy(&cluster, 3);
@@ -99,7 +95,7 @@ async fn copied_directory_starts_only_with_flag() {
 
 #[tokio::test]
 async fn damaged_member_of_changed_cluster_rejoins_only_with_flag() {
-    let mut cluster = Cluster::start("raft").await;
+    let mut cluster = Cluster::start(&engines::requested()).await;
     cluster.put(1, "key".to_owned()).await;
     cluster.add(1, 4).await;
     cluster.start_member(4, "existing").await;
@@ -130,7 +126,7 @@ async fn damaged_member_of_changed_cluster_rejoins_only_with_flag() {
 #[tokio::test]
 async fn forced_cluster_with_wal_directory_keeps_data_there() {
     let disk = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::start("raft").await;
+    let mut cluster = Cluster::start(&engines::requested()).await;
     cluster.put(1, "key".to_owned()).await;
     (1..=3).for_each(|id| cluster.kill(id));
     assert!(

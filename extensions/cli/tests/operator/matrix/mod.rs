@@ -1,5 +1,5 @@
 //! Every procedure of an operator, on every kind of state, in every place. `docs/guarantees.md`
-//! names the cells that are refused.
+//! names the cells that are refused. `QUORATE_ENGINE` selects the engine.
 
 mod archive;
 mod cluster;
@@ -12,7 +12,7 @@ use std::panic::AssertUnwindSafe;
 use futures::{FutureExt, StreamExt, stream};
 use quorate::admin::EngineKind;
 use quorate::disk::OnDisk;
-use quorate::{MultiPaxos, Paxos, Raft};
+use quorate::offline::engine_named;
 
 use self::Cell::{Refused, Skipped, Works};
 use self::cluster::{Cluster, Place};
@@ -118,21 +118,16 @@ async fn check<S: State>(engine: EngineKind) {
     assert_eq!(failed, []);
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn matrix_in_memory_on_raft_works_or_is_refused_with_remedy() {
-    check::<Memory>(EngineKind::of::<Raft>()).await;
+fn engine() -> EngineKind {
+    engine_named(&tests::engines::requested()).expect("QUORATE_ENGINE names an engine")
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn matrix_on_disk_on_raft_works_or_is_refused_with_remedy() {
-    check::<OnDisk<Database>>(EngineKind::of::<Raft>()).await;
+async fn matrix_in_memory_works_or_is_refused_with_remedy() {
+    check::<Memory>(engine()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes long"]
-async fn matrix_on_both_paxos_engines_works_or_is_refused_with_remedy() {
-    for engine in [EngineKind::of::<MultiPaxos>(), EngineKind::of::<Paxos>()] {
-        check::<Memory>(engine).await;
-        check::<OnDisk<Database>>(engine).await;
-    }
+async fn matrix_on_disk_works_or_is_refused_with_remedy() {
+    check::<OnDisk<Database>>(engine()).await;
 }
