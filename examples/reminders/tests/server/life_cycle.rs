@@ -7,7 +7,7 @@ use crate::cluster::Cluster;
 
 const DAY_MS: u64 = 86_400_000;
 
-fn life_cycle(engine: &str, changes_members: bool) {
+fn life_cycle(engine: &str) {
     if !is_installed("curl", "life_cycle") {
         return;
     }
@@ -30,14 +30,12 @@ fn life_cycle(engine: &str, changes_members: bool) {
     );
     assert_eq!(cluster.waiting(2), ["dentist"]);
 
-    if changes_members {
-        cluster.start(4, "");
-        let address = cluster.members.address(4, "peer");
-        cluster.operate(1, &format!("add 4 {address}")).unwrap();
-        cluster.members.terminate(4);
-        cluster.start(4, "");
-        assert_eq!(cluster.add(4, DAY_MS, "dentist"), 1);
-    }
+    cluster.start(4, "");
+    let address = cluster.members.address(4, "peer");
+    cluster.operate(1, &format!("add 4 {address}")).unwrap();
+    cluster.members.terminate(4);
+    cluster.start(4, "");
+    assert_eq!(cluster.add(4, DAY_MS, "dentist"), 1);
 
     cluster.operate(1, "compare").unwrap();
 
@@ -65,15 +63,15 @@ fn life_cycle(engine: &str, changes_members: bool) {
 
 #[test]
 fn life_cycle_on_raft_keeps_each_command_once() {
-    life_cycle("raft", true);
+    life_cycle("raft");
 }
 
 #[test]
 fn life_cycle_on_multi_paxos_keeps_each_command_once() {
-    life_cycle("multi-paxos", true);
+    life_cycle("multi-paxos");
 }
 
 #[test]
 fn life_cycle_on_paxos_keeps_each_command_once() {
-    life_cycle("paxos", false);
+    life_cycle("paxos");
 }

@@ -3,7 +3,6 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use quorate::engine::{DefaultEngine, Engine};
 use tests::files::{flip_byte, flip_in_segment};
 use tests::process::Process;
 use tests::wait::eventually;
@@ -11,7 +10,7 @@ use tests::wait::eventually;
 use super::Shell;
 use super::machines::{in_memory, on_disk};
 
-/// The flags of a new cluster, for each engine.
+/// The flags of a new cluster.
 const NEW: &str = "--new-cluster b --initial-members 1";
 
 /// Returns the files in `directory` that have this extension, sorted by name.
@@ -69,9 +68,8 @@ async fn restore_and_recover_create_directory_of_state_on_disk() {
             !steps.contains("`quorate") && !steps.contains("Warning"),
             "{steps}"
         );
-        let can_add = DefaultEngine::CAPABILITIES.membership_change;
-        assert_eq!(steps.contains("stored add ID HOST:PORT"), can_add);
-        assert_eq!(steps.contains(" --engine "), can_add);
+        assert!(steps.contains("stored add ID HOST:PORT"), "{steps}");
+        assert!(steps.contains(" --engine "), "{steps}");
         let member = shell.serve(&on_disk(), "b", &format!("new {number}")).await;
         assert_eq!(shell.ok("query"), total, "{command}");
         member.stop().await;
