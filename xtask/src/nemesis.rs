@@ -34,13 +34,26 @@ const SHORT_RUNS: [&str; 7] = [
 /// starts when the first run has ended.
 const SHORT_RUNS_AT_ONCE: usize = 6;
 
-/// The runs of the `full` tier that have further options.
-const SPECIAL_RUNS: [&str; 3] = [
-    "--system bank --engine raft --planner --seconds 180",
-    "--system bank --engine multi-paxos --planner --seconds 180",
+/// The runs of the `full` tier with a single group, for each engine.
+const LONG_RUNS_OF_GROUPS: [&str; 4] = [
+    "--system kv --seconds 180",
+    "--system etcd --seconds 180",
+    "--system sqlite --seconds 180",
     // At this rate, a kill interrupts writes to the log.
-    "--system kv --engine raft --rate 200 --faults kill,kill-all --seconds 30",
+    "--system kv --rate 200 --faults kill,kill-all --seconds 30",
 ];
+
+/// The runs of the `full` tier with partitions, for each of [`ENGINES_OF_PARTITIONS`].
+const LONG_RUNS_OF_PARTITIONS: [&str; 5] = [
+    "--system bank --recover --seconds 180",
+    "--system bank --seconds 180",
+    "--system bank --planner --seconds 180",
+    "--system disk-partitions --recover --seconds 180",
+    "--system disk-partitions --seconds 180",
+];
+
+/// The engines on which partitions run.
+const ENGINES_OF_PARTITIONS: [&str; 2] = ["raft", "multi-paxos"];
 
 /// The number of concurrent runs in the `full` tier.
 const LONG_RUNS_AT_ONCE: usize = 3;
@@ -52,26 +65,15 @@ pub(crate) fn short(project: &Project) -> Result<()> {
 
 /// Runs each system on each of its engines, with all kinds of faults.
 pub(crate) fn long(project: &Project) -> Result<()> {
-    let groups = ["kv", "etcd", "sqlite"]
+    let partitions = LONG_RUNS_OF_PARTITIONS
         .into_iter()
-        .flat_map(|it| ENGINES.map(|engine| (it, engine)));
-    let partitioned = [
-        "bank --recover",
-        "bank",
-        "disk-partitions --recover",
-        "disk-partitions",
-    ];
-    let partitioned = partitioned
+        .flat_map(|run| ENGINES_OF_PARTITIONS.map(|engine| (run, engine)));
+    let groups = LONG_RUNS_OF_GROUPS
         .into_iter()
-        .flat_map(|it| [(it, "raft"), (it, "multi-paxos")]);
-    let arguments = |(system, engine)| format!("--system {system} --engine {engine} --seconds 180");
-    let runs = partitioned
-        .chain(groups)
-        .map(arguments)
-        .chain(SPECIAL_RUNS.map(String::from));
+        .flat_map(|run| ENGINES.map(|engine| (run, engine)));
     let runs: Vec<_> = (1..)
-        .zip(runs)
-        .map(|(seed, run)| format!("{run} --seed {seed}"))
+        .zip(partitions.chain(groups))
+        .map(|(seed, (run, engine))| format!("{run} --engine {engine} --seed {seed}"))
         .collect();
     run(project, &runs, LONG_RUNS_AT_ONCE)
 }
