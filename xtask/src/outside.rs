@@ -55,13 +55,14 @@ pub(crate) fn readme_programs(project: &Project) -> Result<()> {
     Ok(())
 }
 
-/// Runs the tutorial on operating with the example that has its program.
-pub(crate) fn tutorial(project: &Project) -> Result<()> {
+/// Runs the tutorial on operating on each of `engines`, with the example that has its program.
+pub(crate) fn tutorial(project: &Project, engines: &[&str]) -> Result<()> {
     let TestBuild { programs, .. } = TestBuild::new(project)?;
-    operate(
-        project,
-        programs.join("examples/counter_service").as_std_path(),
-    )
+    let counter = programs.join("examples/counter_service");
+    for engine in engines {
+        operate(project, counter.as_std_path(), engine).with_context(|| format!("on {engine}"))?;
+    }
+    Ok(())
 }
 
 /// Runs the manual's two tutorials with quorate from a git URL.
@@ -75,6 +76,7 @@ pub(crate) fn from_git(project: &Project) -> Result<()> {
     operate(
         project,
         project.target().join("debug/counter").as_std_path(),
+        "raft",
     )
 }
 
@@ -219,7 +221,7 @@ fn build_service(project: &Project, counter: &Path, dependency: &str) -> Result<
 }
 
 /// Runs the commands of `docs/operating.md` from the first start on, with the program `counter`.
-fn operate(project: &Project, counter: &Path) -> Result<()> {
+fn operate(project: &Project, counter: &Path, engine: &str) -> Result<()> {
     let sh = project.shell()?;
     require(&sh, &["bash", "curl", "openssl", "timeout"])?;
     let page = sh.read_file("docs/operating.md")?;
@@ -229,6 +231,7 @@ fn operate(project: &Project, counter: &Path) -> Result<()> {
     let directory = sh.create_temp_dir()?;
     sh.change_dir(directory.path());
     cmd!(sh, "ln -s {counter} counter").run()?;
+    sh.set_var("COUNTER_ENGINE", engine);
 
     let commands = code_blocks(steps, "sh").collect::<Vec<_>>().join("\n");
     let script = format!(
@@ -247,5 +250,11 @@ fn operate(project: &Project, counter: &Path) -> Result<()> {
         !printed.is_empty() && printed == expected,
         "the counter was {printed:?} instead of {expected:?}"
     );
+    for log in ["demo-1.log", "demo-2-1.log"] {
+        ensure!(
+            sh.read_file(log)?.contains(&format!("(engine {engine},")),
+            "{log} does not name the engine {engine}"
+        );
+    }
     Ok(())
 }
