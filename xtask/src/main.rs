@@ -18,6 +18,7 @@ mod server;
 mod simulation;
 mod size;
 mod specifications;
+mod stable;
 mod steps;
 mod suites;
 mod threads;
@@ -28,7 +29,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::{Args, Parser};
 
-use crate::project::Project;
+use crate::project::{ENGINES, Project};
 use crate::steps::Tier;
 
 /// Runs the checks of quorate.
@@ -55,6 +56,9 @@ struct Selection {
     /// The steps to run. The default is all steps of the tier.
     #[arg(value_name = "STEP")]
     steps: Vec<String>,
+    /// Runs the steps that these engines must pass to be called stable.
+    #[arg(long, value_name = "ENGINE", value_delimiter = ',', value_parser = ENGINES, conflicts_with = "steps")]
+    stable: Vec<String>,
     /// Lists the steps instead of running them.
     #[arg(long)]
     list: bool,
@@ -62,14 +66,15 @@ struct Selection {
 
 impl Selection {
     fn run(&self, tier: Tier) -> Result<ExitCode> {
-        let steps = steps::select(tier, &self.steps)?;
+        let names = [self.steps.clone(), stable::steps(&self.stable)].concat();
+        let steps = steps::select(tier, &names)?;
         if self.list {
             steps.iter().for_each(|step| {
                 println!("{:<24}{:<6}{}", step.name, step.tier.name(), step.about);
             });
             return Ok(ExitCode::SUCCESS);
         }
-        runner::run_all(&Project::open()?, &steps, self.steps.is_empty())
+        runner::run_all(&Project::open()?, &steps, names.is_empty())
     }
 }
 
