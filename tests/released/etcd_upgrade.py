@@ -114,15 +114,16 @@ def upgrade(cluster, old, new, token, writers, is_0_1_1):
         for writer, before in [(writer, writer.acknowledged) for writer in writers]:
             wait_for(f"a write of {writer.key}", lambda: expect("progress", True, writer.acknowledged > before))
 
-    changes_members = cluster.engine != "paxos"
+    # Leaderless Paxos changes its members only once all of them are upgraded.
+    changes_early = cluster.engine != "paxos"
     token_if_needed = [token] if is_0_1_1 else []
-    if changes_members:
+    if changes_early:
         cluster.add(2, 4, new, *token_if_needed)
         cluster.remove(2, 4, exits=True)
     for id, program, how in [(1, new, signal.SIGTERM), (2, new, signal.SIGKILL), (2, old, signal.SIGKILL), (2, new, signal.SIGTERM)]:
         writes_continue()
         cluster.restart(id, program, how)
-    if changes_members:
+    if changes_early:
         first_id = cluster.add(1, 4, old, *token_if_needed)
         cluster.remove(1, 4, exits=not is_0_1_1)
         expect("whether a member that is added beside a released member has its old ID", is_0_1_1, cluster.add(3, 4, new) == first_id)
@@ -131,8 +132,10 @@ def upgrade(cluster, old, new, token, writers, is_0_1_1):
     writes_continue()
     # A cluster of 0.1.1 gets an internal ID once all members are upgraded. A restart must not change the ID that clients see.
     cluster.restart(1, new)
-    if changes_members:
-        expect("whether a replaced member has its old ID", False, cluster.add(3, 4, new) == first_id)
+    if not changes_early:
+        first_id = cluster.add(2, 4, new)
+        cluster.remove(2, 4, exits=True)
+    expect("whether a replaced member has its old ID", False, cluster.add(3, 4, new) == first_id)
     writes_continue()
 
 

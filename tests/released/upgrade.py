@@ -132,6 +132,19 @@ def expect_one_cluster_id(cluster):
     wait_for("one cluster ID", compare)
 
 
+def expect_refused_change(cluster):
+    """Leaderless Paxos refuses a change while member 3 runs the release, which could not follow the change."""
+
+    def add():
+        words = [cluster.kv, "admin", "--client", f"127.0.0.1:{cluster.client[1]}", "add", "4", f"127.0.0.1:{cluster.peer[4]}"]
+        asked = subprocess.run(words, capture_output=True, text=True, timeout=2 * PATIENCE)
+        assert asked.returncode != 0, "a member was added beside a member of the release"
+        if "node 3 runs quorate before 0.1.3; upgrade it first" not in asked.stdout + asked.stderr:
+            raise RuntimeError(asked.stdout + asked.stderr)
+
+    wait_for("the refusal of a change", add)
+
+
 def upgrade_members(cluster, load, old_kv, is_upgraded, has_leader):
     """Upgrades one member at a time. Before the last upgrade, member 1 is rolled back and upgraded again."""
 
@@ -158,12 +171,22 @@ def upgrade_members(cluster, load, old_kv, is_upgraded, has_leader):
         lead(3)
     restart(1, old_kv, signal.SIGKILL)
     restart(1, cluster.kv)
+    if not has_leader:
+        expect_refused_change(cluster)
     restart(3, cluster.kv)
 
 
+def remove_first_member(cluster):
+    """Removes and stops member 1, and then kills member 2. The cluster serves only if member 4 votes and member 1 no longer counts."""
+    cluster.admin(2, "remove", 1)
+    cluster.processes.stop(cluster.members.pop(1))
+    cluster.processes.stop(cluster.members.pop(2), signal.SIGKILL)
+    wait_for("a write of the new voters", lambda: expect("SET", "OK", cluster.connect(4).ask("SET", "later", "1")))
+
+
 def rolling(old_kv, new_kv, engine, bootstrap):
-    """No acknowledged write is lost or doubled. A member that is added afterwards has them all."""
-    has_leader = engine != "paxos"  # without a leader the members are fixed, too
+    """No acknowledged write is lost or doubled. A member that is added afterwards has them all, and replaces an upgraded member."""
+    has_leader = engine != "paxos"
     with tempfile.TemporaryDirectory(prefix="released-") as directory, Processes() as processes:
         cluster = Cluster(processes, new_kv, directory, ["--engine", engine], ids=(*MEMBERS, 4), joins=(4,))
         for id in MEMBERS:
@@ -175,13 +198,13 @@ def rolling(old_kv, new_kv, engine, bootstrap):
         with Load(writers) as load:
             load.wait_for_progress("after the bootstrap")
             upgrade_members(cluster, load, old_kv, BOOTSTRAPS[bootstrap], has_leader)
-            if has_leader:
-                cluster.start(4)
-                cluster.admin(1, "add", 4, f"127.0.0.1:{cluster.peer[4]}")
-                cluster.admin(1, "promote", 4)
+            cluster.start(4)
+            cluster.admin(1, "add", 4, f"127.0.0.1:{cluster.peer[4]}")
+            cluster.admin(1, "promote", 4)
             expect_one_cluster_id(cluster)
             load.wait_for_progress("after the cluster has got its ID")
         for id in cluster.members:
             connection = cluster.connect(id)
             for writer in writers:
                 writer.check(id, connection.patiently("GET", writer.key))
+        remove_first_member(cluster)
