@@ -95,7 +95,6 @@ pub(crate) async fn from_history(
             .into());
     }
     let until = settings.until.unwrap_or_default();
-    let base = history.base(until).map_err(Explanation::from)?;
     let loss = Loss::of(&mut WithProgress::new(&mut history), until).map_err(Explanation::from)?;
     let warnings = warn(&loss);
     let mut description = loss.to_string();

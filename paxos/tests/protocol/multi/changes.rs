@@ -265,12 +265,17 @@ fn membership_waits_until_lower_slots_are_chosen() {
         (Role::Leader, slot),
         "node 2 holds an undecided no-op in the slot"
     );
+    let early = cluster.change_to(2, voters([2, 3]));
+    assert!(cluster.refusal(2, early).contains("still recovering"));
+    cluster.run(timing().heartbeat * 4);
+    cluster.propose(2);
+    let slot = cluster.last(2);
     let change = cluster.change_to(2, voters([2, 3]));
     cluster.propose(2);
     assert_eq!(
         cluster.last(2),
         slot,
-        "neither the membership nor the command is proposed yet"
+        "neither the membership nor the second command is proposed yet"
     );
     cluster.run(timing().heartbeat * 8);
     assert_eq!(slot_of_membership(&cluster, 2), slot + 1);

@@ -40,8 +40,8 @@ pub(crate) struct RemovalDetector {
     removed: Option<(Removal, Time)>,
     /// Whether `removed` has held for long enough to be reported.
     is_confirmed: bool,
-    /// Whether a member has reported that it does not know this node as of `members`.
-    is_known_to_member: bool,
+    /// A member that has reported that it does not know this node as of `members`.
+    witness: Option<NodeId>,
     /// The time of the next query whether the other members know this node. Set while this node has
     /// no leader.
     query_at: Option<Time>,
@@ -64,7 +64,7 @@ impl RemovalDetector {
             promotion_at: Time::ZERO,
             removed: None,
             is_confirmed: false,
-            is_known_to_member: false,
+            witness: None,
             query_at: None,
             deadline: Time::MAX,
         }
@@ -125,7 +125,7 @@ impl RemovalDetector {
         is_back &= !mutated("node/removed-for-ever");
         if is_back {
             self.removed = None;
-            self.is_known_to_member = false;
+            self.witness = None;
         } else if is_removed && self.removed.is_none() {
             self.removed = Some((Removal { at, told_by: None }, now));
         }
@@ -151,7 +151,9 @@ impl RemovalDetector {
     /// Records that node `by`, which has reached entry `as_of`, does not know this node.
     fn reported_by(&mut self, now: Time, by: NodeId, as_of: Index) {
         let is_informed = self.members.contains(by) && as_of >= self.at;
-        self.is_known_to_member |= is_informed && self.removed.is_some();
+        if is_informed && self.removed.is_some() {
+            self.witness = Some(by);
+        }
         let mut may_know = is_informed && self.members.contains(self.me);
         may_know |= mutated("node/removal-from-any-sender");
         if may_know {
@@ -249,7 +251,7 @@ impl RemovalDetector {
                 // Requests fail before the removal is confirmed. If this node is being added again,
                 // its clients merely retry on another member.
                 removed_at = Some(removal.at);
-                needs_report = !(cx.capabilities.leader || is_reported || self.is_known_to_member);
+                needs_report = !(cx.capabilities.leader || is_reported || self.witness.is_some());
                 if confirmed_at <= cx.now {
                     self.is_confirmed = !needs_report;
                 } else {
