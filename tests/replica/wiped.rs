@@ -285,12 +285,16 @@ pub(crate) fn node_readmitted_by_deposed_leader_asks_next_leader<E: Engine>() {
     let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
     trio.start_fourth(true);
     let store = trio.replica(4).identity().store;
-    trio.connect(&[leader, 4]);
+    // The follower confirms the leader, but crashes before it has stored the new membership.
+    trio.connect(&[leader, others[0], 4]);
+    trio.stall(others[0]);
     trio.advance(Duration::from_millis(300));
     let known = trio.replica(4).engine().membership().store(NodeId(4));
     // Raft uses the newest membership in its log, committed or not.
     assert_eq!(known == Some(store), !E::CAPABILITIES.holes, "{}", E::NAME);
     trio.connect(&others);
+    trio.start(others[0], trio.disk(others[0]).clone());
+    trio.resume_disks();
     trio.decide(others[0], 2);
     trio.connect(&[others[0], others[1], 4]);
     trio.advance(LONG);
