@@ -45,7 +45,9 @@ impl Quorums {
     /// Returns true if quorums of the two phases always intersect among `voters` voters.
     pub(crate) fn intersect(self, voters: usize) -> bool {
         let [first, second] = [Phase::One, Phase::Two].map(|phase| self.size(phase, voters));
-        quorum::intersect(voters, first, second) || mutated("paxos/quorums-may-miss")
+        let mut intersect = quorum::intersect(voters, first, second);
+        intersect |= mutated("paxos/quorums-may-miss");
+        intersect
     }
 
     /// Checks that quorums of the two phases always intersect among the voters of `membership`.
