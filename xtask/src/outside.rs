@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use xshell::{Shell, cmd};
 
-use crate::project::{Project, require};
+use crate::project::{ENGINES, Project, require};
 use crate::server::Server;
 use crate::suites::TestBuild;
 
@@ -60,7 +60,9 @@ pub(crate) fn tutorial(project: &Project, engines: &[&str]) -> Result<()> {
     let TestBuild { programs, .. } = TestBuild::new(project)?;
     let counter = programs.join("examples/counter_service");
     for engine in engines {
-        operate(project, counter.as_std_path(), engine).with_context(|| format!("on {engine}"))?;
+        let sh = project.shell()?;
+        sh.set_var("COUNTER_ENGINE", engine);
+        operate(&sh, counter.as_std_path(), engine).with_context(|| format!("on {engine}"))?;
     }
     Ok(())
 }
@@ -72,12 +74,7 @@ pub(crate) fn from_git(project: &Project) -> Result<()> {
     let url = commit_working_tree(&sh, directory.path())?;
     let dependency = format!("{{ git = {url:?} }}");
     run_counter(project, directory.path(), &dependency, "")?;
-    build_service(project, &directory.path().join("counter"), &dependency)?;
-    operate(
-        project,
-        project.target().join("debug/counter").as_std_path(),
-        "raft",
-    )
+    run_service(project, &directory.path().join("counter"), &dependency)
 }
 
 /// Runs the manual's first service with quorate from the archives that `cargo publish` would
@@ -202,28 +199,39 @@ tracing-subscriber = "0.3"
     add("2", 42)
 }
 
-/// Builds the program of `docs/operating.md` in the crate of the first tutorial.
-fn build_service(project: &Project, counter: &Path, dependency: &str) -> Result<()> {
+/// Builds the program of `docs/operating.md` in the crate of the first tutorial, and operates it on
+/// each engine. Only a Cargo feature selects the engine.
+fn run_service(project: &Project, counter: &Path, dependency: &str) -> Result<()> {
     let sh = project.shell()?;
     let page = sh.read_file("docs/operating.md")?;
     let program = code_blocks(&page, "rust")
         .next()
         .context("docs/operating.md has no program")?;
+    let features = code_blocks(&page, "toml")
+        .find(|block| block.starts_with("[features]"))
+        .context("docs/operating.md has no features")?;
     sh.change_dir(counter);
-    let dependencies = format!("[dependencies]\nquorate-service = {dependency}");
+    let dependencies = format!("{features}\n\n[dependencies]\nquorate-service = {dependency}");
     sh.write_file(
         "Cargo.toml",
         sh.read_file("Cargo.toml")?
             .replace("[dependencies]", &dependencies),
     )?;
     sh.write_file("src/main.rs", program)?;
-    Ok(cmd!(sh, "cargo build -q").run()?)
+    let built = project.target().join("debug/counter");
+    for engine in ENGINES {
+        let feature = (engine != "raft").then(|| format!("--features={engine}"));
+        cmd!(sh, "cargo build -q {feature...}").run()?;
+        operate(&project.shell()?, built.as_std_path(), engine)
+            .with_context(|| format!("on {engine}"))?;
+    }
+    Ok(())
 }
 
 /// Runs the commands of `docs/operating.md` from the first start on, with the program `counter`.
-fn operate(project: &Project, counter: &Path, engine: &str) -> Result<()> {
-    let sh = project.shell()?;
-    require(&sh, &["bash", "curl", "openssl", "timeout"])?;
+/// Fails unless the program runs on `engine`.
+fn operate(sh: &Shell, counter: &Path, engine: &str) -> Result<()> {
+    require(sh, &["bash", "curl", "openssl", "timeout"])?;
     let page = sh.read_file("docs/operating.md")?;
     let (_, steps) = page
         .split_once("\n## First start")
@@ -231,7 +239,6 @@ fn operate(project: &Project, counter: &Path, engine: &str) -> Result<()> {
     let directory = sh.create_temp_dir()?;
     sh.change_dir(directory.path());
     cmd!(sh, "ln -s {counter} counter").run()?;
-    sh.set_var("COUNTER_ENGINE", engine);
 
     let commands = code_blocks(steps, "sh").collect::<Vec<_>>().join("\n");
     let script = format!(

@@ -3,16 +3,15 @@
 use crate::project::ENGINES;
 
 /// The names of the steps, each with the engines that need the step.
-const REQUIRED: [(&str, &[&str]); 11] = [
+const REQUIRED: [(&str, &[&str]); 10] = [
     ("readme", &ENGINES),
     ("tests", &ENGINES),
     ("released", &ENGINES),
-    ("tutorial", &["raft", "paxos"]),
     ("proofs", &ENGINES),
     ("simulation-long", &ENGINES),
     ("tests-multi-paxos", &["multi-paxos"]),
     ("tests-paxos", &["paxos"]),
-    ("tutorial-multi-paxos", &["multi-paxos"]),
+    ("outside", &ENGINES),
     ("nemesis-long", &ENGINES),
     ("mutants", &ENGINES),
 ];
