@@ -94,7 +94,10 @@ pub async fn change_member_engine(
     match earlier {
         // The other voters may have recorded the store of the current log.
         Some(earlier) if earlier == continuation && has_engine => return Ok(change),
-        Some(earlier) => conversion.check_extends(&earlier)?,
+        Some(earlier) => {
+            check_not_bootstrapped(copies, &own, &change.members)?;
+            conversion.check_extends(&earlier)?;
+        }
         None => replacement.remove_old_log()?,
     }
     conversion.write(engine, FileLog::open(replacement.new_log())?)?;
@@ -126,6 +129,27 @@ fn earlier_change(directory: &Path) -> Result<Option<ClusterContinuation>, Offli
 fn is_changing(directory: &Path) -> bool {
     let earlier = locate(directory).and_then(|log| earlier_change(&log));
     earlier.is_ok_and(|earlier| earlier.is_some())
+}
+
+/// Fails if another voter has ended the bootstrap of the new engine. That voter has recorded the
+/// store of this voter's current log, which therefore must not be replaced.
+fn check_not_bootstrapped(
+    copies: &[PathBuf],
+    own: &Survivor,
+    members: &Membership,
+) -> Result<(), OfflineError> {
+    for copy in copies {
+        let log = StoppedLog::open(locate(copy)?)?;
+        let are_voters = members.is_voter(own.node()) && members.is_voter(log.node());
+        if are_voters && log.engine_name() != own.engine().name.0 && !is_changing(copy) {
+            let problem = format!(
+                "has already started with the engine {}; start all members with that engine, and then change the engine again",
+                log.engine_name()
+            );
+            return Err(OfflineError::directory(copy, problem));
+        }
+    }
+    Ok(())
 }
 
 /// Opens the copy of another member's log. If that member had already changed its engine when the

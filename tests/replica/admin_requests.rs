@@ -273,3 +273,27 @@ pub(crate) fn request_on_member_that_missed_a_change_takes_effect<E: Engine>() {
     assert_eq!(trio.administered[1..], [(0, Ok(())), (0, Ok(()))]);
     assert!(has_learner(&trio, others[0]));
 }
+
+/// The leader has contact with a follower, but cannot commit the first entry of its generation.
+pub(crate) fn request_on_leader_that_cannot_commit_fails_without_effect<E: Engine>() {
+    let (mut trio, former) = Trio::<E>::with_leader();
+    let others: Vec<u64> = (1..=3).filter(|id| *id != former).collect();
+    trio.connect(&others);
+    let leader = loop {
+        trio.now = trio.now + STEP / 4;
+        trio.round();
+        if let Some(leader) = others.iter().find(|id| trio.leader_of(**id) == **id) {
+            break *leader;
+        }
+    };
+    trio.stall(others[0] + others[1] - leader);
+    trio.ask(leader, add(4));
+    trio.advance(4 * RETRY_TIME);
+    let outcome = trio.last_administered();
+    let has_no_effect = matches!(outcome, Some(Err(error)) if !error.may_have_happened());
+    assert!(has_no_effect, "{outcome:?}");
+    trio.resume_disks();
+    trio.decide(leader, 2);
+    let members = trio.replica(leader).engine().membership();
+    assert!(!members.contains(NodeId(4)));
+}

@@ -50,6 +50,7 @@ tests::on_every_engine! { tests::mount:
         overtaken_admin_request_is_still_executed needs Leader,
         lost_admin_refusal_is_resent needs Leader,
         admin_request_on_partitioned_member_times_out_early needs Leader,
+        request_on_leader_that_cannot_commit_fails_without_effect needs Leader,
         request_on_member_that_missed_a_change_takes_effect,
         removal_of_voter_needed_for_quorum_is_refused,
         removal_just_after_a_follower_failed_is_refused,

@@ -57,8 +57,12 @@ impl Origin {
     /// Returns whether both origins belong to one log. A change of engine keeps the cluster ID, but
     /// begins a new log with another initial state.
     pub fn is_same(&self, other: &Self) -> bool {
-        let states = self.initial.zip(other.initial);
-        self.id == other.id && states.is_none_or(|(own, other)| own.matches(&other))
+        let has_same_start = match (self.initial, other.initial) {
+            (Some(own), Some(other)) => own.matches(&other),
+            (Some(state), None) | (None, Some(state)) => !state.is_of_continuation(),
+            (None, None) => true,
+        };
+        self.id == other.id && has_same_start
     }
 
     /// Returns the ID that this process proposes for a cluster without an ID.

@@ -47,3 +47,25 @@ impl ClusterContinuation {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn origin_after_change_of_engine_differs_from_every_earlier_origin() {
+        let id = ClusterId([7; 16]);
+        let continuation = ClusterContinuation {
+            id,
+            last: Index(5),
+            fingerprint: [8; 16],
+            tail_digest: [9; 16],
+        };
+        let [upgraded, bootstrapped] =
+            [None, Some(InitialState::BLANK)].map(|initial| Origin { id, initial });
+        assert!(upgraded.is_same(&bootstrapped));
+        assert!(continuation.origin().is_same(&continuation.origin()));
+        assert!(!continuation.origin().is_same(&upgraded));
+        assert!(!bootstrapped.is_same(&continuation.origin()));
+    }
+}

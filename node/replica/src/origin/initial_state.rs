@@ -38,6 +38,11 @@ impl InitialState {
         ..Self::BLANK
     };
 
+    /// Returns whether a change of engine has begun the log. Both digests are then its fingerprint.
+    pub(crate) fn is_of_continuation(&self) -> bool {
+        self.content == self.stored && self.stored != NO_DIGEST
+    }
+
     /// Returns whether both describe the same state at the same index.
     pub(crate) fn matches(&self, other: &Self) -> bool {
         let is_same_snapshot = self.stored == other.stored && self.stored != NO_DIGEST;

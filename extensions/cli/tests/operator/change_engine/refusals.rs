@@ -2,7 +2,8 @@
 
 use std::fs;
 
-use quorate::NodeConfig;
+use quorate::{NodeConfig, NodeId};
+use tests::nodes::wait_for_warning;
 use tests::sum::{Sum, count_to, read_sum};
 use tests::wait::eventually;
 use tests::{ClusterSetup, copy_directory, stop};
@@ -73,4 +74,23 @@ async fn change_engine_with_voter_behind_compaction_is_refused_everywhere() {
     stop([first, second]).await;
     let expected = "node 3 are compacted";
     machines.assert_refused("1 2 3", "raft", expected).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn change_back_after_bootstrap_of_another_voter_is_refused() {
+    let machines = Machines::stopped("raft").await;
+    machines.change_each(1..=3, "multi-paxos").await;
+    // Only node 1 hears both other voters.
+    let [first, second] = [1, 2].map(|id| machines.start::<Sum>(id, "multi-paxos"));
+    wait_for_warning(&first, "not bootstrapped").await;
+    stop([second]).await;
+    let third = machines.start::<Sum>(3, "multi-paxos");
+    eventually("the bootstrap of node 1", async || {
+        first.status().membership.store(NodeId(3))
+    })
+    .await;
+    stop([first, third]).await;
+    let expected = "has already started with the engine multi-paxos";
+    machines.assert_refused("2 1 3", "raft", expected).await;
+    machines.assert_serves("multi-paxos", 1).await;
 }

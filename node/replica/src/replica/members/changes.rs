@@ -252,7 +252,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             _ if E::CAPABILITIES.leader && !self.cx.leads_in(check.generation) => {
                 AdminOutcome::NotTaken
             }
-            _ if check.read == MembershipRead::Rejected => AdminOutcome::NotTaken,
+            _ if !is_current && check.has_read_failed(&self.cx) => AdminOutcome::NotTaken,
             _ if !is_current => {
                 let checks = &mut self.members.admin.checks;
                 if checks.keep(check, effective, effective, &mut self.cx) {

@@ -180,6 +180,13 @@ impl QuorumChecks {
 }
 
 impl QuorumCheck {
+    /// Returns whether the request should no longer wait for its read. Its sender then retries the
+    /// request until the request timeout, so that it cannot take effect long after it was made.
+    pub(crate) fn has_read_failed(&self, cx: &Context) -> bool {
+        self.read == MembershipRead::Rejected
+            || cx.now.since(self.arrived) >= cx.config.election_timeout_max
+    }
+
     /// Returns the new voters that have not responded. A node that is not a member yet needs no
     /// probe, because it votes only after it has caught up.
     fn outstanding(&self, current: &Membership, next: &Membership, leader: NodeId) -> Vec<NodeId> {
