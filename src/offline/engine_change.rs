@@ -157,16 +157,16 @@ fn check_not_bootstrapped(
 async fn open_copy(copy: &Path, own: &Survivor) -> Result<Survivor, OfflineError> {
     let directory = locate(copy)?;
     let old_log = LogReplacement::old_log(&directory);
-    let has_other_engine = StoppedLog::open(&directory)?.engine_name() != own.engine().name.0;
+    let engine = StoppedLog::open(&directory)?.engine_name().to_owned();
+    let has_other_engine = engine != own.engine().name.0;
     let has_changed = old_log.exists() && (has_other_engine || is_changing(&directory));
     let other = open(if has_changed { &old_log } else { &directory }).await?;
     if (other.cluster(), other.engine()) == (own.cluster(), own.engine()) {
         return Ok(other);
     }
     let problem = format!(
-        "belongs to cluster {} on {}, not to {} on {}; name copies of this cluster's logs",
+        "belongs to cluster {} on {engine}, not to {} on {}; name copies of this cluster's logs. A new member needs only an empty directory and the cluster's engine",
         other.cluster(),
-        other.engine().name,
         own.cluster(),
         own.engine().name
     );
@@ -178,7 +178,7 @@ async fn open(directory: &Path) -> Result<Survivor, OfflineError> {
         OfflineError::Log(StartError::Storage(cause))
             if DirectoryOfHost::from_error(cause).is_some() =>
         {
-            let problem = "belongs to a host with several groups, whose engine cannot be changed in place; restore a backup on the new engine";
+            let problem = "belongs to a host with several groups, whose engine cannot be changed in place; restore a backup on the new engine, for partitions with the command `partitions restore`";
             OfflineError::directory(directory, problem)
         }
         _ => error,

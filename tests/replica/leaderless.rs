@@ -7,6 +7,7 @@ use node::AdminRequest;
 use quorate::admin::Membership;
 use quorate::engine::{Engine, Entry, EntryKind};
 use quorate::machine::Index;
+use quorate::storage::DiskSpace;
 use quorate::transport::Frame;
 use quorate::{Error, NodeId, Paxos};
 
@@ -83,6 +84,20 @@ fn change_on_member_without_quorum_fails_without_effect() {
     trio.connect(&[1, 2, 3]);
     trio.advance(10 * SECOND);
     assert!(!trio.replica(2).engine().membership().contains(NodeId(4)));
+}
+
+#[test]
+fn first_voter_with_full_disk_leaves_readmission_to_the_next() {
+    let (mut trio, _) = Trio::<Paxos>::with_leader();
+    trio.start_fourth(false);
+    trio.execute(1, add(4));
+    trio.replica_mut(1).set_room(DiskSpace::Spent);
+    trio.start_fourth(true);
+    let store = trio.replica(4).identity().store;
+    trio.advance_until(|trio| {
+        trio.replica(2).engine().membership().store(NodeId(4)) == Some(store)
+    });
+    assert_eq!(trio.replica(1).coordinator(), Some(NodeId(2)));
 }
 
 #[test]

@@ -39,7 +39,7 @@ pub(crate) enum Refusal {
         theirs: ClusterName,
     },
     #[error(
-        "node {peer} runs the engine {theirs:?}, node {me} runs {ours:?}; run one engine on all nodes, and after a change of engine run the command change-engine on each member"
+        "node {peer} runs the engine {theirs:?}, node {me} runs {ours:?}; run one engine on all nodes: give a new node an empty directory and the cluster's engine, or complete the change of engine on each member"
     )]
     Engine {
         me: NodeId,

@@ -6,7 +6,8 @@ use clap::Args;
 use program::{Explain, Explanation};
 use quorate::NodeId;
 use quorate::admin::EngineKind;
-use quorate::offline::{EngineChange, change_member_engine};
+use quorate::internal::check_survivor_cluster;
+use quorate::offline::{EngineChange, Survivor, change_member_engine};
 use serde_json::json;
 use storage_file::internal::{LogReplacement, locate_own_log};
 
@@ -40,6 +41,13 @@ pub(crate) async fn run(settings: &Settings, options: &Options) -> Result<(), Fa
         return Err(Explanation::new(cause).with_remedy(remedy).into());
     }
     let log = locate_own_log(&settings.directory).map_err(|error| error.explain())?;
+    // An interrupted run has checked the name, and its log cannot be opened.
+    if !options.cluster.is_empty() && !LogReplacement::is_interrupted(&log) {
+        let survivor = Survivor::open(&log)
+            .await
+            .map_err(|error| error.explain())?;
+        check_survivor_cluster(&survivor, &options.cluster)?;
+    }
     let changed = change_member_engine(&log, &settings.copies, settings.engine).await;
     let change = changed.map_err(|error| Failure {
         explanation: error.explain(),
@@ -78,7 +86,7 @@ fn done_text(change: &EngineChange, engine: EngineKind) -> String {
         "Done: node {node} of cluster {cluster} has the engine {engine}, and every entry up to {last}.\n\
          Next steps:\n\
          1. Run this command on each member ({}). Each must print the fingerprint {fingerprint:032x}.\n\
-         2. Start the members with the engine {engine}. The cluster serves once all voters have started.\n\
+         2. Configure the engine {engine}, also for future members, and start the members. The cluster serves once all voters have started.\n\
          3. Then delete the copies, and the old log in {}.",
         list(&members),
         change.old_log.display()

@@ -9,6 +9,7 @@ use quorate::admin::Membership;
 use quorate::health::{Contact, Health, MemberHealth, ProblemKind};
 use quorate::internal::{approximate, byte_size};
 use quorate::machine::LogTime;
+use quorate::offline::engine_named;
 use quorate::runtime::Role;
 use status_page::{Member, Problem, Remedy, Report, StatusPageConfig};
 
@@ -198,8 +199,10 @@ fn warnings(health: &Health) -> Option<String> {
 /// Returns the sentence that names the leader and the term.
 fn headline(status: &Status) -> String {
     let term = status.generation.round;
+    // A node that is not a member does not report itself as leaderless.
+    let lacks_leader = engine_named(status.engine.0).is_some_and(|it| !it.capabilities.leader);
     match status.leader {
-        _ if status.is_leaderless() => {
+        _ if status.is_leaderless() || lacks_leader => {
             format!(
                 "The cluster has no leader, as {} needs none.",
                 status.engine

@@ -60,8 +60,9 @@ impl<S: StateMachine, D> Node<S, D> {
     }
 
     /// Returns the member that should do the work that one member does for the group: the leader
-    /// or, with a leaderless engine, the first voter that this node hears. Two members may each be
-    /// the coordinator at the same time. Returns `None` without a leader or a quorum.
+    /// or, with a leaderless engine, the first voter that this node hears and that can write. Two
+    /// members may each be the coordinator at the same time. Returns `None` without a leader or a
+    /// quorum.
     #[doc(hidden)]
     pub fn coordinator(&self) -> Option<NodeId> {
         let status = &self.shared.status;

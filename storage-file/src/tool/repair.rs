@@ -199,8 +199,7 @@ fn quarantine(path: &Path) -> Result<RepairOutcome, StorageError> {
     Ok(RepairOutcome::Changed(format!(
         "{}.\n\
          Done: the files of the log were renamed to *.aside. Start the node as usual, with the addresses of all current members.\n\
-         The node has no vote until the leader has sent it the whole state. That needs a running majority without this node, and an engine \
-         that can change its members (raft or multi-paxos).\n\
+         The node has no vote until it has received the whole state. That needs a running majority without this node.\n\
          Keep the *.aside files until `{} status` shows the node as a voter.",
         damage.description(),
         program_name()

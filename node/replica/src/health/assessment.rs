@@ -99,15 +99,16 @@ pub(super) fn outsider_problems(check: &Health) -> Vec<Problem> {
 
 /// Returns the problem that the `foreign` checks come from other clusters than `health`.
 pub(super) fn cluster_mismatch(health: &Health, foreign: &[&Health]) -> Option<Problem> {
-    if foreign.is_empty() {
-        return None;
-    }
     let clusters: BTreeMap<_, _> = foreign
         .iter()
         .rev()
         .chain([&health])
         .filter_map(|check| Some((check.cluster_id?, *check)))
         .collect();
+    // A node that has no cluster ID yet belongs to no other cluster.
+    if clusters.len() < 2 {
+        return None;
+    }
     let describe = |(id, check): (_, &Health)| {
         let addresses: Vec<&str> = check
             .members

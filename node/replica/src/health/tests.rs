@@ -6,7 +6,7 @@ use std::time::Duration;
 use consensus_api::health::{
     CertificateValidity, Condition, DiskUsage, Findings, ProblemKind, Severity,
 };
-use consensus_api::{ConnectionState, Index, LogTime, NodeId, PeerProgress, Role, Time};
+use consensus_api::{ClusterId, ConnectionState, Index, LogTime, NodeId, PeerProgress, Role, Time};
 use proptest::prelude::*;
 
 use crate::config::NodeConfig;
@@ -181,6 +181,20 @@ fn member_without_reports_is_fit_only_if_leader_knows_its_progress() {
         (merged.failures_tolerated(), merged.problems),
         (Some(1), Vec::new())
     );
+}
+
+#[test]
+fn merge_reports_other_cluster_only_for_two_cluster_ids() {
+    for (first, is_mismatch) in [(None, false), (Some(ClusterId([1; 16])), true)] {
+        let mut checks = [1, 2].map(|node| Health::from_status(&status(node), Index(9), NOW));
+        checks[0].cluster_id = first;
+        checks[1].cluster_id = Some(ClusterId([2; 16]));
+        let problems = Health::merge(checks).unwrap().problems;
+        let is_reported = problems
+            .iter()
+            .any(|it| it.kind == ProblemKind::ClusterMismatch);
+        assert_eq!(is_reported, is_mismatch);
+    }
 }
 
 #[test]

@@ -30,6 +30,9 @@ async fn change_engine_with_wrong_directories_changes_nothing() {
     machines
         .assert_refused("1 2 3", "raft", "already has")
         .await;
+    machines
+        .assert_refused("1 2 3", "paxos --cluster other", "not other")
+        .await;
     let running = machines.start::<Sum>(1, "raft");
     for names in ["1 2 3", "2 1 3"] {
         machines.assert_refused(names, "paxos", "in use").await;

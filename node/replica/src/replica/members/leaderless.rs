@@ -1,7 +1,9 @@
 //! Membership upkeep with a leaderless engine that can change its members.
 //!
 //! Each member executes its own admin requests. The *coordinator*, which is the first reachable
-//! voter, does what a leader does unasked: it records addresses, and readmits quarantined members.
+//! voter that can write, does what a leader does unasked: it records addresses, and readmits
+//! quarantined members.
+//!
 //! Two coordinators do no harm, because the engine refuses a change that another change overtakes.
 //! A member that reaches no quorum acts like a member without a leader.
 //!
@@ -45,10 +47,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             return;
         }
         let voters = self.engine.membership().voters().iter();
-        let mut heard = voters.filter(|voter| self.engine.hears(**voter) == Some(true));
+        let heard = voters.filter(|voter| self.engine.hears(**voter) == Some(true));
         let is_cut_off = !self.hears_quorum();
         let is_member = self.cx.engine_status.leader.is_some();
-        let coordinator = heard.next().copied().filter(|_| is_member && !is_cut_off);
+        let first = heard.copied().min_by_key(|voter| self.cannot_write(*voter));
+        let coordinator = first.filter(|_| is_member && !is_cut_off);
         let maintains_members =
             coordinator == Some(self.cx.identity.node) && self.may_change_members();
         let cx = &mut self.cx;

@@ -173,13 +173,24 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
         succession.restoring_since =
             is_restoring.then_some(succession.restoring_since.unwrap_or(cx.now));
-        if E::CAPABILITIES.leadership_transfer {
+        if E::CAPABILITIES.leadership_transfer || Self::CHANGES_LEADERLESS {
             self.report_impairment();
             if self.cx.leads() {
                 self.order_successors();
                 self.hand_over_if_impaired();
             }
         }
+    }
+
+    /// Returns whether `voter` is known to be unable to write: it restores a snapshot, its log is
+    /// behind, or its disk is full.
+    pub(crate) fn cannot_write(&self, voter: NodeId) -> bool {
+        let impairment = if voter == self.cx.identity.node {
+            self.impairment()
+        } else {
+            self.succession.reports.of(voter)
+        };
+        impairment >= Some(Impairment::Restoring)
     }
 
     /// Returns the most severe impairment of this member.
