@@ -14,6 +14,7 @@ use quorate::runtime::{ClusterId, ClusterName};
 use quorate::{ApplyContext, Node, NodeConfig, NodeId, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 use tests::nodes::{wait_for_warning, wait_until_stopped};
+use tests::wait::eventually;
 use tests::{ClusterSetup, stop};
 
 use crate::harness::ledger::{Ledger, number};
@@ -229,7 +230,9 @@ pub(crate) async fn new_disk_of_a_listed_member_gets_nothing_until_it_is_added_a
     one.remove(3).await.unwrap();
     one.add_learner(3, "").await.unwrap();
     let expected = one.read(|ledger| ledger.0.clone()).await.unwrap();
-    assert_eq!(three.read(|ledger| ledger.0.clone()).await, Ok(expected));
+    // With Paxos, the node may learn of the removal before it learns that it was added again.
+    let read = async || three.read(|ledger| ledger.0.clone()).await;
+    assert_eq!(eventually("a read on the new disk", read).await, expected);
     stop([one, two, three]).await;
 }
 

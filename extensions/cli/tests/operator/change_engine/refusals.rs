@@ -2,8 +2,7 @@
 
 use std::fs;
 
-use quorate::{NodeConfig, NodeId};
-use tests::nodes::wait_for_warning;
+use quorate::NodeConfig;
 use tests::sum::{Sum, count_to, read_sum};
 use tests::wait::eventually;
 use tests::{ClusterSetup, copy_directory, stop};
@@ -83,17 +82,15 @@ async fn change_engine_with_voter_behind_compaction_is_refused_everywhere() {
 async fn change_back_after_bootstrap_of_another_voter_is_refused() {
     let machines = Machines::stopped("raft").await;
     machines.change_each(1..=3, "multi-paxos").await;
-    // Only node 1 hears both other voters.
-    let [first, second] = [1, 2].map(|id| machines.start::<Sum>(id, "multi-paxos"));
-    wait_for_warning(&first, "not bootstrapped").await;
-    stop([second]).await;
-    let third = machines.start::<Sum>(3, "multi-paxos");
-    eventually("the bootstrap of node 1", async || {
-        first.status().membership.store(NodeId(3))
-    })
-    .await;
-    stop([first, third]).await;
-    let expected = "has already started with the engine multi-paxos";
-    machines.assert_refused("2 1 3", "raft", expected).await;
+    // This directory stands for node 2 after a crash just before the end of its bootstrap.
+    let unused = machines.path("unused");
+    copy_directory(&machines.path(2), &unused);
+    let accept = format!("log accept-moved {}", unused.display());
+    let (code, output) = crate::quorate("", &accept).await;
+    assert_eq!(code, 0, "{output}");
     machines.assert_serves("multi-paxos", 1).await;
+    let expected = "has already started with the engine multi-paxos";
+    machines
+        .assert_refused("unused 1 3", "raft", expected)
+        .await;
 }
