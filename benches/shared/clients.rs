@@ -1,4 +1,4 @@
-//! [`Clients`]: the load on a [member](crate::member), and the record of its acknowledged writes.
+//! The load on a [member](crate::member), and the record of its acknowledged writes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
