@@ -279,13 +279,9 @@ pub(crate) fn request_on_leader_that_cannot_commit_fails_without_effect<E: Engin
     let (mut trio, former) = Trio::<E>::with_leader();
     let others: Vec<u64> = (1..=3).filter(|id| *id != former).collect();
     trio.connect(&others);
-    let leader = loop {
-        trio.now = trio.now + STEP / 4;
-        trio.round();
-        if let Some(leader) = others.iter().find(|id| trio.leader_of(**id) == **id) {
-            break *leader;
-        }
-    };
+    let successor = |trio: &Trio<E>| others.iter().copied().find(|id| trio.leader_of(*id) == *id);
+    trio.round_until(STEP / 4, |trio| successor(trio).is_some());
+    let leader = successor(&trio).unwrap();
     trio.stall(others[0] + others[1] - leader);
     trio.ask(leader, add(4));
     trio.advance(4 * RETRY_TIME);

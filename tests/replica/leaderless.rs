@@ -110,9 +110,9 @@ fn removal_that_no_member_knows_is_not_reported() {
     };
     trio.force(1, AdminRequest::Remove { node: NodeId(1) });
     // The link fails after node 2 has accepted the change, and before it is told of the outcome.
-    while !trio.disk(2).entries(Index(u64::MAX)).any(removes_node_1) {
-        trio.round();
-    }
+    trio.round_until(Duration::ZERO, |trio| {
+        trio.disk(2).entries(Index(u64::MAX)).any(removes_node_1)
+    });
     trio.drop_incoming(2);
     trio.advance(10 * SECOND);
     assert_eq!([1, 2].map(|id| is_member(&trio, id)), [false, true]);

@@ -446,6 +446,19 @@ impl<E: Engine> Trio<E> {
         }
     }
 
+    /// Like `advance_until`, but checks the condition after each single round. A test uses this
+    /// function to intervene between two messages.
+    pub(crate) fn round_until(&mut self, time_per_round: Duration, holds: impl Fn(&Self) -> bool) {
+        for _ in 0..10_000 {
+            if holds(self) {
+                return;
+            }
+            self.now = self.now + time_per_round;
+            self.round();
+        }
+        panic!("{}: the condition did not hold in any round", E::NAME);
+    }
+
     /// Runs enough rounds for this number of round trips with disk writes. No time passes.
     pub(crate) fn run(&mut self, round_trips: usize) {
         (0..4 * round_trips).for_each(|_| self.round());

@@ -4,6 +4,9 @@ use super::cluster::Cluster;
 use super::procedures::other_engine;
 use super::service::State;
 
+/// The maximum number of times that a test follows the advice of a refusal.
+const REMEDIES_MAX: usize = 5;
+
 /// Runs `quorate change-engine` on each member. Returns the text of a refusal.
 pub(super) async fn change_engine<S: State>(cluster: &mut Cluster<S>) -> Result<(), String> {
     let new = other_engine(cluster.engine);
@@ -11,10 +14,13 @@ pub(super) async fn change_engine<S: State>(cluster: &mut Cluster<S>) -> Result<
     cluster.stop(ids.clone()).await;
     let mut changed = change_each(cluster, &ids, new.name.0).await;
     // These members retain no entry behind their snapshots, so the remedy may be needed.
-    while changed
-        .as_ref()
-        .is_err_and(|it| it.contains("take a snapshot"))
-    {
+    for _ in 0..REMEDIES_MAX {
+        if !changed
+            .as_ref()
+            .is_err_and(|it| it.contains("take a snapshot"))
+        {
+            break;
+        }
         cluster.start(ids.clone()).await;
         for id in &ids {
             cluster.take_snapshot(*id).await;
