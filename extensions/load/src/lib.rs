@@ -5,6 +5,7 @@
 //! * [`Ladder`] raises the rate up to the knee, and collects the [`Step`]s in a [`Series`].
 //! * [`Report`] prints series as a Markdown table, and [`plot`] draws latency against rate.
 //! * [`closed_loop`] runs clients that each wait for a response before the next request.
+//! * [`rounds`] repeats and alternates measurements, and [`Table`] prints their medians and ranges.
 //!
 //! ```
 //! use std::time::Duration;
@@ -40,6 +41,8 @@ mod latency;
 mod open_loop;
 mod plot;
 mod report;
+mod samples;
+mod table;
 #[cfg(test)]
 mod tests;
 
@@ -49,6 +52,8 @@ pub use latency::Latency;
 pub use open_loop::{OpenLoop, Step};
 pub use plot::plot;
 pub use report::Report;
+pub use samples::{Samples, rounds};
+pub use table::Table;
 
 /// Returns the output of a task that nobody aborted. Resumes the panic of a task that panicked.
 fn task_output<T>(joined: Result<T, tokio::task::JoinError>) -> T {
