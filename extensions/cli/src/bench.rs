@@ -52,7 +52,7 @@ pub(crate) struct Settings {
     /// The measured seconds of each step. A warm-up of a fifth of that time precedes them
     #[arg(long, value_name = "SECONDS", default_value = "5", value_parser = |text: &str| within_a_day(duration::seconds(text)))]
     duration: Duration,
-    /// The bound on the p99 latency, in milliseconds
+    /// The bound on the median and on the p99 latency, in milliseconds
     #[arg(long, value_name = "MILLISECONDS", default_value = "100", value_parser = |text: &str| within_a_day(duration::milliseconds(text)))]
     latency_bound: Duration,
     /// The number of connections. By default a node serves 128 requests at a time on each
@@ -295,7 +295,13 @@ impl Bench<'_> {
         let series = self.report.series.iter().map(|series| {
             let highest = series.highest_within(self.settings.latency_bound);
             let highest = highest.map(|step| step.offered_per_second);
-            json!({ "name": series.name, "highest_per_second": highest, "steps": series.steps })
+            let sustained = series.highest_sustained(self.settings.latency_bound);
+            json!({
+                "name": series.name,
+                "sustained_per_second": sustained.map(|step| step.offered_per_second),
+                "highest_per_second": highest,
+                "steps": series.steps,
+            })
         });
         json!({
             "endpoint": endpoint,

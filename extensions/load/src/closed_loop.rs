@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::{Latency, task_output};
 
-/// The result of a [`closed_loop`].
+/// The result of a [`closed_loop`] or of a [`Saturation`](crate::Saturation).
 #[derive(Clone, Debug)]
 pub struct Outcome {
     /// Completed requests per second.

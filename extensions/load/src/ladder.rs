@@ -27,7 +27,18 @@ impl Series {
         }
     }
 
+    /// Returns the step with the highest rate that succeeded with a median latency of at most
+    /// `bound`.
+    pub fn highest_sustained(&self, bound: Duration) -> Option<&Step> {
+        self.steps
+            .iter()
+            .filter(|step| !step.failed && step.p50_ms <= milliseconds(bound))
+            .max_by_key(|step| step.offered_per_second)
+    }
+
     /// Returns the step with the highest rate that succeeded with a p99 latency of at most `bound`.
+    /// One stall can decide the p99 of a short step, so this result varies more between runs than
+    /// [`highest_sustained`](Self::highest_sustained).
     pub fn highest_within(&self, bound: Duration) -> Option<&Step> {
         self.steps
             .iter()
@@ -52,7 +63,7 @@ pub struct Ladder {
     rates: Vec<u32>,
     /// The highest acceptable latency.
     bound: Duration,
-    /// The number of final steps that narrow down the highest rate within the bound.
+    /// The number of final steps that narrow down the highest sustained rate.
     bisections: usize,
 }
 
@@ -75,8 +86,8 @@ impl Ladder {
         Self::of(rates.take_while(|rate| *rate < last).chain([last]), bound).bisections(2)
     }
 
-    /// Sets the number of final steps that halve the gap between the highest rate within the bound
-    /// and the next higher rate.
+    /// Sets the number of final steps that halve the gap between the highest sustained rate and the
+    /// next higher rate.
     #[must_use]
     pub fn bisections(self, bisections: usize) -> Self {
         Self { bisections, ..self }
@@ -94,7 +105,7 @@ impl Ladder {
         let Some(bisected) = series.steps.len().checked_sub(rising) else {
             return self.rates.get(series.steps.len()).copied();
         };
-        let low = series.highest_within(self.bound)?.offered_per_second;
+        let low = series.highest_sustained(self.bound)?.offered_per_second;
         let high = series
             .steps
             .iter()

@@ -5,6 +5,7 @@
 //! * [`Ladder`] raises the rate up to the knee, and collects the [`Step`]s in a [`Series`].
 //! * [`Report`] prints series as a Markdown table, and [`plot`] draws latency against rate.
 //! * [`closed_loop`] runs clients that each wait for a response before the next request.
+//! * [`Saturation`] measures the highest rate that a server sustains within a latency bound.
 //! * [`rounds`] repeats and alternates measurements, and [`Table`] prints their medians and ranges.
 //!
 //! ```
@@ -42,6 +43,7 @@ mod open_loop;
 mod plot;
 mod report;
 mod samples;
+mod saturation;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -53,6 +55,7 @@ pub use open_loop::{OpenLoop, Step};
 pub use plot::plot;
 pub use report::Report;
 pub use samples::{Samples, rounds};
+pub use saturation::Saturation;
 pub use table::Table;
 
 /// Returns the output of a task that nobody aborted. Resumes the panic of a task that panicked.

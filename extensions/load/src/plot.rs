@@ -1,4 +1,4 @@
-//! [`plot`]: draws latency against rate as SVG.
+//! [`plot`]: draws latency against rate as SVG, and [`bar_chart`] draws medians and ranges.
 //!
 //! A *step* is one run at a fixed rate. A *series* holds the steps of one system or one kind of
 //! request.
@@ -10,11 +10,15 @@ use plotters::coord::Shift;
 use plotters::coord::ranged1d::{DefaultFormatting, KeyPointHint};
 use plotters::prelude::*;
 
-use crate::{Report, Step};
+use crate::samples::significant;
+use crate::{Report, Samples, Step};
 
 const WIDTH: u32 = 960;
 const REPORT_HEIGHT: u32 = 330;
 const HEADING_HEIGHT: u32 = 54;
+const BAR_HEIGHT: i32 = 22;
+/// The horizontal pixels from the start of each bar to the highest value.
+const BARS: Range<i32> = 190..WIDTH.cast_signed() - 90;
 /// A palette that is safe for colour-blind readers.
 const COLOURS: [RGBColor; 6] = [
     RGBColor(0, 114, 178),
@@ -36,7 +40,7 @@ const PERCENTILES: [Percentile; 3] = [
 ];
 
 type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
-type Drawn = Result<(), DrawingAreaErrorKind<io::Error>>;
+type Drawn<T = ()> = Result<T, DrawingAreaErrorKind<io::Error>>;
 
 /// Returns an SVG image with one row for each report. A row shows p50, p99 and p99.9 against the
 /// offered rate, on logarithmic axes.
@@ -64,27 +68,43 @@ fn draw(reports: &[Report], svg: &mut String) -> Drawn {
     root.present()
 }
 
+/// The line of labels below a title.
+struct Legend<'a, 'b> {
+    area: &'a Area<'b>,
+    /// The position of the next marker.
+    x: i32,
+}
+
+impl<'a, 'b> Legend<'a, 'b> {
+    /// Draws `title`, and returns its empty legend.
+    fn below(title: &str, area: &'a Area<'b>) -> Drawn<Self> {
+        area.draw(&Text::new(title, (14, 10), font(19)))?;
+        Ok(Self { area, x: 20 })
+    }
+
+    /// Draws the next label, and returns the position for its marker.
+    fn add(&mut self, text: &str) -> Drawn<(i32, i32)> {
+        let marker = (self.x, 41);
+        let style = font(16);
+        self.area
+            .draw(&Text::new(text, (self.x + 10, 35), style.clone()))?;
+        self.x += 36 + i32::try_from(self.area.estimate_text_size(text, &style)?.0).unwrap_or(0);
+        Ok(marker)
+    }
+}
+
 /// Draws the title and the legend.
 fn draw_heading(report: &Report, area: &Area<'_>) -> Drawn {
-    area.draw(&Text::new(report.title.as_str(), (14, 10), font(19)))?;
-    let mut x = 20;
-    // Draws the next text of the legend, and returns the position for its marker.
-    let mut label = |text: &str| {
-        let marker = (x, 41);
-        let style = font(16);
-        area.draw(&Text::new(text, (x + 10, 35), style.clone()))?;
-        x += 36 + i32::try_from(area.estimate_text_size(text, &style)?.0).unwrap_or(0);
-        Ok(marker)
-    };
+    let mut legend = Legend::below(&report.title, area)?;
     for (series, colour) in report.series.iter().zip(COLOURS.iter().cycle()) {
-        area.draw(&Circle::new(label(&series.name)?, 4, colour.filled()))?;
+        area.draw(&Circle::new(legend.add(&series.name)?, 4, colour.filled()))?;
     }
     area.draw(&Cross::new(
-        label("failed step")?,
+        legend.add("failed step")?,
         4,
         FOREGROUND.stroke_width(2),
     ))?;
-    let (x, y) = label("latency bound")?;
+    let (x, y) = legend.add("latency bound")?;
     area.draw(&PathElement::new([(x - 8, y), (x + 6, y)], FOREGROUND))
 }
 
@@ -146,6 +166,58 @@ fn draw_chart(report: &Report, (name, latency): Percentile, area: &Area<'_>) -> 
         )?;
     }
     Ok(())
+}
+
+/// Bars that share a label, one for each series.
+pub(crate) struct BarGroup {
+    pub(crate) label: String,
+    pub(crate) bars: Vec<Samples>,
+}
+
+/// Returns an SVG image with a horizontal bar for each median, and a line for each range. The scale
+/// is linear, and begins at 0.
+pub(crate) fn bar_chart(title: &str, series: &[&str], groups: &[BarGroup]) -> io::Result<String> {
+    let mut svg = String::new();
+    draw_bars(title, series, groups, &mut svg).map_err(io::Error::other)?;
+    Ok(svg)
+}
+
+fn draw_bars(title: &str, series: &[&str], groups: &[BarGroup], svg: &mut String) -> Drawn {
+    let lines = (groups.len() * (series.len() + 1) + 1) as u32;
+    let height = HEADING_HEIGHT + lines * BAR_HEIGHT.unsigned_abs();
+    let root = SVGBackend::with_string(svg, (WIDTH, height)).into_drawing_area();
+    root.fill(&WHITE)?;
+    let mut legend = Legend::below(title, &root)?;
+    for (name, colour) in series.iter().zip(COLOURS.iter().cycle()) {
+        root.draw(&Circle::new(legend.add(name)?, 5, colour.filled()))?;
+    }
+    let ranges = groups
+        .iter()
+        .flat_map(|it| &it.bars)
+        .filter_map(Samples::range);
+    let highest = ranges.fold(f64::MIN_POSITIVE, |highest, (_, high)| highest.max(high));
+    let width = f64::from(BARS.end - BARS.start);
+    let x = |value: f64| BARS.start + ((value / highest).max(0.0) * width) as i32;
+    let mut top = HEADING_HEIGHT.cast_signed();
+    for group in groups {
+        top += BAR_HEIGHT;
+        root.draw(&Text::new(group.label.as_str(), (14, top + 3), font(16)))?;
+        for (samples, colour) in group.bars.iter().zip(COLOURS.iter().cycle()) {
+            if let (Some(median), Some((low, high))) = (samples.median(), samples.range()) {
+                let corners = [(BARS.start, top), (x(median), top + BAR_HEIGHT - 2)];
+                root.draw(&Rectangle::new(corners, colour.filled()))?;
+                let range = [low, high].map(|value| (x(value), top + BAR_HEIGHT / 2 - 1));
+                root.draw(&PathElement::new(range, FOREGROUND.stroke_width(2)))?;
+                root.draw(&Text::new(
+                    significant(median),
+                    (x(high) + 8, top + 4),
+                    font(16),
+                ))?;
+            }
+            top += BAR_HEIGHT;
+        }
+    }
+    root.present()
 }
 
 fn font(size: u32) -> TextStyle<'static> {

@@ -25,14 +25,14 @@ const COLUMNS: [&str; 6] = [
 pub struct Report {
     /// The conditions, as the title of the plot.
     pub title: String,
-    /// The bound on the p99 latency.
+    /// The bound on the latency.
     pub latency_bound_ms: f64,
     /// The series.
     pub series: Vec<Series>,
 }
 
 impl Report {
-    /// Creates a report whose summary has the highest rate of each series with a p99 latency of at
+    /// Creates a report whose summary has the highest rates of each series with a latency of at
     /// most `bound`.
     pub fn new(title: impl Into<String>, bound: Duration, series: Vec<Series>) -> Self {
         Self {
@@ -78,15 +78,18 @@ impl Report {
         )
     }
 
-    /// Returns a list with the highest rate within the bound, and the first error, of each series
-    /// that has steps.
+    /// Returns two lists for the series that have steps: the highest rate whose median is within
+    /// the bound, with the first error, and the highest rate whose p99 is within the bound.
     pub fn summary(&self) -> String {
-        let mut lines = vec![format!(
-            "Highest rate with a p99 of at most {} ms:",
-            self.latency_bound_ms
+        let bound_ms = self.latency_bound_ms;
+        let mut sustained = vec![format!(
+            "Highest rate that was sustained, with a median of at most {bound_ms} ms:"
+        )];
+        let mut within = vec![format!(
+            "Highest rate with a p99 of at most {bound_ms} ms, which one stall can decide:"
         )];
         for series in self.series.iter().filter(|series| !series.steps.is_empty()) {
-            let highest = self.describe_highest_rate(series);
+            let name = &series.name;
             let error = series
                 .steps
                 .iter()
@@ -94,14 +97,17 @@ impl Report {
             let error = error
                 .map(|error| format!("; first error: {error}"))
                 .unwrap_or_default();
-            lines.push(format!("* {}: {highest}{error}", series.name));
+            let highest = Self::describe(series, series.highest_sustained(self.bound()));
+            sustained.push(format!("* {name}: {highest}{error}"));
+            let highest = Self::describe(series, series.highest_within(self.bound()));
+            within.push(format!("* {name}: {highest}"));
         }
-        lines.join("\n")
+        format!("{}\n\n{}", sustained.join("\n"), within.join("\n"))
     }
 
-    /// Describes the highest rate of `series` within the bound, with its latencies.
-    fn describe_highest_rate(&self, series: &Series) -> String {
-        let Some(step) = series.highest_within(self.bound()) else {
+    /// Describes the rate and the latencies of `step`, which belongs to `series`.
+    fn describe(series: &Series, step: Option<&Step>) -> String {
+        let Some(step) = step else {
             return "none".to_owned();
         };
         let Step {

@@ -7,6 +7,7 @@ use std::{env, fmt, fs, io};
 use serde::Serialize;
 
 use crate::Samples;
+use crate::plot::{BarGroup, bar_chart};
 
 /// The environment variable that names the directory for the files of [`Table::publish`].
 const RESULTS_VARIABLE: &str = "QUORATE_BENCH_RESULTS";
@@ -91,6 +92,37 @@ impl Table {
         println!("\n{self}");
         self.save("json", &serde_json::to_string(self)?)?;
         self.save("md", &self.to_string())
+    }
+
+    /// Returns the column among `columns` that has the highest median in `row`.
+    pub fn highest<'a>(&self, row: &[&str], columns: &[&'a str]) -> Option<&'a str> {
+        let median = |column: &&'a str| Some((*column, self.samples(row, column).median()?));
+        let medians = columns.iter().filter_map(median);
+        let (column, _) = medians.max_by(|(_, a), (_, b)| a.total_cmp(b))?;
+        Some(column)
+    }
+
+    /// Returns an SVG bar chart of the medians and ranges in `columns`, with a group of bars for
+    /// each row.
+    pub fn plot(&self, title: &str, columns: &[&str]) -> io::Result<String> {
+        let group = |row: &Row| BarGroup {
+            label: row.labels.join(", "),
+            bars: columns
+                .iter()
+                .map(|column| row.cells.get(*column).cloned().unwrap_or_default())
+                .collect(),
+        };
+        bar_chart(
+            title,
+            columns,
+            &self.rows.iter().map(group).collect::<Vec<_>>(),
+        )
+    }
+
+    /// Writes the [`plot`](Self::plot) to `NAME.svg`, beside the files of
+    /// [`publish`](Self::publish).
+    pub fn publish_plot(&self, title: &str, columns: &[&str]) -> io::Result<()> {
+        self.save("svg", &self.plot(title, columns)?)
     }
 
     /// Writes the table's file with this extension, if the environment names a directory.

@@ -7,7 +7,10 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::{Ladder, OpenLoop, Report, Series, Step, closed_loop, plot};
+use crate::{
+    Ladder, OpenLoop, Outcome, Report, Samples, Saturation, Series, Step, Table, closed_loop, plot,
+    rounds,
+};
 
 type Response = Result<(), &'static str>;
 
@@ -268,4 +271,135 @@ async fn closed_loop_rate_is_clients_over_latency() {
         outcome.per_second
     );
     assert!((10.0..10.1).contains(&outcome.latency.ms_at(0.99)));
+}
+
+#[test]
+fn ladder_with_stall_in_low_step_bisects_below_the_knee() {
+    let ladder = Ladder::of([100, 200, 400], ms(20)).bisections(1);
+    let mut series = Series::new("a");
+    series.steps.push(step(100, 5.0, false));
+    series.steps.push(step(200, 300.0, false));
+    series.steps.push(Step {
+        p50_ms: 21.0,
+        ..step(400, 30.0, false)
+    });
+    assert_eq!(ladder.next_rate(&series), Some(300));
+    let summary = Report::new("title", ms(20), vec![series]).summary();
+    let sustained = summary.lines().nth(1);
+    assert_eq!(sustained, Some("* a: 200/s (p50 1.00 ms, p99 300.00 ms)"));
+}
+
+/// Saturates a server that handles `workers` requests at a time, each in 10 ms. The server stalls
+/// for `stall`, 5 s after the start.
+async fn saturate(load: Saturation, workers: usize, stall: Duration) -> Outcome {
+    let workers = Arc::new(Semaphore::new(workers));
+    let stalled = Instant::now() + ms(5000)..Instant::now() + ms(5000) + stall;
+    let request = || {
+        let workers = workers.clone();
+        let stalled = stalled.clone();
+        async move {
+            let _worker = workers.acquire().await;
+            if stalled.contains(&Instant::now()) {
+                sleep_until(stalled.end).await;
+            }
+            respond_after(ms(10)).await
+        }
+    };
+    load.run(request).await.expect("no request fails")
+}
+
+#[tokio::test(start_paused = true)]
+async fn saturation_finds_capacity_and_holds_median_at_bound() {
+    // The first capacity needs fewer requests in flight than the run starts with, and the second
+    // capacity needs more.
+    for (workers, capacity) in [(10, 1000.0), (300, 30_000.0)] {
+        let mut load = Saturation::new(ms(2000), ms(50));
+        load.warm_up = ms(2000);
+        let outcome = saturate(load, workers, Duration::ZERO).await;
+        let share = outcome.per_second / capacity;
+        assert!((0.98..1.02).contains(&share), "{share}");
+        let median = outcome.latency.ms_at(0.5);
+        assert!((40.0..61.0).contains(&median), "{median}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn saturation_with_stall_loses_only_its_duration() {
+    let outcome = saturate(Saturation::new(ms(10_000), ms(50)), 10, ms(1000)).await;
+    let rate = outcome.per_second;
+    assert!((890.0..910.0).contains(&rate), "{rate}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn saturation_continues_until_requests_min() {
+    let mut load = Saturation::new(ms(100), ms(50));
+    load.requests_min = 700;
+    let outcome = saturate(load, 10, Duration::ZERO).await;
+    assert_eq!(outcome.latency.count(), 700);
+}
+
+#[tokio::test(start_paused = true)]
+async fn saturation_with_error_or_without_response_fails() {
+    let load = Saturation::new(ms(100), ms(50));
+    let failed = load.run(|| async { Response::Err("refused") }).await;
+    assert_eq!(failed.expect_err("an error").to_string(), "refused");
+    let silent = load.run(pending::<Response>).await;
+    assert_eq!(
+        silent.expect_err("a timeout").kind(),
+        std::io::ErrorKind::TimedOut
+    );
+}
+
+#[test]
+fn rounds_alternate_and_rotate_the_cases() {
+    let order: Vec<_> = rounds(3, ['a', 'b']).collect();
+    assert_eq!(
+        order,
+        [(0, 'a'), (0, 'b'), (1, 'b'), (1, 'a'), (2, 'a'), (2, 'b')]
+    );
+    assert_eq!(rounds(3, "".chars()).count(), 0);
+}
+
+fn samples(values: &[f64]) -> Samples {
+    values.iter().copied().collect()
+}
+
+#[test]
+fn samples_print_median_range_and_missing_rounds() {
+    for (values, text) in [
+        (
+            &[1_234_567.0, 0.012_34, 999.6][..],
+            "1,000 (0.0123–1,230,000)",
+        ),
+        (&[4.0, 1.0, 2.0, 100.0], "3 (1–100)"),
+        (&[-1500.0, -1501.0], "-1,500"),
+        (&[0.0, f64::NAN, f64::INFINITY], "0 in 1 of 3 rounds"),
+        (&[f64::NAN], "no result"),
+        (&[], "no result"),
+    ] {
+        assert_eq!(samples(values).to_string(), text);
+    }
+}
+
+#[test]
+fn ratio_pairs_the_values_of_each_round() {
+    let base = samples(&[10.0, f64::NAN, 1.0, 5.0]);
+    let ratio = samples(&[20.0, 7.0, 4.0, 15.0]).relative_to(&base);
+    assert_eq!(ratio.to_string(), "3 (2–4) in 3 of 4 rounds");
+}
+
+#[test]
+fn table_with_unused_cell_prints_and_plots_the_others() {
+    let mut table = Table::new("name", &["case"]);
+    table.record(&["x"], "a", 6000.0);
+    table.record(&["y"], "b", 1.0);
+    table.record(&["x"], "b", 2000.0);
+    table.add_ratio("a/b", "a", "b");
+    let text =
+        "| case | a | b | a/b |\n|---|---|---|---|\n| x | 6,000 | 2,000 | 3 |\n| y |  | 1 |  |\n";
+    assert_eq!(table.to_string(), text);
+    assert_eq!(table.highest(&["x"], &["b", "a", "c"]), Some("a"));
+    assert_eq!(table.highest(&["y"], &["a"]), None);
+    let svg = table.plot("title", &["a"]).expect("a plot");
+    assert!(svg.contains("6,000") && !svg.contains("2,000"), "{svg}");
 }
