@@ -1,4 +1,4 @@
-//! Compares the 3 engines, and prints the table of `docs/engines.md`. Needs Linux and root.
+//! Compares the 3 engines, and publishes the tables of `docs/engines.md`. Needs Linux and root.
 //!
 //! Each round measures every engine on new clusters, and begins with another engine than the
 //! previous round. The logs are in `TMPDIR`, which must be on a real disk.
@@ -13,8 +13,7 @@ use quorate::engine::Engine;
 use quorate::{MultiPaxos, Paxos, Raft};
 
 use benches::clients::Load;
-use benches::load::Latency;
-use benches::median::median;
+use benches::load::{Latency, Table, rounds};
 use benches::sync_latency::sync_latency;
 use benches::{Failure, member, process};
 use cluster::{Cluster, Fault, MEMBERS, Writers};
@@ -90,19 +89,20 @@ fn main() -> Result<(), Failure> {
         }
         Err(error) => return Err(error.to_string().into()),
     }
-    let mut baselines = Vec::new();
-    let mut results = COLUMNS.map(|_| Vec::new());
-    for round in 0..usize::from(options.rounds) {
-        baselines.push(baseline(time)?);
-        for at in (0..COLUMNS.len()).map(|offset| (round + offset) % COLUMNS.len()) {
-            let column = &COLUMNS[at];
-            eprintln!("round {}: {}", round + 1, column.engine);
-            let figures = measure(column, time);
-            results[at].push(figures.map_err(|error| format!("{}: {error}", column.engine))?);
+    let mut engines = Table::new("engines", &["measurement"]);
+    let mut baselines = Table::new("engines-baseline", &["without a cluster"]);
+    for (round, column) in rounds(options.rounds.into(), &COLUMNS) {
+        eprintln!("round {}: {}", round + 1, column.engine);
+        for (label, value) in baseline(time)? {
+            baselines.record(&[&label], "in the same run", value);
+        }
+        let figures = measure(column, time).map_err(|error| format!("{}: {error}", column.engine));
+        for (label, value) in figures? {
+            engines.record(&[&label], column.title, value);
         }
     }
-    print(&results, &baselines);
-    Ok(())
+    engines.publish()?;
+    Ok(baselines.publish()?)
 }
 
 /// Measures every row once for an engine.
@@ -114,7 +114,7 @@ fn measure(column: &Column, time: Duration) -> Result<Round, Failure> {
     round.push((label.to_owned(), sequential.p50_ms));
     for (name, writers) in [("one writer", Writers::One), ("all members", Writers::All)] {
         let paced = cluster.measure(writers, Load::Rate(RATE), time)?;
-        let label = format!("{name}, {} writes/s", number(RATE.into()));
+        let label = format!("{name}, {RATE} writes/s");
         round.push((format!("{label}: p50, ms"), paced.p50_ms));
         round.push((format!("{label}: p99, ms"), paced.p99_ms));
         let busy = cluster.measure(writers, Load::Clients(CLIENTS), time)?;
@@ -144,40 +144,4 @@ fn baseline(time: Duration) -> Result<Round, Failure> {
         (format!("{sync}: p50, ms"), syncs.ms_at(0.5)),
         (format!("{sync}: p99, ms"), syncs.ms_at(0.99)),
     ])
-}
-
-/// Prints the table of the engines, and the table of the baselines.
-fn print(results: &[Vec<Round>], baselines: &[Round]) {
-    let table = |corner: &str, titles: &[&str], columns: &[&[Round]]| {
-        println!("| {corner} | {} |", titles.join(" | "));
-        println!("|---|{}", "---|".repeat(titles.len()));
-        for (row, (label, _)) in columns[0][0].iter().enumerate() {
-            let cells: Vec<_> = columns.iter().map(|rounds| cell(rounds, row)).collect();
-            println!("| {label} | {} |", cells.join(" | "));
-        }
-    };
-    let columns: Vec<_> = results.iter().map(Vec::as_slice).collect();
-    table("measurement", &COLUMNS.map(|it| it.title), &columns);
-    println!();
-    table("without a cluster", &["in the same run"], &[baselines]);
-}
-
-/// Formats the median and the range of a row's values in `rounds`.
-fn cell(rounds: &[Round], row: usize) -> String {
-    let values: Vec<_> = rounds.iter().map(|round| round[row].1).collect();
-    let lowest = values.iter().copied().fold(f64::INFINITY, f64::min);
-    let highest = values.iter().copied().fold(0.0, f64::max);
-    let [median, lowest, highest] = [median(&values), lowest, highest].map(number);
-    format!("{median} ({lowest} to {highest})")
-}
-
-/// Formats a value below a million as the manual does: 0.32, 2.4, 78 or 17,512.
-fn number(value: f64) -> String {
-    let whole = value.round();
-    match value {
-        ..1.0 => format!("{value:.2}"),
-        ..10.0 => format!("{value:.1}"),
-        _ if whole < 1e3 => format!("{whole}"),
-        _ => format!("{},{:03}", (whole / 1e3).floor(), whole % 1e3),
-    }
 }

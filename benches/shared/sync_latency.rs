@@ -1,5 +1,4 @@
-//! Measures the latency of a synced write without a log. `benches/peers` includes this file by
-//! path.
+//! Measures the latency of a synced write without a log.
 
 use std::fs::OpenOptions;
 use std::io;

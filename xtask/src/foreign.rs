@@ -1,6 +1,7 @@
 //! The steps that run other projects' software against quorate. A script drives each of them.
 
 use anyhow::{Result, ensure};
+use cargo_metadata::camino::Utf8PathBuf;
 use xshell::cmd;
 
 use crate::project::{Project, Skipped, require, run_skippable};
@@ -26,17 +27,24 @@ pub(crate) fn etcd_clients(project: &Project) -> Result<()> {
     .run()?)
 }
 
-/// Compares quorate-etcd with etcd 3.5 and its etcdctl, from Debian 13.
-pub(crate) fn etcd_3_5(project: &Project) -> Result<()> {
+/// Downloads etcd 3.5 and its etcdctl from Debian 13, unless that is done, and returns their
+/// directory.
+pub(crate) fn unpack_etcd_3_5(project: &Project) -> Result<Utf8PathBuf> {
     let sh = project.shell()?;
     let directory = project.target().join("tools/etcd-3.5");
-    require(&sh, &["curl"])?;
     run_skippable(cmd!(
         sh,
         "extensions/etcd/compat/unpack-etcd trixie {directory}"
     ))?;
+    Ok(directory.join("usr/bin"))
+}
+
+/// Compares quorate-etcd with etcd 3.5 and its etcdctl.
+pub(crate) fn etcd_3_5(project: &Project) -> Result<()> {
+    require(&project.shell()?, &["curl"])?;
+    let directory = unpack_etcd_3_5(project)?;
     let TestBuild { sh, programs, .. } = TestBuild::new(project)?;
-    sh.set_var("PATH", format!("{directory}/usr/bin:{}", sh.var("PATH")?));
+    sh.set_var("PATH", format!("{directory}:{}", sh.var("PATH")?));
     let parts = ["tour", "calls", "gateway", "snapshots", "aetcd", "etcd3"];
     Ok(cmd!(
         sh,

@@ -41,6 +41,9 @@ enum Task {
     Ci(Selection),
     /// Runs the steps that a release must pass, including those of `ci`.
     Full(Selection),
+    /// Runs the benchmarks, and writes their tables and plots into the manual. Needs Linux, root
+    /// and an idle machine.
+    Bench(bench::publish::Options),
     /// Prints the size of each crate, beside its size in the last release.
     Size {
         /// The commit to compare with.
@@ -90,6 +93,7 @@ fn run(task: Task) -> Result<ExitCode> {
     match task {
         Task::Ci(selection) => selection.run(Tier::Ci),
         Task::Full(selection) => selection.run(Tier::Full),
+        Task::Bench(options) => bench::publish::run(&Project::open()?, &options),
         Task::Size { base } => size::report(&Project::open()?, &base).map(|()| ExitCode::SUCCESS),
         Task::Step { name } => Ok(runner::run_here(&Project::open()?, steps::named(&name)?)),
     }

@@ -1,6 +1,6 @@
 //! Compares quorate with other libraries.
 //!
-//! * [`cluster`]: latency against the rate of writes, for 3 processes of quorate and of openraft on
+//! * [`cluster`]: the rate and latency of writes, for three processes of quorate and of openraft on
 //!   an emulated network.
 //! * [`wal`]: the damage detection of durable logs, with raft-engine, okaywal and storage-file.
 
@@ -8,8 +8,6 @@
 pub mod cluster;
 #[path = "../../../tests/support/benchmark_process.rs"]
 pub mod process;
-#[path = "../../shared/sync_latency.rs"]
-pub mod sync_latency;
 pub mod wal;
 
 /// An error that ends a benchmark.

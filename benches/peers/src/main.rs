@@ -8,7 +8,7 @@ use quorate_peers::{Failure, wal};
 /// Compares quorate with other libraries, and prints Markdown tables.
 #[derive(Parser)]
 enum Comparison {
-    /// Measures latency against the rate of synced writes, for 3 processes of quorate and of
+    /// Measures the rate and latency of synced writes, for three processes of quorate and of
     /// openraft. Needs root for the emulated network.
     #[cfg(target_os = "linux")]
     Cluster(cluster::Options),

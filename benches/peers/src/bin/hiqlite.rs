@@ -1,9 +1,9 @@
 //! Measures hiqlite as three processes on one disk, under the load of the benchmark in
-//! `examples/sqlite`. Prints the transactions per second.
+//! `examples/sqlite`. Prints the transactions per second, and the p99 latency in milliseconds.
 //!
-//! The logs are synced before an acknowledgement (`LogSync::Immediate`), which is not hiqlite's
-//! default. Snapshots are off, which favours hiqlite: by default it copies its whole database every
-//! 10,000 transactions. `--snapshot-every 10000` restores that.
+//! The logs are synced before an acknowledgement (`LogSync::Immediate`), unless `--default-sync` is
+//! set. Snapshots are off, which favours hiqlite: by default it copies its whole database
+//! every 10,000 transactions. `--snapshot-every 10000` restores that.
 
 #[path = "../../../shared/accounts.rs"]
 mod accounts;
@@ -36,6 +36,10 @@ struct Options {
     /// The number of transactions between snapshots
     #[arg(long, default_value_t = 1 << 40)]
     snapshot_every: u64,
+    /// Sync the logs periodically, as hiqlite does by default. A power failure can then lose
+    /// acknowledged transactions
+    #[arg(long)]
+    default_sync: bool,
     /// Run as the member with this ID
     #[arg(long, hide = true)]
     member: Option<u64>,
@@ -65,7 +69,11 @@ async fn serve(id: u64, options: Options) -> Result<(), Failure> {
         listen_addr_api: "127.0.0.1".into(),
         listen_addr_raft: "127.0.0.1".into(),
         data_dir: options.directory.display().to_string().into(),
-        wal_sync: LogSync::Immediate,
+        wal_sync: if options.default_sync {
+            NodeConfig::default().wal_sync
+        } else {
+            LogSync::Immediate
+        },
         raft_config: NodeConfig::default_raft_config(options.snapshot_every),
         secret_raft: SECRET.to_owned(),
         secret_api: SECRET.to_owned(),
@@ -142,6 +150,7 @@ async fn measure(options: Options) -> Result<(), Failure> {
                 "--directory",
             ])
             .arg(data(id));
+        program.args(options.default_sync.then_some("--default-sync"));
         members.push(Member(program.stdout(std::io::stderr()).spawn()?));
     }
     let mut clients = Vec::new();
@@ -172,7 +181,7 @@ async fn measure(options: Options) -> Result<(), Failure> {
     )
     .await?;
     println!(
-        "{:.0} transactions/s, with a p99 latency of {:.1} ms",
+        "{:.0} {:.1}",
         outcome.per_second,
         outcome.latency.ms_at(0.99)
     );

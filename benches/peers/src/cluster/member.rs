@@ -4,20 +4,23 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
-use quorate_load::OpenLoop;
+use quorate_load::{OpenLoop, Saturation};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Builder;
-use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::table::COMMAND_BYTES;
-use super::{System, openraft, ours};
+use super::{Options, System, openraft, ours, table};
 use crate::Failure;
 use crate::process::{requests, respond};
+
+/// The interval at which a member looks for a new snapshot.
+const SNAPSHOT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The configuration of a member.
 #[derive(Serialize, Deserialize)]
@@ -26,8 +29,42 @@ pub(super) struct Setup {
     pub(super) id: u64,
     pub(super) addresses: BTreeMap<u64, SocketAddr>,
     pub(super) directory: PathBuf,
-    pub(super) threads: usize,
-    pub(super) openraft_early_broadcast: bool,
+    pub(super) options: Options,
+}
+
+/// How a load sends its writes.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) enum Pace {
+    /// As fast as possible with this median latency.
+    Saturated(Duration),
+    /// In an open loop with this number of writes per second.
+    Fixed(u32),
+}
+
+/// One run of writes. The measurement lasts for at least `duration` and `writes_min`.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(super) struct Load {
+    pub(super) pace: Pace,
+    pub(super) warm_up: Duration,
+    pub(super) duration: Duration,
+    pub(super) writes_min: u64,
+}
+
+/// The result of a [`Load`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Figures {
+    pub(super) per_second: f64,
+    pub(super) p50_ms: f64,
+    pub(super) p99_ms: f64,
+}
+
+impl Figures {
+    /// The figures of a run that has failed.
+    pub(super) const MISSING: Self = Self {
+        per_second: f64::NAN,
+        p50_ms: f64::NAN,
+        p99_ms: f64::NAN,
+    };
 }
 
 /// A request of the parent process. `Display` encodes it.
@@ -37,15 +74,13 @@ pub(super) enum Request {
     WriteIfLeader,
     /// Writes 256 MiB, after which quorate's log reuses its files.
     Preload,
-    /// Responds at once, and takes a snapshot after this time.
-    SnapshotAfter(Duration),
-    /// Runs an open loop, and responds with the step as JSON.
-    Step {
-        rate: u32,
-        warm_up: Duration,
-        duration: Duration,
-    },
-    /// Waits for the requested snapshots, and responds with the digest of the local state.
+    /// Takes a snapshot.
+    Snapshot,
+    /// Responds with the number of snapshots that this member has completed.
+    CountSnapshots,
+    /// Runs a load, and responds with its figures or its error, as JSON.
+    Measure(Load),
+    /// Responds with the digest of the local state.
     Digest,
 }
 
@@ -65,32 +100,38 @@ pub(super) trait Member: Clone + Send + Sync + 'static {
     /// Returns once a snapshot of the current state is durable.
     fn snapshot(&self) -> impl Future<Output = Result<(), Failure>> + Send;
 
+    /// Returns the last index of the newest durable snapshot, or 0.
+    fn snapshot_index(&self) -> u64;
+
     async fn digest(&self) -> Result<(u64, u32), Failure>;
 }
 
 /// Runs a member until its standard input ends. `arguments` holds its `Setup` as JSON.
 pub fn run(arguments: &[String]) -> Result<(), Failure> {
     let setup: Setup = serde_json::from_str(arguments.first().ok_or("a member needs its setup")?)?;
-    let mut runtime = if setup.threads > 1 {
+    let mut runtime = if setup.options.threads > 1 {
         Builder::new_multi_thread()
     } else {
         Builder::new_current_thread()
     };
     runtime
-        .worker_threads(setup.threads.max(1))
+        .worker_threads(setup.options.threads.max(1))
         .enable_all()
         .build()?
         .block_on(async {
-            match setup.system {
-                System::Quorate => serve(ours::start(&setup).await?).await,
-                System::Openraft => serve(openraft::start(&setup).await?).await,
+            if setup.system.is_quorate() {
+                serve(ours::start(&setup).await?).await
+            } else {
+                serve(openraft::start(&setup).await?).await
             }
         })
 }
 
 async fn serve(member: impl Member) -> Result<(), Failure> {
     let mut requests = requests();
-    let mut snapshots = JoinSet::new();
+    let mut writes = 0;
+    let snapshots = Arc::new(AtomicU32::new(0));
+    tokio::spawn(count_snapshots(member.clone(), snapshots.clone()));
     while let Some(request) = requests.recv().await {
         match serde_json::from_str(&request)? {
             Request::WriteIfLeader => {
@@ -104,38 +145,67 @@ async fn serve(member: impl Member) -> Result<(), Failure> {
                 }
                 respond("done");
             }
-            Request::SnapshotAfter(time) => {
-                let member = member.clone();
-                snapshots.spawn(async move {
-                    sleep(time).await;
-                    member.snapshot().await
-                });
-                respond("started");
+            Request::Snapshot => {
+                member.snapshot().await?;
+                // The next run must not count this snapshot.
+                sleep(2 * SNAPSHOT_POLL_INTERVAL).await;
+                respond("done");
             }
-            Request::Step {
-                rate,
-                warm_up,
-                duration,
-            } => {
-                let mut load = OpenLoop::new(duration);
-                (load.warm_up, load.timeout, load.in_flight_max) =
-                    (warm_up, Duration::from_secs(2), 1 << 17);
-                let mut number = 0_u64;
-                let write = || {
-                    number += 1;
-                    member
-                        .clone()
-                        .write(number.to_le_bytes().repeat(COMMAND_BYTES / 8).into())
-                };
-                respond(serde_json::to_string(&load.run(rate, write).await?)?);
+            Request::CountSnapshots => respond(snapshots.load(Relaxed)),
+            Request::Measure(load) => {
+                let figures = measure(&member, load, &mut writes).await;
+                let figures = figures.map_err(|error| error.to_string());
+                respond(serde_json::to_string(&figures)?);
             }
-            Request::Digest => {
-                while let Some(snapshot) = snapshots.join_next().await {
-                    snapshot??;
-                }
-                respond(format!("{:?}", member.digest().await?));
-            }
+            Request::Digest => respond(format!("{:?}", member.digest().await?)),
         }
     }
     Ok(())
+}
+
+/// Increments `count` whenever `member` has a new snapshot.
+async fn count_snapshots(member: impl Member, count: Arc<AtomicU32>) {
+    let mut newest = member.snapshot_index();
+    loop {
+        sleep(SNAPSHOT_POLL_INTERVAL).await;
+        let index = member.snapshot_index();
+        count.fetch_add((index != newest).into(), Relaxed);
+        newest = index;
+    }
+}
+
+/// Runs `load`, and fails if a write fails. `writes` numbers the writes of all runs.
+async fn measure(member: &impl Member, load: Load, writes: &mut u64) -> Result<Figures, Failure> {
+    let write = || {
+        *writes += 1;
+        member.clone().write(table::command(*writes))
+    };
+    match load.pace {
+        Pace::Saturated(bound) => {
+            let mut saturation = Saturation::new(load.duration, bound);
+            saturation.warm_up = load.warm_up;
+            saturation.requests_min = load.writes_min;
+            let outcome = saturation.run(write).await?;
+            Ok(Figures {
+                per_second: outcome.per_second,
+                p50_ms: outcome.latency.ms_at(0.5),
+                p99_ms: outcome.latency.ms_at(0.99),
+            })
+        }
+        Pace::Fixed(rate) => {
+            let interval = Duration::from_secs(load.writes_min) / rate.max(1);
+            let mut open_loop = OpenLoop::new(load.duration.max(interval));
+            open_loop.warm_up = load.warm_up;
+            open_loop.in_flight_max = 1 << 17;
+            let step = open_loop.run(rate, write).await?;
+            if step.errors + step.timeouts > 0 {
+                return Err(format!("writes have failed: {step:?}").into());
+            }
+            Ok(Figures {
+                per_second: step.achieved_per_second,
+                p50_ms: step.p50_ms,
+                p99_ms: step.p99_ms,
+            })
+        }
+    }
 }

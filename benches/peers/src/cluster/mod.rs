@@ -1,54 +1,50 @@
-//! Measures latency against the rate of writes, for quorate and for openraft.
+//! Measures the sustained rate of writes and their latency, for quorate and for openraft.
 //!
 //! Each system runs as three processes on an emulated network, with synced logs on one disk and the
-//! same [state machine](table). The load generator runs in the leader's process. The steps of the 2
-//! ladders alternate. Every member takes a snapshot in the middle of every step. After a step, all
+//! same [state machine](table). The load generator runs in the leader's process. The systems
+//! alternate in each round. A run covers a whole interval between snapshots, and afterwards all
 //! members of the system must reach the same state.
 
 pub mod member;
 mod openraft;
 mod ours;
+mod processes;
 mod table;
 
-use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
-use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::collections::BTreeMap;
+use std::time::Duration;
 
-use clap::{Args, ValueEnum};
-use quorate_load::{Ladder, Latency, Report, Series, Step};
-use quorate_network::{Link, Network};
+use clap::{Args, value_parser};
+use quorate_load::{Table, rounds};
 use serde::{Deserialize, Serialize};
 
 use crate::Failure;
-use crate::process::Process;
-use crate::sync_latency::sync_latency;
-use member::{Request, Setup};
-use table::COMMAND_BYTES;
+use member::{Figures, Load, Pace};
+use processes::Cluster;
 
-const MEMBERS: usize = 3;
-/// Timeout for an election, and for the members to reach the same state.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The median latency at the sustained rate is the round trip plus this time.
+const QUEUEING_DELAY: Duration = Duration::from_millis(50);
+const PEERS: [System; 3] = [
+    System::OpenraftDefaults,
+    System::OpenraftTuned,
+    System::OpenraftLingering,
+];
 
 /// The options of the comparison.
-#[derive(Args)]
+#[derive(Args, Clone, Serialize, Deserialize)]
 pub struct Options {
     /// Round trips between the members, in milliseconds.
     #[arg(long, value_delimiter = ',', default_values_t = [0.2, 2.0, 60.0])]
     round_trips: Vec<f64>,
-    /// Writes per second of the steps. A ladder ends at its knee.
-    #[arg(long, value_delimiter = ',', default_values_t = [1_000, 8_000, 32_000, 64_000, 128_000, 256_000, 512_000, 1_024_000])]
-    rates: Vec<u32>,
-    /// Number of final steps that search for the highest rate within the latency bound.
-    #[arg(long, default_value_t = 2)]
-    bisections: usize,
-    /// Measured seconds of each step.
-    #[arg(long, default_value_t = 2.5)]
+    /// Number of measurements for each figure.
+    #[arg(long, default_value_t = 5, value_parser = value_parser!(u16).range(1..))]
+    rounds: u16,
+    /// Minimum seconds of a run. A run continues until it covers an interval between snapshots.
+    #[arg(long, default_value_t = 3.0)]
     seconds: f64,
-    /// The bound on the p99 latency is the round trip plus this number of milliseconds.
-    #[arg(long, default_value_t = 50)]
-    bound_margin: u64,
+    /// Number of keys in the state. The interval between snapshots is proportional to this number.
+    #[arg(long, default_value_t = 1_000_000, value_parser = value_parser!(u32).range(1000..))]
+    keys: u32,
     /// Number of runtime threads in each member.
     #[arg(long, default_value_t = 1)]
     threads: usize,
@@ -56,203 +52,215 @@ pub struct Options {
     /// filling of new files.
     #[arg(long)]
     cold: bool,
-    /// Sets openraft's `broadcast_submitted_on_append`, which trades batching for latency.
+    /// openraft's `api_batch_linger_ms` in the configuration that lingers.
+    #[arg(long, default_value_t = 2)]
+    openraft_linger_ms: u64,
+    /// Sets `broadcast_submitted_on_append` in openraft's tuned configurations, which trades
+    /// batching for latency.
     #[arg(long)]
     openraft_early_broadcast: bool,
-    /// The systems to measure.
-    #[arg(long, value_enum, value_delimiter = ',', default_values_t = [System::Quorate, System::Openraft])]
-    only: Vec<System>,
-    /// The directory for the logs, which must be on a real disk.
-    #[arg(long, default_value_os_t = std::env::temp_dir())]
-    dir: PathBuf,
-    /// Writes the plot to this SVG file.
-    #[arg(long)]
-    plot: Option<PathBuf>,
-    /// Writes all results to this JSON file.
-    #[arg(long)]
-    json: Option<PathBuf>,
 }
 
-/// A library under test.
-#[derive(Clone, Copy, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
+/// A library under test, with its configuration.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 enum System {
     Quorate,
-    Openraft,
+    QuorateWithoutSnapshots,
+    OpenraftDefaults,
+    OpenraftTuned,
+    /// The tuned configuration, which also waits for further writes before it submits a batch.
+    OpenraftLingering,
 }
 
 impl System {
     const fn name(self) -> &'static str {
         match self {
             Self::Quorate => "quorate",
-            Self::Openraft => "openraft 0.10.2",
+            Self::QuorateWithoutSnapshots => "quorate without snapshots",
+            Self::OpenraftDefaults => "openraft, defaults",
+            Self::OpenraftTuned => "openraft, tuned",
+            Self::OpenraftLingering => "openraft, tuned and lingering",
         }
+    }
+
+    const fn is_quorate(self) -> bool {
+        matches!(self, Self::Quorate | Self::QuorateWithoutSnapshots)
     }
 }
 
-/// Prints a Markdown section for each round trip, and writes the plot.
+/// Measures all round trips, and publishes the tables and the plot.
 pub fn compare(options: &Options) -> Result<(), Failure> {
-    println!(
-        "Synced writes of {COMMAND_BYTES} bytes at the leader; {MEMBERS} processes on one disk; steps of {} s.",
-        options.seconds
-    );
-    let mut reports = Vec::new();
-    for &round_trip_ms in &options.round_trips {
-        reports.push(measure(round_trip_ms, options)?);
-        if let Some(file) = &options.plot {
-            std::fs::write(file, quorate_load::plot(&reports)?)?;
-        }
-        if let Some(file) = &options.json {
-            std::fs::write(file, serde_json::to_string_pretty(&reports)?)?;
-        }
+    let mut comparison = Comparison {
+        options,
+        clusters: BTreeMap::new(),
+        failures: Vec::new(),
+        headline: Table::new("headline-openraft", &["round trip"]),
+        rates: Table::new("beside-openraft", &["round trip"]),
+        latencies: Table::new("openraft-latency", &["round trip", "system", "load"]),
+        snapshots: Table::new("library-snapshots", &["round trip"]),
+    };
+    for milliseconds in &options.round_trips {
+        let round_trip = Duration::try_from_secs_f64(milliseconds / 1e3)?;
+        let label = format!("{milliseconds} ms");
+        let peer = comparison.measure_rates(round_trip, &label)?;
+        comparison.measure_latencies(round_trip, &label, peer)?;
     }
-    Ok(())
+    comparison.publish()
 }
 
-/// Runs the ladders at one round trip, on new clusters.
-fn measure(round_trip_ms: f64, options: &Options) -> Result<Report, Failure> {
-    let round_trip = Duration::try_from_secs_f64(round_trip_ms / 1e3)?;
-    let duration = Duration::try_from_secs_f64(options.seconds)?;
-    // TCP needs several round trips to open its congestion window after a pause.
-    let warm_up = (duration / 5).max(round_trip * 20);
-    let bound = round_trip + Duration::from_millis(options.bound_margin);
-    let network = Network::new(MEMBERS)?;
-    let directory = tempfile::tempdir_in(&options.dir)?;
-    network.set_all(Link::with_round_trip(round_trip));
-    let title = format!("Round trip of {round_trip_ms} ms");
-    println!("\n### {title}\n");
-    print_baselines(&network, directory.path(), duration / 2)?;
-
-    let start = |system: &System| Cluster::start(*system, &network, directory.path(), options);
-    let mut clusters = options
-        .only
-        .iter()
-        .map(start)
-        .collect::<Result<Vec<_>, _>>()?;
-    let series = options
-        .only
-        .iter()
-        .map(|system| Series::new(system.name()))
-        .collect();
-    let mut report = Report::new(title, bound, series);
-    let ladder = Ladder::of(options.rates.iter().copied(), bound).bisections(options.bisections);
-    while report
-        .series
-        .iter()
-        .any(|series| ladder.next_rate(series).is_some())
-    {
-        for (cluster, series) in clusters.iter_mut().zip(&mut report.series) {
-            if let Some(rate) = ladder.next_rate(series) {
-                let step = cluster.step(rate, warm_up, duration);
-                series
-                    .steps
-                    .push(step.map_err(|error| format!("{} at {rate}/s: {error}", series.name))?);
-            }
-        }
-    }
-    println!("{report}");
-    Ok(report)
+/// The running clusters, and the results so far.
+struct Comparison<'a> {
+    options: &'a Options,
+    clusters: BTreeMap<System, Cluster>,
+    failures: Vec<String>,
+    headline: Table,
+    rates: Table,
+    latencies: Table,
+    snapshots: Table,
 }
 
-/// Prints the latency of the disk and of the network without a cluster.
-fn print_baselines(network: &Network, directory: &Path, time: Duration) -> Result<(), Failure> {
-    let mut round_trips = Latency::default();
-    let begin = Instant::now();
-    while round_trips.count() == 0 || begin.elapsed() < time {
-        round_trips.record(network.round_trip(0, 1)?);
-    }
-    let syncs = sync_latency(directory, MEMBERS, time)?;
-    for (name, latency) in [
-        ("Bare round trip", round_trips),
-        ("Bare sync, 3 files at once", syncs),
-    ] {
-        let [p50, p99, p999] = [0.5, 0.99, 0.999].map(|quantile| latency.ms_at(quantile));
-        println!(
-            "* {name}: p50 {p50:.2} ms, p99 {p99:.2} ms, p99.9 {p999:.2} ms; {} samples",
-            latency.count()
+impl Comparison<'_> {
+    /// Measures the sustained rates, and returns the fastest configuration of openraft.
+    fn measure_rates(&mut self, round_trip: Duration, label: &str) -> Result<System, Failure> {
+        let row = &[label];
+        let systems = [System::Quorate].into_iter().chain(PEERS);
+        let mut fewest_snapshots = vec![f64::NAN; self.options.rounds.into()];
+        for (round, system) in rounds(self.options.rounds.into(), systems) {
+            let pace = Pace::Saturated(round_trip + QUEUEING_DELAY);
+            let (figures, snapshots) = self.run(system, round_trip, pace)?;
+            self.rates.record(row, system.name(), figures.per_second);
+            fewest_snapshots[round] = fewest_snapshots[round].min(snapshots);
+        }
+        let fastest = self.rates.highest(row, &PEERS.map(System::name));
+        let peer = PEERS.into_iter().find(|it| Some(it.name()) == fastest);
+        let peer = peer.ok_or("openraft has completed no run")?;
+        let ours = self.rates.samples(row, System::Quorate.name());
+        let theirs = self.rates.samples(row, peer.name());
+        let ratio = ours.relative_to(&theirs);
+        self.rates
+            .set(row, "ratio to the fastest openraft", ratio.clone());
+        self.rates.set(
+            row,
+            "fewest snapshots of a member",
+            fewest_snapshots.into_iter().collect(),
         );
+        self.headline.set(row, "quorate, writes/s", ours);
+        self.headline.set(row, "fastest openraft, writes/s", theirs);
+        self.headline.set(row, "ratio", ratio);
+        Ok(peer)
     }
-    println!();
-    Ok(())
-}
 
-/// The processes of one system.
-struct Cluster(Vec<Process>);
-
-impl Cluster {
-    fn start(
-        system: System,
-        network: &Network,
-        directory: &Path,
-        options: &Options,
-    ) -> Result<Self, Failure> {
-        let address = |host| SocketAddr::from((network.address(host), 7000 + system as u16));
-        let start = |host: usize| {
-            let setup = Setup {
-                system,
-                id: host as u64 + 1,
-                addresses: (1..).zip((0..MEMBERS).map(address)).collect(),
-                directory: directory.join(format!("{}-{host}", system as u8)),
-                threads: options.threads,
-                openraft_early_broadcast: options.openraft_early_broadcast,
-            };
-            let argument = serde_json::to_string(&setup)?;
-            network.run_on(host, || Process::start([argument]))?
+    /// Measures quorate and `peer` at half of their own sustained rates, and the faster system also
+    /// at the rate of the slower system.
+    fn measure_latencies(
+        &mut self,
+        round_trip: Duration,
+        label: &str,
+        peer: System,
+    ) -> Result<(), Failure> {
+        const OWN: &str = "half of its rate";
+        const EQUAL: &str = "the other system's load";
+        let half = |system: System| {
+            let rate = self.rates.samples(&[label], system.name()).median();
+            rate.map(|rate| (rate / 2.0).ceil() as u32)
+                .ok_or("a system has completed no run")
         };
-        let mut cluster = Self((0..MEMBERS).map(start).collect::<Result<_, _>>()?);
-        if system == System::Quorate && !options.cold {
-            cluster.leader()?.ask(Request::Preload)?;
+        let ours = half(System::Quorate)?;
+        let theirs = half(peer)?;
+        let faster = if ours >= theirs {
+            System::Quorate
+        } else {
+            peer
+        };
+        let cases = [
+            (System::Quorate, OWN, ours),
+            (System::QuorateWithoutSnapshots, "quorate's load", ours),
+            (peer, OWN, theirs),
+            (faster, EQUAL, ours.min(theirs)),
+        ];
+        for (_, (system, load, rate)) in rounds(self.options.rounds.into(), cases) {
+            let (figures, snapshots) = self.run(system, round_trip, Pace::Fixed(rate))?;
+            let row = &[label, system.name(), load];
+            self.latencies.record(row, "offered writes/s", rate.into());
+            self.latencies.record(row, "p50, ms", figures.p50_ms);
+            self.latencies.record(row, "p99, ms", figures.p99_ms);
+            self.latencies
+                .record(row, "fewest snapshots of a member", snapshots);
         }
-        cluster.settle()?;
-        Ok(cluster)
+        let [with, without, peers, _] = cases.map(|(system, load, _)| {
+            self.latencies
+                .samples(&[label, system.name(), load], "p99, ms")
+        });
+        let row = &[label];
+        let ratio = with.relative_to(&without);
+        self.headline
+            .set(row, "quorate: p99 at half of its rate, ms", with.clone());
+        self.headline
+            .set(row, "openraft: p99 at half of its rate, ms", peers);
+        self.snapshots.set(row, "p99 through snapshots, ms", with);
+        self.snapshots
+            .set(row, "p99 without snapshots, ms", without);
+        self.snapshots.set(row, "ratio", ratio);
+        Ok(())
     }
 
-    /// Waits for a leader that has committed a write.
-    fn leader(&mut self) -> Result<&mut Process, Failure> {
-        let begin = Instant::now();
-        while begin.elapsed() < SETTLE_TIMEOUT {
-            if let Some(leader) = self
-                .ask_all(&Request::WriteIfLeader)?
-                .iter()
-                .position(|it| it == "true")
-            {
-                return Ok(&mut self.0[leader]);
-            }
-            sleep(POLL_INTERVAL);
-        }
-        Err("no leader commits a write".into())
-    }
-
-    /// Waits until all writes and snapshots have ended, and all members have the same state.
-    fn settle(&mut self) -> Result<(), Failure> {
-        self.leader()?;
-        let begin = Instant::now();
-        loop {
-            let digests = self.ask_all(&Request::Digest)?;
-            if digests.iter().all(|digest| *digest == digests[0]) {
-                return Ok(());
-            }
-            if begin.elapsed() > SETTLE_TIMEOUT {
-                return Err(format!("the states of the members differ: {digests:?}").into());
-            }
-            sleep(POLL_INTERVAL);
-        }
-    }
-
-    fn step(&mut self, rate: u32, warm_up: Duration, duration: Duration) -> Result<Step, Failure> {
-        self.ask_all(&Request::SnapshotAfter(warm_up + duration / 2))?;
-        let step = serde_json::from_str(&self.leader()?.ask(Request::Step {
-            rate,
-            warm_up,
+    /// Runs one load, and returns its figures and its number of snapshots. A run that fails has no
+    /// result, and the next run of its system gets a new cluster.
+    fn run(
+        &mut self,
+        system: System,
+        round_trip: Duration,
+        pace: Pace,
+    ) -> Result<(Figures, f64), Failure> {
+        let duration = Duration::try_from_secs_f64(self.options.seconds)?;
+        let load = Load {
+            pace,
+            // TCP and the closed loop each need several round trips to open their windows.
+            warm_up: duration / 5 + round_trip * 20,
             duration,
-        })?)?;
-        self.settle()?;
-        Ok(step)
+            writes_min: match system {
+                System::OpenraftDefaults => openraft::DEFAULT_WRITES_PER_SNAPSHOT,
+                _ => table::writes_per_snapshot(self.options.keys),
+            },
+        };
+        let mut cluster = match self.clusters.remove(&system) {
+            Some(cluster) => cluster,
+            None => Cluster::start(system, self.options)?,
+        };
+        let title = format!("{round_trip:?}, {}, {pace:?}", system.name());
+        match cluster.measure(round_trip, load) {
+            Ok((figures, snapshots)) => {
+                eprintln!("{title}: {figures:.1?}, {snapshots} snapshots");
+                self.clusters.insert(system, cluster);
+                Ok((figures, snapshots.into()))
+            }
+            Err(error) => {
+                eprintln!("{title}: {error}");
+                self.failures.push(format!("{title}: {error}"));
+                Ok((Figures::MISSING, f64::NAN))
+            }
+        }
     }
 
-    fn ask_all(&mut self, request: &Request) -> Result<Vec<String>, Failure> {
-        self.0
-            .iter_mut()
-            .map(|member| member.ask(request))
-            .collect()
+    /// Publishes the results, and fails if a run has failed.
+    fn publish(self) -> Result<(), Failure> {
+        for table in [
+            &self.rates,
+            &self.latencies,
+            &self.snapshots,
+            &self.headline,
+        ] {
+            table.publish()?;
+        }
+        let systems = [System::Quorate].into_iter().chain(PEERS);
+        self.rates.publish_plot(
+            "Sustained synced writes per second, by round trip: median and range",
+            &systems.map(System::name).collect::<Vec<_>>(),
+        )?;
+        if self.failures.is_empty() {
+            Ok(())
+        } else {
+            Err(self.failures.join("; ").into())
+        }
     }
 }

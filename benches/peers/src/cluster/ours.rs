@@ -1,13 +1,16 @@
-//! A member of quorate: Raft, `FileLog` and TCP, with the default configuration.
+//! A member of quorate: Raft, `FileLog` and TCP, with the default configuration except for the
+//! interval between snapshots.
 
 use bytes::Bytes;
 use quorate::machine::Raw;
 use quorate::{
-    ApplyContext, FileLog, Index, Node, Raft, ReadLevel, StateMachine, Tcp, snapshot_with_serde,
+    ApplyContext, FileLog, Index, Node, NodeConfig, Raft, ReadLevel, StateMachine, Tcp,
+    snapshot_with_serde,
 };
 
+use super::System;
 use super::member::{Member, Setup};
-use super::table::Table;
+use super::table::{COMMAND_BYTES, Table, writes_per_snapshot};
 use crate::Failure;
 
 impl StateMachine for Table {
@@ -27,12 +30,21 @@ pub(super) async fn start(setup: &Setup) -> Result<impl Member, Failure> {
         .iter()
         .map(|(id, address)| (*id, address.to_string()))
         .collect();
+    let keys = setup.options.keys;
+    let snapshot_every_bytes = match setup.system {
+        System::QuorateWithoutSnapshots => 0,
+        _ => writes_per_snapshot(keys) * COMMAND_BYTES as u64,
+    };
+    let config = NodeConfig::default()
+        .snapshot_every_bytes(snapshot_every_bytes)
+        .snapshot_interval_grows(false);
     let builder = Node::builder(
         "bench",
         setup.id,
         setup.addresses.keys().copied(),
-        Table::default(),
+        Table::new(keys),
     )
+    .config(config)
     .storage(FileLog::open(&setup.directory)?)
     .transport(Tcp::bind(setup.id, &peers).await?)
     .engine::<Raft>();
@@ -50,6 +62,10 @@ impl Member for Node<Table> {
 
     async fn snapshot(&self) -> Result<(), Failure> {
         Ok(self.take_snapshot().await.map(drop)?)
+    }
+
+    fn snapshot_index(&self) -> u64 {
+        self.status().snapshot.0
     }
 
     async fn digest(&self) -> Result<(u64, u32), Failure> {

@@ -1,38 +1,55 @@
 //! [`Table`]: the state machine of both systems.
 
+use bytes::Bytes;
+use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-/// Size of a measured command, and of a slot.
+/// Size of a measured command.
 pub(super) const COMMAND_BYTES: usize = 256;
-const SLOTS: usize = 4096;
+const VALUE_BYTES: usize = 32;
 
-/// A state of 1 MiB. Each command overwrites the next slot.
-#[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Table {
-    commands: u64,
-    slots: Vec<u8>,
+/// Returns the command that is the write number `number` of its cluster.
+pub(super) fn command(number: u64) -> Bytes {
+    number.to_le_bytes().repeat(COMMAND_BYTES / 8).into()
 }
 
-impl Default for Table {
-    fn default() -> Self {
-        Self {
-            commands: 0,
-            slots: vec![0; SLOTS * COMMAND_BYTES],
-        }
-    }
+/// Returns the number of writes between two snapshots of a member. Their commands are as large as
+/// all values, which is the proportion that quorate keeps by default for a large state.
+pub(super) const fn writes_per_snapshot(keys: u32) -> u64 {
+    keys as u64 * VALUE_BYTES as u64 / COMMAND_BYTES as u64
+}
+
+/// A persistent map, so that a snapshot begins with a clone in constant time. Each command
+/// overwrites the value of a pseudo-random key.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Table {
+    values: OrdMap<u32, [u8; VALUE_BYTES]>,
+    commands: u64,
+    /// A checksum of all values that were written and overwritten, in their order.
+    checksum: u32,
 }
 
 impl Table {
-    /// Stores the first [`COMMAND_BYTES`] of `command`.
+    /// Creates a table with `keys` keys.
+    pub(super) fn new(keys: u32) -> Self {
+        Self {
+            values: (0..keys).map(|key| (key, [0; VALUE_BYTES])).collect(),
+            commands: 0,
+            checksum: 0,
+        }
+    }
+
+    /// Stores the first [`VALUE_BYTES`] of `command`, under a key that follows from those bytes.
     pub(super) fn store(&mut self, command: &[u8]) {
-        let offset = self.commands as usize % SLOTS * COMMAND_BYTES;
-        let len = command.len().min(COMMAND_BYTES);
-        self.slots[offset..offset + len].copy_from_slice(&command[..len]);
+        let value = command.first_chunk().copied().unwrap_or([0; VALUE_BYTES]);
+        let key = crc32c::crc32c(&value) % self.values.len().max(1) as u32;
+        let old = self.values.insert(key, value).unwrap_or_default();
+        self.checksum = crc32c::crc32c_append(self.checksum, [old, value].as_flattened());
         self.commands += 1;
     }
 
-    /// Returns the number of applied commands, and a checksum of the slots.
-    pub(super) fn digest(&self) -> (u64, u32) {
-        (self.commands, crc32c::crc32c(&self.slots))
+    /// Returns the number of applied commands, and their checksum.
+    pub(super) const fn digest(&self) -> (u64, u32) {
+        (self.commands, self.checksum)
     }
 }

@@ -1,5 +1,5 @@
-//! Measures replicated SQLite as three processes on one disk, and prints a Markdown table. It reads
-//! `/proc`, so it needs Linux.
+//! Measures replicated SQLite as three processes on one disk, beside SQLite alone and hiqlite.
+//! It reads `/proc`, so it needs Linux.
 
 #![allow(clippy::cast_precision_loss, reason = "approximate values suffice")]
 
@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use clap::Parser;
 use quorate::ReadLevel;
 use quorate::machine::Payload;
-use quorate_load as load;
+use quorate_load::{self as load, Table, rounds};
 use replicated_sqlite::{Command, Sqlite, Statement};
 use rusqlite::Connection;
 use tokio::task::JoinHandle;
@@ -27,15 +27,20 @@ use crate::cluster::Cluster;
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 const MIB: f64 = (1 << 20) as f64;
+const RATE: &str = "transactions/s";
+const RESULT: &str = "result";
 
 #[derive(Parser)]
 struct Options {
-    /// The size of the database. The benchmark needs 4 times as much disk space
+    /// The size of the database. The benchmark needs 7 times as much disk space
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..))]
     mebibytes: u32,
     /// The duration of each period of load
     #[arg(long, default_value_t = 10.0)]
     seconds: f64,
+    /// The number of measurements for each figure
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
+    rounds: u16,
     /// The directory for temporary data, which must be on a real disk
     #[arg(long, default_value = env!("CARGO_TARGET_TMPDIR"))]
     directory: PathBuf,
@@ -47,6 +52,26 @@ struct Options {
     bench: bool,
 }
 
+/// A system under the load.
+#[derive(Clone, Copy)]
+enum System<'a> {
+    Replicated,
+    Alone,
+    /// The program `hiqlite`, and whether it syncs its log as it does by default.
+    Hiqlite(&'a Path, bool),
+}
+
+impl System<'_> {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Replicated => "this example",
+            Self::Alone => "SQLite alone, with a sync for each transaction",
+            Self::Hiqlite(_, false) => "hiqlite, synced before each response",
+            Self::Hiqlite(_, true) => "hiqlite, with its default sync in the background",
+        }
+    }
+}
+
 fn transaction(account: i64) -> Command {
     let insert = Statement::new(accounts::INSERT)
         .bind(account)
@@ -54,8 +79,8 @@ fn transaction(account: i64) -> Command {
     Command::Transaction(vec![Statement::new(accounts::UPDATE).bind(account), insert])
 }
 
-/// Runs the hiqlite benchmark, and returns its transactions per second.
-fn hiqlite(program: &Path, options: &Options) -> Result<f64, Failure> {
+/// Runs the hiqlite benchmark, and returns its transactions per second and its p99 latency.
+fn hiqlite(program: &Path, default_sync: bool, options: &Options) -> Result<(f64, f64), Failure> {
     let mut program = Program::new(program);
     program.args([
         "--mebibytes",
@@ -64,21 +89,20 @@ fn hiqlite(program: &Path, options: &Options) -> Result<f64, Failure> {
         &options.seconds.to_string(),
     ]);
     let output = program
+        .args(default_sync.then_some("--default-sync"))
         .arg("--directory")
         .arg(&options.directory)
         .stderr(Stdio::inherit())
         .output()?;
-    Ok(String::from_utf8(output.stdout)?
-        .split_whitespace()
-        .next()
-        .ok_or("hiqlite has failed")?
-        .parse()?)
+    let output = String::from_utf8(output.stdout)?;
+    let (rate, p99_ms) = output.trim().split_once(' ').ok_or("hiqlite has failed")?;
+    Ok((rate.parse()?, p99_ms.parse()?))
 }
 
 /// Returns the transactions per second of SQLite alone, with the example's cache and checkpoints.
-/// Each commit has `batch` transactions, and is synced. SQLite has 1 writer at a time, so 1 thread
-/// without a network is its best case.
-fn alone(file: &Path, options: &Options, batch: u32) -> Result<f64, Failure> {
+/// Each transaction is synced. SQLite has one writer at a time, so one thread without a network
+/// is its best case.
+fn alone(file: &Path, options: &Options) -> Result<f64, Failure> {
     let connection = Connection::open(file)?;
     connection.execute_batch(
         "PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; PRAGMA cache_size = -65536; PRAGMA wal_autocheckpoint = 16384",
@@ -87,17 +111,15 @@ fn alone(file: &Path, options: &Options, batch: u32) -> Result<f64, Failure> {
     let mut count = 0;
     while start.elapsed().as_secs_f64() < options.seconds {
         connection.prepare_cached("BEGIN IMMEDIATE")?.execute([])?;
-        for _ in 0..batch {
-            let account = accounts::random_account(options.mebibytes);
-            connection
-                .prepare_cached(accounts::UPDATE)?
-                .execute([account])?;
-            connection
-                .prepare_cached(accounts::INSERT)?
-                .execute((account, accounts::note()))?;
-        }
+        let account = accounts::random_account(options.mebibytes);
+        connection
+            .prepare_cached(accounts::UPDATE)?
+            .execute([account])?;
+        connection
+            .prepare_cached(accounts::INSERT)?
+            .execute((account, accounts::note()))?;
         connection.prepare_cached("COMMIT")?.execute([])?;
-        count += batch;
+        count += 1;
     }
     Ok(f64::from(count) / start.elapsed().as_secs_f64())
 }
@@ -185,25 +207,17 @@ impl Benchmark {
         })
     }
 
-    /// Measures the load on 3 members. Returns the outcome, and the text for the row of bytes and
-    /// space.
-    async fn live(&mut self) -> Result<(load::Outcome, String), Failure> {
+    /// Measures the load on 3 members. Records the bytes and the space in `costs`.
+    async fn live(&mut self, costs: &mut Table) -> Result<load::Outcome, Failure> {
+        let written_before = self.written.load(Relaxed);
         let before = self.cluster.device_bytes_written();
         let database = self.cluster.database(1);
         let load = self.load();
         let mut extra_max = 0;
-        let mut log_max = 0;
         while !load.is_finished() {
             let mut state = self.cluster.files(1, "state");
             state.retain(|(path, _)| Some(path) != database.as_ref());
             extra_max = extra_max.max(state.iter().map(|file| file.1).sum::<u64>());
-            log_max = log_max.max(
-                self.cluster
-                    .files(1, "log")
-                    .iter()
-                    .map(|file| file.1)
-                    .sum::<u64>(),
-            );
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         let outcome = load.await??;
@@ -214,15 +228,19 @@ impl Benchmark {
         let command_bytes = transaction(accounts::random_account(self.options.mebibytes))
             .into_bytes()?
             .len();
-        let per_byte = bytes / 3.0 / self.written.load(Relaxed) as f64 / command_bytes as f64;
-        let extra = extra_max as f64 / MIB;
-        let log = log_max as f64 / MIB;
-        Ok((
-            outcome,
-            format!(
-                "{per_byte:.1} for commands of {command_bytes} bytes; {extra:.0} MiB beside a log of {log:.0} MiB"
-            ),
-        ))
+        let written = self.written.load(Relaxed) - written_before;
+        let per_byte = bytes / 3.0 / written as f64 / command_bytes as f64;
+        costs.record(
+            &["bytes that a member writes to the device, per command byte"],
+            RESULT,
+            per_byte,
+        );
+        costs.record(
+            &["peak space beyond the database and the log, MiB"],
+            RESULT,
+            extra_max as f64 / MIB,
+        );
+        Ok(outcome)
     }
 
     /// Kills a follower under load, and returns the seconds from its start until it serves the
@@ -291,27 +309,12 @@ impl Benchmark {
 async fn main() -> Result<(), Failure> {
     let options = Options::parse();
     fs::create_dir_all(&options.directory)?;
-    let hiqlite = options
-        .hiqlite
-        .as_ref()
-        .map(|program| hiqlite(program, &options))
-        .transpose()?;
     let directory = tempfile::tempdir_in(&options.directory)?;
     let initial = directory.path().join("initial");
     fs::create_dir(&initial)?;
     let file = initial.join(Sqlite::FILE);
     Connection::open(&file)?.execute_batch(&accounts::create(options.mebibytes))?;
     File::open(&file)?.sync_all()?;
-    let (alone, batched, copy) = (
-        alone(&file, &options, 1)?,
-        alone(&file, &options, 1000)?,
-        copy(&file)?,
-    );
-    println!(
-        "| measure | {} MiB | details |\n|---|---|---|",
-        options.mebibytes
-    );
-
     let mut bench = Benchmark {
         cluster: Cluster::new(directory)?,
         options,
@@ -320,58 +323,63 @@ async fn main() -> Result<(), Failure> {
     bench.cluster.start(1);
     bench.settle().await?;
     let rows_before = bench.count_history(1).await?;
-    fs::remove_dir_all(initial)?;
-    let added = [bench.add(2).await?, bench.add(3).await?];
-    let memory = |id| {
-        bench
-            .cluster
-            .members
-            .process(id)
-            .status_field("VmHWM:")
-            .map(|kib| kib >> 10)
-            .ok_or("/proc reports no memory")
-    };
-    let sender = memory(1)?;
-    let receiver = memory(2)?.max(memory(3)?);
+    let mut costs = Table::new("sqlite-costs", &["measure"]);
+    for id in [2, 3] {
+        let relative = bench.add(id).await? / copy(&file)?;
+        costs.record(
+            &["time to add a member, relative to a synced copy of the file"],
+            RESULT,
+            relative,
+        );
+        let peak_kib = bench.cluster.members.process(id).status_field("VmHWM:");
+        let peak_mib = peak_kib.ok_or("/proc reports no memory")? as f64 / 1024.0;
+        costs.record(
+            &["peak memory of that member meanwhile, MiB"],
+            RESULT,
+            peak_mib,
+        );
+    }
 
-    let (
-        load::Outcome {
-            per_second: live,
-            latency,
-        },
-        written,
-    ) = bench.live().await?;
-    let details = format!(
-        "{live:.0}/s, with a p99 latency of {:.1} ms; alone {alone:.0}/s",
-        latency.ms_at(0.99)
-    );
-    println!(
-        "| transactions/s of 64 clients, relative to SQLite alone | {:.2}× | {details} |",
-        live / alone
-    );
-    let beside = hiqlite.map_or("- | needs --hiqlite".to_owned(), |rate| {
-        format!("{:.2}× | hiqlite {rate:.0}/s", live / rate)
-    });
-    println!("| the same relative to hiqlite | {beside} |");
-    println!(
-        "| bytes written per command byte; peak space beyond database and log | {written} | for each member |"
-    );
-    println!(
-        "| restart after a crash | {:.2} s | a follower under load |",
-        bench.restart().await?
-    );
-    let catch_up = bench.catch_up().await?;
-    println!(
-        "| catch-up from the log, relative to the live rate | {:.1}× | {catch_up:.0}/s; SQLite alone with 1,000 per commit {batched:.0}/s |",
-        catch_up / live
-    );
-    println!(
-        "| adding a member, relative to copying the file | {:.2}× | {:.2} s and {:.2} s; copy and sync {copy:.2} s; peak memory {sender} MiB \
-         on the sender, {receiver} MiB on a receiver |",
-        f64::midpoint(added[0], added[1]) / copy,
-        added[0],
-        added[1]
-    );
+    let program = bench.options.hiqlite.clone();
+    let mut systems = vec![System::Replicated, System::Alone];
+    if let Some(program) = &program {
+        systems.extend([false, true].map(|default_sync| System::Hiqlite(program, default_sync)));
+    }
+    let mut rates = Table::new("sqlite", &["system"]);
+    for (round, system) in rounds(bench.options.rounds.into(), systems.clone()) {
+        let (rate, p99_ms) = match system {
+            System::Replicated => {
+                let outcome = bench.live(&mut costs).await?;
+                costs.record(
+                    &["restart of a follower after `kill -9`, s"],
+                    RESULT,
+                    bench.restart().await?,
+                );
+                costs.record(
+                    &["catch-up from the log, transactions/s"],
+                    RESULT,
+                    bench.catch_up().await?,
+                );
+                (outcome.per_second, Some(outcome.latency.ms_at(0.99)))
+            }
+            System::Alone => (alone(&file, &bench.options)?, None),
+            System::Hiqlite(program, default_sync) => {
+                let (rate, p99_ms) = hiqlite(program, default_sync, &bench.options)?;
+                (rate, Some(p99_ms))
+            }
+        };
+        eprintln!("round {}: {}: {rate:.0} {RATE}", round + 1, system.name());
+        rates.record(&[system.name()], RATE, rate);
+        if let Some(p99_ms) = p99_ms {
+            rates.record(&[system.name()], "p99, ms", p99_ms);
+        }
+    }
+    let ours = rates.samples(&[System::Replicated.name()], RATE);
+    for system in &systems[1..] {
+        let row = [system.name()];
+        let ratio = ours.relative_to(&rates.samples(&row, RATE));
+        rates.set(&row, "this example's rate, relative", ratio);
+    }
     for id in 1..=3 {
         if bench.count_history(id).await? != rows_before + bench.written.load(Relaxed) {
             return Err(
@@ -379,5 +387,6 @@ async fn main() -> Result<(), Failure> {
             );
         }
     }
-    Ok(())
+    rates.publish()?;
+    Ok(costs.publish()?)
 }

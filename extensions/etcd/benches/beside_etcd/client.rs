@@ -7,9 +7,12 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use prost::Message;
+use quorate_etcd::wire::compare::{CompareResult, TargetUnion};
+use quorate_etcd::wire::request_op::Request as Operation;
 use quorate_etcd::wire::{
-    CompactionRequest, CompactionResponse, PutRequest, PutResponse, RangeRequest, RangeResponse,
-    StatusRequest, StatusResponse, WatchRequest, WatchResponse,
+    CompactionRequest, CompactionResponse, Compare, PutRequest, PutResponse, RangeRequest,
+    RangeResponse, RequestOp, StatusRequest, StatusResponse, TxnRequest, TxnResponse, WatchRequest,
+    WatchResponse,
 };
 use tokio::task::JoinSet;
 use tonic::client::Grpc;
@@ -22,6 +25,8 @@ use crate::Failure;
 
 /// Number of clients that share 1 HTTP/2 connection.
 const CLIENTS_PER_CONNECTION: usize = 16;
+/// The size of a transaction of [`Client::fill_log`]. It is below the servers' limit of 1.5 MiB.
+const FILLER_BYTES: usize = 1 << 20;
 pub const VALUE: &[u8] = &[7; 256];
 
 /// An etcd client. Clones share the connection.
@@ -82,6 +87,41 @@ impl Client {
         Ok(response.header.ok_or("a response has no header")?.revision)
     }
 
+    /// Puts `VALUE` under each of `keys`, in one transaction.
+    pub async fn put_many(&self, keys: Vec<String>) -> Result<(), Failure> {
+        let puts = keys
+            .into_iter()
+            .map(|key| put_operation(key, Bytes::from_static(VALUE)));
+        self.transact(Vec::new(), puts.collect()).await
+    }
+
+    /// Adds `FILLER_BYTES` to the log, with a transaction whose condition is false.
+    pub async fn fill_log(&self) -> Result<(), Failure> {
+        let exists = Compare {
+            key: "absent".into(),
+            result: CompareResult::Greater.into(),
+            target_union: Some(TargetUnion::Version(0)),
+            ..Compare::default()
+        };
+        let put = put_operation("absent".to_owned(), vec![7; FILLER_BYTES].into());
+        self.transact(vec![exists], vec![put]).await
+    }
+
+    async fn transact(
+        &self,
+        compare: Vec<Compare>,
+        success: Vec<RequestOp>,
+    ) -> Result<(), Failure> {
+        let transaction = TxnRequest {
+            compare,
+            success,
+            failure: Vec::new(),
+        };
+        self.call::<_, TxnResponse>("/etcdserverpb.KV/Txn", transaction)
+            .await
+            .map(drop)
+    }
+
     /// Reads a range linearizably and returns the number of keys received.
     pub async fn range(&self, key: String, range_end: &'static str) -> Result<usize, Failure> {
         let range = RangeRequest {
@@ -111,8 +151,8 @@ impl Client {
         Ok(response.kvs.into_iter().map(|pair| pair.key).collect())
     }
 
-    /// Compacts all history, and returns the current revision.
-    pub async fn compact(&self) -> Result<i64, Failure> {
+    /// Compacts all history.
+    pub async fn compact(&self) -> Result<(), Failure> {
         let revision = self.put("compacted".to_owned(), &[]).await?;
         let compact = CompactionRequest {
             revision,
@@ -120,7 +160,7 @@ impl Client {
         };
         self.call::<_, CompactionResponse>("/etcdserverpb.KV/Compact", compact)
             .await
-            .map(|_| revision)
+            .map(drop)
     }
 
     pub async fn watch(
@@ -135,6 +175,17 @@ impl Client {
             .streaming(requests, path, ProstCodec::default())
             .await?
             .into_inner())
+    }
+}
+
+fn put_operation(key: String, value: Bytes) -> RequestOp {
+    let put = PutRequest {
+        key: key.into(),
+        value,
+        ..PutRequest::default()
+    };
+    RequestOp {
+        request: Some(Operation::RequestPut(put)),
     }
 }
 

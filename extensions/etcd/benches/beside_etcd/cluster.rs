@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Stdio;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -24,6 +23,8 @@ pub const TIMEOUT: Duration = Duration::from_secs(60);
 const TICK: Duration = Duration::from_millis(10);
 /// A cluster counts as idle if it uses at most two ticks of CPU time in this interval.
 const IDLE: Duration = Duration::from_millis(100);
+/// The number of keys that requests are spread over in a cluster without a large state.
+pub const FEW_KEYS: usize = 1000;
 const CLIENT_PORT: u16 = 2379;
 const PEER_PORT: u16 = 2380;
 
@@ -34,6 +35,8 @@ pub struct Cluster {
     pub members: Vec<Process>,
     /// The file system of each member, or `None` if the member uses the disk of `TMPDIR`.
     pub disks: Vec<Option<SmallDisk>>,
+    /// The number of keys that requests are spread over.
+    pub keys: usize,
     directory: TempDir,
 }
 
@@ -66,6 +69,7 @@ impl Cluster {
             network,
             members: Vec::new(),
             disks: Vec::new(),
+            keys: FEW_KEYS,
             directory,
         };
         let hosts = 0..size;
@@ -109,6 +113,7 @@ impl Cluster {
             let log = fs::File::create(cluster.file(host, "log"))?;
             cluster.members.push(Process::spawn(
                 command
+                    .envs(cluster.program.environment.iter().copied())
                     .stdin(Stdio::null())
                     .stdout(Stdio::null())
                     .stderr(log),
@@ -131,6 +136,11 @@ impl Cluster {
         Ok(clusters)
     }
 
+    /// Changes the round trip between all hosts.
+    pub fn set_round_trip(&self, round_trip: Duration) {
+        self.network.set_all(Link::with_round_trip(round_trip));
+    }
+
     fn url(&self, host: usize, port: u16) -> String {
         format!("http://{}:{port}", self.network.address(host))
     }
@@ -150,7 +160,7 @@ impl Cluster {
     }
 
     /// Returns the data directory of the member on `host`.
-    fn data(&self, host: usize) -> PathBuf {
+    pub fn data(&self, host: usize) -> PathBuf {
         self.file(host, "disk").join("data")
     }
 
@@ -226,6 +236,21 @@ impl Cluster {
         Err(format!("no member of {name} leads: {}", self.last_log_line(0)).into())
     }
 
+    /// Calls `measure` with the leader's host, and waits until the cluster is idle again. Fails if
+    /// the leader has changed, because the figures would then be those of a follower.
+    pub fn at_leader<T>(
+        &self,
+        measure: impl FnOnce(usize) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let leader = self.leader()?;
+        let result = measure(leader);
+        self.settle()?;
+        if self.leader()? != leader {
+            return Err("the leader changed during the measurement".into());
+        }
+        result
+    }
+
     /// Waits until a write through the member on `host` succeeds. Then that member has a leader,
     /// and has caught up.
     pub fn wait_for_write(&self, host: usize) -> Result<(), Failure> {
@@ -276,11 +301,37 @@ impl Cluster {
             .sum()
     }
 
-    /// Returns the snapshot files that the member on `host` has at present.
-    pub fn snapshots(&self, host: usize) -> Result<BTreeSet<PathBuf>, Failure> {
-        let mut files = BTreeSet::new();
-        find_snapshots(&self.data(host), &mut files)?;
+    /// Returns the files with `extension` in the directory of snapshots of the member on `host`.
+    /// Only `quorate-etcd` has that directory.
+    fn snapshot_files(&self, host: usize, extension: &str) -> Result<Vec<PathBuf>, Failure> {
+        let mut files = Vec::new();
+        if self.program.kind == Kind::Quorate {
+            for entry in self.data(host).join("log/snapshots").read_dir()? {
+                files.push(entry?.path());
+            }
+        }
+        files.retain(|path| path.extension().is_some_and(|it| it == extension));
         Ok(files)
+    }
+
+    /// Returns the finished snapshots that the members of `quorate-etcd` have at present.
+    pub fn finished_snapshots(&self) -> Result<BTreeSet<PathBuf>, Failure> {
+        let mut files = BTreeSet::new();
+        for host in 0..self.members.len() {
+            files.extend(self.snapshot_files(host, "snap")?);
+        }
+        Ok(files)
+    }
+
+    /// Returns the hosts on which a member of `quorate-etcd` is writing a snapshot.
+    pub fn snapshotting_hosts(&self) -> Result<Vec<usize>, Failure> {
+        let mut hosts = Vec::new();
+        for host in 0..self.members.len() {
+            if !self.snapshot_files(host, "new")?.is_empty() {
+                hosts.push(host);
+            }
+        }
+        Ok(hosts)
     }
 
     /// Waits until snapshots and queued requests have finished, so that they do not slow down the
@@ -290,47 +341,15 @@ impl Cluster {
         while begin.elapsed() < TIMEOUT {
             let before = self.cpu_time()?;
             thread::sleep(IDLE);
-            if self.cpu_time()? <= before + 2 * TICK {
+            if self.cpu_time()? <= before + 2 * TICK && self.snapshotting_hosts()?.is_empty() {
                 break;
             }
         }
         Ok(())
     }
 
-    /// Compacts all history, so that every measurement starts with the same amount. Returns the
-    /// number of writes so far.
-    pub fn compact(&self) -> Result<usize, Failure> {
-        self.settle()?;
-        let revision = self.with_client(self.leader()?, Client::compact)?;
-        self.settle()?;
-        Ok(revision.try_into()?)
+    /// Compacts all history.
+    pub fn compact(&self) -> Result<(), Failure> {
+        self.at_leader(|leader| self.with_client(leader, Client::compact))
     }
-
-    /// Returns the highest value of the memory field `field` (such as `VmRSS:`) among the members,
-    /// in GB.
-    pub fn gigabytes(&self, field: &str) -> Result<f64, Failure> {
-        let most = self
-            .members
-            .iter()
-            .filter_map(|member| member.status_field(field))
-            .max();
-        Ok(f64::from(u32::try_from(most.ok_or("/proc reports no memory")?)?) * 1024.0 / 1e9)
-    }
-}
-
-/// Adds the complete snapshots below `directory` to `files`. Both programs give them the extension
-/// `snap`.
-fn find_snapshots(directory: &Path, files: &mut BTreeSet<PathBuf>) -> io::Result<()> {
-    for entry in fs::read_dir(directory)? {
-        let path = entry?.path();
-        if path.is_dir() {
-            find_snapshots(&path, files)?;
-        } else if path
-            .extension()
-            .is_some_and(|extension| extension == "snap")
-        {
-            files.insert(path);
-        }
-    }
-    Ok(())
 }

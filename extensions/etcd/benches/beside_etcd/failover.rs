@@ -7,9 +7,10 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use crate::client::{Client, VALUE};
-use crate::cluster::{Cluster, TIMEOUT, uniform_network};
-use crate::requests::Request;
-use crate::table::{Figures, Table};
+use crate::cluster::{Cluster, FEW_KEYS, TIMEOUT, uniform_network};
+use crate::comparison::{Comparison, Figures, table_of_cases};
+use crate::program::Program;
+use crate::requests::{Request, key};
 use crate::{Failure, REGION, milliseconds};
 
 /// The writes per second. The gap has a resolution of 5 ms.
@@ -19,7 +20,7 @@ const RATE: u32 = 200;
 const MARGIN: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy)]
-pub enum Fault {
+enum Fault {
     /// All packets from and to the leader are lost.
     Isolation,
     /// The leader's process gets SIGKILL, so its host closes its connections.
@@ -32,36 +33,40 @@ struct Write {
     succeeded: Option<Instant>,
 }
 
-/// Prints the row of `fault`. Each measurement gets a new cluster.
-pub fn measure(table: &mut Table<'_>, fault: Fault) -> Result<(), Failure> {
-    let what = match fault {
-        Fault::Isolation => "the leader is cut off",
-        Fault::Kill => "the leader's process is killed",
+/// Publishes the rows of both faults.
+pub fn measure(comparison: &mut Comparison<'_>) -> Result<(), Failure> {
+    let mut table = table_of_cases("failover");
+    let programs = comparison.programs;
+    for (fault, case) in [
+        (Fault::Kill, "the leader's process is killed"),
+        (Fault::Isolation, "the leader is partitioned"),
+    ] {
+        let figures = ["longest gap, ms", "writes without success"];
+        comparison.rows(&mut table, case, &figures, |index| {
+            fail_over(&programs[index], fault)
+        });
+    }
+    Ok(table.publish()?)
+}
+
+/// Injects `fault` into a new cluster of `program`.
+fn fail_over(program: &Program, fault: Fault) -> Result<Figures, Failure> {
+    let cluster = Cluster::start(program, uniform_network(3, REGION)?)?;
+    cluster.leader()?;
+    (0..cluster.network.hosts()).try_for_each(|host| cluster.wait_for_write(host))?;
+    let leader = cluster.leader()?;
+    let inject = || match fault {
+        Fault::Isolation => {
+            cluster.network.isolate(leader);
+            Ok(())
+        }
+        Fault::Kill => {
+            cluster.kill(leader);
+            Ok(())
+        }
     };
-    let title = format!(
-        "{} ms, {RATE} writes/s at a follower, {what}: longest gap, ms; writes without success {} ms after the gap",
-        milliseconds(REGION),
-        milliseconds(MARGIN)
-    );
-    let programs = table.programs;
-    table.row(&title, &uniform_network(2, REGION)?, |index| {
-        let cluster = Cluster::start(&programs[index], uniform_network(3, REGION)?)?;
-        cluster.leader()?;
-        (0..cluster.network.hosts()).try_for_each(|host| cluster.wait_for_write(host))?;
-        let leader = cluster.leader()?;
-        let inject = || match fault {
-            Fault::Isolation => {
-                cluster.network.isolate(leader);
-                Ok(())
-            }
-            Fault::Kill => {
-                cluster.kill(leader);
-                Ok(())
-            }
-        };
-        cluster.with_clients(&[cluster.follower_of(leader)], 16, async |clients| {
-            write_through(&clients, inject).await
-        })
+    cluster.with_clients(&[cluster.follower_of(leader)], 16, async |clients| {
+        write_through(&clients, inject).await
     })
 }
 
@@ -81,7 +86,8 @@ async fn write_through(
                 succeeded: None,
             });
         });
-        let response = Request::Write(VALUE).send(clients[index % clients.len()].clone(), index);
+        let response = Request::Write(VALUE)
+            .send(clients[index % clients.len()].clone(), key(index, FEW_KEYS));
         async move {
             response.await?;
             writes.send_modify(|writes| writes[index].succeeded = Some(Instant::now()));

@@ -1,95 +1,53 @@
-//! Measures the memory for many keys of 1 kB, and the latency of puts while all keys are listed.
+//! Measures the latency of puts while all keys are listed.
 
 use std::os::unix::fs::FileExt;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::client::{Client, VALUE, put_all};
-use crate::cluster::{Cluster, uniform_network};
-use crate::options::Options;
-use crate::program::Program;
-use crate::table::{heading, median};
-use crate::{Failure, RACK, runtime};
+use crate::client::{Client, VALUE};
+use crate::cluster::Cluster;
+use crate::comparison::{Comparison, Figures, table_of_cases};
+use crate::{Failure, RACK, milliseconds, runtime};
 
-const LARGE_VALUE: &[u8] = &[7; 1000];
-const WRITERS: usize = 256;
 const SYNC_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Returns a distinct pseudo-random key of 16 bytes for each `index`.
-fn key(index: usize) -> String {
-    format!(
-        "{:016x}",
-        (index as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15)
-    )
+/// Publishes the rows of the programs with their default settings.
+pub fn measure(comparison: &mut Comparison<'_>, clusters: &[Cluster]) -> Result<(), Failure> {
+    let figures = [
+        "duration, ms",
+        "slowest put meanwhile, ms",
+        "slowest sync of a plain file meanwhile, ms",
+        "slowest put in as much time without a list, ms",
+        "the leader's peak of resident memory, MB",
+    ];
+    let mut table = table_of_cases("list");
+    comparison.rows(&mut table, "a list of all keys", &figures, |index| {
+        let cluster = &clusters[index];
+        cluster.set_round_trip(RACK);
+        cluster.at_leader(|leader| {
+            cluster
+                .network
+                .run_on(leader, || measure_list(cluster, leader))?
+        })
+    });
+    Ok(table.publish()?)
 }
 
-/// Prints the result table. Each program gets a new cluster, and only a single cluster runs at a
-/// time.
-pub fn measure(programs: &[Program], options: &Options) -> Result<(), Failure> {
-    println!(
-        "\n{} keys of 1 kB; memory is that of the member with the most:",
-        options.keys
-    );
-    heading(&[
-        "server",
-        "puts per second while filling",
-        "GB",
-        "GB at the peak, lists included",
-        "seconds for a list",
-        "slowest put during each list, ms",
-        "slowest sync of a plain file meanwhile",
-        "slowest put in as much time without a list",
-    ]);
-    programs.iter().try_for_each(|program| {
-        let cluster = Cluster::start(program, uniform_network(3, RACK)?)?;
-        let leader = cluster.leader()?;
-        cluster.network.run_on(leader, || {
-            print_row(&cluster, &cluster.client_url(leader), options)
-        })?
-    })
-}
-
-fn print_row(cluster: &Cluster, url: &str, options: &Options) -> Result<(), Failure> {
-    let runtime = runtime()?;
-    let writers = runtime.block_on(Client::many(url, WRITERS))?;
-    let begin = Instant::now();
-    runtime.block_on(put_all(writers, options.keys, key, LARGE_VALUE))?;
-    let fill_rate = options.keys as f64 / begin.elapsed().as_secs_f64();
+fn measure_list(cluster: &Cluster, leader: usize) -> Result<Figures, Failure> {
+    let url = cluster.client_url(leader);
+    let (time, slowest_put, slowest_sync) =
+        with_concurrent_puts(&url, || runtime()?.block_on(list(&url, cluster.keys)))?;
     cluster.settle()?;
-    let resident = cluster.gigabytes("VmRSS:")?;
-    let mut seconds = Vec::new();
-    let mut put_latencies = Vec::new();
-    let mut sync_latencies = Vec::new();
-    let mut baseline_latencies = Vec::new();
-    for _ in 0..options.rounds.get() {
-        let (time, slowest_put, slowest_sync) =
-            with_concurrent_puts(url, || runtime.block_on(list(url, options.keys)))?;
-        seconds.push(time.as_secs_f64());
-        put_latencies.push(slowest_put);
-        sync_latencies.push(slowest_sync);
-        cluster.settle()?;
-        let wait = || {
-            thread::sleep(time);
-            Ok(())
-        };
-        baseline_latencies.push(with_concurrent_puts(url, wait)?.1);
-    }
-    let name = &cluster.program.name;
-    let peak = cluster.gigabytes("VmHWM:")?;
-    let seconds = median(&seconds);
-    let [put_latencies, sync_latencies, baseline_latencies] =
-        [put_latencies, sync_latencies, baseline_latencies].map(|times| {
-            times
-                .iter()
-                .map(|time| time.as_millis().to_string())
-                .collect::<Vec<_>>()
-                .join(" / ")
-        });
-    println!(
-        "| {name} | {fill_rate:.0} | {resident:.2} | {peak:.2} | {seconds:.1} | {put_latencies} | {sync_latencies} | {baseline_latencies} |"
-    );
-    Ok(())
+    let wait = || {
+        thread::sleep(time);
+        Ok(())
+    };
+    let (_, slowest_put_alone, _) = with_concurrent_puts(&url, wait)?;
+    let peak_kibibytes = cluster.members[leader].status_field("VmHWM:");
+    let peak = peak_kibibytes.ok_or("/proc reports no memory")? << 10;
+    let times = [time, slowest_put, slowest_sync, slowest_put_alone].map(milliseconds);
+    Ok([&times[..], &[peak as f64 / 1e6]].concat())
 }
 
 /// Lists all keys in a single response.

@@ -7,6 +7,7 @@
 //! is built on the library: see their modules.
 //!
 //! ```text
+//! cargo xtask bench etcd
 //! cargo bench -p quorate-etcd --profile release -- --help
 //! ```
 
@@ -16,36 +17,36 @@
 )]
 #![allow(clippy::cast_precision_loss, reason = "figures for people")]
 
-mod baseline;
 mod client;
 mod cluster;
+mod comparison;
 mod failover;
 mod faulty;
-mod ladder;
 mod list;
+mod memory;
 mod options;
 mod overload;
 mod placement;
 mod program;
 mod requests;
 mod service;
-mod table;
+mod snapshots;
+mod sustained;
 mod watchers;
 mod writer;
 
+use std::env;
 use std::io::ErrorKind;
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
-use std::{env, fs, thread};
+use std::time::Duration;
 
 use quorate_network::Network;
 use tokio::runtime::{Builder, Runtime};
 
-use failover::Fault;
+use cluster::Cluster;
+use comparison::Comparison;
 use options::{Case, Options};
 use program::Program;
-use requests::{Role, Workload};
-use table::Table;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
@@ -62,46 +63,37 @@ fn milliseconds(time: Duration) -> f64 {
     time.as_nanos() as f64 / 1e6
 }
 
-/// Describes the processors and the kernel, for the first line of the output.
-fn machine() -> Result<String, Failure> {
-    let processors = fs::read_to_string("/proc/cpuinfo")?;
-    let model = processors
-        .lines()
-        .find_map(|line| line.strip_prefix("model name")?.split_once(": "));
-    let cores = thread::available_parallelism()?;
-    let kernel = fs::read_to_string("/proc/sys/kernel/osrelease")?;
-    Ok(format!(
-        "{cores} cores ({}), Linux {}",
-        model.unwrap_or_default().1,
-        kernel.trim()
-    ))
-}
-
-fn measure(case: Case, table: &mut Table<'_>) -> Result<(), Failure> {
-    let mut workload =
-        |round_trip, role, workload| requests::measure(table, round_trip, role, workload);
+/// Measures `case`. The cases with a large state share the clusters in `large`, and start them.
+fn measure(
+    case: Case,
+    comparison: &mut Comparison<'_>,
+    large: &mut Vec<Cluster>,
+) -> Result<(), Failure> {
+    if !case.has_large_state() {
+        large.clear();
+    } else if large.is_empty() {
+        let programs = comparison.programs;
+        let tuned = programs.iter().filter_map(Program::tuned);
+        let programs: Vec<_> = programs.iter().cloned().chain(tuned).collect();
+        *large = requests::start_filled(&programs, 3, comparison.options.keys)?;
+    }
     match case {
-        Case::Throughput => workload(REGION, Role::Leader, Workload::ManyWriters),
-        Case::Write => workload(CONTINENT, Role::Leader, Workload::PacedWrites),
-        Case::FollowerWrite => workload(CONTINENT, Role::Follower, Workload::PacedWrites),
-        Case::Read => workload(CONTINENT, Role::Leader, Workload::PacedReads),
-        Case::DistantThroughput => workload(CONTINENT, Role::Leader, Workload::ManyWriters),
-        Case::Sequential => workload(RACK, Role::Leader, Workload::OneWriter),
-        Case::Isolation => failover::measure(table, Fault::Isolation),
-        Case::Kill => failover::measure(table, Fault::Kill),
-        Case::Placement => placement::measure(table),
-        Case::Members => requests::measure_cluster_sizes(table),
-        Case::Watchers => watchers::measure(table),
-        Case::Ladder => ladder::measure(table.programs, table.options),
-        Case::List => list::measure(table.programs, table.options),
-        Case::Faulty => faulty::measure(table),
-        Case::Overload => overload::measure(table),
+        Case::Memory => memory::measure(large),
+        Case::Sustained => sustained::measure(comparison, large),
+        Case::Snapshots => snapshots::measure(comparison, &large[0]),
+        Case::Requests => requests::measure(comparison, large),
+        Case::List => list::measure(comparison, large),
+        Case::Failover => failover::measure(comparison),
+        Case::Placement => placement::measure(comparison),
+        Case::Members => requests::measure_cluster_sizes(comparison),
+        Case::Watchers => watchers::measure(comparison),
+        Case::Faulty => faulty::measure(comparison),
+        Case::Overload => overload::measure(comparison),
     }
 }
 
 /// Measures all chosen cases, even after a failure.
 fn run(options: &Options) -> Result<(), Failure> {
-    println!("{}", machine()?);
     match Network::new(1) {
         Ok(network) if network.is_real_time() => {}
         Ok(_) => {
@@ -116,18 +108,18 @@ fn run(options: &Options) -> Result<(), Failure> {
         Err(error) => return Err(error.into()),
     }
     let programs = Program::all(options)?;
-    let begin = Instant::now();
-    let mut table = Table::new(&programs, options);
-    let mut failures = Vec::new();
+    let mut comparison = Comparison {
+        programs: &programs,
+        options,
+        failures: Vec::new(),
+    };
+    let mut large = Vec::new();
     for case in options.cases() {
-        failures.extend(
-            measure(case, &mut table)
-                .err()
-                .map(|error| format!("{case:?}: {error}")),
-        );
+        if let Err(error) = measure(case, &mut comparison, &mut large) {
+            comparison.failures.push(format!("{case:?}: {error}"));
+        }
     }
-    println!("\nThe run took {} s.", begin.elapsed().as_secs());
-    failures.append(&mut table.failures);
+    let failures = comparison.failures;
     if failures.is_empty() {
         Ok(())
     } else {

@@ -4,6 +4,7 @@ use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::builder::RangedU64ValueParser;
 use clap::{Parser, ValueEnum};
 
 use crate::faulty::Fault;
@@ -12,49 +13,51 @@ use crate::requests::Role;
 /// The cases, in the order of the output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Case {
-    /// 256 writers, with a round trip of 1 ms
-    Throughput,
-    /// 500 writes/s at the leader, with a round trip of 60 ms
-    Write,
-    /// 500 writes/s at a follower, with a round trip of 60 ms
-    FollowerWrite,
-    /// 500 linearizable reads/s at the leader, with a round trip of 60 ms
-    Read,
-    /// 256 writers, with a round trip of 60 ms
-    DistantThroughput,
-    /// The processor time for 1 sequential writer
-    Sequential,
-    /// The gap in writes when the leader is cut off
-    Isolation,
-    /// The gap in writes when the leader's process is killed
-    Kill,
+    /// The memory of a member
+    Memory,
+    /// The highest sustained rate, 256 writers, and the latency at half of the sustained rate
+    Sustained,
+    /// The p99 latency of quorate-etcd with and without a snapshot
+    Snapshots,
+    /// Writes and reads with a round trip of 60 ms, and a single writer
+    Requests,
+    /// Writes during a list of all keys
+    List,
+    /// The gap in writes when the leader is killed or cut off
+    Failover,
     /// A leader that is 80 ms away from the clients, with and without leader placement
     Placement,
     /// Clusters of 3, 5 and 7 members
     Members,
-    /// Events for 1,000 watchers; not in the default run
+    /// Events for 1,000 watchers
     Watchers,
-    /// Latency against rate, up to the knee
-    Ladder,
-    /// The memory for a million keys, and writes during a list of all keys; not in the default run
-    List,
-    /// Throughput and longest gap with 1 faulty member of 3; not in the default run
+    /// Throughput and longest gap with one faulty member of three
     Faulty,
-    /// Goodput at 1 and 10 times the capacity; not in the default run
+    /// Goodput at 1 and 10 times the capacity
     Overload,
+}
+
+impl Case {
+    /// Returns whether the clusters of the case hold `Options::keys` keys.
+    pub const fn has_large_state(self) -> bool {
+        matches!(
+            self,
+            Self::Memory | Self::Sustained | Self::Snapshots | Self::Requests | Self::List
+        )
+    }
 }
 
 /// Compares quorate-etcd with etcd on an emulated network, and prints Markdown tables. Needs root.
 #[derive(Parser)]
 pub struct Options {
-    /// The cases to measure
+    /// The cases to measure [default: all]
     #[arg(long, value_name = "CASE", value_delimiter = ',')]
     only: Vec<Case>,
     /// The duration of one measurement
-    #[arg(long, default_value = "1.5", default_value_if("short", "true", "0.2"), value_parser = seconds)]
+    #[arg(long, default_value = "3", default_value_if("short", "true", "0.2"), value_parser = seconds)]
     pub seconds: Duration,
-    /// The number of measurements for each figure. The ladder measures each rate once
-    #[arg(long, default_value = "3", default_value_if("short", "true", "1"))]
+    /// The number of measurements for each figure
+    #[arg(long, default_value = "5", default_value_if("short", "true", "1"))]
     pub rounds: NonZeroUsize,
     /// The program quorate-etcd. Repeat the option to compare builds
     #[arg(long, value_name = "PROGRAM", default_value = env!("CARGO_BIN_EXE_quorate-etcd"))]
@@ -65,17 +68,12 @@ pub struct Options {
     /// The engine of quorate-etcd and of the service on the library
     #[arg(long, default_value = "raft", value_parser = ["raft", "multi-paxos", "paxos"])]
     pub engine: String,
-    /// The ladder's bound on the p99 latency [default: 25, and 100 for the round trip of 60 ms]
-    #[arg(long, value_name = "MS", default_value_if("short", "true", "1000"))]
-    pub bound_ms: Option<u64>,
-    /// The file for the plot of the ladder
-    #[arg(long, value_name = "FILE", default_value = concat!(env!("CARGO_TARGET_TMPDIR"), "/beside-etcd.svg"))]
-    pub plot: PathBuf,
-    /// The number of keys in the case `list`
+    /// The number of keys in the cases `memory` to `list`
     #[arg(
         long,
         default_value = "1000000",
-        default_value_if("short", "true", "500")
+        default_value_if("short", "true", "500"),
+        value_parser = RangedU64ValueParser::<usize>::new().range(1..)
     )]
     pub keys: usize,
     /// The faults of the case `faulty`
@@ -101,18 +99,8 @@ impl Options {
     }
 
     pub fn cases(&self) -> impl Iterator<Item = Case> {
-        Case::value_variants().iter().copied().filter(|case| {
-            let is_default = self.short
-                || !matches!(
-                    case,
-                    Case::Watchers | Case::List | Case::Faulty | Case::Overload
-                );
-            if self.only.is_empty() {
-                is_default
-            } else {
-                self.only.contains(case)
-            }
-        })
+        let all = Case::value_variants().iter().copied();
+        all.filter(|case| self.only.is_empty() || self.only.contains(case))
     }
 }
 

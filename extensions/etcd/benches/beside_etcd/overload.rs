@@ -10,15 +10,15 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use consensus_api::internal::lock;
-use quorate_load::{Latency, OpenLoop, closed_loop};
+use quorate_load::{Latency, OpenLoop, Table, closed_loop, rounds};
 use quorate_network::{Link, Network};
 use tokio::time::timeout;
 
 use crate::cluster::Cluster;
+use crate::comparison::{Comparison, Figures};
 use crate::options::Options;
 use crate::program::{Kind, Program};
-use crate::table::{Figures, Table, heading, median, number};
-use crate::writer::{Refusals, VALUE, Writer, wait_until_ready};
+use crate::writer::{Refusals, Writer, wait_until_ready};
 use crate::{Failure, REGION};
 
 const APPLY_TIME: Duration = Duration::from_millis(10);
@@ -35,51 +35,35 @@ const MEASURED_TIME: Duration = Duration::from_secs(2);
 /// The time of overload before the measurement, in which the queues grow until writes time out.
 const OVERLOAD_WARM_UP: Duration = Duration::from_secs(9);
 
-/// Prints a row for each program. Only a single cluster runs at a time.
-pub fn measure(table: &mut Table<'_>) -> Result<(), Failure> {
-    let options = table.options;
-    println!(
-        "\nOverload; medians of {} rounds. {CLIENTS} clients at the leader write {} bytes, with a timeout of {} s.",
-        options.rounds,
-        VALUE.len(),
-        TIMEOUT.as_secs()
-    );
-    heading(&[
-        "server",
-        "capacity, writes/s",
-        "goodput at 1×, %",
-        "goodput at 10×, %",
-        "refusals at 10×, % of the writes",
-        "p50 of a refusal, ms",
-        "p99 of a refusal, ms",
-        "p99 of the generator's lag, ms",
-    ]);
+const FIGURES: [&str; 7] = [
+    "capacity, writes/s",
+    "goodput at 1×, %",
+    "goodput at 10×, %",
+    "refusals at 10×, % of the writes",
+    "p50 of a refusal, ms",
+    "p99 of a refusal, ms",
+    "p99 of the generator's lag, ms",
+];
+
+/// Publishes a row for each program. Only a single cluster runs at a time.
+pub fn measure(comparison: &mut Comparison<'_>) -> Result<(), Failure> {
+    let options = comparison.options;
     let library = Program::library(options, APPLY_TIME)?;
     let small = Program {
         name: format!("quorate-etcd with {} MiB", SMALL_MEMORY_BYTES >> 20),
         memory_bytes: Some(SMALL_MEMORY_BYTES),
-        ..table.programs[0].clone()
+        ..comparison.programs[0].clone()
     };
-    for program in [&library, &small].into_iter().chain(table.programs) {
-        let rounds = (0..options.rounds.get()).map(|_| measure_round(program, options));
-        match rounds.collect::<Result<Vec<_>, _>>() {
-            Ok(rounds) => {
-                let cell = |index: usize| {
-                    let values: Vec<_> = rounds.iter().map(|figures| figures[index]).collect();
-                    match median(&values) {
-                        value if value.is_nan() => "none".to_owned(),
-                        value => number(value),
-                    }
-                };
-                let cells: Vec<_> = (0..rounds[0].len()).map(cell).collect();
-                println!("| {} | {} |", program.name, cells.join(" | "));
-            }
-            Err(error) => table
-                .failures
-                .push(format!("overload: {}: {error}", program.name)),
+    let mut table = Table::new("overload", &["server"]);
+    let programs = [&library, &small].into_iter().chain(comparison.programs);
+    for (_, program) in rounds(options.rounds.get(), programs) {
+        let title = format!("overload: {}", program.name);
+        let values = comparison.report(&title, FIGURES.len(), measure_round(program, options));
+        for (figure, value) in FIGURES.into_iter().zip(values) {
+            table.record(&[&program.name], figure, value);
         }
     }
-    Ok(())
+    Ok(table.publish()?)
 }
 
 fn measure_round(program: &Program, options: &Options) -> Result<Figures, Failure> {

@@ -8,11 +8,11 @@ use quorate_load::OpenLoop;
 use quorate_network::{Link, Network};
 
 use crate::client::VALUE;
-use crate::cluster::{Cluster, uniform_network};
+use crate::cluster::Cluster;
+use crate::comparison::{Comparison, table_of_cases};
 use crate::program::{Kind, Program};
-use crate::requests::{PACED_RATE, Request, open_loop, paced};
-use crate::table::Table;
-use crate::{Failure, REGION, milliseconds};
+use crate::requests::{LATENCIES, PACED_RATE, Request, open_loop, paced};
+use crate::{Failure, REGION};
 
 const FAR_HOST: usize = 0;
 const CLOSE_HOSTS: [usize; 2] = [1, 2];
@@ -22,50 +22,37 @@ const ELECTIONS_MAX: usize = 10;
 /// Timeout for the leadership to move to a close member.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Prints a row with the default flags, and a row with leader placement.
-pub fn measure(table: &mut Table<'_>) -> Result<(), Failure> {
-    if table.options.engine == "paxos" {
+/// Publishes the rows with the default flags, and the rows with leader placement.
+pub fn measure(comparison: &mut Comparison<'_>) -> Result<(), Failure> {
+    if comparison.options.engine == "paxos" {
         return Ok(());
     }
-    let programs = table.programs;
-    let time = table.options.seconds;
+    let mut table = table_of_cases("placement");
+    let programs = comparison.programs;
+    let time = comparison.options.seconds / 2;
     let write = |cluster: &Cluster| paced(cluster, &CLOSE_HOSTS, Request::Write(VALUE), time);
-    let case = format!(
-        "leader {} ms away, {PACED_RATE} writes/s at 2 members that are {} ms apart",
-        milliseconds(FAR_ROUND_TRIP),
-        milliseconds(REGION)
-    );
     let clusters = programs
         .iter()
         .map(start_with_far_leader)
         .collect::<Result<Vec<_>, _>>()?;
-    table.row(
-        &format!("{case}: p50; p99, ms"),
-        &clusters[0].network,
-        |index| {
-            let figures = write(&clusters[index])?;
-            if clusters[index].leader()? == FAR_HOST {
-                Ok(figures)
-            } else {
-                Err("the leader changed".into())
-            }
-        },
-    )?;
+    comparison.rows(&mut table, "the far member leads", &LATENCIES, |index| {
+        let figures = write(&clusters[index])?;
+        if clusters[index].leader()? == FAR_HOST {
+            Ok(figures)
+        } else {
+            Err("the leader changed".into())
+        }
+    });
     drop(clusters);
 
-    let placed = programs
-        .iter()
-        .map(start_placed)
-        .collect::<Result<Vec<_>, _>>()?;
-    let title = format!(
-        "{case}, `--leader-placement latency`: p50; p99, ms; seconds until the leadership moved"
-    );
-    table.row(&title, &uniform_network(2, REGION)?, |index| {
-        let Some((cluster, move_time)) = &placed[index] else {
+    let figures = [&LATENCIES[..], &["seconds until leadership has moved"]].concat();
+    comparison.rows(&mut table, "placement by latency", &figures, |index| {
+        let Some((cluster, move_time)) = start_placed(&programs[index])? else {
             return Ok(Vec::new());
         };
-        Ok([write(cluster)?, vec![move_time.as_secs_f64().round()]].concat())
-    })
+        Ok([write(&cluster)?, vec![move_time.as_secs_f64().round()]].concat())
+    });
+    Ok(table.publish()?)
 }
 
 fn set_links(network: &Network) {

@@ -24,6 +24,8 @@ pub struct Program {
     pub path: PathBuf,
     /// The flags that only this program gets.
     pub flags: Vec<String>,
+    /// The environment variables that only this program gets.
+    pub environment: &'static [(&'static str, &'static str)],
     /// The memory limit of a member, from which `quorate-etcd` derives its budgets and its quota.
     pub memory_bytes: Option<usize>,
 }
@@ -40,6 +42,7 @@ impl Program {
             kind: Kind::Quorate,
             path: path.clone(),
             flags: vec![format!("--engine={}", options.engine)],
+            environment: &[],
             memory_bytes: None,
         };
         let mut programs: Vec<_> = options.quorate.iter().enumerate().map(quorate).collect();
@@ -50,6 +53,7 @@ impl Program {
                 kind: Kind::Etcd,
                 path,
                 flags: Vec::new(),
+                environment: &[],
                 memory_bytes: None,
             });
         } else {
@@ -78,6 +82,7 @@ impl Program {
                 format!("--engine={}", options.engine),
                 format!("--apply-ms={}", apply_time.as_millis()),
             ],
+            environment: &[],
             memory_bytes: None,
         })
     }
@@ -92,14 +97,20 @@ impl Program {
         }))
     }
 
-    /// Returns the approximate number of writes between two snapshots, with the program's default
-    /// settings.
-    pub const fn writes_per_snapshot(&self, value_bytes: usize) -> usize {
-        match self.kind {
-            Kind::Quorate => (256 << 20) / value_bytes,
-            Kind::Etcd => 100_000,
-            Kind::Library => (64 << 20) / value_bytes,
-        }
+    /// Returns etcd with the settings that trade memory for throughput, or `None` for another
+    /// program. The log is synced as before.
+    pub fn tuned(&self) -> Option<Self> {
+        let flags = [
+            "--backend-batch-interval=500ms",
+            "--backend-batch-limit=100000",
+            "--log-level=error",
+        ];
+        (self.kind == Kind::Etcd).then(|| Self {
+            name: "etcd, tuned".to_owned(),
+            flags: flags.map(str::to_owned).into(),
+            environment: &[("GOGC", "400")],
+            ..self.clone()
+        })
     }
 }
 

@@ -6,20 +6,27 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
+use futures::{StreamExt, TryStreamExt, stream};
 use quorate_load::{OpenLoop, Step, closed_loop};
 
-use crate::client::{Client, VALUE, put_all};
-use crate::cluster::Cluster;
-use crate::table::{Figures, Table};
-use crate::{Failure, REGION, milliseconds};
+use crate::client::{Client, VALUE};
+use crate::cluster::{Cluster, FEW_KEYS};
+use crate::comparison::{Comparison, Figures, table_of_cases};
+use crate::program::Program;
+use crate::{CONTINENT, Failure, RACK, REGION, milliseconds};
 
-/// Number of keys that the requests are spread over.
-const KEYS: usize = 1000;
+/// The most puts that etcd allows in a transaction by default.
+const PUTS_PER_TRANSACTION: usize = 128;
+/// Number of transactions in flight while a cluster is filled.
+const FILLING_TRANSACTIONS: usize = 16;
 /// Number of clients of a closed loop at full load. An open loop spreads its requests over as many
 /// clients.
 pub const CLIENTS: usize = 256;
 /// The requests per second at which latency is measured.
 pub const PACED_RATE: u32 = 500;
+
+/// The names of the figures of [`latencies`].
+pub const LATENCIES: [&str; 2] = ["p50, ms", "p99, ms"];
 
 /// The role of the member that gets the requests, or that has a fault.
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -30,7 +37,7 @@ pub enum Role {
 
 /// The load of a row. A paced load runs in an open loop at `PACED_RATE`.
 #[derive(Clone, Copy)]
-pub enum Workload {
+enum Workload {
     ManyWriters,
     OneWriter,
     PacedWrites,
@@ -46,101 +53,125 @@ pub enum Request {
 }
 
 impl Request {
-    /// Sends the request number `index`, which selects the key.
-    pub async fn send(self, client: Client, index: usize) -> Result<(), Failure> {
+    /// Sends the request for `key`.
+    pub async fn send(self, client: Client, key: String) -> Result<(), Failure> {
         match self {
-            Self::Write(value) => client.put(key(index), value).await.map(drop),
-            Self::Read if client.range(key(index), "").await? == 1 => Ok(()),
+            Self::Write(value) => client.put(key, value).await.map(drop),
+            Self::Read if client.range(key, "").await? == 1 => Ok(()),
             Self::Read => Err("a key that was put is missing".into()),
         }
     }
 }
 
-fn key(index: usize) -> String {
-    format!("key-{}", index * 7919 % KEYS)
+/// Returns the key of request number `index`, among `keys` keys. Consecutive requests have distant
+/// keys.
+pub fn key(index: usize, keys: usize) -> String {
+    numbered_key(index * 7919 % keys)
 }
 
-/// Prints the row of `workload`.
-pub fn measure(
-    table: &mut Table<'_>,
-    round_trip: Duration,
-    role: Role,
-    workload: Workload,
-) -> Result<(), Failure> {
-    let clusters = start_filled(table, 3, round_trip)?;
-    let time = table.options.seconds;
-    let (load, figures) = match workload {
-        Workload::ManyWriters => (format!("{CLIENTS} writers"), "writes/s; p99, ms"),
-        Workload::OneWriter => (
-            "1 sequential writer".to_owned(),
-            "CPU, % of a core; CPU µs per write; writes/s",
-        ),
-        Workload::PacedWrites => (format!("{PACED_RATE} writes/s"), "p50; p99, ms"),
-        Workload::PacedReads => (format!("{PACED_RATE} linearizable reads/s"), "p50; p99, ms"),
-    };
-    let member = match role {
-        Role::Leader => "the leader",
-        Role::Follower => "a follower",
-    };
-    let title = format!(
-        "{} ms, {load} at {member}: {figures}",
-        milliseconds(round_trip)
-    );
-    table.row(&title, &clusters[0].network, |index| {
-        let cluster = &clusters[index];
-        let leader = clusters[index].leader()?;
-        let host = match role {
-            Role::Leader => leader,
-            Role::Follower => cluster.follower_of(leader),
+fn numbered_key(number: usize) -> String {
+    format!("key-{number:012}")
+}
+
+/// Publishes the rows of all workloads, for the programs with their default settings.
+pub fn measure(comparison: &mut Comparison<'_>, clusters: &[Cluster]) -> Result<(), Failure> {
+    let mut table = table_of_cases("etcd-requests");
+    let time = comparison.options.seconds / 2;
+    for (round_trip, role, workload) in [
+        (CONTINENT, Role::Leader, Workload::PacedWrites),
+        (CONTINENT, Role::Follower, Workload::PacedWrites),
+        (CONTINENT, Role::Leader, Workload::PacedReads),
+        (CONTINENT, Role::Leader, Workload::ManyWriters),
+        (RACK, Role::Leader, Workload::OneWriter),
+    ] {
+        clusters.iter().for_each(|it| it.set_round_trip(round_trip));
+        let (load, figures) = match workload {
+            Workload::ManyWriters => (format!("{CLIENTS} writers"), ["writes/s", "p99, ms"]),
+            Workload::OneWriter => (
+                "one writer".to_owned(),
+                ["writes/s", "CPU of all members for a write, µs"],
+            ),
+            Workload::PacedWrites => (format!("{PACED_RATE} writes/s"), LATENCIES),
+            Workload::PacedReads => (format!("{PACED_RATE} linearizable reads/s"), LATENCIES),
         };
-        let figures = match workload {
-            Workload::ManyWriters => closed_writes(cluster, host, CLIENTS, time)
-                .map(|run| vec![run.per_second, run.p99_ms]),
-            Workload::OneWriter => closed_writes(cluster, host, 1, time)
-                .map(|run| vec![run.cpu_percent, run.cpu_us, run.per_second]),
-            Workload::PacedWrites => paced(cluster, &[host], Request::Write(VALUE), time),
-            Workload::PacedReads => paced(cluster, &[host], Request::Read, time),
-        }?;
-        if cluster.leader()? != leader {
-            return Err("the leader changed during the measurement".into());
-        }
-        cluster.compact().map(|_| figures)
-    })
-}
-
-/// Prints the rows for clusters of 3, 5 and 7 members.
-pub fn measure_cluster_sizes(table: &mut Table<'_>) -> Result<(), Failure> {
-    let time = table.options.seconds / 2;
-    for members in [3, 5, 7] {
-        let clusters = start_filled(table, members, REGION)?;
-        let title = format!(
-            "{} ms, {members} members, {CLIENTS} writers: writes/s; CPU µs per write; bytes that the leader sends per write; p50 of 1 writer, ms",
-            milliseconds(REGION)
-        );
-        table.row(&title, &clusters[0].network, |index| {
+        let member = match role {
+            Role::Leader => "the leader",
+            Role::Follower => "a follower",
+        };
+        let case = format!("{} ms, {load} at {member}", milliseconds(round_trip));
+        comparison.rows(&mut table, &case, &figures, |index| {
             let cluster = &clusters[index];
-            let leader = clusters[index].leader()?;
-            let one = closed_writes(cluster, leader, 1, time / 2)?;
-            let many = closed_writes(cluster, leader, CLIENTS, time)?;
-            cluster
-                .compact()
-                .map(|_| vec![many.per_second, many.cpu_us, many.sent_bytes, one.p50_ms])
-        })?;
+            cluster.at_leader(|leader| {
+                let host = match role {
+                    Role::Leader => leader,
+                    Role::Follower => cluster.follower_of(leader),
+                };
+                match workload {
+                    Workload::ManyWriters => closed_writes(cluster, host, CLIENTS, time)
+                        .map(|run| vec![run.per_second, run.p99_ms]),
+                    Workload::OneWriter => closed_writes(cluster, host, 1, time)
+                        .map(|run| vec![run.per_second, run.cpu_us]),
+                    Workload::PacedWrites => paced(cluster, &[host], Request::Write(VALUE), time),
+                    Workload::PacedReads => paced(cluster, &[host], Request::Read, time),
+                }
+            })
+        });
     }
-    Ok(())
+    Ok(table.publish()?)
 }
 
-/// Starts a cluster of each program, and puts all keys.
-fn start_filled(
-    table: &Table<'_>,
+/// Publishes the rows for clusters of 3, 5 and 7 members.
+pub fn measure_cluster_sizes(comparison: &mut Comparison<'_>) -> Result<(), Failure> {
+    let figures = [
+        "writes/s",
+        "CPU of all members for a write, µs",
+        "bytes that the leader sends for a write",
+    ];
+    let mut table = table_of_cases("members");
+    let time = comparison.options.seconds / 2;
+    for members in [3, 5, 7] {
+        let clusters = start_filled(comparison.programs, members, FEW_KEYS)?;
+        comparison.rows(
+            &mut table,
+            &format!("{members} members"),
+            &figures,
+            |index| {
+                let cluster = &clusters[index];
+                let run =
+                    cluster.at_leader(|leader| closed_writes(cluster, leader, CLIENTS, time))?;
+                Ok(vec![run.per_second, run.cpu_us, run.sent_bytes])
+            },
+        );
+    }
+    Ok(table.publish()?)
+}
+
+/// Starts a cluster of each program at a round trip of `REGION`, and puts `keys` keys.
+pub fn start_filled(
+    programs: &[Program],
     members: usize,
-    round_trip: Duration,
+    keys: usize,
 ) -> Result<Vec<Cluster>, Failure> {
-    let clusters = Cluster::start_each(table.programs, members, round_trip)?;
-    for cluster in &clusters {
-        cluster.with_clients(&[cluster.leader()?], CLIENTS, async |clients| {
-            put_all(clients, KEYS, key, VALUE).await
+    let mut clusters = Cluster::start_each(programs, members, REGION)?;
+    for cluster in &mut clusters {
+        let begin = Instant::now();
+        cluster.keys = keys;
+        cluster.with_clients(&[cluster.leader()?], 1, async |clients| {
+            let put = |first: usize| {
+                let numbers = first..keys.min(first + PUTS_PER_TRANSACTION);
+                clients[0].put_many(numbers.map(numbered_key).collect())
+            };
+            let puts = stream::iter((0..keys).step_by(PUTS_PER_TRANSACTION)).map(put);
+            puts.buffer_unordered(FILLING_TRANSACTIONS)
+                .try_collect::<()>()
+                .await
         })?;
+        cluster.settle()?;
+        eprintln!(
+            "{}: {keys} keys in {:.0?}",
+            cluster.program.name,
+            begin.elapsed()
+        );
     }
     Ok(clusters)
 }
@@ -159,7 +190,10 @@ pub fn open_loop(
             index += 1;
             let host = index % hosts.len();
             let client = index / hosts.len() % CLIENTS;
-            request.send(clients[host * CLIENTS + client].clone(), index)
+            request.send(
+                clients[host * CLIENTS + client].clone(),
+                key(index, cluster.keys),
+            )
         };
         Ok(load.run(rate, send).await?)
     })
@@ -172,7 +206,18 @@ pub fn paced(
     request: Request,
     time: Duration,
 ) -> Result<Figures, Failure> {
-    match open_loop(cluster, hosts, request, OpenLoop::new(time), PACED_RATE)? {
+    latencies(cluster, hosts, request, OpenLoop::new(time), PACED_RATE)
+}
+
+/// Returns the p50 and the p99 at `rate`. Fails if a request fails.
+pub fn latencies(
+    cluster: &Cluster,
+    hosts: &[usize],
+    request: Request,
+    load: OpenLoop,
+    rate: u32,
+) -> Result<Figures, Failure> {
+    match open_loop(cluster, hosts, request, load, rate)? {
         Step {
             first_error: Some(error),
             errors,
@@ -187,12 +232,9 @@ pub fn paced(
 }
 
 /// The result of a closed loop of writes.
-struct Writes {
-    per_second: f64,
-    p50_ms: f64,
+pub struct Writes {
+    pub per_second: f64,
     p99_ms: f64,
-    /// The CPU time of all members, in percent of a core.
-    cpu_percent: f64,
     /// The CPU time of all members for a write.
     cpu_us: f64,
     /// The bytes that the clients' member sends to the other members for a write, including TCP and
@@ -201,7 +243,7 @@ struct Writes {
 }
 
 /// Runs a closed loop of `writers` clients at the member on `host`.
-fn closed_writes(
+pub fn closed_writes(
     cluster: &Cluster,
     host: usize,
     writers: usize,
@@ -210,10 +252,13 @@ fn closed_writes(
     cluster.with_clients(&[host], writers, async |clients| {
         let counter = Arc::new(AtomicUsize::new(0));
         let sent = counter.clone();
+        let keys = cluster.keys;
         let write = move |writer: usize| {
-            Request::Write(VALUE).send(clients[writer].clone(), sent.fetch_add(1, Relaxed))
+            Request::Write(VALUE).send(
+                clients[writer].clone(),
+                key(sent.fetch_add(1, Relaxed), keys),
+            )
         };
-        let begin = Instant::now();
         let cpu_before = cluster.cpu_time()?;
         let bytes_before = cluster.sent_bytes(host);
         let outcome = closed_loop(writers, time, 1, write).await?;
@@ -221,9 +266,7 @@ fn closed_writes(
         let writes = counter.load(Relaxed) as f64;
         Ok(Writes {
             per_second: outcome.per_second,
-            p50_ms: outcome.latency.ms_at(0.5),
             p99_ms: outcome.latency.ms_at(0.99),
-            cpu_percent: 100.0 * cpu_time.div_duration_f64(begin.elapsed()),
             cpu_us: cpu_time.as_secs_f64() * 1e6 / writes,
             sent_bytes: (cluster.sent_bytes(host) - bytes_before) as f64 / writes,
         })

@@ -11,7 +11,7 @@ use tonic::Streaming;
 
 use crate::client::{Client, VALUE, put_all};
 use crate::cluster::Cluster;
-use crate::table::Table;
+use crate::comparison::{Comparison, table_of_cases};
 use crate::{Failure, RACK, milliseconds, runtime};
 
 /// Number of watchers that share a connection: either on a single stream, as in etcd's Go client,
@@ -22,34 +22,40 @@ const WRITERS: usize = 16;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Prints a row for watchers that share streams, and a row for watchers with a stream each.
-pub fn measure(table: &mut Table<'_>) -> Result<(), Failure> {
-    let (watchers, puts) = if table.options.short {
+pub fn measure(comparison: &mut Comparison<'_>) -> Result<(), Failure> {
+    let (watchers, puts) = if comparison.options.short {
         (20, 50)
     } else {
         (1000, 1000)
     };
-    let clusters = Cluster::start_each(table.programs, 3, RACK)?;
+    let clusters = Cluster::start_each(comparison.programs, 3, RACK)?;
     let events = (watchers * puts) as f64;
+    let mut table = table_of_cases("watchers");
     for per_stream in [WATCHERS_PER_CONNECTION, 1] {
         let title = format!(
-            "{} ms, {watchers} watchers, {per_stream} on each stream: events/s; CPU µs per event",
+            "{} ms, {watchers} watchers, {per_stream} on each stream",
             milliseconds(RACK)
         );
-        table.row(&title, &clusters[0].network, |index| {
-            let cluster = &clusters[index];
-            let leader = cluster.leader()?;
-            let before = cluster.cpu_time()?;
-            let round = run_round(cluster.client_url(leader), watchers, per_stream, puts);
-            let time = cluster
-                .network
-                .run_on(leader, || runtime()?.block_on(round))??;
-            let cpu_us = cluster.cpu_time()?.saturating_sub(before).as_secs_f64() * 1e6;
-            cluster
-                .settle()
-                .map(|()| vec![events / time.as_secs_f64(), cpu_us / events])
-        })?;
+        comparison.rows(
+            &mut table,
+            &title,
+            &["events/s", "CPU for an event, µs"],
+            |index| {
+                let cluster = &clusters[index];
+                let leader = cluster.leader()?;
+                let before = cluster.cpu_time()?;
+                let round = run_round(cluster.client_url(leader), watchers, per_stream, puts);
+                let time = cluster
+                    .network
+                    .run_on(leader, || runtime()?.block_on(round))??;
+                let cpu_us = cluster.cpu_time()?.saturating_sub(before).as_secs_f64() * 1e6;
+                cluster
+                    .settle()
+                    .map(|()| vec![events / time.as_secs_f64(), cpu_us / events])
+            },
+        );
     }
-    Ok(())
+    Ok(table.publish()?)
 }
 
 /// Creates the watchers, and returns the time from the first put until all events have arrived.

@@ -20,7 +20,6 @@ type LogId = LogIdOf<Types>;
 type Meta = SnapshotMetaOf<Types>;
 type Snapshot = SnapshotOf<Types, Bytes>;
 
-#[derive(Default)]
 struct State {
     table: Table,
     /// The applied log ID and membership.
@@ -35,9 +34,14 @@ pub(super) struct Machine {
 }
 
 impl Machine {
-    pub(super) fn new(directory: PathBuf) -> Self {
+    pub(super) fn new(directory: PathBuf, table: Table) -> Self {
+        let state = State {
+            table,
+            meta: Meta::default(),
+            snapshot: None,
+        };
         Self {
-            state: Arc::default(),
+            state: Arc::new(Mutex::new(state)),
             directory,
         }
     }

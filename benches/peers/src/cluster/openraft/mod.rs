@@ -17,11 +17,15 @@ use openraft::{BasicNode, Config, Raft, SnapshotPolicy};
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
 
+use super::System;
 use super::member::{Member, Setup};
-use super::table::COMMAND_BYTES;
+use super::table::{COMMAND_BYTES, Table, writes_per_snapshot};
 use crate::Failure;
 use log::Log;
 use machine::Machine;
+
+/// The interval of openraft's default `snapshot_policy`.
+pub(super) const DEFAULT_WRITES_PER_SNAPSHOT: u64 = 5000;
 
 /// A command with a reference-counted payload.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -48,27 +52,43 @@ struct Running {
     machine: Machine,
 }
 
-pub(super) async fn start(setup: &Setup) -> Result<impl Member, Failure> {
-    // The election timeouts and the sizes of the log are quorate's defaults.
-    let config = Config {
-        // Also the timeout of an RPC, so it must exceed the longest round trip.
+fn config(setup: &Setup) -> Config {
+    // The default timeouts are too short for the longest round trip, and for a large snapshot.
+    // These election timeouts are quorate's defaults.
+    let defaults = Config {
+        // Also the timeout of an RPC.
         heartbeat_interval: 250,
         election_timeout_min: 1000,
         election_timeout_max: 2000,
         install_snapshot_timeout: 10_000,
-        max_payload_entries: 4096,
-        snapshot_policy: SnapshotPolicy::LogsSinceLast((64 << 20) / COMMAND_BYTES as u64),
-        max_in_snapshot_log_to_keep: (16 << 20) / COMMAND_BYTES as u64,
-        broadcast_submitted_on_append: Some(setup.openraft_early_broadcast),
         ..Config::default()
     };
+    let options = &setup.options;
+    let linger_ms = match setup.system {
+        System::OpenraftDefaults => return defaults,
+        System::OpenraftLingering => options.openraft_linger_ms,
+        _ => 0,
+    };
+    // The sizes of a message and of the log are quorate's.
+    Config {
+        heartbeat_min_interval: Some(defaults.heartbeat_interval),
+        max_payload_entries: 4096,
+        api_batch_linger_ms: Some(linger_ms),
+        snapshot_policy: SnapshotPolicy::LogsSinceLast(writes_per_snapshot(options.keys)),
+        max_in_snapshot_log_to_keep: (16 << 20) / COMMAND_BYTES as u64,
+        broadcast_submitted_on_append: Some(options.openraft_early_broadcast),
+        ..defaults
+    }
+}
+
+pub(super) async fn start(setup: &Setup) -> Result<impl Member, Failure> {
     std::fs::create_dir_all(&setup.directory)?;
     let listener = TcpListener::bind(setup.addresses[&setup.id]).await?;
     let log = Log::create(&setup.directory)?;
-    let machine = Machine::new(setup.directory.clone());
+    let machine = Machine::new(setup.directory.clone(), Table::new(setup.options.keys));
     let node = Raft::new(
         setup.id,
-        Arc::new(config.validate()?),
+        Arc::new(config(setup).validate()?),
         network::Dialer,
         log,
         machine.clone(),
@@ -105,6 +125,10 @@ impl Member for Arc<Running> {
                 .await;
         }
         Ok(())
+    }
+
+    fn snapshot_index(&self) -> u64 {
+        self.machine.snapshot_log_id().map_or(0, |last| last.index)
     }
 
     async fn digest(&self) -> Result<(u64, u32), Failure> {

@@ -45,7 +45,10 @@ fn framed(socket: TcpStream) -> io::Result<Connection> {
     socket.set_nodelay(true)?;
     Ok(Framed::with_capacity(
         socket,
-        LengthDelimitedCodec::new(),
+        // A snapshot is a single frame.
+        LengthDelimitedCodec::builder()
+            .max_frame_length(usize::MAX)
+            .new_codec(),
         BUFFER_BYTES,
     ))
 }

@@ -14,20 +14,22 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use std::{iter, panic, thread};
 
+use clap::ValueEnum;
 use consensus_api::internal::lock;
 use quorate::config::ClientConfig;
+use quorate_load::{Table, rounds};
 use quorate_network::Link;
 use tokio::runtime::Builder;
 
 use crate::cluster::{Cluster, uniform_network};
+use crate::comparison::{Comparison, Figures};
 use crate::options::Options;
 use crate::program::{Kind, Program};
 use crate::requests::Role;
-use crate::table::{Figures, Table, heading, median, number};
-use crate::writer::{Refusals, VALUE, Writer, retry_at, wait_until_ready};
-use crate::{Failure, REGION, milliseconds};
+use crate::writer::{Refusals, Writer, retry_at, wait_until_ready};
+use crate::{Failure, REGION};
 pub use fault::Fault;
-use timeline::{Timeline, settling_time};
+use timeline::Timeline;
 
 const MEMBERS: usize = 3;
 const CLIENT_HOST: usize = MEMBERS;
@@ -76,87 +78,48 @@ struct Round {
     effect: String,
 }
 
-/// Prints the table of all chosen faults and roles.
-pub fn measure(table: &mut Table<'_>) -> Result<(), Failure> {
-    let options = table.options;
+/// Publishes the table of all chosen faults and roles.
+pub fn measure(comparison: &mut Comparison<'_>) -> Result<(), Failure> {
+    let options = comparison.options;
     let library = Program::library(options, Duration::ZERO)?;
-    println!(
-        "\nOne faulty member for {} s; medians of {} rounds. Each client has {WRITERS} writers of {} bytes, {} ms from the members, which allows {:.0} writes/s.",
-        options.fault_seconds.as_secs_f64(),
-        options.rounds,
-        VALUE.len(),
-        milliseconds(CLIENT_ROUND_TRIP),
-        WRITERS as f64 / (CLIENT_ROUND_TRIP + REGION).as_secs_f64(),
-    );
-    let settled = settling_time(options.fault_seconds).as_secs_f64();
-    heading(&[
-        "fault",
-        "member",
-        "server",
-        "client",
-        "healthy writes/s",
-        &format!("% of that from {settled} s on"),
-        "s until 90%",
-        "longest gap, ms",
-        "failed writes",
-        "the faulty member, in the last round",
-    ]);
-    for &fault in &options.faults {
-        let programs = iter::once(&library).chain(table.programs);
+    let mut table = Table::new("faulty", &["fault", "member", "server", "client"]);
+    let with_roles = |&fault| options.roles.iter().map(move |&role| (fault, role));
+    let cases = options.faults.iter().flat_map(with_roles);
+    for (_, (fault, role)) in rounds(options.rounds.get(), cases) {
+        let programs = iter::once(&library).chain(comparison.programs);
         let programs: Vec<_> = programs.filter(|it| fault.applies_to(it.kind)).collect();
-        for &role in &options.roles {
-            let mut results: Vec<_> = programs.iter().map(|_| Vec::new()).collect();
-            for _ in 0..options.rounds.get() {
-                let round = measure_round(&programs, fault, role, options);
-                iter::zip(&mut results, round).for_each(|(all, result)| all.push(result));
-            }
-            for (program, results) in iter::zip(&programs, results) {
-                let title = format!("{fault:?} | {role:?} | {}", program.name);
-                print_rows(&title, program.kind, results, &mut table.failures);
+        let results = measure_round(&programs, fault, role, options);
+        for (program, result) in iter::zip(programs, results) {
+            let labels = [&label(&fault), &label(&role), program.name.as_str()];
+            let title = labels.join(", ");
+            let Some(result) = result.transpose() else {
+                eprintln!("{title}: skipped, because this machine cannot inject the fault");
+                continue;
+            };
+            let result = result.map(|round| {
+                eprintln!("{title}: the faulty member {}", round.effect);
+                round.figures.concat()
+            });
+            let count = Timeline::FIGURES.len();
+            let policies = policies(program.kind);
+            let values = comparison.report(&title, policies.len() * count, result);
+            for (policy, values) in iter::zip(policies, values.chunks(count)) {
+                let row = [&labels[..], &[policy.name]].concat();
+                for (figure, value) in iter::zip(Timeline::FIGURES, values) {
+                    table.record(&row, figure, *value);
+                }
             }
         }
     }
-    Ok(())
+    Ok(table.publish()?)
 }
 
-/// Prints a row for each policy, and adds the errors among `results` to `failures`.
-fn print_rows(
-    title: &str,
-    kind: Kind,
-    results: Vec<Result<Option<Round>, Failure>>,
-    failures: &mut Vec<String>,
-) {
-    let mut rounds = Vec::new();
-    let mut note = "";
-    for result in results {
-        match result {
-            Ok(Some(round)) => rounds.push(round),
-            Ok(None) => note = " (skipped: this machine cannot inject the fault)",
-            Err(error) => {
-                failures.push(format!("{title}: {error}"));
-                note = " **(a round failed)**";
-            }
-        }
-    }
-    let Some(last) = rounds.last() else {
-        println!("| {title} | | | | | | |{note} |");
-        return;
-    };
-    for (client, policy) in policies(kind).iter().enumerate() {
-        let cell = |index: usize| {
-            let values: Vec<_> = rounds.iter().map(|it| it.figures[client][index]).collect();
-            match median(&values) {
-                value if value.is_finite() => number(value),
-                _ => "never".to_owned(),
-            }
-        };
-        let cells: Vec<_> = (0..last.figures[client].len()).map(cell).collect();
-        let cells = cells.join(" | ");
-        println!(
-            "| {title} | {} | {cells} | {}{note} |",
-            policy.name, last.effect
-        );
-    }
+/// Returns the name of `value` on the command line, with spaces between its words.
+fn label(value: &impl ValueEnum) -> String {
+    let value = value.to_possible_value();
+    value
+        .map(|it| it.get_name().replace('-', " "))
+        .unwrap_or_default()
 }
 
 /// Measures a new cluster of each program. No measurement begins while a cluster is starting.

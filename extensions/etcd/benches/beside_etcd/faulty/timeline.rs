@@ -4,8 +4,8 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 use std::{iter, mem};
 
+use crate::comparison::Figures;
 use crate::milliseconds;
-use crate::table::Figures;
 
 /// The share of the healthy throughput at which a client has recovered.
 const RECOVERED_SHARE: f64 = 0.9;
@@ -23,20 +23,27 @@ pub struct Timeline {
 }
 
 /// Returns the time after the start of a fault from which the throughput counts: 5 s of 8 s.
-pub fn settling_time(fault_time: Duration) -> Duration {
+fn settling_time(fault_time: Duration) -> Duration {
     fault_time * 5 / 8
 }
 
 impl Timeline {
-    /// Returns the healthy writes per second, the percentage of that rate after the settling time,
-    /// the seconds until the recovery, the longest gap in ms, and the number of failed writes.
+    /// The names of the [`figures`](Self::figures).
+    pub const FIGURES: [&str; 4] = [
+        "throughput, %",
+        "s until 90%",
+        "longest gap, ms",
+        "failed writes",
+    ];
+
+    /// Returns the percentage of the healthy rate after the settling time, the seconds until the
+    /// recovery, the longest gap in ms, and the number of failed writes.
     pub fn figures(&self, healthy: &Range<Instant>, faulty: &Range<Instant>) -> Figures {
         let healthy_rate = self.rate(healthy);
         let settled = faulty.start + settling_time(faulty.end - faulty.start);
         let recovery = self.recovery_time(faulty, RECOVERED_SHARE * healthy_rate);
         let failures = self.failures.iter().filter(|time| faulty.contains(*time));
         vec![
-            healthy_rate,
             100.0 * self.rate(&(settled..faulty.end)) / healthy_rate,
             recovery.map_or(f64::INFINITY, |time| time.as_secs_f64()),
             milliseconds(self.longest_gap(&(healthy.end..faulty.end))),
