@@ -303,24 +303,20 @@ impl Cluster {
 
     /// Returns the files with `extension` in the directory of snapshots of the member on `host`.
     /// Only `quorate-etcd` has that directory.
-    fn snapshot_files(&self, host: usize, extension: &str) -> Result<Vec<PathBuf>, Failure> {
-        let mut files = Vec::new();
+    fn snapshot_files(&self, host: usize, extension: &str) -> Result<BTreeSet<PathBuf>, Failure> {
+        let mut files = BTreeSet::new();
         if self.program.kind == Kind::Quorate {
             for entry in self.data(host).join("log/snapshots").read_dir()? {
-                files.push(entry?.path());
+                files.insert(entry?.path());
             }
         }
         files.retain(|path| path.extension().is_some_and(|it| it == extension));
         Ok(files)
     }
 
-    /// Returns the finished snapshots that the members of `quorate-etcd` have at present.
-    pub fn finished_snapshots(&self) -> Result<BTreeSet<PathBuf>, Failure> {
-        let mut files = BTreeSet::new();
-        for host in 0..self.members.len() {
-            files.extend(self.snapshot_files(host, "snap")?);
-        }
-        Ok(files)
+    /// Returns the finished snapshots that the member of `quorate-etcd` on `host` has at present.
+    pub fn finished_snapshots(&self, host: usize) -> Result<BTreeSet<PathBuf>, Failure> {
+        self.snapshot_files(host, "snap")
     }
 
     /// Returns the hosts on which a member of `quorate-etcd` is writing a snapshot.

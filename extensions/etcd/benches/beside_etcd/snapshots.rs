@@ -56,10 +56,15 @@ pub fn measure(comparison: &mut Comparison<'_>, cluster: &Cluster) -> Result<(),
 /// Returns the p99 latency at `rate`, and the number of snapshots that all members were writing
 /// meanwhile.
 fn write(cluster: &Cluster, leader: usize, load: OpenLoop, rate: u32) -> Result<Figures, Failure> {
-    let before = cluster.finished_snapshots()?;
+    let hosts = 0..cluster.members.len();
+    let before = hosts.map(|host| cluster.finished_snapshots(host));
+    let before = before.collect::<Result<Vec<_>, _>>()?;
     let p99_ms = latencies(cluster, &[leader], Request::Write(VALUE), load, rate)?[1];
     cluster.settle()?;
-    let snapshots = cluster.finished_snapshots()?.difference(&before).count();
+    let mut snapshots = 0;
+    for (host, before) in before.iter().enumerate() {
+        snapshots += cluster.finished_snapshots(host)?.difference(before).count();
+    }
     Ok(vec![p99_ms, snapshots as f64])
 }
 
@@ -67,9 +72,11 @@ fn write(cluster: &Cluster, leader: usize, load: OpenLoop, rate: u32) -> Result<
 /// follower, because under a real load that snapshot would end long before the next one begins.
 fn fill_log_until_snapshot(cluster: &Cluster, leader: usize) -> Result<(), Failure> {
     let begin = Instant::now();
+    let before = cluster.finished_snapshots(leader)?;
     while begin.elapsed() < FILL_TIMEOUT {
         let hosts = cluster.snapshotting_hosts()?;
-        if hosts.contains(&leader) {
+        // The snapshot of a small state can finish between two polls.
+        if hosts.contains(&leader) || cluster.finished_snapshots(leader)? != before {
             return Ok(());
         }
         if hosts.is_empty() {
