@@ -147,11 +147,13 @@ async fn serve(member: impl Member) -> Result<(), Failure> {
             }
             Request::Snapshot => {
                 member.snapshot().await?;
-                // The next run must not count this snapshot.
-                sleep(2 * SNAPSHOT_POLL_INTERVAL).await;
                 respond("done");
             }
-            Request::CountSnapshots => respond(snapshots.load(Relaxed)),
+            Request::CountSnapshots => {
+                // The count must include a snapshot that has just finished.
+                sleep(2 * SNAPSHOT_POLL_INTERVAL).await;
+                respond(snapshots.load(Relaxed));
+            }
             Request::Measure(load) => {
                 let figures = measure(&member, load, &mut writes).await;
                 let figures = figures.map_err(|error| error.to_string());

@@ -213,14 +213,15 @@ impl Comparison<'_> {
         pace: Pace,
     ) -> Result<(Figures, f64), Failure> {
         let duration = Duration::try_from_secs_f64(self.options.seconds)?;
+        let interval = table::writes_per_snapshot(self.options.keys);
         let load = Load {
             pace,
             // TCP and the closed loop each need several round trips to open their windows.
             warm_up: duration / 5 + round_trip * 20,
             duration,
             writes_min: match system {
-                System::OpenraftDefaults => openraft::DEFAULT_WRITES_PER_SNAPSHOT,
-                _ => table::writes_per_snapshot(self.options.keys),
+                System::OpenraftDefaults => interval.min(openraft::DEFAULT_WRITES_PER_SNAPSHOT),
+                _ => interval,
             },
         };
         let mut cluster = match self.clusters.remove(&system) {

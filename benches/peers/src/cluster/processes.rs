@@ -22,7 +22,7 @@ pub(super) struct Cluster {
     members: Vec<Process>,
     system: System,
     network: Network,
-    _directory: TempDir,
+    directory: TempDir,
 }
 
 impl Cluster {
@@ -45,7 +45,7 @@ impl Cluster {
             members: (0..MEMBERS).map(start).collect::<Result<_, _>>()?,
             system,
             network,
-            _directory: directory,
+            directory,
         };
         if system.is_quorate() && !options.cold {
             cluster.leader()?.ask(Request::Preload)?;
@@ -55,7 +55,7 @@ impl Cluster {
     }
 
     /// Runs `load` at the leader. Returns the figures, and the fewest snapshots that a member has
-    /// completed meanwhile.
+    /// begun meanwhile.
     pub(super) fn measure(
         &mut self,
         round_trip: Duration,
@@ -65,6 +65,7 @@ impl Cluster {
         let before = self.snapshots()?;
         let response = self.leader()?.ask(Request::Measure(load))?;
         let figures = serde_json::from_str::<Result<Figures, String>>(&response)??;
+        self.wait_for_snapshots()?;
         let after = self.snapshots()?;
         self.settle()?;
         let counts = after
@@ -78,6 +79,26 @@ impl Cluster {
     fn snapshots(&mut self) -> Result<Vec<u32>, Failure> {
         let counts = self.ask_all(&Request::CountSnapshots)?;
         counts.iter().map(|count| Ok(count.parse()?)).collect()
+    }
+
+    /// Waits until no member writes a snapshot, which would slow down the next system's run. Both
+    /// systems write a snapshot to a file `snapshots/*.new`.
+    fn wait_for_snapshots(&self) -> Result<(), Failure> {
+        let begin = Instant::now();
+        while begin.elapsed() < SETTLE_TIMEOUT {
+            let mut is_writing = false;
+            for host in 0..MEMBERS {
+                let directory = self.directory.path().join(format!("{host}/snapshots"));
+                for entry in directory.read_dir()? {
+                    is_writing |= entry?.path().extension().is_some_and(|it| it == "new");
+                }
+            }
+            if !is_writing {
+                return Ok(());
+            }
+            sleep(POLL_INTERVAL);
+        }
+        Err("a snapshot does not finish".into())
     }
 
     /// Waits for a leader that has committed a write.

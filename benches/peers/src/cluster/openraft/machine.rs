@@ -11,6 +11,7 @@ use futures::{Stream, TryStreamExt};
 use openraft::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
+use tempfile::NamedTempFile;
 use tokio::task::spawn_blocking;
 
 use super::Types;
@@ -63,9 +64,13 @@ impl Machine {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Creates the file for a snapshot. Its name shows that the snapshot is unfinished.
+    fn create_file(&self) -> io::Result<NamedTempFile> {
+        NamedTempFile::with_suffix_in(".new", &self.directory)
+    }
+
     /// Makes a snapshot durable, and then the current snapshot. Blocks.
-    fn store(&self, snapshot: Snapshot) -> io::Result<()> {
-        let mut file = tempfile::NamedTempFile::new_in(&self.directory)?;
+    fn store(&self, mut file: NamedTempFile, snapshot: Snapshot) -> io::Result<()> {
         file.write_all(&postcard::to_stdvec(&snapshot.meta).map_err(io::Error::other)?)?;
         file.write_all(&snapshot.snapshot)?;
         file.as_file().sync_all()?;
@@ -88,13 +93,14 @@ impl RaftSnapshotBuilder<Types> for Machine {
         };
         let machine = self.clone();
         let build = move || {
+            let file = machine.create_file()?;
             let snapshot = Snapshot {
                 meta,
                 snapshot: postcard::to_stdvec(&table)
                     .map_err(io::Error::other)?
                     .into(),
             };
-            machine.store(snapshot.clone()).map(|()| snapshot)
+            machine.store(file, snapshot.clone()).map(|()| snapshot)
         };
         spawn_blocking(build).await?
     }
@@ -142,7 +148,7 @@ impl RaftStateMachine<Types> for Machine {
             meta: meta.clone(),
             snapshot,
         };
-        spawn_blocking(move || machine.store(snapshot)).await??;
+        spawn_blocking(move || machine.store(machine.create_file()?, snapshot)).await??;
         let mut state = self.state();
         (state.table, state.meta) = (table, meta.clone());
         Ok(())

@@ -82,10 +82,11 @@ fn config(setup: &Setup) -> Config {
 }
 
 pub(super) async fn start(setup: &Setup) -> Result<impl Member, Failure> {
-    std::fs::create_dir_all(&setup.directory)?;
+    let snapshots = setup.directory.join("snapshots");
+    std::fs::create_dir_all(&snapshots)?;
     let listener = TcpListener::bind(setup.addresses[&setup.id]).await?;
     let log = Log::create(&setup.directory)?;
-    let machine = Machine::new(setup.directory.clone(), Table::new(setup.options.keys));
+    let machine = Machine::new(snapshots, Table::new(setup.options.keys));
     let node = Raft::new(
         setup.id,
         Arc::new(config(setup).validate()?),
