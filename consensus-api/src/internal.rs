@@ -9,6 +9,7 @@ pub use crate::engine::field_encoding::{
     Zeros,
 };
 pub use crate::engine::wire::Variants;
+pub use crate::engine_support::heartbeat_timer::HeartbeatTimer;
 pub use crate::explanation::{Explain, Explanation};
 pub use crate::health::DirectoryUsage;
 pub use crate::legacy::{Corruption, CorruptionRemedy, LostResponse};

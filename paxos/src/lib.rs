@@ -37,7 +37,8 @@
 //! members in parallel. Acceptances are counted by slot and by member, so slots may be chosen out
 //! of order. Only slots up to the commit index are announced and applied. A follower treats an
 //! announced slot as chosen only if the slot holds this leader's proposal. The follower requests
-//! the values of all other slots, and any member that knows them responds.
+//! the values of all other slots, and any member that knows them responds. A value that all peers
+//! accept postpones the next heartbeats, except if the leader needs them for a lease.
 //!
 //! *Ranges of no-ops.* A run of 64 or more no-ops is sent to each member as one message with the
 //! first and the last slot. Each slot is still written, acknowledged, counted and learnt

@@ -3,9 +3,10 @@
 //!
 //! A *generation* is a term together with its leader.
 
+use consensus_api::internal::HeartbeatTimer;
 use consensus_api::internal::mutation::mutated;
 use consensus_api::{
-    After, Effects, Entry, Generation, Index, NodeId, ReadQueue, ReadRound, UnhashedTime, WriteSeq,
+    After, Effects, Entry, Generation, Index, NodeId, ReadQueue, ReadRound, WriteSeq,
 };
 
 use crate::log::RaftLog as _;
@@ -331,7 +332,7 @@ impl Raft {
             peers: Vec::new(),
             start,
             reads: ReadQueue::default(),
-            heartbeat_due: UnhashedTime(now),
+            heartbeats: HeartbeatTimer::new(now),
         });
         self.handover.on_leader(self.node, self.node, effects);
         self.log

@@ -29,7 +29,8 @@
 //! append only if it has that entry, and truncates any conflicting suffix. A rejection carries a
 //! hint that lets the leader skip a whole conflicting term. The leader pipelines appends within a
 //! window of frames and bytes. After a loss, the leader probes for the follower's match index.
-//! Heartbeats use a higher-priority lane than entries.
+//! Heartbeats use a higher-priority lane than entries. An entry that all peers acknowledge
+//! postpones the next heartbeats, except if the leader needs them for a lease.
 //!
 //! *Commit.* The leader commits only entries of its own term by counting replicas, and counts
 //! itself only once the entry is on its own disk. A new leader therefore begins with a no-op entry,

@@ -7,6 +7,7 @@
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
+use consensus_api::internal::HeartbeatTimer;
 use consensus_api::internal::mutation::mutated;
 use consensus_api::{
     Capabilities, DurableState, Effects, ElectionTimers, Engine, EngineName, EngineStatus, Entry,
@@ -86,14 +87,14 @@ pub(crate) struct Leadership {
     pub(crate) start: Index,
     /// The reads that wait for a quorum to confirm this leader.
     pub(crate) reads: ReadQueue,
-    /// The time at which the next heartbeat is due.
-    pub(crate) heartbeat_due: UnhashedTime,
+    /// The timer of the periodic heartbeats.
+    pub(crate) heartbeats: HeartbeatTimer,
 }
 
 impl Leadership {
     /// Returns the time at which the next heartbeat is due.
     const fn next_heartbeat(&self) -> Time {
-        self.heartbeat_due.0
+        self.heartbeats.due()
     }
 }
 
@@ -403,6 +404,7 @@ impl Raft {
             Body::Accepted { matched, round } => {
                 if self.accept_response(from, term, round, effects) {
                     self.on_accepted(from, matched, effects);
+                    self.postpone_heartbeats();
                 }
             }
             Body::Rejected {

@@ -60,6 +60,11 @@ impl Raft {
         } else {
             entry.generation = self.generation();
             entry.index = self.log.last().next();
+            if let State::Leader(leading) = &mut self.state {
+                leading
+                    .heartbeats
+                    .record_append(entry.index, self.timers.now);
+            }
             self.log.append(self.timers.now, entry, effects);
             Outcome::Accepted(self.generation())
         };
@@ -335,7 +340,6 @@ impl Raft {
         }
         self.drop_removed_peers();
         self.retry_or_start_transfer();
-        let next = self.timers.now + self.timers.timing.heartbeat;
         let max_age = self.timers.timing.election_timeout_min;
         let now = self.timers.now;
         let leases = self.options.lease_drift_ppm_max.is_some();
@@ -343,12 +347,38 @@ impl Raft {
             if leases {
                 leading.reads.begin_round(now, max_age);
             }
-            leading.heartbeat_due = UnhashedTime(next);
+            leading.heartbeats.restart(now, &self.timers.timing);
             for peer in &mut leading.peers {
                 peer.stalled = peer.has_append_in_flight();
             }
         }
         self.send_heartbeats(effects);
+    }
+
+    /// Postpones the periodic heartbeats after an acknowledgement from every peer, unless
+    /// [`on_heartbeat_due`](Self::on_heartbeat_due) has more to do than to keep contact: it renews
+    /// the lease, detects a stalled disk, drops removed peers, and starts a transfer by priority.
+    pub(crate) fn postpone_heartbeats(&mut self) {
+        let Self {
+            log,
+            options,
+            timers,
+            state: State::Leader(leading),
+            ..
+        } = self
+        else {
+            return;
+        };
+        leading.heartbeats.postpone_if(&timers.timing, |index| {
+            let needs_no_heartbeat = |peer: &Peer| {
+                peer.matched >= index
+                    && peer.removed_at.is_none()
+                    && peer.priority <= options.priority
+            };
+            leading.peers.iter().all(needs_no_heartbeat)
+                && options.lease_drift_ppm_max.is_none()
+                && !log.is_disk_hung(timers.now, &timers.timing)
+        });
     }
 
     fn send_heartbeats(&mut self, effects: &mut Effects<Message>) {

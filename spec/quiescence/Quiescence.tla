@@ -108,7 +108,7 @@ Tick ==
                    IN  IF f.contact = Timeout /\ ~Matches(f, link') THEN WithoutLeader(f) ELSE f
     /\ leader' = IF leader = "active" THEN "idle" ELSE leader
     /\ toFollower' = toFollower
-          \* Raft::on_heartbeat_due
+          \* Raft::on_heartbeat_due, or an append that replaces the heartbeat
           \o (IF leader \in {"active", "idle"} THEN EngineMessage ELSE <<>>)
           \* Task::send_heartbeats
           \o (IF leader # "host down" THEN HostHeartbeat ELSE <<>>)

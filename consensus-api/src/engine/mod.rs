@@ -280,7 +280,8 @@ pub struct Setup<O> {
 /// `election_timeout_min` <= `election_timeout_max`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Timing {
-    /// The interval between a leader's heartbeats. 100 ms by default.
+    /// The interval between a leader's heartbeats. 100 ms by default. An engine may count an entry
+    /// that all peers acknowledge as a heartbeat.
     pub heartbeat: Duration,
     /// The minimum time without leader contact before a follower campaigns. 1 s by default. Must be
     /// at least twice `heartbeat`, and should be well above a round trip plus a slow fsync.

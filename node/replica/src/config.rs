@@ -79,7 +79,8 @@ options! {
     /// ```
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct NodeConfig {
-        /// Interval between a leader's heartbeats.
+        /// Interval between a leader's heartbeats. Without leases, a write that all members
+        /// acknowledge counts as a heartbeat.
         heartbeat: Duration = [100 ms] in [1 ms ..= 1_000_000 days],
         /// Minimum time without a message from the leader before a follower starts an election. It
         /// must be at least twice `heartbeat`, and should be well above a round trip plus a slow

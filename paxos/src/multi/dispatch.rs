@@ -90,6 +90,7 @@ impl MultiPaxos {
             } => {
                 self.on_peer_response(from, ballot, round, commit);
                 self.on_accepted(from, ballot, first, last);
+                self.postpone_heartbeats();
                 self.on_peer_commit(from, commit, effects);
             }
             Body::Heard {

@@ -241,6 +241,14 @@ impl Peer {
         !self.paused && self.window.is_empty() && self.next >= next
     }
 
+    /// Returns true if the peer has acknowledged `slot`, and knows that all lower slots are chosen.
+    /// A peer with a gap below `slot` needs heartbeats, at which it requests the missing entries.
+    pub(super) fn is_complete_upto(&self, slot: Index) -> bool {
+        let is_acknowledged =
+            self.next > slot && self.oldest_in_flight().is_none_or(|first| first > slot);
+        is_acknowledged && self.commit.next() >= slot
+    }
+
     /// Returns the match index: the last slot up to which the peer's log is known to match the
     /// leader's log.
     pub(super) fn matched(&self, commit: Index) -> Index {

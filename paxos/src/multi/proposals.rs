@@ -46,6 +46,9 @@ impl MultiPaxos {
             && let State::Proposing(leading) = &mut self.state
             && let Some(entry) = leading.queue.pop_front()
         {
+            leading
+                .heartbeats
+                .record_append(leading.next, self.timers.now);
             self.propose(entry, effects);
         }
     }

@@ -6,6 +6,7 @@
 
 use std::collections::VecDeque;
 
+use consensus_api::internal::HeartbeatTimer;
 use consensus_api::internal::mutation::mutated;
 use consensus_api::{
     After, Effects, Entry, EntryKind, Generation, Index, Membership, NodeId, ProposalId, ReadQueue,
@@ -45,8 +46,8 @@ pub(super) struct Leadership {
     pub(super) reads: ReadQueue,
     /// The uncompacted slots in which this ballot has proposed no-ops.
     pub(super) noops: Slots,
-    /// Time of the next heartbeat.
-    pub(super) heartbeat_due: UnhashedTime,
+    /// The timer of the periodic heartbeats.
+    pub(super) heartbeats: HeartbeatTimer,
     /// The last time at which no chosen slot was missing. See
     /// [`is_stuck_on_chosen_slot`](MultiPaxos::is_stuck_on_chosen_slot).
     complete_at: UnhashedTime,
@@ -99,7 +100,7 @@ impl Leadership {
             pending_writes: VecDeque::new(),
             reads: ReadQueue::default(),
             noops: Slots::default(),
-            heartbeat_due: UnhashedTime(now),
+            heartbeats: HeartbeatTimer::new(now),
             complete_at: UnhashedTime(now),
             transferred_from,
             queued_membership: None,
@@ -115,7 +116,7 @@ impl Leadership {
 
     /// Returns the time at which the next heartbeat is due.
     pub(super) const fn next_heartbeat(&self) -> Time {
-        self.heartbeat_due.0
+        self.heartbeats.due()
     }
 
     /// Marks the slots `slot..=upto` as free. Returns `true` on the first call, when the caller
@@ -417,14 +418,13 @@ impl MultiPaxos {
             }
             return;
         }
-        let next = self.timers.now + self.timers.timing.heartbeat;
         let is_changing = self.configurations.takes_effect_at().is_some();
         self.transfer.ask_again();
         if let State::Proposing(leading) = &mut self.state {
-            leading.heartbeat_due = UnhashedTime(next);
+            let now = self.timers.now;
+            leading.heartbeats.restart(now, &self.timers.timing);
             leading.peers.iter_mut().for_each(Peer::expect_response);
             leading.phase_one.ask_again();
-            let now = self.timers.now;
             let timeout = self.timers.timing.election_timeout_max;
             // Keep removed members until the change is complete, so that they learn of its end.
             leading
@@ -433,6 +433,34 @@ impl MultiPaxos {
         }
         self.catch_up(effects);
         self.send_heartbeats(effects);
+    }
+
+    /// Postpones the periodic heartbeats after an acceptance from every peer, unless
+    /// [`on_heartbeat_due`](Self::on_heartbeat_due) has more to do than to keep contact: it renews
+    /// the lease, detects a hung disk, and drops removed peers. A change of voters also needs the
+    /// persisted commit indexes, which only heartbeat responses report.
+    pub(super) fn postpone_heartbeats(&mut self) {
+        let Self {
+            state: State::Proposing(leading),
+            configurations,
+            lease,
+            log,
+            timers,
+            ..
+        } = self
+        else {
+            return;
+        };
+        leading.heartbeats.postpone_if(&timers.timing, |slot| {
+            let needs_no_heartbeat = |peer: &Peer| {
+                peer.is_complete_upto(slot)
+                    && peer.leaving.is_none()
+                    && peer.durable_commit >= configurations.effective_from()
+            };
+            leading.peers.iter().all(needs_no_heartbeat)
+                && lease.is_none()
+                && !log.is_disk_hung(timers.now, &timers.timing)
+        });
     }
 
     /// Returns true if a slot that a member reported as chosen has been missing for an election

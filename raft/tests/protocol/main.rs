@@ -4,9 +4,23 @@
 mod changes;
 mod commit;
 mod election;
+mod heartbeats;
 /// The tests that every leader-based engine must pass.
 mod leader_properties {
     testkit::leader_tests!(crate::packets::RaftSubject);
+    testkit::leader_tests! { crate::packets::RaftSubject:
+        heartbeats {
+            heartbeat_is_due_one_interval_after_acknowledged_entry,
+            busy_leader_sends_one_heartbeat_per_election_timeout,
+            pipelined_entries_postpone_heartbeats,
+            entry_before_last_heartbeat_changes_no_deadline,
+            entry_lost_for_one_peer_postpones_no_heartbeat,
+            followers_with_slow_disks_get_every_heartbeat,
+            busy_leader_with_lease_sends_every_heartbeat,
+            busy_leader_with_hung_disk_steps_down_in_time,
+            busy_leader_drops_removed_member_in_time,
+        }
+    }
 }
 mod leases;
 mod logs;

@@ -82,6 +82,8 @@ pub(crate) struct Running<E: Engine> {
     pub(crate) wake_at: Time,
     /// The engine status after the last step.
     pub(crate) status: EngineStatus,
+    /// The engine's deadline after the last step, on the node's clock.
+    pub(crate) tick_at: Time,
 }
 
 impl<E: Engine> Member<E> {
@@ -232,6 +234,7 @@ impl<E: Engine> Member<E> {
         replica.log_time_passes(self.local(now), applier.log_time());
         self.running = Some(Running {
             status: replica.standing(),
+            tick_at: Time::MAX,
             replica,
             applier,
             apply: VecDeque::new(),

@@ -51,12 +51,13 @@ const ALWAYS: [&str; 36] = [
 ];
 
 /// Marks that need an engine with a leader. `news put off` counts deferred commit-index messages.
-const WITH_LEADERS: [&str; 5] = [
+const WITH_LEADERS: [&str; 6] = [
     "elections",
     "leaders deposed",
     "reads out of a lease",
     "snapshots received from a follower",
     "news put off",
+    "heartbeats postponed",
 ];
 
 /// Marks that need membership changes.

@@ -358,6 +358,12 @@ impl<E: Engine> Simulation<E> {
         let deadline = running.replica.deadline();
         let status = running.replica.standing();
         let before = std::mem::replace(&mut running.status, status);
+        let tick_at = running.replica.engine().deadline();
+        let earlier_tick_at = std::mem::replace(&mut running.tick_at, tick_at);
+        let stays_leader = before.role == Role::Leader && status.role == Role::Leader;
+        if stays_leader && local < earlier_tick_at && earlier_tick_at < tick_at {
+            hit(&mut self.report.counts, "heartbeats postponed");
+        }
         let moved = running
             .replica
             .leader_placement()

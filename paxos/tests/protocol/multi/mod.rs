@@ -9,10 +9,24 @@ mod changes;
 mod disks;
 mod elections;
 mod flow_control;
+mod heartbeats;
 mod invalid_messages;
 /// The tests that all leader-based engines share.
 mod leader_properties {
     testkit::leader_tests!(crate::multi::MultiPaxosSubject);
+    testkit::leader_tests! { crate::multi::MultiPaxosSubject:
+        heartbeats {
+            heartbeat_is_due_one_interval_after_acknowledged_entry,
+            busy_leader_sends_one_heartbeat_per_election_timeout,
+            pipelined_entries_postpone_heartbeats,
+            entry_before_last_heartbeat_changes_no_deadline,
+            entry_lost_for_one_peer_postpones_no_heartbeat,
+            followers_with_slow_disks_get_every_heartbeat,
+            busy_leader_with_lease_sends_every_heartbeat,
+            busy_leader_with_hung_disk_steps_down_in_time,
+            busy_leader_drops_removed_member_in_time,
+        }
+    }
 }
 mod learning;
 mod leases;

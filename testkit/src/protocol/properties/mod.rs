@@ -1,9 +1,10 @@
 //! Tests that all engines share. Most need an engine with a leader: each of these functions is a
-//! test, and [`leader_tests`](crate::leader_tests) declares them all. [`messages`] works with any
-//! message type, and [`schedules`] with any engine.
+//! test, and [`leader_tests`](crate::leader_tests) declares all but the optional [`heartbeats`].
+//! [`messages`] works with any message type, and [`schedules`] with any engine.
 
 pub mod changes;
 pub mod elections;
+pub mod heartbeats;
 pub mod leases;
 pub mod messages;
 pub mod partitions;
