@@ -1,18 +1,32 @@
-//! The CPU time of a process, from `/proc`.
+//! [`CpuTimes`]: the CPU time of a process, from `/proc`.
 
+use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::time::Duration;
 use std::{fs, io};
 
-/// Returns the CPU time of all current threads of a process.
-pub(crate) fn cpu_time(process: u32) -> io::Result<Duration> {
-    let mut nanos = 0;
-    for thread in fs::read_dir(format!("/proc/{process}/task"))? {
-        let schedstat = fs::read_to_string(thread?.path().join("schedstat")).unwrap_or_default();
-        nanos += schedstat
-            .split(' ')
-            .next()
-            .and_then(|nanos| nanos.parse::<u64>().ok())
-            .unwrap_or_default();
+/// The CPU time that each current thread of a process has used, by thread ID.
+pub(crate) struct CpuTimes(BTreeMap<OsString, Duration>);
+
+impl CpuTimes {
+    pub(crate) fn of(process: u32) -> io::Result<Self> {
+        let mut times = BTreeMap::new();
+        for thread in fs::read_dir(format!("/proc/{process}/task"))? {
+            let thread = thread?;
+            // The thread may have ended meanwhile.
+            let schedstat = fs::read_to_string(thread.path().join("schedstat")).unwrap_or_default();
+            if let Some(Ok(nanos)) = schedstat.split(' ').next().map(str::parse) {
+                times.insert(thread.file_name(), Duration::from_nanos(nanos));
+            }
+        }
+        Ok(Self(times))
     }
-    Ok(Duration::from_nanos(nanos))
+
+    /// Returns the CPU time that the current threads have used since `earlier`.
+    pub(crate) fn since(&self, earlier: &Self) -> Duration {
+        let used = |(thread, time): (&OsString, &Duration)| {
+            time.saturating_sub(earlier.0.get(thread).copied().unwrap_or_default())
+        };
+        self.0.iter().map(used).sum()
+    }
 }

@@ -1,10 +1,11 @@
-//! Measures the CPU time and memory of idle groups, and their failover time when 1 of 3 hosts is
-//! killed and restarted.
+//! Measures the CPU time and memory of idle groups, and their failover time when one of three hosts
+//! is killed and restarted.
 //!
-//! Each host is a process with `#[tokio::main]`, a file log, TCP and the default configuration.
-//! Every group has had one write. Linux only.
+//! Each host is a process with `#[tokio::main]`, Raft, a file log, TCP and the default
+//! configuration. Every group has had one write. Starting the groups takes most of the time, so the
+//! rounds share a cluster, and each round measures or kills the next host. Linux only.
 //!
-//! `cargo bench --bench idle_groups -- [--groups 10000] [--seconds 5]`
+//! `cargo bench --bench idle_groups -- [--groups 10000] [--seconds 1] [--rounds 5]`
 
 mod cpu_time;
 
@@ -14,18 +15,19 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use benches::Failure;
+use benches::load::Table;
 use benches::process::{self, Process, memory, number};
 use benches::sink::Sink;
 use bytes::Bytes;
 use futures::future::try_join_all;
 use quorate::config::HostConfig;
-use quorate::engine::{DefaultEngine, Engine};
+use quorate::Raft;
 use quorate::host::SharedFileLog;
 use quorate::machine::Raw;
 use quorate::{Host, Node, NodeId, Tcp};
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
 
-use crate::cpu_time::cpu_time;
+use crate::cpu_time::CpuTimes;
 
 #[global_allocator]
 static HEAP: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
@@ -50,8 +52,9 @@ async fn serve(arguments: Vec<String>) -> Result<(), Failure> {
         id,
         &process::peers(&peers.split(' ').collect::<Vec<_>>())?[..],
     );
-    let config = HostConfig::default().rests(quiesces.parse()?);
+    let config = HostConfig::default().quiesce(quiesces.parse()?);
     let host = Host::builder("bench", id)
+        .engine::<Raft>()
         .storage(SharedFileLog::open(directory)?)
         .transport(tcp)
         .config(config)
@@ -97,7 +100,7 @@ async fn serve(arguments: Vec<String>) -> Result<(), Failure> {
 #[derive(Clone, Copy)]
 struct MemoryUse {
     heap_bytes: f64,
-    resident_bytes: u64,
+    resident_bytes: f64,
 }
 
 /// The three host processes, and the number of groups that they have started.
@@ -167,15 +170,14 @@ impl Hosts {
         Ok(responses.iter().sum::<f64>() / f64::from(responses.len() as u32))
     }
 
-    /// Repeats a request until every host responds with the total number of groups.
-    fn until_all(&mut self, request: &str, argument: u32) -> Result<(), Failure> {
+    /// Repeats a request until the hosts respond with at least `groups` on average.
+    fn until(&mut self, groups: u32, request: &str, argument: u32) -> Result<(), Failure> {
         let began = Instant::now();
-        while self.mean(request, argument)? < f64::from(self.groups) {
+        while self.mean(request, argument)? < f64::from(groups) {
             if began.elapsed() > Duration::from_secs(120) {
                 return Err(format!(
-                    "only {} of {} groups are {request}",
-                    self.mean(request, argument)?,
-                    self.groups
+                    "only {} of {groups} groups are {request}",
+                    self.mean(request, argument)?
                 )
                 .into());
             }
@@ -191,76 +193,82 @@ impl Hosts {
             let before = self.groups;
             self.groups = groups.min(before + START_BATCH);
             self.mean("start", self.groups)?;
-            self.until_all("led-without", 0)?;
+            self.until(self.groups, "led-without", 0)?;
             ask(&mut self.processes[0], "write", before)?;
             if quiesces {
-                self.until_all("quiescent", 0)?;
+                // The heartbeats of all groups together could overload the machine.
+                self.until(before.saturating_sub(START_BATCH), "quiescent", 0)?;
             }
+        }
+        if quiesces {
+            self.until(groups, "quiescent", 0)?;
         }
         Ok(())
     }
 
-    /// Returns the resident bytes of the first host.
-    fn resident(&self) -> Result<u64, Failure> {
-        memory(self.processes[0].id(), "VmRSS:")
+    /// Returns the memory of the host at position `at`.
+    #[allow(clippy::cast_precision_loss)] // an approximate value suffices
+    fn memory_use(&mut self, at: usize) -> Result<MemoryUse, Failure> {
+        Ok(MemoryUse {
+            heap_bytes: ask(&mut self.processes[at], "heap", 0)?,
+            resident_bytes: memory(self.processes[at].id(), "VmRSS:")? as f64,
+        })
     }
 
-    /// Prints the resource usage of the first host while it is idle.
-    ///
-    /// `empty` is the host's memory with only a single group. `resident_at_half` is its resident
-    /// bytes with half of the groups, which includes the memory that the allocator retains after a
-    /// start of [`START_BATCH`] groups.
-    #[allow(clippy::cast_precision_loss)] // an approximate value suffices
-    fn print_idle(
+    /// Records the resource usage of the host at position `at`, which is idle for `time`. `empty`
+    /// is the host's memory with only a single group.
+    fn record_idle(
         &mut self,
-        state: &str,
+        at: usize,
         time: Duration,
         empty: MemoryUse,
-        resident_at_half: u64,
+        mut record: impl FnMut(&str, f64),
     ) -> Result<(), Failure> {
-        let id = self.processes[0].id();
-        thread::sleep(time / 2);
-        let before = cpu_time(id)?;
+        let id = self.processes[at].id();
+        let before = CpuTimes::of(id)?;
         let began = Instant::now();
         thread::sleep(time);
-        let share = 100.0 * cpu_time(id)?.saturating_sub(before).as_secs_f64()
-            / began.elapsed().as_secs_f64();
+        let cores = CpuTimes::of(id)?
+            .since(&before)
+            .div_duration_f64(began.elapsed());
+        record("% of a core for a host", 100.0 * cores);
+        let used = self.memory_use(at)?;
         let kib_per_group = |bytes: f64| bytes / f64::from(self.groups) / 1024.0;
-        let resident = kib_per_group(self.resident()?.saturating_sub(empty.resident_bytes) as f64);
-        let marginal =
-            2.0 * kib_per_group(self.resident()?.saturating_sub(resident_at_half) as f64);
-        let heap = kib_per_group(ask(&mut self.processes[0], "heap", 0)? - empty.heap_bytes);
-        let [threads, files] = ["task", "fd"]
-            .map(|what| fs::read_dir(format!("/proc/{id}/{what}")).map_or(0, Iterator::count));
-        println!(
-            "| {} {state} | {share:.2} | {heap:.1} | {resident:.1} | {marginal:.1} | {threads} | {files} |",
-            self.groups
-        );
+        let heap = kib_per_group(used.heap_bytes - empty.heap_bytes);
+        record("heap for a replica, KiB", heap);
+        let resident = kib_per_group(used.resident_bytes - empty.resident_bytes);
+        record("resident for a replica, KiB", resident);
+        for (column, directory) in [("threads", "task"), ("open files", "fd")] {
+            let count = fs::read_dir(format!("/proc/{id}/{directory}"))?.count();
+            record(column, f64::from(u32::try_from(count)?));
+        }
         Ok(())
     }
 
-    /// Kills the third host and restarts it. Returns the table row with the failover and recovery
-    /// times.
-    fn fail_over(&mut self, directory: &Path) -> Result<String, Failure> {
-        let led = ask(&mut self.processes[2], "leading", 0)?;
+    /// Kills the host at position `at` and restarts it, and records the times of the failover and
+    /// of the recovery.
+    fn fail_over(
+        &mut self,
+        at: usize,
+        directory: &Path,
+        mut record: impl FnMut(&str, f64),
+    ) -> Result<(), Failure> {
+        let led = ask(&mut self.processes[at], "leading", 0)?;
+        record("led by the killed host", led);
         let killed = Instant::now();
-        self.processes.pop();
-        self.until_all("led-without", 3)?;
-        let led_again = killed.elapsed().as_secs_f64();
-        self.until_all("quiescent", 0)?;
+        self.processes.remove(at);
+        self.until(self.groups, "led-without", IDS[at].try_into()?)?;
+        record("until all have a leader, s", killed.elapsed().as_secs_f64());
+        self.until(self.groups, "quiescent", 0)?;
         let started = Instant::now();
-        self.processes
-            .push(spawn(directory, 3, true, &self.addresses[2])?.0);
-        self.send_peers(2)?;
-        ask(&mut self.processes[2], "start", self.groups)?;
-        self.until_all("led-without", 0)?;
+        let (process, _) = spawn(directory, IDS[at], true, &self.addresses[at])?;
+        self.processes.insert(at, process);
+        self.send_peers(at)?;
+        ask(&mut self.processes[at], "start", self.groups)?;
+        self.until(self.groups, "led-without", 0)?;
         let follows = started.elapsed().as_secs_f64();
-        self.until_all("quiescent", 0)?;
-        Ok(format!(
-            "| {} | {led} | {led_again:.2} | {follows:.2} | {:.2} |",
-            self.groups,
-            started.elapsed().as_secs_f64()
-        ))
+        record("from the restart until the host follows in all, s", follows);
+        self.until(self.groups, "quiescent", 0)
     }
 }
 
@@ -269,40 +277,33 @@ fn main() -> Result<(), Failure> {
         return serve(arguments);
     }
     let groups = number("--groups", 10_000)? as u32;
-    let time = Duration::from_secs(number("--seconds", 5)?);
-    println!(
-        "| groups | % of a core | KiB of heap for each | KiB resident for each | for each of the second half | threads | open files |\n|---|---|---|---|---|---|---|"
-    );
-    let mut failovers = Vec::new();
+    let time = Duration::from_secs(number("--seconds", 1)?);
+    let rounds = number("--rounds", 5)? as usize;
+    let positions = || (0..IDS.len()).cycle().take(rounds);
+    let mut idle = Table::new("idle-groups", &["groups", "state"]);
+    let mut failover = Table::new("groups-failover", &["groups"]);
     for (quiesces, groups) in [(false, groups / 10), (true, groups / 10), (true, groups)] {
-        // Only a leader can quiesce a group.
-        if quiesces && !DefaultEngine::CAPABILITIES.leader {
-            continue;
-        }
-        let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
+        let label = groups.to_string();
+        let state = if quiesces { "quiescent" } else { "awake" };
+        eprintln!("{groups} {state} groups");
+        let directory = tempfile::tempdir()?;
         let mut hosts = Hosts::start(directory.path(), quiesces)?;
         hosts.start_groups(1, quiesces)?;
-        let empty = MemoryUse {
-            heap_bytes: ask(&mut hosts.processes[0], "heap", 0)?,
-            resident_bytes: hosts.resident()?,
-        };
-        hosts.start_groups(groups / 2, quiesces)?;
-        thread::sleep(time);
-        let resident_at_half = hosts.resident()?;
+        let empty = (0..IDS.len()).map(|at| hosts.memory_use(at));
+        let empty = empty.collect::<Result<Vec<_>, _>>()?;
         hosts.start_groups(groups, quiesces)?;
-        hosts.print_idle(
-            if quiesces { "quiescent" } else { "active" },
-            time,
-            empty,
-            resident_at_half,
-        )?;
+        thread::sleep(time);
+        for at in positions() {
+            let record = |column: &str, value| idle.record(&[&label, state], column, value);
+            hosts.record_idle(at, time, empty[at], record)?;
+        }
         if quiesces {
-            failovers.push(hosts.fail_over(directory.path())?);
+            for at in positions() {
+                let record = |column: &str, value| failover.record(&[&label], column, value);
+                hosts.fail_over(at, directory.path(), record)?;
+            }
         }
     }
-    println!(
-        "\n| groups | led by the killed host | s until all have a leader again | s from its restart until it follows in all | until all are quiescent |"
-    );
-    println!("|---|---|---|---|---|\n{}", failovers.join("\n"));
-    Ok(())
+    idle.publish()?;
+    Ok(failover.publish()?)
 }
