@@ -90,50 +90,53 @@ impl VersionMap {
         (found == key).then_some((*time, write))
     }
 
-    fn contains(&self, key: &Bytes) -> bool {
-        self.at(key, HybridTime::MAX).is_some()
+    /// Returns the oldest version of `key`.
+    fn oldest(&self, key: &Bytes) -> Option<(HybridTime, &Write)> {
+        let ((found, time), write) = self.versions.get_next(&(key.clone(), HybridTime::ZERO))?;
+        (found == key).then_some((*time, write))
     }
 
     /// Adds the version of `key` at `time`, or replaces the version at that timestamp.
     pub(super) fn insert(&mut self, key: Bytes, time: HybridTime, write: Write) {
-        self.key_count += usize::from(!self.contains(&key));
+        self.key_count += usize::from(self.oldest(&key).is_none());
+        self.insert_for_existing(key, time, write);
+    }
+
+    /// Works like [`insert`](Self::insert) for a key that has a version, and saves a lookup.
+    pub(super) fn insert_for_existing(&mut self, key: Bytes, time: HybridTime, write: Write) {
         self.bytes += version_bytes(&key, write.0.as_ref());
         if let Some(Write(replaced)) = self.versions.insert((key.clone(), time), write) {
             self.bytes -= version_bytes(&key, replaced.as_ref());
         }
     }
 
+    /// Removes a version. The caller adjusts `key_count`.
     fn remove(&mut self, key: &Bytes, time: HybridTime) {
         if let Some(Write(removed)) = self.versions.remove(&(key.clone(), time)) {
             self.bytes -= version_bytes(key, removed.as_ref());
-            self.key_count -= usize::from(!self.contains(key));
         }
     }
 
     /// Removes the versions of `key` before `time`. If the version at `time` is a tombstone,
     /// removes it too and returns true.
     pub(super) fn collect(&mut self, key: &Bytes, time: HybridTime) -> bool {
-        let is_deletion = self.at(key, time) == Some((time, &Write(None)));
-        if mutated("versions/deleted-value-returns") {
-            let is_newest = self
-                .at(key, HybridTime::MAX)
-                .is_some_and(|(newest, _)| newest == time);
-            if is_deletion && is_newest {
-                self.remove(key, time);
-                return false;
-            }
-        }
-        while let Some(((found, oldest), _)) =
-            self.versions.get_next(&(key.clone(), HybridTime::ZERO))
-            && found == key
-            && *oldest < time
+        if mutated("versions/deleted-value-returns")
+            && self.at(key, HybridTime::MAX) == Some((time, &Write(None)))
         {
-            self.remove(key, *oldest);
-        }
-        if is_deletion {
             self.remove(key, time);
+            return false;
         }
-        is_deletion
+        let mut last_removed = None;
+        while let Some((oldest, Write(value))) = self.oldest(key) {
+            let is_kept = oldest > time || (oldest == time && value.is_some());
+            if is_kept {
+                return last_removed == Some(time);
+            }
+            self.remove(key, oldest);
+            last_removed = Some(oldest);
+        }
+        self.key_count -= usize::from(last_removed.is_some());
+        last_removed == Some(time)
     }
 
     /// Removes and returns the keys at or above `at`.

@@ -69,14 +69,14 @@ impl Versions {
                         bytes,
                     },
                 );
+                self.values.insert_for_existing(key, time, write);
             }
             // The deletion of a key without a value changes nothing.
-            _ if write.0.is_none() => return,
+            _ if write.0.is_none() => {}
             // A tombstone is collected together with the value that it replaced, so overwriting it
             // needs no record.
-            _ => {}
+            _ => self.values.insert(key, time, write),
         }
-        self.values.insert(key, time, write);
     }
 
     /// Returns the lowest key at or above `from` that has any version.
