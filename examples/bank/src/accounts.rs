@@ -19,9 +19,11 @@ pub(crate) fn key(account: u32) -> String {
 pub(crate) async fn open(table: &Table, count: u32, balance: u64) -> Result<(), Error> {
     for first in (0..count).step_by(BATCH) {
         let open_batch = async |t: &mut Transaction| {
-            for account in (first..count).take(BATCH) {
-                if t.get::<u64>(key(account)).await?.is_none() {
-                    t.put(key(account), balance)?;
+            let keys: Vec<String> = (first..count).take(BATCH).map(key).collect();
+            let balances = t.get_many::<u64>(&keys).await?;
+            for (key, existing) in keys.iter().zip(balances) {
+                if existing.is_none() {
+                    t.put(key, balance)?;
                 }
             }
             Ok::<_, Error>(())
@@ -42,6 +44,9 @@ pub(crate) async fn transfer(
 ) -> Result<bool, Error> {
     table
         .transact_as(name, async |t| {
+            // One round trip reads both accounts. The run answers each later `get` itself, and
+            // includes its own writes, so `from` and `to` may be equal.
+            t.get_many::<u64>([key(from), key(to)]).await?;
             let Some(left) = existing_balance(t, from).await?.checked_sub(amount) else {
                 return Ok(false);
             };

@@ -25,6 +25,9 @@ const SCANNED_PARTS_MAX: usize = 4096;
 /// Maximum bytes of the values that one scan in a transaction reads.
 const SCAN_BYTES_MAX: usize = 16 << 20;
 
+/// Positions in the accesses of a run.
+type Positions = SmallVec<[usize; 4]>;
+
 /// One run of a transaction's closure. It buffers the writes and records the reads; nothing is
 /// locked before the commit.
 pub struct Transaction {
@@ -36,7 +39,7 @@ pub struct Transaction {
     deadline: Time,
     set: AccessSet,
     /// The positions in `set.accesses`, sorted by key.
-    index: SmallVec<[usize; 4]>,
+    index: Positions,
     /// The value that was read for each position in `set.accesses`; `None` if the key was not read.
     values: SmallVec<[Option<Write>; 2]>,
     /// The number of partitions that the scans have covered.
@@ -67,15 +70,40 @@ impl Transaction {
     }
 
     /// Returns the value of `key`: this transaction's own write if there is one, else the value in
-    /// the table.
+    /// the table. To read several keys, prefer [`get_many`](Self::get_many).
     ///
     /// # Errors
     /// [`Error::Encoding`] if the value is not a `V`. After any other error this run of the closure
     /// cannot commit: return the error.
     pub async fn get<V: Payload>(&mut self, key: impl AsRef<[u8]>) -> Result<Option<V>, Error> {
-        let key = Bytes::copy_from_slice(key.as_ref());
-        let value = self.value_of(&key).await;
-        decode(&key, self.record_failure(value)?)
+        Ok(self.get_many([key]).await?.pop().flatten())
+    }
+
+    /// Returns the values of `keys` in their order, as a [`get`](Self::get) of each key would. All
+    /// keys are read concurrently, so the call takes one round trip instead of one for each key.
+    ///
+    /// A key may occur several times. For values of different types, read
+    /// [`Raw`](consensus_api::Raw) values first: a later `get` of a key that the run has read sends
+    /// no request.
+    ///
+    /// # Errors
+    /// As [`get`](Self::get).
+    pub async fn get_many<V: Payload>(
+        &mut self,
+        keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
+    ) -> Result<Vec<Option<V>>, Error> {
+        let positions = keys
+            .into_iter()
+            .map(|key| self.find_or_add_access(key.as_ref()))
+            .collect();
+        let positions: Positions = self.record_failure(positions)?;
+        let fetched = self.fetch_values(&positions).await;
+        self.record_failure(fetched)?;
+        let value_at = |position: usize| {
+            let Write(value) = self.known_value(position).ok_or_else(Error::unexpected)?;
+            decode(&self.set.accesses[position].key, value.clone())
+        };
+        positions.into_iter().map(value_at).collect()
     }
 
     /// Returns the first `limit` entries of `range`, sorted by key, including this transaction's
@@ -151,31 +179,44 @@ impl Transaction {
         is_scanned && !self.position_of(key).is_ok_and(was_read)
     }
 
-    /// Returns the encoded value of `key`, and records the read. Asks the table only if the run
-    /// does not know the value.
-    async fn value_of(&mut self, key: &Bytes) -> Result<Option<Bytes>, Error> {
-        let position = self.find_or_add_access(key)?;
-        if let Some(Write(value)) = self.known_value(position) {
-            return Ok(value.clone());
+    /// Makes the values at `positions` known, and records their reads. Asks the table only for the
+    /// values that the run cannot determine itself.
+    async fn fetch_values(&mut self, positions: &[usize]) -> Result<(), Error> {
+        let mut unknown = Vec::new();
+        for &position in positions {
+            if self.known_value(position).is_some() {
+                continue;
+            }
+            let key = self.set.accesses[position].key.clone();
+            if self.was_absent_in_scan(&key) {
+                self.record_read(position, Version::default());
+            } else if let Some(inherited) = self.inheritance.value(&key) {
+                self.set.inherited.push((key, inherited.0.clone()));
+                self.values[position] = Some(inherited.clone());
+            } else {
+                unknown.push(key);
+            }
         }
-        if self.was_absent_in_scan(key) {
-            self.record_read(position, Version::default());
-            return Ok(None);
+        unknown.sort_unstable();
+        unknown.dedup();
+        for (key, version) in self.read(&unknown).await? {
+            let position = self.position_of(&key).map_err(|_| Error::unexpected())?;
+            self.record_read(position, version);
+            if mutated("transaction/batch-unvalidated") && unknown.len() > 1 {
+                self.set.accesses[position].read = None;
+            }
         }
-        if let Some(Write(value)) = self.inheritance.value(key) {
-            self.set.inherited.push((key.clone(), value.clone()));
-            self.values[position] = Some(Write(value.clone()));
-            return Ok(value.clone());
-        }
-        let version = self.read(key).await?;
-        self.record_read(position, version.clone());
-        Ok(version.value)
+        Ok(())
     }
 
-    async fn read(&self, key: &Bytes) -> Result<Version, Error> {
+    /// Returns the newest versions of `keys` in the table.
+    async fn read(&self, keys: &[Bytes]) -> Result<BTreeMap<Bytes, Version>, Error> {
+        if keys.is_empty() {
+            return Ok(BTreeMap::new());
+        }
         self.check_deadline()?;
         self.coordinator
-            .read_in_turn(key, &self.inheritance, self.freshness, self.deadline)
+            .read_in_turn(keys, &self.inheritance, self.freshness, self.deadline)
             .await
     }
 
@@ -227,19 +268,15 @@ impl Transaction {
                 .scan_newest(&mut cursor, limit, self.freshness, self.deadline)
                 .await?;
             let Some(rows) = rows else { break };
-            for Row {
-                key,
-                version,
-                intent,
-            } in rows
+            // The keys with a prepared write are read again, which resolves their locks.
+            let (in_doubt, decided): (Vec<Row>, Vec<Row>) = rows
                 .into_iter()
                 .filter(|row| !self.was_absent_in_scan(&row.key))
-            {
-                let version = if intent.is_some() {
-                    self.read(&key).await?
-                } else {
-                    version
-                };
+                .partition(|row| row.intent.is_some());
+            let in_doubt: Vec<Bytes> = in_doubt.into_iter().map(|row| row.key).collect();
+            let resolved = self.read(&in_doubt).await?;
+            let decided = decided.into_iter().map(|row| (row.key, row.version));
+            for (key, version) in decided.chain(resolved) {
                 let Some(value) = version.value.clone() else {
                     continue;
                 };

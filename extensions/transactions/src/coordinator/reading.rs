@@ -47,38 +47,30 @@ enum ResolvedRow {
 }
 
 impl Coordinator {
-    /// Returns the newest version of `key` on a replica. The version may be stale; the commit
-    /// validates it.
+    /// Returns the newest version of each of `keys`, from all their partitions concurrently. The
+    /// versions may be stale; the commit validates them.
     pub(crate) async fn read_newest(
         &self,
-        key: &Bytes,
-        mut freshness: Freshness,
+        keys: &[Bytes],
+        freshness: Freshness,
         deadline: Time,
-    ) -> Result<Version, Error> {
+    ) -> Result<BTreeMap<Bytes, Version>, Error> {
+        // Without a map, each key gets its own query, for which the route waits for the map.
+        let single_keys = |_| keys.iter().map(|key| vec![key.clone()]).collect();
         loop {
-            let NewestRows { closed, mut rows } = self
-                .read_newest_rows(vec![key.clone()], freshness, deadline)
-                .await?;
-            self.check_closed(closed)?;
-            let Row {
-                key,
-                version,
-                intent,
-            } = rows.pop().ok_or_else(Error::unexpected)?;
-            let Some((holder, write)) = intent else {
-                return Ok(version);
+            let batches = self.batches(keys).unwrap_or_else(single_keys);
+            let reads = batches
+                .iter()
+                .map(|keys| self.read_batch(None, keys.clone(), freshness, deadline));
+            let error = match try_join_all(reads).await {
+                Ok(versions) => return Ok(versions.into_iter().flatten().collect()),
+                Err(error) => error,
             };
-            match self
-                .resolve_and_release(HeldKey { key, holder }, deadline)
-                .await?
-            {
-                LockOutcome::Committed(time) => return Ok(Version::written(write, time)),
-                LockOutcome::Aborted => return Ok(version),
-                // The lock was released meanwhile, so the row is stale. Read the key again.
-                LockOutcome::Released(_) if self.clock.now() >= deadline => {
-                    return Err(Error::Conflict);
-                }
-                LockOutcome::Released(needed) => freshness = freshness.max(needed),
+            // A split may have separated the keys of a batch. That must not restart the closure,
+            // which would lose its turns.
+            let is_regrouped = self.batches(keys).is_ok_and(|current| current != batches);
+            if !error.is_transient() || !is_regrouped || self.clock.now() >= deadline {
+                return Err(error);
             }
         }
     }
@@ -227,36 +219,31 @@ impl Coordinator {
         let queries = self
             .batches(keys)?
             .into_iter()
-            .map(|keys| self.read_batch_at(timestamp, keys, deadline));
+            .map(|keys| self.read_batch(Some(timestamp), keys, Freshness::Any, deadline));
         Ok(View::new(
             timestamp,
             try_join_all(queries).await?.into_iter().flatten().collect(),
         ))
     }
 
-    /// Reads keys of one partition at `timestamp`. Waits only for locks that existed when
-    /// `timestamp` was closed, so writers cannot starve the read.
-    async fn read_batch_at(
+    /// Reads keys of one partition at `timestamp`, or their newest versions if that is `None`. A
+    /// read at a timestamp waits only for locks that existed when the timestamp was closed, so
+    /// writers cannot starve the read.
+    async fn read_batch(
         &self,
-        timestamp: HybridTime,
+        timestamp: Option<HybridTime>,
         mut keys: Vec<Bytes>,
+        mut freshness: Freshness,
         deadline: Time,
     ) -> Result<Vec<(Bytes, Version)>, Error> {
         let mut versions = Vec::with_capacity(keys.len());
-        let mut freshness = Freshness::Any;
         loop {
-            let query = Query::Read {
-                keys: std::mem::take(&mut keys),
-                moment: Some(timestamp),
-            };
-            let Answer::Rows { rows, .. } =
-                self.query_at(timestamp, query, freshness, deadline).await?
-            else {
-                return Err(Error::unexpected());
-            };
+            let rows = self
+                .read_rows(timestamp, std::mem::take(&mut keys), freshness, deadline)
+                .await?;
             let decided = rows
                 .into_iter()
-                .map(|row| self.resolve_row_at(timestamp, row, deadline));
+                .map(|row| self.resolve_row(timestamp, row, deadline));
             for row in try_join_all(decided).await? {
                 match row {
                     ResolvedRow::Visible { key, version } => versions.push((key, version)),
@@ -272,6 +259,30 @@ impl Coordinator {
             if self.clock.now() >= deadline {
                 return Err(Error::Conflict);
             }
+        }
+    }
+
+    /// Returns the rows of keys of one partition at `timestamp`, or their newest rows if that is
+    /// `None`.
+    async fn read_rows(
+        &self,
+        timestamp: Option<HybridTime>,
+        keys: Vec<Bytes>,
+        freshness: Freshness,
+        deadline: Time,
+    ) -> Result<Vec<Row>, Error> {
+        let Some(timestamp) = timestamp else {
+            let newest = self.read_newest_rows(keys, freshness, deadline).await?;
+            self.check_closed(newest.closed)?;
+            return Ok(newest.rows);
+        };
+        let query = Query::Read {
+            keys,
+            moment: Some(timestamp),
+        };
+        match self.query_at(timestamp, query, freshness, deadline).await? {
+            Answer::Rows { rows, .. } => Ok(rows),
+            _ => Err(Error::unexpected()),
         }
     }
 
@@ -320,11 +331,11 @@ impl Coordinator {
         }
     }
 
-    /// Determines the version of a row at `timestamp`. If the row has an intent, waits for the
-    /// decision about that intent.
-    async fn resolve_row_at(
+    /// Determines the version of a row at `timestamp`, or its newest version if that is `None`. If
+    /// the row has an intent, waits for the decision about that intent.
+    async fn resolve_row(
         &self,
-        timestamp: HybridTime,
+        timestamp: Option<HybridTime>,
         row: Row,
         deadline: Time,
     ) -> Result<ResolvedRow, Error> {
@@ -336,11 +347,18 @@ impl Coordinator {
         let Some((holder, write)) = intent else {
             return Ok(ResolvedRow::Visible { key, version });
         };
-        let held_key = HeldKey { key, holder };
-        let outcome = self.resolve(&held_key, deadline).await?;
-        let key = held_key.key;
+        let held_key = HeldKey {
+            key: key.clone(),
+            holder,
+        };
+        // Only transactions read the newest versions, and the lock would reject their commit.
+        let outcome = match timestamp {
+            Some(_) => self.resolve(&held_key, deadline).await?,
+            None => self.resolve_and_release(held_key, deadline).await?,
+        };
+        let is_visible = |time| timestamp.is_none_or(|timestamp| time <= timestamp);
         let version = match outcome {
-            LockOutcome::Committed(time) if time <= timestamp => Version::written(write, time),
+            LockOutcome::Committed(time) if is_visible(time) => Version::written(write, time),
             LockOutcome::Committed(_) | LockOutcome::Aborted => version,
             LockOutcome::Released(needed) => return Ok(ResolvedRow::Stale { key, needed }),
         };

@@ -208,27 +208,26 @@ impl Turns {
 }
 
 impl Coordinator {
-    /// Reads the newest version of `key`, after the commits of previous turns that write it.
+    /// Reads the newest versions of `keys`, after the commits of previous turns that write any of
+    /// these keys.
     pub(crate) async fn read_in_turn(
         &self,
-        key: &Bytes,
+        keys: &[Bytes],
         inheritance: &Inheritance,
         freshness: Freshness,
         deadline: Time,
-    ) -> Result<Version, Error> {
-        for commit in inheritance
-            .pending
-            .iter()
-            .filter(|commit| commit.written.contains(key))
-        {
-            self.await_signal(&commit.committed).await;
+    ) -> Result<BTreeMap<Bytes, Version>, Error> {
+        for commit in &inheritance.pending {
+            if keys.iter().any(|key| commit.written.contains(key)) {
+                self.await_signal(&commit.committed).await;
+            }
         }
-        let freshness = if inheritance.values.contains_key(key) {
+        let freshness = if keys.iter().any(|key| inheritance.values.contains_key(key)) {
             Freshness::Linearizable
         } else {
             freshness
         };
-        self.read_newest(key, freshness, deadline).await
+        self.read_newest(keys, freshness, deadline).await
     }
 
     /// Waits for the commits of the previous turns. If any has failed, forgets the inherited

@@ -13,7 +13,7 @@ use crate::tablet::tests as tablet;
 /// the failing seed.
 type Bug = (&'static str, Property, u64);
 
-const ON_THE_MODEL: [Bug; 28] = [
+const ON_THE_MODEL: [Bug; 29] = [
     ("coordinator/no-clock-bound-wait", Property::Fresh, 1),
     ("coordinator/nobody-sweeps", Property::Recovers, 0),
     ("coordinator/own-commit-time-ignored", Property::Moments, 0),
@@ -30,6 +30,7 @@ const ON_THE_MODEL: [Bug; 28] = [
     ("tablet/phantoms-unchecked", Property::NoPhantoms, 1),
     ("tablet/queue-ignored", Property::Progress, 0),
     ("tablet/values-unchecked", Property::Serializable, 6),
+    ("transaction/batch-unvalidated", Property::Atomic, 0),
     ("transaction/scan-not-repeatable", Property::NoPhantoms, 3),
     ("turns/nobody-queues", Property::Progress, 0),
     ("turns/silent-host-taken-for-abort", Property::Once, 30),

@@ -1,7 +1,7 @@
 //! Simulated clients that transact, read, cancel at any point, and retry on other hosts. They
 //! record the [`History`].
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -153,6 +153,8 @@ pub(super) struct Plan {
     /// If true, the transaction deletes the keys that it appends to and that have an [`archive`],
     /// and moves a row of each scanned list that it appends to.
     pub(super) deletes: bool,
+    /// If true, the transaction begins with one `get_many` of all lists that have no rows.
+    pub(super) reads_at_once: bool,
 }
 
 #[derive(Clone, PartialEq, Debug)]
@@ -167,6 +169,22 @@ impl From<Error> for Failure {
     }
 }
 
+/// The stored parts of lists, by their table keys.
+type Parts = BTreeMap<Vec<u8>, Option<Vec<u32>>>;
+
+/// Removes the value of `key` from `parts`, or else reads that value.
+async fn take_or_get(
+    parts: &mut Parts,
+    t: &mut Transaction,
+    key: &[u8],
+) -> Result<Vec<u32>, Error> {
+    let part = match parts.remove(key) {
+        Some(part) => part,
+        None => t.get(key).await?,
+    };
+    Ok(part.unwrap_or_default())
+}
+
 impl Plan {
     pub(super) fn appending(number: u32, appends: &[Key]) -> Self {
         Self {
@@ -175,6 +193,7 @@ impl Plan {
             appends: appends.to_vec(),
             fails_if_odd: false,
             deletes: false,
+            reads_at_once: false,
         }
     }
 
@@ -195,17 +214,30 @@ impl Plan {
         Ok(list_of_rows(&rows))
     }
 
+    /// Returns the values that the transaction reads with `get_many`, by their table keys.
+    async fn read_at_once(&self, t: &mut Transaction) -> Result<Parts, Error> {
+        if !self.reads_at_once {
+            return Ok(Parts::new());
+        }
+        let mut lists = [&self.appends[..], &self.reads].concat();
+        lists.retain(|list_key| !SCANNED.contains(list_key));
+        let keys = stored(&lists);
+        let values = t.get_many(&keys).await?;
+        Ok(keys.into_iter().zip(values).collect())
+    }
+
     async fn work(&self, t: &mut Transaction) -> Result<Lists, Failure> {
+        let mut parts = self.read_at_once(t).await?;
         let mut read = Lists::new();
         for list_key in self.appends.iter().chain(&self.reads) {
             if SCANNED.contains(list_key) {
                 read.insert(*list_key, self.work_on_rows(t, *list_key).await?);
                 continue;
             }
-            let mut newer: Vec<u32> = t.get(key(*list_key)).await?.unwrap_or_default();
+            let mut newer = take_or_get(&mut parts, t, &key(*list_key)).await?;
             let mut older: Vec<u32> = Vec::new();
             if let Some(archive) = archive(*list_key) {
-                older = t.get(archive).await?.unwrap_or_default();
+                older = take_or_get(&mut parts, t, &archive).await?;
             }
             read.insert(*list_key, [&older[..], &newer].concat());
             newer.push(self.number);
@@ -379,6 +411,7 @@ impl Client {
             appends,
             fails_if_odd: self.random.one_in(5),
             deletes: self.random.one_in(2),
+            reads_at_once: number.is_multiple_of(2),
         };
         let name = self
             .random

@@ -84,10 +84,12 @@ pub(super) enum Mechanism {
     HostedCommit,
     /// Such a commit whose response is lost.
     SilentTurnHost,
+    /// A query in which a transaction reads several keys.
+    BatchedRead,
 }
 
 impl Mechanism {
-    pub(super) const ALL: [Self; 8] = [
+    pub(super) const ALL: [Self; 9] = [
         Self::RangeLock,
         Self::InheritedValue,
         Self::TicketInPrepare,
@@ -96,6 +98,7 @@ impl Mechanism {
         Self::Trim,
         Self::HostedCommit,
         Self::SilentTurnHost,
+        Self::BatchedRead,
     ];
 
     fn is_in(self, Command { step, limits, .. }: &Command) -> bool {
@@ -139,6 +142,10 @@ pub(super) struct CommandFaults {
     pub(super) is_version_0: bool,
     /// Number of commands that were refused for their version.
     pub(super) refused: usize,
+    /// Time that each query takes in addition.
+    pub(super) query_delay: Duration,
+    /// Number of keys that the tables have requested from any replica, in their newest versions.
+    pub(super) keys_read: usize,
 }
 
 /// A wrapper that injects faults into the commands of one process.
@@ -308,6 +315,20 @@ impl Route for FaultyRoute {
     }
 
     fn query(&self, query: Query, freshness: Freshness) -> BoxFuture<'_, Result<Answer, Error>> {
-        self.route.query(query, freshness)
+        let mut command_faults = self.command_faults.lock().unwrap();
+        if let (Query::Read { keys, moment: None }, Freshness::Any) = (&query, freshness) {
+            command_faults.keys_read += keys.len();
+            if keys.len() > 1 {
+                command_faults.mechanisms.insert(Mechanism::BatchedRead);
+            }
+        }
+        let delay = command_faults.query_delay;
+        async move {
+            if !delay.is_zero() {
+                self.process.sleep(delay).await;
+            }
+            self.route.query(query, freshness).await
+        }
+        .boxed()
     }
 }

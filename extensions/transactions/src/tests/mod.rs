@@ -10,6 +10,7 @@ mod contention;
 mod faulty_route;
 #[path = "../../../../tests/groups/files.rs"]
 mod files;
+mod get_many;
 mod history;
 mod lagging;
 mod lock_recovery;

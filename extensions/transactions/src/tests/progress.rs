@@ -27,16 +27,14 @@ pub(super) async fn increment(
     let keys: Vec<String> = keys.iter().map(|key| (*key).to_owned()).collect();
     let process = process.clone();
     let work = table.transact(async move |t| {
-        let mut counts = Vec::new();
-        for key in keys {
-            let count: u64 = t.get(&key).await?.unwrap_or(0);
-            t.put(key, count + 1)?;
-            counts.push(count);
+        let counts: Vec<Option<u64>> = t.get_many(&keys).await?;
+        for (key, count) in keys.iter().zip(&counts) {
+            t.put(key, count.unwrap_or(0) + 1)?;
         }
         if !duration.is_zero() {
             process.sleep(duration).await;
         }
-        Ok(counts[0])
+        Ok(counts[0].unwrap_or(0))
     });
     work.await
 }

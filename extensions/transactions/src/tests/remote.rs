@@ -17,7 +17,8 @@ use crate::protocol::{Access, Command, Limits, Reply, Step, Write};
 use crate::route::TurnHost;
 use crate::turn_protocol::{Claim, TurnAction, TurnRequest, TurnResponse};
 use crate::{
-    Error, HybridTime, LockDecision, LockInfo, LockPlan, PlannedLock, Table, TableConfig, Tablet,
+    Error, HybridTime, LockDecision, LockInfo, LockPlan, PlannedLock, TRANSACTION_KEYS_MAX, Table,
+    TableConfig, Tablet,
 };
 
 /// A timeout that does not expire even on a slow machine.
@@ -122,6 +123,24 @@ async fn send(
             outcome => return outcome,
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn get_many_of_remote_table_with_most_keys_returns_all_values() {
+    let members = start().await;
+    let table = connect(&members, Permission::Write).await;
+    let rows: Vec<(String, usize)> = (0..TRANSACTION_KEYS_MAX)
+        .map(|number| (format!("{}{number}", ["a", "z"][number % 2]), number))
+        .collect();
+    // A spawned task must be `Send`, also with an iterator that borrows its keys.
+    let task = tokio::spawn(async move {
+        let write = table.transact(async |t| rows.iter().try_for_each(|row| t.put(&row.0, row.1)));
+        write.await?;
+        let read = table.transact(async |t| t.get_many(rows.iter().map(|row| &row.0)).await);
+        read.await
+    });
+    let expected: Vec<_> = (0..TRANSACTION_KEYS_MAX).map(Some).collect();
+    assert_eq!(task.await.unwrap(), Ok(expected));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -56,10 +56,10 @@ async fn execute(
     let from = account(transfer.from);
     let to = account(transfer.to);
     let work = async |transaction: &mut Transaction| {
-        let count = transaction.get(counter(teller)).await?.unwrap_or(0_u64) + 1;
+        let values = transaction.get_many([&counter(teller), &from, &to]).await?;
+        let count = values[0].unwrap_or(0_u64) + 1;
         transaction.put(counter(teller), count)?;
-        let balance = transaction.get(&from).await?.unwrap_or(0_u64);
-        let Some(left) = balance.checked_sub(transfer.amount) else {
+        let Some(left) = values[1].unwrap_or(0).checked_sub(transfer.amount) else {
             return Ok((count, false));
         };
         transaction.put(&from, left)?;
