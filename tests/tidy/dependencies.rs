@@ -104,7 +104,12 @@ const ALLOWED: [(&str, &[&str], &[&str]); 20] = [
             "quorate-node",
             "quorate-partitions",
         ],
-        &["quorate", "quorate-storage-file", "quorate-testkit"],
+        &[
+            "quorate",
+            "quorate-load",
+            "quorate-storage-file",
+            "quorate-testkit",
+        ],
     ),
     ("quorate-load", &[], &[]),
     ("quorate-program", &["quorate-consensus-api"], &[]),

@@ -1,56 +1,75 @@
-//! Benchmark of a transaction against a plain write: three hosts in this process, each with
-//! `SharedFileLog` and TCP.
+//! Benchmark of transactions on Raft: without contention beside plain writes, and on a hot key.
 //!
-//! The plain write puts the same key and value into a partitioned map without transactions, on 3
-//! other hosts. The lower bound for a write is measured too: an addition in a group without
-//! partitions.
+//! Three hosts and all clients share this process, with `SharedFileLog` and TCP on loopback. The
+//! plain writes go to a map without transactions on three further hosts, which has the same keys in
+//! the same partitions. Clients run in a closed loop, and a failed request ends the benchmark.
 //!
-//! Run `cargo bench -p quorate-transactions --bench commit`; `-- --short` is a smoke test. The
-//! workloads are interleaved in short slices, so that other load on the machine slows all of them
-//! equally. Every client runs on the host that leads its groups.
-//!
-//! The last table compares 120 clients on a hot key with 1 client. `-- --hot-key` runs only that
-//! part.
+//! Run `cargo bench -p quorate-transactions --bench commit`; `-- --help` lists the options.
 
 use std::error::Error;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
-use client::{ClientAccess, Permission};
+use clap::Parser;
+use client::{ClientAccess, ClientListener, Permission};
 use consensus_api::Prng;
 use futures::future::{join_all, try_join_all};
+use futures::{StreamExt, TryStreamExt, stream};
 use imbl::OrdMap;
 use quorate::host::SharedFileLog;
-use quorate::{ApplyContext, Host, Node, Queryable, Raft, StateMachine, snapshot_with_serde};
-use quorate_partitions::{Partition, Partitions, RemotePartitions, Span};
-use quorate_transactions::{Table, TableConfig, Tablet};
+use quorate::{ApplyContext, Host, Queryable, Raft, StateMachine, snapshot_with_serde};
+use quorate_load::{Table as Figures, closed_loop, rounds};
+use quorate_partitions::{Partition, Partitions, RemotePartitions};
+use quorate_transactions::{Table, TableConfig, Tablet, Transaction};
 use serde::{Deserialize, Serialize};
 use tests::TcpNetwork;
 
 type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
+const CLUSTER: &str = "bench";
 const HOSTS: [u64; 3] = [1, 2, 3];
-/// Number of groups of each kind that the clients' host leads.
-const GROUPS: usize = 8;
-/// The numbers of partitions, with one client each, at which throughput is measured.
-const WIDTHS: [usize; 4] = [1, 2, 4, GROUPS];
+const PARTITIONS: usize = 16;
+/// Number of concurrent clients without contention.
+const CLIENTS: usize = 64;
 /// Number of clients that compete for a hot key.
 const CONTENDERS: usize = 120;
+/// Limit of the history, and of the outcomes, of a partition. The warm-up reaches this limit, so
+/// each commit pays for garbage collection, as in a table that has run for long.
+const RETAINED_BYTES_MAX: u64 = 1 << 20;
+/// The least size that a table counts for a replaced version or an outcome.
+const RECORD_BYTES_MIN: u64 = 160;
+/// Number of keys that one command of the initial load writes.
+const LOADED_KEYS_MAX: usize = 1000;
 
-/// The state machine of the group without partitions.
-#[derive(Clone, Default, Serialize, Deserialize)]
-struct Counter(u64);
+#[derive(Parser)]
+struct Options {
+    /// Number of repetitions of each measurement
+    #[arg(long, default_value_t = 5)]
+    rounds: usize,
+    /// Duration of a measurement. A measurement of a contended key takes twice as long
+    #[arg(long, default_value_t = 1.0)]
+    seconds: f64,
+    /// Number of keys in the table
+    #[arg(long, default_value_t = 1_000_000)]
+    keys: usize,
+    /// Only check that the benchmark works, and ignore the other options
+    #[arg(long)]
+    short: bool,
+    /// Passed by `cargo bench`. Without it, as under `cargo test`, the run is short
+    #[arg(long, hide = true)]
+    bench: bool,
+}
 
-impl StateMachine for Counter {
-    type Command = u64;
-    type Response = u64;
-
-    fn apply(&mut self, _: ApplyContext, add: u64) -> u64 {
-        self.0 += add;
-        self.0
-    }
-
-    snapshot_with_serde!(nonblocking);
+impl Options {
+    const SHORT: Self = Self {
+        rounds: 1,
+        seconds: 0.05,
+        keys: 2 * PARTITIONS * CLIENTS,
+        short: true,
+        bench: false,
+    };
 }
 
 /// The baseline: a partitioned map without versions or locks.
@@ -58,11 +77,11 @@ impl StateMachine for Counter {
 struct Values(OrdMap<String, u64>);
 
 impl StateMachine for Values {
-    type Command = (String, u64);
+    type Command = Vec<(String, u64)>;
     type Response = ();
 
-    fn apply(&mut self, _: ApplyContext, (key, value): (String, u64)) {
-        self.0.insert(key, value);
+    fn apply(&mut self, _: ApplyContext, entries: Self::Command) {
+        self.0.extend(entries);
     }
 
     snapshot_with_serde!(nonblocking);
@@ -78,8 +97,8 @@ impl Queryable for Values {
 }
 
 impl Partition for Values {
-    fn keys((key, _): &(String, u64)) -> impl IntoIterator<Item = impl AsRef<[u8]>> {
-        [key]
+    fn keys(entries: &Self::Command) -> impl IntoIterator<Item = impl AsRef<[u8]>> {
+        entries.iter().map(|(key, _)| key)
     }
 
     fn query_keys(key: &String) -> impl IntoIterator<Item = impl AsRef<[u8]>> {
@@ -95,362 +114,350 @@ impl Partition for Values {
     }
 }
 
-/// The operation that a client repeats.
-#[derive(Clone)]
-enum Work {
-    Add(Node<Counter>),
-    /// Writes the keys sequentially, without a transaction.
-    Write(Partitions<Values>, Vec<String>),
-    /// Writes all keys in a transaction without reads.
-    Put(Table, Vec<String>),
-    /// Increments all keys in a read-modify-write transaction.
-    Count(Table, Vec<String>),
+/// The process in which clients run.
+#[derive(Clone, Copy)]
+enum Place {
+    Hosts,
+    Remote,
 }
 
-impl Work {
-    async fn once(&self) -> Result<()> {
+impl Place {
+    const fn label(self) -> &'static str {
         match self {
-            Self::Add(node) => drop(node.propose(1).await?),
-            Self::Write(values, keys) => {
-                for key in keys {
-                    values.propose((key.clone(), 1)).await?;
-                }
-            }
-            Self::Put(table, keys) => {
-                table
-                    .transact(async |t| keys.iter().try_for_each(|key| t.put(key, 1_u64)))
-                    .await?;
-            }
-            Self::Count(table, keys) => {
-                let counted = table.transact(async |t| {
-                    for key in keys {
-                        let count: u64 = t.get(key).await?.unwrap_or(0);
-                        t.put(key, count + 1)?;
-                    }
-                    Ok::<_, quorate_transactions::Error>(())
-                });
-                counted.await?;
-            }
+            Self::Hosts => "the hosts",
+            Self::Remote => "remote clients",
         }
-        Ok(())
-    }
-
-    /// Returns the latency of each operation; `None` if it has ended with a conflict.
-    async fn repeat(self, duration: Duration) -> Result<Vec<Option<Duration>>> {
-        let start = Instant::now();
-        let mut latencies = Vec::new();
-        while latencies.is_empty() || start.elapsed() < duration {
-            let began = Instant::now();
-            latencies.push(match self.once().await {
-                Ok(()) => Some(began.elapsed()),
-                Err(error)
-                    if error.downcast_ref() == Some(&quorate_transactions::Error::Conflict) =>
-                {
-                    None
-                }
-                Err(error) => return Err(error),
-            });
-        }
-        Ok(latencies)
     }
 }
 
-/// A set of concurrent clients, and their measurements.
-struct Series {
-    clients: Vec<Work>,
-    latencies: Vec<Duration>,
-    conflicts: usize,
-    /// Total duration of the slices so far.
-    took: Duration,
+/// The request that clients without contention repeat.
+#[derive(Clone, Copy)]
+enum Request {
+    PlainWrite,
+    /// A transaction that reads and writes one key.
+    OnePartition,
+    /// A transaction that reads and writes a key in each of two partitions.
+    TwoPartitions,
 }
 
-impl Series {
-    fn of(clients: impl IntoIterator<Item = Work>) -> Self {
+impl Request {
+    const ALL: [Self; 3] = [Self::PlainWrite, Self::OnePartition, Self::TwoPartitions];
+
+    const fn column(self) -> &'static str {
+        match self {
+            Self::PlainWrite => "plain writes/s",
+            Self::OnePartition => "transactions/s in one partition",
+            Self::TwoPartitions => "transactions/s across two",
+        }
+    }
+}
+
+/// A set of clients without contention.
+#[derive(Clone, Copy)]
+struct Load {
+    place: Place,
+    clients: usize,
+    /// The number of partitions over which the requests are spread.
+    partitions: usize,
+}
+
+impl Load {
+    const ON_HOSTS: Self = Self {
+        place: Place::Hosts,
+        clients: CLIENTS,
+        partitions: PARTITIONS,
+    };
+    const ALL: [Self; 4] = [
         Self {
-            clients: clients.into_iter().collect(),
-            latencies: Vec::new(),
-            conflicts: 0,
-            took: Duration::ZERO,
+            clients: 1,
+            ..Self::ON_HOSTS
+        },
+        Self::ON_HOSTS,
+        // All clients share one log, so its batches are large, and applying them dominates.
+        Self {
+            partitions: 1,
+            ..Self::ON_HOSTS
+        },
+        Self {
+            place: Place::Remote,
+            ..Self::ON_HOSTS
+        },
+    ];
+}
+
+/// The handles through which clients send requests, and the keys.
+struct Targets {
+    /// The table of each host.
+    tables: Vec<Table>,
+    /// A remote table for each of the [`CONTENDERS`].
+    remote_tables: Vec<Table>,
+    /// The plain map of each host.
+    values: Vec<Partitions<Values>>,
+    /// As many remote clients of the plain map as there are hosts.
+    remote_values: Vec<RemotePartitions<Values>>,
+    /// The keys of each partition.
+    keys: Vec<Vec<String>>,
+    /// The number of requests so far, which seeds the random choices of the next request.
+    requests: AtomicU64,
+}
+
+/// Adds 1 to each of `keys` in a transaction.
+async fn increment(table: &Table, keys: &[String]) -> Result<()> {
+    let work = async |t: &mut Transaction| {
+        let counts = t.get_many::<u64>(keys).await?;
+        let mut entries = keys.iter().zip(counts);
+        entries.try_for_each(|(key, count)| t.put(key, count.unwrap_or(0) + 1))
+    };
+    Ok(table.transact(work).await?)
+}
+
+impl Targets {
+    fn tables_in(&self, place: Place) -> &[Table] {
+        match place {
+            Place::Hosts => &self.tables,
+            Place::Remote => &self.remote_tables,
         }
     }
 
-    /// Runs all clients concurrently for `duration`, and adds their measurements.
-    async fn slice(&mut self, duration: Duration) -> Result<()> {
-        let start = Instant::now();
-        for latencies in try_join_all(
-            self.clients
-                .iter()
-                .map(|work| tokio::spawn(work.clone().repeat(duration))),
-        )
-        .await?
-        {
-            let latencies = latencies?;
-            self.conflicts += latencies.iter().filter(|latency| latency.is_none()).count();
-            self.latencies.extend(latencies.into_iter().flatten());
-        }
-        self.took += start.elapsed();
+    /// Writes all keys to the table and to the plain map.
+    async fn load(&self) -> Result<()> {
+        let load_partition = async |keys: &Vec<String>| {
+            for keys in keys.chunks(LOADED_KEYS_MAX) {
+                let put =
+                    async |t: &mut Transaction| keys.iter().try_for_each(|it| t.put(it, 0_u64));
+                self.tables[0].transact(put).await?;
+                let entries = keys.iter().map(|key| (key.clone(), 0)).collect();
+                self.values[0].propose(entries).await?;
+            }
+            Result::Ok(())
+        };
+        try_join_all(self.keys.iter().map(load_partition)).await?;
         Ok(())
     }
 
-    /// Returns a percentile of the latencies, in milliseconds. The latencies must be sorted.
-    fn millis(&self, percentile: usize) -> f64 {
-        self.latencies
-            .get(self.latencies.len() * percentile / 100)
-            .map_or(f64::NAN, |it| it.as_secs_f64() * 1e3)
+    /// Commits transactions until the history and the outcomes have reached their limit.
+    async fn warm_up(&self) -> Result<()> {
+        let count = PARTITIONS * (RETAINED_BYTES_MAX / RECORD_BYTES_MIN) as usize;
+        stream::iter(0..count)
+            .map(|number| self.send(Load::ON_HOSTS, Request::OnePartition, number % CLIENTS))
+            .buffer_unordered(CLIENTS)
+            .try_collect()
+            .await
     }
 
-    /// Returns the successful operations per second.
-    fn rate(&self) -> f64 {
-        f64::from(self.latencies.len() as u32) / self.took.as_secs_f64()
+    /// Sends a request for random keys that no other client uses. The request goes through a random
+    /// host or remote client, so the placement of the leaders favours neither cluster.
+    async fn send(&self, load: Load, request: Request, client: usize) -> Result<()> {
+        let mut prng = Prng(self.requests.fetch_add(1, Ordering::Relaxed));
+        let mut below = |end: usize| prng.below(end as u64) as usize;
+        let via = below(HOSTS.len());
+        let partition = below(load.partitions);
+        let mut key_in = |partition: usize| {
+            let keys = &self.keys[partition % PARTITIONS];
+            keys[below(keys.len() / CLIENTS) * CLIENTS + client].clone()
+        };
+        let key = key_in(partition);
+        let table = &self.tables_in(load.place)[via];
+        match (request, load.place) {
+            (Request::PlainWrite, Place::Hosts) => self.values[via].propose(vec![(key, 1)]).await?,
+            (Request::PlainWrite, Place::Remote) => {
+                self.remote_values[via].propose(vec![(key, 1)]).await?;
+            }
+            (Request::OnePartition, _) => increment(table, &[key]).await?,
+            (Request::TwoPartitions, _) => increment(table, &[key, key_in(partition + 1)]).await?,
+        }
+        Ok(())
     }
 }
 
-fn hosts(directory: &Path) -> Result<Vec<Host<Raft>>> {
-    let network = TcpNetwork::new(HOSTS);
-    let mut hosts = Vec::new();
-    for id in HOSTS {
-        let host = Host::builder("bench", id)
-            .storage(SharedFileLog::open(directory.join(id.to_string()))?);
-        hosts.push(
-            host.transport(network.transport(id))
+/// Returns the requests per second of `clients` that each repeat `send`.
+async fn rate<F: Future<Output = Result<()>> + Send + 'static>(
+    targets: &Arc<Targets>,
+    clients: usize,
+    duration: Duration,
+    send: impl Fn(Arc<Targets>, usize) -> F + Send + Sync + 'static,
+) -> Result<f64> {
+    let targets = targets.clone();
+    let send = move |client| send(targets.clone(), client);
+    Ok(closed_loop(clients, duration, 1, send).await?.per_second)
+}
+
+/// Compares transactions without contention with plain writes.
+async fn uncontended(targets: &Arc<Targets>, count: usize, duration: Duration) -> Result<Figures> {
+    let headings = ["the clients run in", "clients", "spread over partitions"];
+    let mut figures = Figures::new("transactions", &headings);
+    for load in Load::ALL {
+        let [clients, partitions] = [load.clients, load.partitions].map(|it| it.to_string());
+        let row = [load.place.label(), &clients, &partitions];
+        eprintln!("without contention: {row:?}");
+        for (_, request) in rounds(count, Request::ALL) {
+            let send = move |targets: Arc<Targets>, client| async move {
+                targets.send(load, request, client).await
+            };
+            let rate = rate(targets, load.clients, duration, send).await?;
+            figures.record(&row, request.column(), rate);
+        }
+    }
+    let [plain, one, two] = Request::ALL.map(Request::column);
+    figures.add_ratio("ratio in one", one, plain);
+    figures.add_ratio("ratio across two", two, plain);
+    Ok(figures)
+}
+
+/// Increments the hot key. A transfer also increments a key of its own client.
+async fn contend(
+    targets: Arc<Targets>,
+    place: Place,
+    is_transfer: bool,
+    client: usize,
+) -> Result<()> {
+    let mut keys = vec!["hot".to_owned()];
+    if is_transfer {
+        keys.push(format!("payee/{client}"));
+    }
+    let tables = targets.tables_in(place);
+    increment(&tables[client % tables.len()], &keys).await
+}
+
+/// Compares [`CONTENDERS`] clients that increment a hot key with a single client.
+async fn hot_key(targets: &Arc<Targets>, count: usize, duration: Duration) -> Result<Figures> {
+    let mut figures = Figures::new("hot-key", &["the clients run in", "transaction"]);
+    let single = "1 client, per s";
+    let contended = format!("{CONTENDERS} clients, per s");
+    for place in [Place::Hosts, Place::Remote] {
+        for (kind, is_transfer) in [("transfer", true), ("counter", false)] {
+            let row = [place.label(), kind];
+            eprintln!("hot key: {row:?}");
+            let send = move |targets, client| contend(targets, place, is_transfer, client);
+            for (_, is_contended) in rounds(count, [false, true]) {
+                if is_contended {
+                    // Each client conflicts twice before it joins the queue. A short measurement
+                    // would see only that.
+                    let rate = rate(targets, CONTENDERS, duration * 2, send).await?;
+                    figures.record(&row, &contended, rate);
+                    continue;
+                }
+                // A client is fastest on the leader's host, so take the mean of all hosts.
+                let share = 1.0 / f64::from(HOSTS.len() as u32);
+                let mut mean = 0.0;
+                for client in 0..HOSTS.len() {
+                    let send = move |targets, _| send(targets, client);
+                    mean += share * rate(targets, 1, duration.mul_f64(share), send).await?;
+                }
+                figures.record(&row, single, mean);
+            }
+        }
+    }
+    figures.add_ratio("ratio", &contended, single);
+    Ok(figures)
+}
+
+/// Three hosts, and the partitions on each host.
+struct Cluster<S: Partition> {
+    hosts: Vec<Host<Raft>>,
+    partitions: Vec<Partitions<S>>,
+}
+
+impl<S: Partition + Default> Cluster<S> {
+    async fn start(directory: &Path) -> Result<Self> {
+        let network = TcpNetwork::new(HOSTS);
+        let mut hosts = Vec::new();
+        let mut partitions = Vec::new();
+        for id in HOSTS {
+            let host = Host::builder(CLUSTER, id)
+                .storage(SharedFileLog::open(directory.join(id.to_string()))?)
+                .transport(network.transport(id))
                 .engine::<Raft>()
-                .start()?,
-        );
+                .start()?;
+            let builder = Partitions::open(&host).hosts(HOSTS);
+            partitions.push(builder.by_hash(PARTITIONS as u32).start()?);
+            hosts.push(host);
+        }
+        try_join_all(partitions.iter().map(Partitions::ready)).await?;
+        Ok(Self { hosts, partitions })
     }
-    Ok(hosts)
-}
 
-/// Number of groups that guarantees that some host leads at least [`GROUPS`].
-const GROUPS_STARTED: u32 = (HOSTS.len() * GROUPS) as u32;
-
-/// Starts partitions on all hosts. Returns the index of the host that leads most partitions, a key
-/// in each of [`GROUPS`] partitions that the host leads, and the handles of all hosts.
-async fn partitioned<S: Partition + Default>(
-    hosts: &[Host<Raft>],
-) -> Result<(usize, Vec<String>, Vec<Partitions<S>>)> {
-    let open = |host| {
-        Partitions::<S>::open(host)
-            .hosts(HOSTS)
-            .by_hash(GROUPS_STARTED)
-            .start()
-    };
-    let partitions = hosts
-        .iter()
-        .map(open)
-        .collect::<std::result::Result<Vec<_>, _>>()?;
-    try_join_all(partitions.iter().map(Partitions::ready)).await?;
-    let here = (0..HOSTS.len())
-        .max_by_key(|host| partitions[*host].led().len())
-        .ok_or("no hosts")?;
-    let key_in = |span: &Span| {
-        (0..u32::MAX)
-            .map(|n| format!("account/{n}"))
-            .find(|key| span.contains(key.as_bytes()))
-    };
-    let keys: Vec<String> = partitions[here].led().iter().filter_map(key_in).collect();
-    Ok((
-        here,
-        keys.get(..GROUPS)
-            .ok_or("some partitions have no leader")?
-            .to_vec(),
-        partitions,
-    ))
-}
-
-/// Starts a group without partitions. Returns its members, the leader first.
-async fn counters(hosts: &[Host<Raft>]) -> Result<Vec<Node<Counter>>> {
-    let start = |host: &Host<Raft>| host.group(1, HOSTS, Counter(0)).start();
-    let mut members = hosts
-        .iter()
-        .map(start)
-        .collect::<std::result::Result<Vec<_>, _>>()?;
-    let leader = members[0].wait_for_leader().await?;
-    members.sort_by_key(|member| member.id() != leader);
-    Ok(members)
-}
-
-/// Returns a workload on partitions whose history and outcomes are at their size limits, as in a
-/// long-running table. Each commit therefore pays for garbage collection.
-async fn collecting(tablets: &Partitions<Tablet>, keys: &[String], is_short: bool) -> Result<Work> {
-    let mut config = TableConfig::default();
-    (config.history_bytes_max, config.outcome_bytes_max) = (1 << 20, 1 << 20);
-    let work = Work::Put(Table::with_config(tablets.clone(), config)?, keys.to_vec());
-    // A version and an outcome each count as at least 160 bytes.
-    for _ in 0..if is_short { 0 } else { (1 << 20) / 160 } {
-        work.once().await?;
+    async fn shutdown(self) {
+        join_all(self.partitions.iter().map(Partitions::shutdown)).await;
+        join_all(self.hosts.iter().map(Host::shutdown)).await;
     }
-    Ok(work)
 }
 
-/// Compares [`CONTENDERS`] clients that increment a hot key with one client on each of the same
-/// tables in turn.
-async fn hot_key(tables: &[Table], hot: &str, rounds: usize, slice_ms: u64) -> Result<()> {
-    let access = ClientAccess::default().anonymous(Permission::Write);
-    let listeners = try_join_all(
-        tables
-            .iter()
-            .map(|table| table.listen("127.0.0.1:0", access.clone())),
-    )
-    .await?;
-    let mut remotes = Vec::new();
-    for _ in 0..CONTENDERS {
-        let addresses = listeners
-            .iter()
-            .map(|listener| listener.local_addr().to_string());
-        remotes.push(Table::remote(
-            RemotePartitions::builder("bench", addresses)
+/// Connects `count` remote clients to the hosts of `listeners`.
+async fn connect<S: Partition>(
+    listeners: &[ClientListener],
+    count: usize,
+) -> Result<Vec<RemotePartitions<S>>> {
+    let mut clients = Vec::new();
+    for _ in 0..count {
+        let addresses = listeners.iter().map(|it| it.local_addr().to_string());
+        clients.push(
+            RemotePartitions::builder(CLUSTER, addresses)
                 .connect()
                 .await?,
-        )?);
+        );
     }
-    println!(
-        "\n| hot key, clients in | transaction | 1 client, per s | {CONTENDERS} clients, per s | ratio | conflicts |"
-    );
-    println!("|---|---|---|---|---|---|");
-    for (place, tables) in [
-        ("3 hosts", tables),
-        ("3 remote tables", &remotes[..3]),
-        ("a remote table each", &remotes),
-    ] {
-        for (kind, key_count) in [("transfer", 2), ("counter", 1)] {
-            let work = |client: usize| {
-                let keys = [hot.to_owned(), format!("payee/{client}")];
-                Work::Count(
-                    tables[client % tables.len()].clone(),
-                    keys[..key_count].to_vec(),
-                )
-            };
-            let mut singles = [0, 1, 2].map(|client| Series::of([work(client)]));
-            let mut contended = Series::of((0..CONTENDERS).map(work));
-            run_interleaved(
-                singles.iter_mut().chain([&mut contended]).collect(),
-                rounds,
-                slice_ms,
-            )
-            .await?;
-            let alone = singles.iter().map(Series::rate).sum::<f64>() / 3.0;
-            let rate = contended.rate();
-            println!(
-                "| {place} | {kind} | {alone:.0} | {rate:.0} | {:.2} | {} |",
-                rate / alone,
-                contended.conflicts
-            );
-        }
-    }
-    Ok(())
+    Ok(clients)
 }
 
 #[tokio::main]
 async fn main() -> Result<()> {
-    // `cargo test --all-targets` runs it without `--bench`.
-    let has = |flag| std::env::args().any(|argument| argument == flag);
-    let is_short = has("--short") || !has("--bench");
-    let (rounds, slice) = if is_short { (1_usize, 20) } else { (300, 20) };
-    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
-    let of_table = hosts(&directory.path().join("table"))?;
-    let of_values = hosts(&directory.path().join("values"))?;
-    let (here, keys, tablets) = partitioned::<Tablet>(&of_table).await?;
-    let (there, plain_keys, values) = partitioned::<Values>(&of_values).await?;
-    let tables = tablets
-        .iter()
-        .cloned()
-        .map(Table::new)
-        .collect::<std::result::Result<Vec<_>, _>>()?;
-    let counters = counters(&of_values).await?;
-
-    let write = |keys: &[String]| Work::Write(values[there].clone(), keys.to_vec());
-    let count = |keys: &[String]| Work::Count(tables[here].clone(), keys.to_vec());
-    let put = |keys: &[String]| Work::Put(tables[here].clone(), keys.to_vec());
-    let mut singles = [
-        ("a write to one partition", write(&plain_keys[..1])),
-        (
-            "an addition in a group without partitions",
-            Work::Add(counters[0].clone()),
-        ),
-        (
-            "a transaction that writes in one partition",
-            put(&keys[..1]),
-        ),
-        ("... and reads the key first", count(&keys[1..2])),
-        (
-            "two writes in a row, to two partitions",
-            write(&plain_keys[2..4]),
-        ),
-        (
-            "a transaction that writes in two partitions",
-            put(&keys[2..4]),
-        ),
-        ("... and reads both keys first", count(&keys[2..4])),
-        (
-            "a transaction that writes in two partitions whose old versions expire",
-            collecting(&tablets[here], &keys[4..6], is_short || has("--hot-key")).await?,
-        ),
-    ]
-    .map(|(kind, work)| (kind, Series::of([work])));
-    let mut writes = WIDTHS.map(|width| Series::of(plain_keys[..width].chunks(1).map(write)));
-    let mut transactions = WIDTHS.map(|width| Series::of(keys[..width].chunks(1).map(count)));
-    if !has("--hot-key") {
-        run_interleaved(
-            singles.iter_mut().map(|(_, series)| series).collect(),
-            rounds,
-            slice,
-        )
-        .await?;
-        run_interleaved(
-            writes.iter_mut().chain(&mut transactions).collect(),
-            rounds.div_ceil(3),
-            slice,
-        )
-        .await?;
-        report(&singles, &writes, &transactions);
+    let mut options = Options::parse();
+    if options.short || !options.bench {
+        options = Options::SHORT;
     }
-    // Each slice begins without a queue, and every client conflicts twice before it joins the
-    // queue. Short slices would measure only that.
-    let (rounds, slice) = if is_short { (1, slice) } else { (2, 4000) };
-    hot_key(&tables, &keys[7], rounds, slice).await?;
+    let duration = Duration::try_from_secs_f64(options.seconds)?;
+    let directory = tempfile::tempdir()?;
+    let of_table = Cluster::<Tablet>::start(&directory.path().join("table")).await?;
+    let of_values = Cluster::<Values>::start(&directory.path().join("values")).await?;
 
-    join_all(tablets.iter().map(Partitions::shutdown)).await;
-    join_all(values.iter().map(Partitions::shutdown)).await;
-    join_all(of_table.iter().chain(&of_values).map(Host::shutdown)).await;
+    let config = TableConfig::default()
+        .history_bytes_max(RETAINED_BYTES_MAX)
+        .outcome_bytes_max(RETAINED_BYTES_MAX);
+    let access = ClientAccess::default().anonymous(Permission::Write);
+    let mut tables = Vec::new();
+    let mut table_listeners = Vec::new();
+    let mut value_listeners = Vec::new();
+    for (tablets, values) in of_table.partitions.iter().zip(&of_values.partitions) {
+        let table = Table::with_config(tablets.clone(), config.clone())?;
+        table_listeners.push(table.listen("127.0.0.1:0", access.clone()).await?);
+        value_listeners.push(values.listen("127.0.0.1:0", access.clone()).await?);
+        tables.push(table);
+    }
+    let mut remote_tables = Vec::new();
+    for client in connect(&table_listeners, CONTENDERS).await? {
+        remote_tables.push(Table::remote(client)?);
+    }
+    let remote_values = connect(&value_listeners, HOSTS.len()).await?;
+
+    let keys = (0..options.keys).map(|number| format!("account/{number:08}"));
+    let keys = remote_values[0].group_by_partition(keys, String::as_bytes);
+    if keys.len() < PARTITIONS || keys.iter().any(|keys| keys.len() < CLIENTS) {
+        return Err("each client needs a key in each partition; raise --keys".into());
+    }
+    let targets = Arc::new(Targets {
+        tables,
+        remote_tables,
+        values: of_values.partitions.clone(),
+        remote_values,
+        keys,
+        requests: AtomicU64::new(0),
+    });
+    eprintln!("loading {} keys on Raft", options.keys);
+    targets.load().await?;
+    if !options.short {
+        eprintln!("warming up");
+        targets.warm_up().await?;
+    }
+    uncontended(&targets, options.rounds, duration)
+        .await?
+        .publish()?;
+    hot_key(&targets, options.rounds, duration)
+        .await?
+        .publish()?;
+
+    drop(targets);
+    of_table.shutdown().await;
+    of_values.shutdown().await;
     Ok(())
-}
-
-/// Runs a slice of each series in each round, and then sorts the latencies.
-async fn run_interleaved(mut all: Vec<&mut Series>, rounds: usize, slice_ms: u64) -> Result<()> {
-    let mut prng = Prng(1);
-    for _ in 0..rounds {
-        for series in &mut all {
-            series.slice(Duration::from_millis(slice_ms)).await?;
-        }
-        // A slice leaves timers and lock resolutions behind, so shuffle to vary which workload
-        // inherits them.
-        all.sort_by_cached_key(|_| prng.roll());
-    }
-    for series in all {
-        series.latencies.sort();
-    }
-    Ok(())
-}
-
-fn report(singles: &[(&str, Series)], writes: &[Series], transactions: &[Series]) {
-    println!("| one client | p50, ms | p99, ms | p50 in writes |\n|---|---|---|---|");
-    for (kind, series) in singles {
-        let p50 = series.millis(50);
-        let p99 = series.millis(99);
-        println!(
-            "| {kind} | {p50:.3} | {p99:.3} | {:.2} |",
-            p50 / singles[0].1.millis(50)
-        );
-    }
-    println!(
-        "\n| partitions, one client each | transactions/s | times one | writes/s | times one |"
-    );
-    println!("|---|---|---|---|---|");
-    for ((width, plain), series) in WIDTHS.iter().zip(writes).zip(transactions) {
-        let rate = series.rate();
-        let plain = plain.rate();
-        let gain = rate / transactions[0].rate();
-        let plain_gain = plain / writes[0].rate();
-        println!("| {width} | {rate:.0} | {gain:.1} | {plain:.0} | {plain_gain:.1} |");
-    }
 }
