@@ -2,3 +2,4 @@
 
 pub use crate::reserve::{Claim, Purpose, check_reserve};
 pub use crate::space::{Space, allocated_bytes, unshared_bytes};
+pub use crate::sync::SYNC_BYTES;

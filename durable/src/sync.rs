@@ -9,6 +9,10 @@ use rustix::io::Errno;
 
 use crate::error::Error;
 
+/// Bytes after which the writer of a large file syncs it. A sync of a log on the same disk waits
+/// behind the data of each such sync. Smaller pieces slow the writer down severely.
+pub const SYNC_BYTES: u64 = 1 << 20;
+
 /// Makes all earlier creations, renames and removals in a directory durable. Succeeds without an
 /// effect if the file system cannot sync a directory.
 pub fn sync_directory(path: &Path) -> Result<(), Error> {

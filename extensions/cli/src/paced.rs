@@ -1,13 +1,11 @@
 //! Writes a large file with periodic syncs, so that it does not stall a log on the same disk.
 
+use durable::internal::SYNC_BYTES;
 use tokio::fs::File;
 use tokio::io::{self, AsyncRead, AsyncReadExt, BufReader, copy_buf};
 
 /// Size of each write.
 pub(crate) const PIECE_BYTES: usize = 256 << 10;
-/// Bytes between syncs, the same as for a node's snapshots. A sync of a node's log waits behind all
-/// unsynced data of this file.
-const SYNC_BYTES: u64 = 8 << 20;
 
 /// Copies all of `from` into the file, and syncs it if it is a regular file.
 pub(crate) async fn store(from: impl AsyncRead + Unpin, mut to: File) -> io::Result<()> {

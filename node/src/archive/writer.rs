@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use consensus_api::internal::Cancellation;
 use consensus_api::{ClusterId, Index, LogTime};
 use durable::Access;
-use durable::internal::{Claim, Purpose};
+use durable::internal::{Claim, Purpose, SYNC_BYTES};
 
 use crate::archive::base_file;
 use crate::archive::entry_file::EntryFile;
@@ -29,8 +29,6 @@ const STAGED_BASE: &str = "base.tmp";
 const NEXT_ENTRIES: &str = "next.tmp";
 /// The least weight of a file in bytes. A small file takes a block of the disk, and a read.
 const FILE_WEIGHT_MIN: u64 = 4096;
-/// Bytes of a base between syncs. A log on the same disk waits behind all unsynced data.
-const SYNC_BYTES: usize = 8 << 20;
 
 /// The exclusive right to change an archive. All methods block.
 #[derive(Debug)]
@@ -259,7 +257,7 @@ pub struct StagedBase {
     file: File,
     path: PathBuf,
     claim: Claim,
-    unsynced_bytes: usize,
+    unsynced_bytes: u64,
 }
 
 impl StagedBase {
@@ -269,7 +267,7 @@ impl StagedBase {
             .spend(bytes.len() as u64)
             .and_then(|()| self.file.write_all(bytes))
             .map_err(cannot("write", &self.path))?;
-        self.unsynced_bytes += bytes.len();
+        self.unsynced_bytes += bytes.len() as u64;
         if self.unsynced_bytes >= SYNC_BYTES {
             self.sync()?;
         }

@@ -24,7 +24,7 @@ use std::thread::{self, JoinHandle};
 use bytes::{Buf, BufMut, Bytes};
 pub(super) use consensus_api::internal::database::CHECKPOINT_MAGIC;
 use consensus_api::{SNAPSHOT_CHUNK_BYTES_MAX, Snapshot};
-use durable::internal::{Claim, Purpose};
+use durable::internal::{Claim, Purpose, SYNC_BYTES};
 
 use crate::disk::directory::{OwnedDirectory, io_error, names_in};
 
@@ -36,9 +36,6 @@ const MANIFEST_BYTES_MAX: usize = 64 << 20;
 const MANIFEST_LEN_BYTES: usize = 4;
 /// The length that marks a directory.
 const DIRECTORY: u64 = u64::MAX;
-/// Number of bytes between syncs, so that the final sync is short and does not delay the log's
-/// syncs.
-const SYNC_BYTES: u64 = 32 << 20;
 
 /// The snapshot data of a checkpoint. It states that the database is durable up to the snapshot's
 /// index.

@@ -14,6 +14,7 @@ use bytes::{Buf, BufMut, Bytes};
 use consensus_api::internal::mutation::mutated;
 use consensus_api::internal::{Corruption, CorruptionRemedy};
 use consensus_api::{Generation, Index, Membership, SnapshotMark, StorageError};
+use durable::internal::SYNC_BYTES;
 
 use crate::disk::{File, Folder, is_full};
 use crate::snapshots::room::Room;
@@ -36,9 +37,6 @@ const BLOCK_HEADER_BYTES: usize = 8;
 const FOOTER_BYTES: usize = 24;
 /// The block number in the footer's checksum. No block has this number.
 const FOOTER_NUMBER: u64 = u64::MAX;
-/// Number of bytes between syncs, so that the final sync is short and does not delay the log's
-/// syncs.
-const SYNC_BYTES: u64 = 8 << 20;
 
 /// Computes the checksum of the block `number`. The file's random `salt` and the number keep a
 /// block from verifying in another file or at another position.
