@@ -1,25 +1,25 @@
 //! [`Sqlite`]: the database file, with one connection that writes and a pool of connections that
 //! read.
 //!
-//! Only SQLite opens the file. If other code in this process closed a descriptor of the file, the
-//! process would lose its POSIX locks on it.
+//! If other code in this process closed a descriptor of the file while a connection is open, the
+//! process would lose SQLite's POSIX locks on the file.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard};
 
 use quorate::disk::{Cancellation, DiskError, RowDigest};
 use rusqlite::backup::{Backup, StepResult};
-use rusqlite::hooks::Wal;
 use rusqlite::types::ValueRef;
-use rusqlite::{Connection, ErrorCode, OpenFlags};
+use rusqlite::{Connection, OpenFlags};
 
 use crate::batch::Batch;
+use crate::checkpointer::{Checkpointer, ViewGuard, WalPages};
 use crate::guard::{Guarded, StatementError};
 use crate::{Outcome, SqlError, Statement, commands};
 
 /// Maximum number of idle connections in the pool.
 const READERS_IDLE_MAX: usize = 16;
-/// Number of pages in SQLite's write-ahead log at which a commit runs a checkpoint.
+/// Number of pages in SQLite's write-ahead log at which a checkpoint begins.
 const CHECKPOINT_PAGES: i32 = 16_384;
 
 /// With `synchronous = NORMAL`, a commit needs no sync, and a power failure leaves a prefix of the
@@ -49,10 +49,16 @@ const POISONED: &str = "a thread panicked while it used the database; restart th
 pub struct Sqlite {
     path: PathBuf,
     steps_max: i32,
-    // The readers are dropped first, because only the writer can remove the write-ahead log when
-    // the last connection closes.
     readers: Mutex<Vec<Guarded>>,
     writer: Mutex<Guarded>,
+    // Dropped last, because the last connection to close removes the write-ahead log.
+    checkpointer: Mutex<Checkpointer>,
+}
+
+/// A connection that keeps seeing one state, for as long as a copy or a digest takes.
+pub(crate) struct View {
+    connection: Guarded,
+    _guard: ViewGuard,
 }
 
 impl Sqlite {
@@ -88,13 +94,15 @@ impl Sqlite {
         }
         connection.execute_batch(WRITER_SETTINGS)?;
         connection.execute_batch(commands::TABLES)?;
-        connection.wal_hook(Some(checkpoint_if_due))?;
+        let wal_pages = WalPages::watch(&mut connection)?;
         let writer = Mutex::new(Guarded::writer(connection, steps_max)?);
+        let checkpointer = Mutex::new(Checkpointer::open(&path, wal_pages, CHECKPOINT_PAGES)?);
         Ok(Self {
             path,
             steps_max,
             readers: Mutex::default(),
             writer,
+            checkpointer,
         })
     }
 
@@ -132,11 +140,14 @@ impl Sqlite {
         Ok(result)
     }
 
-    /// Returns a connection that keeps seeing the current state. `BEGIN` alone takes no view. The
-    /// first read does.
-    pub(crate) fn open_view(&self) -> rusqlite::Result<Guarded> {
-        let view = self.open_reader()?;
-        view.execute_batch("BEGIN; SELECT count(*) FROM sqlite_schema")?;
+    /// Returns a view of the current state. `BEGIN` alone takes no view. The first read does.
+    pub(crate) fn open_view(&self) -> Result<View, DiskError> {
+        let view = View {
+            connection: self.open_reader()?,
+            _guard: self.checkpointer()?.view_guard(),
+        };
+        view.connection
+            .execute_batch("BEGIN; SELECT count(*) FROM sqlite_schema")?;
         Ok(view)
     }
 
@@ -152,32 +163,27 @@ impl Sqlite {
         Ok(self.writer.lock().map_err(|_| POISONED)?)
     }
 
+    pub(crate) fn checkpointer(&self) -> Result<MutexGuard<'_, Checkpointer>, DiskError> {
+        Ok(self.checkpointer.lock().map_err(|_| POISONED)?)
+    }
+
     pub(crate) fn begin(&self) -> Result<Batch<'_>, DiskError> {
-        Batch::begin(self.writer()?)
+        let writer = self.writer()?;
+        self.checkpointer()?.advance()?;
+        Batch::begin(writer)
     }
 }
 
-/// Replaces SQLite's automatic checkpoint, which ignores a failed write or sync.
-fn checkpoint_if_due(wal: &mut Wal, pages: i32) -> rusqlite::Result<()> {
-    if pages < CHECKPOINT_PAGES {
-        return Ok(());
-    }
-    match wal.checkpoint() {
-        Err(error) if error.sqlite_error_code() == Some(ErrorCode::DatabaseBusy) => Ok(()),
-        result => result,
-    }
-}
-
-/// Copies the database, as the open transaction of `view` sees it, into `directory`.
+/// Copies the database, as `view` sees it, into `directory`.
 pub(crate) fn copy(
-    view: &Connection,
+    view: &View,
     directory: &Path,
     cancellation: &Cancellation,
 ) -> Result<(), DiskError> {
     const PAGES_PER_STEP: i32 = 1024;
     let mut copy = Connection::open(directory.join(Sqlite::FILE))?;
     copy.execute_batch("PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF")?;
-    let backup = Backup::new(view, &mut copy)?;
+    let backup = Backup::new(&view.connection, &mut copy)?;
     let mut result = StepResult::More;
     while result == StepResult::More {
         cancellation.check()?;
@@ -190,8 +196,9 @@ pub(crate) fn copy(
     Ok(copy.close().map_err(|(_, error)| error)?)
 }
 
-/// Adds the schema and all rows, as the open transaction of `view` sees them, to `digest`.
-pub(crate) fn add_rows(view: &Connection, digest: &mut RowDigest) -> Result<(), DiskError> {
+/// Adds the schema and all rows, as `view` sees them, to `digest`.
+pub(crate) fn add_rows(view: &View, digest: &mut RowDigest) -> Result<(), DiskError> {
+    let view = &view.connection;
     for table in view
         .prepare(REPLICATED_TABLES)?
         .query_map([], |row| <(String, String)>::try_from(row))?

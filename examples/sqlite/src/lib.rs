@@ -10,6 +10,7 @@
 //! | `replication.rs` | the traits of quorate; read it first |
 //! | `sql.rs` | statements, values, rows and errors, as clients see them |
 //! | `database.rs` | the file and its connections |
+//! | `checkpointer.rs` | copies SQLite's write-ahead log into the file, beside the writer |
 //! | `commands.rs` | the commands, and the tables for timers, events, members and the change feed |
 //! | `batch.rs` | many clients' transactions in 1 transaction of SQLite |
 //! | `guard.rs` | a connection for clients' SQL: the authorizer, the limits, and the 2 kinds of errors |
@@ -18,6 +19,7 @@
 //! | `legacy.rs` | converts the command lines of release 0.1.2 |
 
 mod batch;
+mod checkpointer;
 mod commands;
 mod database;
 mod functions;

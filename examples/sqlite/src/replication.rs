@@ -33,7 +33,10 @@ impl DiskStateMachine for Sqlite {
     /// with `synchronous = FULL` syncs the write-ahead log, including all earlier commits. That
     /// commit must change a page, so it increments a counter.
     fn flush(&self) -> Result<(), DiskError> {
-        Ok(self.writer()?.execute_batch(
+        let writer = self.writer()?;
+        // The kernel may report a failed write only to the sync of a running checkpoint.
+        self.checkpointer()?.complete()?;
+        Ok(writer.execute_batch(
             "PRAGMA synchronous = FULL;
              INSERT INTO quorate_records VALUES (-1, 0) ON CONFLICT DO UPDATE SET value = value + 1;
              PRAGMA synchronous = NORMAL",
