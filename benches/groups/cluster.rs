@@ -5,10 +5,9 @@ use benches::sink::Sink;
 use bytes::Bytes;
 use futures::future::{join_all, try_join_all};
 use quorate::config::HostConfig;
-use quorate::Raft;
 use quorate::host::SharedFileLog;
 use quorate::machine::Raw;
-use quorate::{Host, Node, NodeId, Tcp};
+use quorate::{Host, Node, NodeId, Raft, Tcp};
 use tempfile::TempDir;
 use tokio::runtime::Handle;
 

@@ -21,10 +21,9 @@ use benches::sink::Sink;
 use bytes::Bytes;
 use futures::future::try_join_all;
 use quorate::config::HostConfig;
-use quorate::Raft;
 use quorate::host::SharedFileLog;
 use quorate::machine::Raw;
-use quorate::{Host, Node, NodeId, Tcp};
+use quorate::{Host, Node, NodeId, Raft, Tcp};
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
 
 use crate::cpu_time::CpuTimes;
