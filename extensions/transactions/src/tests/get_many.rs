@@ -36,7 +36,10 @@ async fn count_round_trips<T>(process: &Process, work: impl Future<Output = T>) 
     let start = process.now();
     let output = work.await;
     let elapsed = process.now().saturating_sub(start);
-    (output, elapsed.div_duration_f64(ROUND_TRIP) as u32)
+    (
+        output,
+        (elapsed.as_micros() / ROUND_TRIP.as_micros()) as u32,
+    )
 }
 
 #[test]
