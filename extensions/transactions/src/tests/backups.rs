@@ -9,18 +9,21 @@ use futures::executor::block_on;
 use futures::future::join;
 use quorate_partitions::backup::{Error, Restored, Summary};
 use quorate_partitions::internal::{Reader, Record};
-use testkit::hosts::Process;
+use testkit::hosts::{Process, Scenario as _};
 use tokio::io::{AsyncReadExt, duplex};
 
 use super::clients::{ClientState, Failure, KEYS, Plan, key, lists_of_entries};
-use super::history::{Lists, Operation, Response, Violation};
-use super::world::{App, Backend, HOSTS, Scenario, World};
+use super::history::{Lists, Operation, Property, Response, Violation, require};
+use super::world::{App, Backend, HOSTS, RECOVERY_UNITS_MAX, Scenario, World};
 use super::{more_seeds, scenario};
 use crate::Entry;
 use crate::backup::timestamp_of;
 
-/// For each backup, whether it is complete.
-type Results = Vec<Result<(), Error>>;
+/// The hosts that take backups.
+const BACKUP_HOSTS: [u64; 2] = [1, HOSTS];
+
+/// For each backup that has ended, the time at which it began, or its error.
+pub(super) type Results = Vec<Result<Duration, Error>>;
 
 /// Takes a backup into an output that accepts 16 bytes for each `pause`.
 async fn take(app: &App, process: &Process, pause: Duration) -> Result<(Summary, Vec<u8>), Error> {
@@ -51,15 +54,14 @@ fn lists_in(backup: &[u8]) -> Lists {
     lists_of_entries(&entries, 0..KEYS)
 }
 
-/// Takes backups, and records each as a read of all keys, so that the checkers of reads apply.
-/// Records the result of each backup.
-async fn take_repeatedly(
-    app: App,
-    process: Process,
-    state: Arc<Mutex<ClientState>>,
-    results: Arc<Mutex<Results>>,
-) {
+/// Takes backups, if this is one of the [`BACKUP_HOSTS`]. Records the result of each backup, and
+/// records the backup as a read of all keys, so that the checkers of reads apply.
+pub(super) async fn take_repeatedly(app: App, process: Process, state: Arc<Mutex<ClientState>>) {
+    if !BACKUP_HOSTS.contains(&process.id().0) {
+        return;
+    }
     while !state.lock().unwrap().is_over {
+        let start = process.now();
         let began = Some(process.stamp());
         let result =
             take(&app, &process, Duration::from_millis(200))
@@ -75,39 +77,67 @@ async fn take_repeatedly(
                         responses: vec![response],
                         ..Operation::default()
                     });
+                    start
                 });
-        results.lock().unwrap().push(result);
+        state
+            .lock()
+            .unwrap()
+            .backups
+            .get_or_insert_default()
+            .push(result);
         process.sleep(Duration::from_secs(1)).await;
     }
 }
 
-/// Runs clients and backups, and checks all properties. Returns the results of the backups.
-fn simulate(scenario: Scenario, has_faults: bool) -> Result<Results, Violation> {
+/// Returns a world with clients and backups. A host that restarts resumes its backups.
+fn start_backups(scenario: Scenario, faults_one_in: u64) -> World {
     let mut world = World::new(scenario);
-    let results = Arc::<Mutex<Results>>::default();
-    world.start_clients(if has_faults { 8 } else { 0 });
-    for _ in 0..if has_faults { 2 } else { 1 } {
-        for host in [1, HOSTS] {
-            let state = world.shared_state.clone();
-            let results = results.clone();
-            world.sim.spawn(host, move |app, process| {
-                take_repeatedly(app, process, state, results)
-            });
-        }
-        if has_faults {
-            world.run_with_faults(15);
-        } else {
-            world.sim.run_for(scenario.time_unit() * 20);
-        }
+    world.start_clients(faults_one_in);
+    world.shared_state.lock().unwrap().backups = Some(Results::new());
+    for host in BACKUP_HOSTS {
+        let state = world.shared_state.clone();
+        world.sim.spawn(host, move |app, process| {
+            take_repeatedly(app, process, state)
+        });
     }
+    world
+}
+
+fn results(world: &World) -> Results {
+    let state = world.shared_state.lock().unwrap();
+    state.backups.clone().unwrap_or_default()
+}
+
+/// Runs clients and backups under faults, and checks all properties. Returns the number of complete
+/// backups that began during the faults.
+fn simulate_faults(scenario: Scenario) -> Result<usize, Violation> {
+    let mut world = start_backups(scenario, 8);
+    world.run_with_faults(30);
+    // A backup often takes longer than its host runs between two crashes.
+    world.stop_faults();
+    let faults_end = world.sim.now();
+    let ended = results(&world).len();
+    let completes = world.run_until(scenario.time_unit() * RECOVERY_UNITS_MAX, |world| {
+        results(world)[ended..].iter().any(Result::is_ok)
+    });
+    require(completes, Property::Recovers, || {
+        format!(
+            "no backup completes after the faults: {:?}",
+            results(&world)
+        )
+    })?;
+    let starts = results(&world).into_iter().flatten();
     world.finish_and_check()?;
-    Ok(results.lock().unwrap().clone())
+    Ok(starts.filter(|start| *start < faults_end).count())
 }
 
 /// A backup takes several seconds here, and the history retention is 1.5 s.
 #[test]
 pub(super) fn backup_slower_than_history_retention_is_consistent() {
-    let results = simulate(Scenario::new(Backend::Raft, 1), false).unwrap();
+    let mut world = start_backups(Scenario::new(Backend::Raft, 1), 0);
+    world.sim.run_for(world.scenario.time_unit() * 20);
+    world.finish_and_check().unwrap();
+    let results = results(&world);
     assert!(
         results.len() >= 2 && results.iter().all(Result::is_ok),
         "{results:?}"
@@ -123,11 +153,11 @@ fn backups_under_random_faults_keep_properties() {
             1 => Backend::MultiPaxos,
             _ => Backend::Paxos,
         };
-        simulate(scenario(backend, seed), true)
+        simulate_faults(scenario(backend, seed))
             .unwrap_or_else(|violation| panic!("seed {seed}: {violation:?}"))
     };
-    let backups = more_seeds(4).flat_map(run).flatten().count();
-    println!("{backups} backups are complete");
+    let backups: usize = more_seeds(4).map(run).sum();
+    println!("{backups} backups that began during faults are complete");
     assert!(backups > 0);
 }
 

@@ -10,6 +10,7 @@ use quorate_partitions::KeyRange;
 use testkit::Random;
 use testkit::hosts::Process;
 
+use super::backups;
 use super::history::{History, Key, Lists, Operation, Response, SCANNED};
 use super::nemesis::FaultState;
 use crate::{Entry, Error, HybridTime, Scan, Table, Transaction, TransactionName, View};
@@ -138,6 +139,8 @@ pub(super) struct ClientState {
     /// Named transactions that clients may retry.
     pub(super) names: Vec<(TransactionName, Plan)>,
     timestamps: Vec<HybridTime>,
+    /// The results of the backups, in a run that takes backups.
+    pub(super) backups: Option<backups::Results>,
     pub(super) is_over: bool,
 }
 

@@ -14,6 +14,7 @@ use storage_file::internal::simulated::SimulatedDisk;
 use testkit::Random;
 use testkit::hosts::{Boot, BootError, Fault, Process, Scenario as _, Setup, Simulation};
 
+use super::backups::take_repeatedly;
 use super::clients::{Client, ClientState, KEYS, key, read_lists, row_key};
 use super::faulty_route::{CommandFault, CommandFaults, FaultyRoute, Mechanism, Phase};
 use super::files::Files;
@@ -256,13 +257,17 @@ impl World {
                         faulty_route.remote_table(&table, process.random("remote table").next());
                 }
                 spawn_clients(&table, &process, &shared_state, &fault_state, scenario);
-                Ok(App {
+                let app = App {
                     table,
                     route,
                     faulty_route,
                     partitions,
                     host,
-                })
+                };
+                if shared_state.lock().unwrap().backups.is_some() {
+                    tokio::spawn(take_repeatedly(app.clone(), process, shared_state));
+                }
+                Ok(app)
             }
         });
         let mut world = Self {
@@ -431,15 +436,19 @@ impl World {
         }
     }
 
-    /// Stops faults and clients, and checks all properties. Returns the number of acknowledged
-    /// commits.
-    pub(super) fn finish_and_check(&mut self) -> Result<usize, Violation> {
-        let time_unit = self.scenario.time_unit();
+    pub(super) fn stop_faults(&mut self) {
         self.command_faults().one_in = 0;
         self.sim.stop_faults();
         split_keys()
             .iter()
             .for_each(|key| self.model.stall(key, Duration::ZERO));
+    }
+
+    /// Stops faults and clients, and checks all properties. Returns the number of acknowledged
+    /// commits.
+    pub(super) fn finish_and_check(&mut self) -> Result<usize, Violation> {
+        let time_unit = self.scenario.time_unit();
+        self.stop_faults();
         let (shared_state, commits) = (
             self.shared_state.clone(),
             |shared_state: &Mutex<ClientState>| shared_state.lock().unwrap().history.commits(),
@@ -503,7 +512,7 @@ fn split_keys() -> Vec<Vec<u8>> {
 
 /// Recovery timeout in time units. A clock may have been ahead by the allowed 10 seconds, which are
 /// 200 units of the model.
-const RECOVERY_UNITS_MAX: u32 = 300;
+pub(super) const RECOVERY_UNITS_MAX: u32 = 300;
 
 fn spawn_clients(
     table: &Table,
