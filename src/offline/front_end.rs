@@ -6,6 +6,8 @@
 //! A *survivor* is a stopped member whose data remains after the loss of a majority. A *store ID*
 //! is the random number that identifies a log, and so its disk.
 
+use std::path::Path;
+
 use consensus_api::internal::{Explain, Explanation};
 use node::{BackupError, BackupInfo, EngineKind, OpenBackup};
 
@@ -90,14 +92,21 @@ pub fn check_initial_member(member: &NewMember, id_flag: &str) -> Result<(), Exp
 
 /// Checks that `survivor` belongs to the cluster that `--cluster` names.
 pub fn check_survivor_cluster(survivor: &Survivor, cluster: &str) -> Result<(), Explanation> {
-    if survivor.cluster() == cluster {
+    check_directory_cluster(survivor.directory(), survivor.cluster(), cluster)
+}
+
+/// Checks that `owner`, the cluster that `directory` belongs to, is the cluster that the operator
+/// has named.
+pub fn check_directory_cluster(
+    directory: &Path,
+    owner: &str,
+    cluster: &str,
+) -> Result<(), Explanation> {
+    if owner == cluster {
         return Ok(());
     }
-    let directory = survivor.directory().display();
-    let cause = format!(
-        "{directory} belongs to cluster {}, not {cluster}",
-        survivor.cluster()
-    );
+    let directory = directory.display();
+    let cause = format!("{directory} belongs to cluster {owner}, not {cluster}");
     Err(Explanation::new(cause).with_remedy("name another directory, or correct --cluster"))
 }
 

@@ -6,9 +6,10 @@ use clap::Args;
 use program::{Explain, Explanation};
 use quorate::NodeId;
 use quorate::admin::EngineKind;
-use quorate::internal::check_survivor_cluster;
-use quorate::offline::{EngineChange, Survivor, change_member_engine};
+use quorate::internal::check_directory_cluster;
+use quorate::offline::{EngineChange, change_member_engine};
 use serde_json::json;
+use storage_file::StoppedLog;
 use storage_file::internal::{LogReplacement, locate_own_log};
 
 use crate::console::print;
@@ -43,10 +44,8 @@ pub(crate) async fn run(settings: &Settings, options: &Options) -> Result<(), Fa
     let log = locate_own_log(&settings.directory).map_err(|error| error.explain())?;
     // An interrupted run has checked the name, and its log cannot be opened.
     if !options.cluster.is_empty() && !LogReplacement::is_interrupted(&log) {
-        let survivor = Survivor::open(&log)
-            .await
-            .map_err(|error| error.explain())?;
-        check_survivor_cluster(&survivor, &options.cluster)?;
+        let stopped = StoppedLog::open(&log).map_err(|error| error.explain())?;
+        check_directory_cluster(&log, stopped.cluster(), &options.cluster)?;
     }
     let changed = change_member_engine(&log, &settings.copies, settings.engine).await;
     let change = changed.map_err(|error| Failure {

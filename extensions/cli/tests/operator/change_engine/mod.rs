@@ -220,6 +220,18 @@ async fn change_engine_back_before_first_start_keeps_data() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn change_engine_repeated_with_cluster_name_checks_only_the_name() {
+    let machines = Machines::stopped("raft").await;
+    machines.change_each([1], "paxos").await;
+    let other = "paxos --cluster other";
+    machines
+        .assert_refused("1 2 3", other, "belongs to cluster orders")
+        .await;
+    machines.change_each(1..=3, "paxos --cluster orders").await;
+    machines.assert_serves("paxos", 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn change_engine_after_interruption_completes() {
     let machines = Machines::stopped("raft").await;
     let move_files = |from: &Path, to: &Path, count: usize| {
