@@ -11,6 +11,7 @@ use consensus_api::{
 
 const QUORUMS_DISJOINT: &str =
     "quorums of the configured sizes would not intersect among so many voters";
+const QUORUM_TOO_LARGE: &str = "a configured quorum is larger than the remaining voters";
 
 /// The quorum sizes of the two phases. `None` means a majority.
 ///
@@ -69,6 +70,10 @@ impl Quorums {
         MembershipChange::check_target(target)?;
         if target.effective_from().is_some() {
             return Err(MembershipChange::OUTGOING);
+        }
+        let voters = target.voters().len();
+        if self.largest(voters) > voters {
+            return Err(Refusal::Invalid(QUORUM_TOO_LARGE));
         }
         self.check(target)
             .map_err(|_| Refusal::Invalid(QUORUMS_DISJOINT))

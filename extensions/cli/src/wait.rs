@@ -118,7 +118,7 @@ fn obstacle(cluster: &ClusterState, node: Option<NodeId>) -> Result<Option<Strin
             Some("the endpoints belong to different clusters".to_owned())
         }
         Some(node) => (!health.can_stop(node))
-            .then(|| format!("without node {node}, no majority of the voters could serve")),
+            .then(|| format!("without node {node}, no quorum of the voters could serve")),
     })
 }
 

@@ -182,7 +182,7 @@ async fn full_disk_of_follower_is_shown_everywhere_and_blocks_wait() {
     let (code, output) = quorate(&first.endpoint(), "wait 2 --timeout 1").await;
     assert!(
         code == 1
-            && output.contains("without node 2, no majority")
+            && output.contains("without node 2, no quorum")
             && output.contains("disk is full"),
         "{output}"
     );

@@ -228,6 +228,7 @@ fn invalid_change_is_refused_with_reason() {
         (Membership::default(), "without voters"),
         (joint, "without outgoing voters"),
         (voters(1..=4), "would not intersect"),
+        (voters(1..=1), "larger than the remaining voters"),
         (with_learner, "no learner is added"),
     ] {
         let change = cluster.change_to(1, target);
