@@ -13,6 +13,8 @@ use program::Explanation;
 use program::resources::memory_limit_bytes;
 #[cfg(feature = "multi-paxos")]
 use quorate::config::MultiPaxosConfig;
+#[cfg(feature = "paxos")]
+use quorate::config::PaxosConfig;
 #[cfg(feature = "raft")]
 use quorate::config::RaftConfig;
 use quorate::config::{
@@ -50,6 +52,9 @@ pub struct Configs {
     /// The options of Multi-Paxos.
     #[cfg(feature = "multi-paxos")]
     pub multi_paxos: MultiPaxosConfig,
+    /// The options of leaderless Paxos.
+    #[cfg(feature = "paxos")]
+    pub paxos: PaxosConfig,
 }
 
 /// The library's defaults, with the limits of the client port lowered to the process's memory.
@@ -67,6 +72,8 @@ impl Default for Configs {
             raft: RaftConfig::default(),
             #[cfg(feature = "multi-paxos")]
             multi_paxos: MultiPaxosConfig::default(),
+            #[cfg(feature = "paxos")]
+            paxos: PaxosConfig::default(),
         }
     }
 }
@@ -131,6 +138,8 @@ impl Configs {
             ("raft", &mut self.raft),
             #[cfg(feature = "multi-paxos")]
             ("multi-paxos", &mut self.multi_paxos),
+            #[cfg(feature = "paxos")]
+            ("paxos", &mut self.paxos),
         ]
     }
 }
@@ -173,6 +182,8 @@ options!(StatusPageConfig, ArchiverConfig, DiscoveryConfig);
 options!(RaftConfig);
 #[cfg(feature = "multi-paxos")]
 options!(MultiPaxosConfig);
+#[cfg(feature = "paxos")]
+options!(PaxosConfig);
 
 /// A field of [`Configs`], whatever its type. `section` is the prefix of its flags.
 trait Section {

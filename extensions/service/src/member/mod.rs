@@ -225,7 +225,13 @@ async fn start_node<S: StateMachine>(
                 .await
         }
         #[cfg(feature = "paxos")]
-        Some(Engine::Paxos) => builder.engine::<quorate::Paxos>().start_async().await,
+        Some(Engine::Paxos) => {
+            let builder = builder.engine::<quorate::Paxos>();
+            builder
+                .engine_options(configs.paxos.clone())
+                .start_async()
+                .await
+        }
     };
     Ok(started?)
 }
