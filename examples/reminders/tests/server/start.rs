@@ -127,6 +127,16 @@ fn sighup_reloads_secret_of_operators() {
 }
 
 #[test]
+fn serve_passes_quorums_to_each_paxos_engine() {
+    for engine in ["multi-paxos", "paxos"] {
+        let process = ProcessCluster::default();
+        let flags = format!("{ALONE} --engine {engine} --{engine}.phase-1-quorum 2");
+        let message = output_of(&mut process.command_for(1, PROGRAM, &flags)).unwrap_err();
+        assert!(message.contains("of 1 voters"), "{message}");
+    }
+}
+
+#[test]
 fn serve_with_mistake_fails_before_it_creates_data() {
     let process = ProcessCluster::default();
     for (flags, expected) in [
