@@ -216,6 +216,10 @@ impl<'a> Etcd<'a> {
                     .is_some_and(|member| member["isLearner"] != true),
                 "it has no vote"
             );
+            // The list shows the vote while the old voters still need their own quorum. An entry
+            // that commits afterwards follows the end of the change. This entry changes no key.
+            let absent = json!({ "key": "AA==" });
+            gateway.call("kv/deleterange", &absent, ADMIN_TIMEOUT)?;
             Ok(())
         })
     }
