@@ -142,6 +142,7 @@ tests::on_every_engine! { tests::mount:
     }
     wiped {
         wiped_node_cannot_vote_and_warns,
+        late_frames_of_lost_disk_do_not_block_its_successor,
         disk_of_another_bootstrap_is_refused,
         initial_member_does_not_bootstrap_with_wiped_peer,
         bootstrap_waits_for_all_initial_members,

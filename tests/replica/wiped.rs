@@ -73,6 +73,33 @@ pub(crate) fn wiped_node_cannot_vote_and_warns<E: Engine>() {
     assert_nothing_is_lost(&mut trio);
 }
 
+/// The kernel still delivers what a killed process has sent, for example after a network fault.
+pub(crate) fn late_frames_of_lost_disk_do_not_block_its_successor<E: Engine>() {
+    let (mut trio, leader) = Trio::<E>::with_leader();
+    let wiped = leader % 3 + 1;
+    let node = NodeId(wiped);
+    trio.recorded = Some(Vec::new());
+    trio.decide(leader, 2);
+    let mut late = trio.recorded.take().unwrap();
+    late.retain(|(from, ..)| *from == wiped);
+    assert!(!late.is_empty());
+
+    trio.connect(&[leader, wiped % 3 + 1]);
+    trio.start_on_new_disk(wiped);
+    trio.execute(leader, AdminRequest::Remove { node });
+    let address = String::new();
+    trio.execute(leader, AdminRequest::AddLearner { node, address });
+    for (from, to, frame) in late {
+        trio.arrive(from, to, frame);
+    }
+    trio.advance(STEP);
+    let members = trio.replica(leader).engine().membership();
+    assert_eq!(members.store(node), None);
+    trio.connect(&[1, 2, 3]);
+    trio.advance_until(|trio| trio.applied(wiped).contains(&2));
+    trio.execute(leader, AdminRequest::Promote { node });
+}
+
 /// The new disk belongs to another bootstrap, of a cluster of the same name and members.
 pub(crate) fn disk_of_another_bootstrap_is_refused<E: Engine>() {
     let mut other = Trio::<E>::new(1000);

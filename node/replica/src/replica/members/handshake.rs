@@ -34,6 +34,9 @@ pub(crate) enum Relation {
 /// The decided handshakes with stores that the membership does not record.
 pub(crate) type Handshakes = BTreeMap<NodeId, (StoreId, Relation)>;
 
+/// The stores that earlier memberships have recorded.
+pub(crate) type FormerStores = BTreeMap<NodeId, StoreId>;
+
 impl<O: Clone> Members<O> {
     /// Returns this node's hello.
     fn hello(&self, cx: &Context) -> Hello {
@@ -71,13 +74,16 @@ impl<O: Clone> Members<O> {
         cx: &Context,
     ) -> bool {
         let is_recorded = |members: &Membership| members.store(peer) == Some(store);
+        let is_added = effective.contains(peer) && effective.store(peer).is_none();
         // A new member that runs a version without cluster IDs does not respond to a handshake.
-        let is_unchecked = cx.origin.get().is_none()
-            && effective.contains(peer)
-            && effective.store(peer).is_none();
+        let is_unchecked = is_added && cx.origin.get().is_none();
+        // A member that is added again may have a new disk. A late message of the lost disk must
+        // not get that disk recorded, so the former store needs a new handshake.
+        let is_former = !is_added && self.former_stores.get(&peer) == Some(&store);
         is_recorded(effective)
             || is_recorded(self.removal.committed_membership())
             || is_unchecked
+            || is_former
             || self.handshakes.get(&peer) == Some(&(store, Relation::SameCluster))
     }
 
@@ -90,8 +96,8 @@ impl<O: Clone> Members<O> {
             .filter(|member| !members.voters().contains(member))
         {
             if let Some(store) = before.store(member) {
-                self.handshakes
-                    .insert(member, (store, Relation::SameCluster));
+                self.handshakes.remove(&member);
+                self.former_stores.insert(member, store);
             }
         }
         self.removal.record_membership(now, at, members);

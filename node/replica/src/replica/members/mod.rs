@@ -29,7 +29,7 @@ use consensus_api::{Identity, LogSummary, Membership, NodeId, SnapshotMark, Time
 
 use self::admin_requests::AdminRequests;
 use self::bootstrap::Bootstrap;
-use self::handshake::Handshakes;
+use self::handshake::{FormerStores, Handshakes};
 use self::removal::RemovalDetector;
 use self::state_before_log::StateBeforeLog;
 use self::stores::StoreGuard;
@@ -52,6 +52,7 @@ pub(crate) struct Members<O> {
     /// What this node knows of the state that precedes entry 1.
     pub(crate) before_log: StateBeforeLog,
     handshakes: Handshakes,
+    former_stores: FormerStores,
     /// Set during the bootstrap. Meanwhile the engine may be read, but gets no events.
     pub(crate) bootstrap: Option<Box<Bootstrap<O>>>,
     pub(crate) versions: Versions,
@@ -75,6 +76,7 @@ impl<O> Members<O> {
             removal: RemovalDetector::recover(identity.node, initial_members, snapshot, summary),
             before_log: StateBeforeLog::recover(snapshot, summary),
             handshakes: Handshakes::default(),
+            former_stores: FormerStores::default(),
             bootstrap,
             versions: Versions::new(config.manual_finalize),
         }
