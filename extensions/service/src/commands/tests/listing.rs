@@ -1,6 +1,7 @@
 //! `log`, `replay` and `rehearse`.
 
 use std::fs;
+use std::future::pending;
 
 use bytes::Bytes;
 use quorate::NodeConfig;
@@ -96,6 +97,8 @@ async fn log_follows_member_and_lists_command_that_panics() {
         follower.wait_for_output(&format!("Z Add({amount})"));
     }
     member.node.propose(Command::Panic).await.unwrap_err();
+    // The proposal fails before the node has recorded the command, and a shutdown would not wait.
+    member.node.run_until(pending::<()>()).await.unwrap_err();
     member.stop().await;
     assert_eq!(follower.wait().code(), Some(1));
     assert_eq!(shell.column("log data", "command")[2..], ["Panic"]);
