@@ -97,6 +97,16 @@ pub(super) fn all_clocks_stepped_by_a_week_transactions_continue() {
     ] {
         append(&mut world, 1, 9, &PARTITION_KEYS[..1]).unwrap();
         (1..=HOSTS).for_each(|host| world.sim.set_wall(host, 7 * 24 * HOUR_MS, bound));
+        // This transaction waits for log time. If it has retried meanwhile, the jump expires the
+        // record of its aborted attempt, and with it the name.
+        let name = world.sim.app(1).unwrap().table.name(key(PARTITION_KEYS[0]));
+        let first = world.on(1, |app| {
+            Plan::appending(8, &PARTITION_KEYS).run(app.table, Some(name))
+        });
+        assert!(
+            matches!(first, Ok(_) | Err(Failure::Table(Error::Forgotten { .. }))),
+            "{first:?}"
+        );
         all_hosts_work(&mut world, &PARTITION_KEYS);
     }
 }
