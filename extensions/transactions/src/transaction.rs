@@ -202,8 +202,9 @@ impl Transaction {
         for (key, version) in self.read(&unknown).await? {
             let position = self.position_of(&key).map_err(|_| Error::unexpected())?;
             self.record_read(position, version);
-            if mutated("transaction/batch-unvalidated") && unknown.len() > 1 {
-                self.set.accesses[position].read = None;
+            if mutated("transaction/batch-unvalidated") {
+                let read = &mut self.set.accesses[position].read;
+                read.take_if(|_| unknown.len() > 1);
             }
         }
         Ok(())

@@ -120,11 +120,12 @@ impl VersionMap {
     /// Removes the versions of `key` before `time`. If the version at `time` is a tombstone,
     /// removes it too and returns true.
     pub(super) fn collect(&mut self, key: &Bytes, time: HybridTime) -> bool {
-        if mutated("versions/deleted-value-returns")
-            && self.at(key, HybridTime::MAX) == Some((time, &Write(None)))
-        {
-            self.remove(key, time);
-            return false;
+        if mutated("versions/deleted-value-returns") {
+            let newest = self.at(key, HybridTime::MAX);
+            if newest == Some((time, &Write(None))) {
+                self.remove(key, time);
+                return false;
+            }
         }
         let mut last_removed = None;
         while let Some((oldest, Write(value))) = self.oldest(key) {

@@ -128,7 +128,7 @@ fn random_faults_on_multi_paxos_keep_properties() {
 
 #[test]
 fn random_faults_on_model_keep_properties() {
-    check_properties_on_model(0..12);
+    check_properties_on_model(0..16);
 }
 
 #[test]
