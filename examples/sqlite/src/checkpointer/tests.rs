@@ -136,7 +136,7 @@ fn wal_beside_overlapping_queries_restarts() {
     });
 }
 
-/// Asserts that after `damage`, a checkpoint fails for good, and that closing keeps the WAL.
+/// Asserts that after `damage`, all later checkpoints fail, and that closing keeps the WAL.
 fn assert_failure(damage: impl FnOnce(&mut Shared, &Path)) {
     let directory = tempfile::tempdir().unwrap();
     let mut database = Database::create(&directory);
