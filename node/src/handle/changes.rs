@@ -113,7 +113,8 @@ impl<S: StateMachine, D> Node<S, D> {
     }
 
     /// Continues the stream that has returned `cursor`, like [`changes`](Self::changes). The stream
-    /// fails with [`ChangeError::OtherCluster`] if the cursor comes from another cluster.
+    /// fails with [`ChangeError::OtherCluster`] if the cursor comes from another cluster. It waits
+    /// until this node has a [cluster ID](Node::cluster_id) to compare.
     pub fn resume_changes(&self, cursor: ChangeCursor) -> Changes<S> {
         if mutated("node/cursor-of-any-cluster") {
             return self.changes(cursor.position);
@@ -192,8 +193,10 @@ impl<S: StateMachine> Changes<S> {
         // Returns the cluster of the cursor, if the node is known to belong to another cluster.
         let other_cluster =
             || expected.filter(|expected| node.cluster_id().is_some_and(|own| own != *expected));
+        // A restored node has a state before it has its cluster ID.
+        let awaits_cluster_id = || expected.is_some() && node.cluster_id().is_none();
         let is_ready = |status: &Status| {
-            status.applied.min(status.commit) >= first
+            (status.applied.min(status.commit) >= first && !awaits_cluster_id())
                 || status.stopped.is_some()
                 || other_cluster().is_some()
         };
