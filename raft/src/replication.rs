@@ -187,10 +187,14 @@ impl Raft {
     /// leader schedules an early election.
     pub(crate) fn on_connected(&mut self, id: NodeId, effects: &mut Effects<Message>) {
         self.schedule_early_election();
+        let compacted = self.log.compacted();
         if let Some(peer) = self.peer_mut(id)
             && let ProgressState::Probe { waiting } = &mut peer.state
         {
-            *waiting = false;
+            // A host connects even if it runs no replica of this group. So a snapshot, unlike a
+            // probe, waits for the response to the heartbeat.
+            *waiting = peer.next <= compacted;
+            peer.stalled = *waiting;
         }
         let Self {
             term,

@@ -24,6 +24,23 @@ fn with_follower_behind_snapshot(writes: usize) -> Cluster {
     cluster
 }
 
+#[test]
+fn new_connection_starts_snapshot_only_after_response() {
+    let mut cluster = Cluster::led(3);
+    cluster.crash(3);
+    cluster.step(1, Event::Unreachable(NodeId(3)));
+    cluster.write(1);
+    cluster.snapshot(1, 0);
+    cluster.step(1, Event::Connected(NodeId(3)));
+    cluster.run(Duration::from_millis(200));
+    assert!(cluster.member(1).snapshots_needed.is_empty());
+
+    cluster.restart(3);
+    cluster.step(1, Event::Connected(NodeId(3)));
+    cluster.settle();
+    assert_eq!(cluster.member(1).snapshots_needed, [3]);
+}
+
 /// hashicorp/raft#697, camunda#10202: a conflicting entry at the snapshot's own index is removed,
 /// with all later entries.
 #[test]
