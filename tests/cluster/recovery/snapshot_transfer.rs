@@ -166,6 +166,22 @@ pub(crate) async fn delegated_snapshot_is_sent_only_by_follower<E: Engine>() {
     cluster.node(lagging).propose(1).await.unwrap();
 }
 
+pub(crate) async fn follower_with_old_snapshot_sends_new_snapshot<E: Engine>() {
+    let (mut cluster, chunks) = start::<E>(0);
+    let [leader, follower, lagging] = leave_one_behind(&mut cluster).await;
+    // After its own snapshot, the follower has none due for the next entry.
+    cluster.node(follower).take_snapshot().await.unwrap();
+    cluster.node(leader).propose(1).await.unwrap();
+    let count = async |node: &Node<Heavy>| node.read(|heavy| heavy.count).await;
+    assert_eq!(count(&cluster.node(follower)).await, Ok(102));
+    cluster.node(leader).take_snapshot().await.unwrap();
+
+    cluster.start(lagging);
+    assert_eq!(count(&cluster.node(lagging)).await, Ok(102));
+    assert_eq!(chunks.sent(leader), 0, "the leader sent chunks");
+    assert!(chunks.sent(follower) >= 3);
+}
+
 /// The leader's snapshot replaces the partial snapshot from the follower. Snapshots of two members
 /// at the same index may differ in their bytes, so a transfer cannot resume from another sender.
 pub(crate) async fn delegate_failure_makes_leader_send_snapshot<E: Engine>() {

@@ -64,7 +64,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             if transfers.is_empty() {
                 Time::MAX
             } else {
-                self.deadline_of_transfers()
+                transfers.next_deadline()
             },
             if members.is_steady() {
                 Time::MAX
@@ -73,14 +73,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             },
         ];
         timers.into_iter().fold(Time::MAX, Time::min)
-    }
-
-    #[cold]
-    fn deadline_of_transfers(&self) -> Time {
-        // A snapshot chunk is resent, a progress report is due, or a transfer fails.
-        let sending = self.transfers.sending.next_deadline();
-        // A follower's progress report on a delegated transfer is overdue.
-        sending.min(self.transfers.delegations.next_deadline())
     }
 
     #[cold]

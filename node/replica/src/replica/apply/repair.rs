@@ -27,7 +27,7 @@ const SNAPSHOT_INTERVAL_MIN: Duration = Duration::from_secs(1);
 pub(crate) struct Repairs {
     /// The work that the storage needs.
     needed: Repair,
-    /// Whether a peer without a state waits for a newer snapshot of this node.
+    /// Whether a peer waits for a newer snapshot of this node.
     is_wanted_by_peer: bool,
     /// Number of consecutive snapshots that have failed.
     failures: u32,
@@ -61,7 +61,12 @@ impl Repairs {
         self.needed.compact_upto.next()
     }
 
-    /// Schedules a snapshot for a peer that has no state.
+    /// Returns whether the last snapshot has failed.
+    pub(crate) const fn has_failed(&self) -> bool {
+        self.failures > 0
+    }
+
+    /// Schedules a snapshot for a peer that needs a newer snapshot than this node has.
     pub(crate) const fn want_for_peer(&mut self) {
         self.is_wanted_by_peer = true;
     }

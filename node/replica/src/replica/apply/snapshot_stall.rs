@@ -50,7 +50,7 @@ impl SnapshotTimes {
     }
 
     /// Returns the longest duration that is no stall.
-    fn duration_max(&self, config: &NodeConfig) -> Duration {
+    pub(crate) fn duration_max(&self, config: &NodeConfig) -> Duration {
         self.usual
             .max(config.health_timeout)
             .saturating_mul(STALLED_DURATION_FACTOR)

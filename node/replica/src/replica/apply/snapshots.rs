@@ -35,6 +35,14 @@ impl SnapshotWaiters {
 }
 
 impl Apply {
+    /// Returns whether the newest snapshot ends before `least`, and a new snapshot would reach it.
+    pub(crate) fn can_renew_snapshot(&self, least: Index) -> bool {
+        self.snapshot < least
+            && least <= self.queue.applied()
+            && self.queue.takes_snapshots()
+            && !self.repairs.has_failed()
+    }
+
     /// Queues a request for a snapshot of all entries dispatched so far. Rejects the request if the
     /// node is not a member.
     pub(crate) fn take_snapshot(&mut self, ticket: u64, is_member: bool, cx: &mut Context) {

@@ -2,10 +2,9 @@
 //! disk and network bandwidth.
 //!
 //! The leader delegates a transfer to a follower, and expects progress reports. The follower sends
-//! its own newest snapshot, if that reaches the start of the leader's log. The receiver accepts
-//! chunks from any sender, keeps the senders' chunks separate, and installs the first complete
-//! snapshot. So a failure of the follower costs only time: the leader then sends the snapshot
-//! itself.
+//! a snapshot of its own that reaches the start of the leader's log. The receiver accepts chunks
+//! from any sender, keeps the senders' chunks separate, and installs the first complete snapshot.
+//! So a failure of the follower costs only time: the leader then sends the snapshot itself.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -13,6 +13,7 @@ use crate::message::peer_message::{NodeMessage, PeerMessage};
 use crate::replica::Replica;
 use crate::replica::members::stores::lacks_stores;
 use crate::replica::outputs::Chunk;
+use crate::replica::snapshot_transfer::deferred::DelegatedTransfer;
 
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Starts a snapshot transfer to `to`. A leader delegates it to a follower if `snapshot_source`
@@ -71,9 +72,37 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         best.map(|peer| peer.peer)
     }
 
-    /// Handles a leader's request to send this node's newest snapshot to `to`, if the snapshot
-    /// reaches index `least`. A peer that has lost its state makes the same request for itself.
+    /// Handles a leader's request to send `to` a snapshot that reaches index `least`. A peer that
+    /// has lost its state makes the same request for itself, and repeats the request.
     pub(crate) fn snapshot_delegated(&mut self, leader: NodeId, to: NodeId, least: Index) {
+        let transfer = DelegatedTransfer { leader, to, least };
+        if to != leader && self.apply.can_renew_snapshot(least) {
+            let timeout = self.apply.snapshot_times.duration_max(&self.cx.config);
+            self.transfers
+                .deferred
+                .insert(self.cx.now, transfer, timeout);
+        } else {
+            self.send_delegated(transfer);
+        }
+    }
+
+    /// Starts or rejects the deferred transfers whose wait has ended. Requests a snapshot for the
+    /// other deferred transfers.
+    fn resume_deferred_transfers(&mut self) {
+        while let Some(ended) = self.transfers.deferred.take_ended(self.cx.now, |transfer| {
+            self.apply.can_renew_snapshot(transfer.least)
+        }) {
+            self.send_delegated(ended);
+        }
+        if !self.transfers.deferred.is_empty() {
+            self.apply.repairs.want_for_peer();
+            self.transfers.deferred.report_progress(&mut self.cx);
+        }
+    }
+
+    /// Starts `transfer` with this node's newest snapshot, or reports that it cannot.
+    fn send_delegated(&mut self, transfer: DelegatedTransfer) {
+        let DelegatedTransfer { leader, to, least } = transfer;
         let snapshot = self.apply.snapshot;
         let is_up_to_date = snapshot >= least && snapshot > Index::ZERO;
         let is_peer = to != self.cx.identity.node && self.engine.membership().contains(to);
@@ -160,6 +189,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             self.end_transfer(failed, None);
         }
         self.transfers.check_delegations(&mut self.cx);
+        self.resume_deferred_transfers();
     }
 
     /// Ends this node's transfer to `to`. `upto` is the snapshot's index, or `None` after a

@@ -3,6 +3,7 @@
 //!
 //! A leader may *delegate* a transfer to a follower, which then sends its own snapshot.
 
+mod deferred;
 pub(crate) mod delegation;
 mod events;
 mod fetch;
@@ -10,8 +11,9 @@ pub(crate) mod sending;
 
 use std::time::Duration;
 
-use consensus_api::{Index, NodeId, StoreId, WriteSeq};
+use consensus_api::{Index, NodeId, StoreId, Time, WriteSeq};
 
+use self::deferred::DeferredTransfers;
 use self::delegation::Delegations;
 use self::fetch::Fetch;
 use self::sending::{EndedTransfer, OutgoingTransfers, Overdue};
@@ -25,6 +27,7 @@ use crate::replica::outputs::{Action, Chunk, ChunkRead, ChunkWrite};
 pub(crate) struct SnapshotTransfers {
     pub(crate) sending: OutgoingTransfers,
     pub(crate) delegations: Delegations,
+    deferred: DeferredTransfers,
     /// Set while the state machine waits for a snapshot from a peer.
     pub(crate) fetch: Option<Box<Fetch>>,
     /// The index of the snapshot that a peer has sent a needed chunk of last, or zero. This node
@@ -48,6 +51,7 @@ impl SnapshotTransfers {
         Self {
             sending: OutgoingTransfers::new(retry_after * 2),
             delegations: Delegations::new(retry_after * 4),
+            deferred: DeferredTransfers::new(retry_after),
             fetch: None,
             incoming: Index::ZERO,
             origin_write: None,
@@ -111,7 +115,17 @@ impl SnapshotTransfers {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.sending.is_empty() && self.delegations.is_empty()
+        self.sending.is_empty() && self.delegations.is_empty() && self.deferred.is_empty()
+    }
+
+    /// Returns the time at which a chunk is resent, a progress report is due or overdue, or a
+    /// transfer fails.
+    #[cold]
+    pub(crate) fn next_deadline(&self) -> Time {
+        self.sending
+            .next_deadline()
+            .min(self.delegations.next_deadline())
+            .min(self.deferred.next_deadline())
     }
 
     /// Returns the lowest index that a peer will need after a snapshot in flight.
