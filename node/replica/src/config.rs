@@ -148,8 +148,8 @@ options! {
         /// time follows the majority of clocks in any case.
         #[doc(alias = "clock skew")]
         clock_ahead_max: Duration = [10 s] in [1 ms ..],
-        /// Bytes of applied log after which the node takes a snapshot. 0 disables all automatic
-        /// snapshots.
+        /// Bytes of applied log after which the node takes a snapshot. Voters shorten an interval
+        /// occasionally, to take their snapshots in turn. 0 disables all automatic snapshots.
         snapshot_every_bytes: u64 = [64 MiB] in [0 ..],
         /// Number of applied entries (batches) after which the node takes a snapshot. 0 disables
         /// this trigger.

@@ -11,13 +11,14 @@ use crate::kernel::coverage::missing;
 
 /// Marks that occur on every engine and every disk. `frames of nonsense` are random bytes, and
 /// `strangers' frames` come from unknown peers.
-const ALWAYS: [&str; 36] = [
+const ALWAYS: [&str; 37] = [
     "writes answered",
     "reads answered",
     "outcomes unknown",
     "requests given up",
     "requests asked again",
     "snapshots taken",
+    "snapshots staggered",
     "snapshots received",
     "snapshots restored",
     "entries overwritten",

@@ -92,8 +92,12 @@ impl<E: Engine> Simulation<E> {
                     return Ok(());
                 }
                 self.journal.snapshot(now, node, mark.index, "taken");
+                let is_early = running.replica.is_snapshot_early();
                 running.replica.snapshot_taken(local, Ok(mark));
                 self.count("snapshots taken");
+                if is_early {
+                    self.count("snapshots staggered");
+                }
             }
         }
         self.advance_replica(at)

@@ -1,5 +1,5 @@
 //! [`ApplyQueue`]: flow control for committed entries on their way to the state machine, and the
-//! snapshot schedule.
+//! reasons for a snapshot.
 //!
 //! An entry is *dispatched* once it is passed to the state machine. A *host* is a process that runs
 //! replicas of many consensus *groups*.
@@ -11,6 +11,7 @@ use consensus_api::{Entry, Index};
 
 use crate::config::NodeConfig;
 use crate::replica::apply::log_offsets::{LogOffsets, SAMPLE_DISTANCE_BYTES_MIN};
+use crate::replica::apply::schedule::{Rank, SnapshotSchedule};
 use crate::replica::context::Context;
 use crate::replica::outputs::{Action, Load, LoadPurpose};
 
@@ -37,11 +38,7 @@ pub(crate) struct ApplyQueue {
     loaded: VecDeque<Entry>,
     /// Whether a read from disk is in flight.
     loading: bool,
-    /// Bytes of entries dispatched since the newest snapshot.
-    bytes_since_snapshot: u64,
-    entries_since_snapshot: u64,
-    /// The factor by which the size of the newest snapshot extends the snapshot interval.
-    interval_factor: u64,
+    schedule: SnapshotSchedule,
     /// Whether a snapshot is being taken.
     snapshotting: bool,
     /// Whether a request waits for a snapshot.
@@ -86,9 +83,6 @@ enum Compaction {
     Begun,
 }
 
-/// Size in bytes up to which a snapshot never extends the snapshot interval.
-const SMALL_SNAPSHOT_BYTES: u64 = 64 << 20;
-
 impl ApplyQueue {
     pub(crate) fn new(config: &Arc<NodeConfig>, applied: Index) -> Self {
         let NodeConfig {
@@ -111,9 +105,7 @@ impl ApplyQueue {
             restoring: None,
             loaded: VecDeque::new(),
             loading: false,
-            bytes_since_snapshot: 0,
-            entries_since_snapshot: 0,
-            interval_factor: 1,
+            schedule: SnapshotSchedule::new(config, applied),
             snapshotting: false,
             is_snapshot_requested: false,
             compaction: Compaction::ByPolicy,
@@ -144,17 +136,9 @@ impl ApplyQueue {
         self.config = config;
     }
 
-    /// Extends the snapshot interval for a snapshot of `bytes` bytes, so that snapshots write about
-    /// as much as the log at any state size.
+    /// Records the size in bytes of the newest snapshot, which may extend the snapshot interval.
     pub(crate) fn set_snapshot_bytes(&mut self, bytes: u64) {
-        let NodeConfig {
-            snapshot_every_bytes,
-            snapshot_interval_grows,
-            ..
-        } = *self.config;
-        if snapshot_interval_grows {
-            self.interval_factor = (bytes / snapshot_every_bytes.max(SMALL_SNAPSHOT_BYTES)).max(1);
-        }
+        self.schedule.set_snapshot_bytes(&self.config, bytes);
     }
 
     pub(crate) const fn set_bytes_max(&mut self, bytes_max: usize) {
@@ -234,8 +218,8 @@ impl ApplyQueue {
     }
 
     /// Records the dispatch of entry `next`, which has `bytes` bytes. `durable` is this node's
-    /// durable commit index.
-    pub(crate) fn dispatch(&mut self, bytes: usize, durable: Index) {
+    /// durable commit index, and `rank` determines its turns for snapshots, if it has any.
+    pub(crate) fn dispatch(&mut self, bytes: usize, durable: Index, rank: Option<Rank>) {
         if self.next > durable {
             self.ahead.push_back((self.next, bytes));
             self.bytes_ahead += bytes;
@@ -243,8 +227,7 @@ impl ApplyQueue {
         self.in_flight.push_back((self.next, bytes));
         self.bytes_in_flight += bytes;
         self.bytes_total += bytes as u64;
-        self.bytes_since_snapshot += bytes as u64;
-        self.entries_since_snapshot += 1;
+        self.schedule.count(self.next, bytes as u64, rank);
         self.usual_offsets.record(self.next, self.bytes_total);
         self.lagging_offsets.record(self.next, self.bytes_total);
         self.next = self.next.next();
@@ -279,36 +262,21 @@ impl ApplyQueue {
             None
         };
         self.loaded.clear();
-        self.bytes_since_snapshot = 0;
-        self.entries_since_snapshot = 0;
+        self.schedule.skip_to(index);
     }
 
-    /// Returns whether `bytes` bytes in `entries` entries are at least a snapshot interval. Always
-    /// `false` without automatic snapshots.
-    #[inline]
-    pub(crate) fn fills_interval(&self, bytes: u64, entries: u64) -> bool {
-        let snapshot_every_bytes = self
-            .config
-            .snapshot_every_bytes
-            .saturating_mul(self.interval_factor);
-        let snapshot_every_entries = self
-            .config
-            .snapshot_every_entries
-            .saturating_mul(self.interval_factor);
-        let by_entries = snapshot_every_entries > 0 && entries >= snapshot_every_entries;
-        snapshot_every_bytes > 0 && (bytes >= snapshot_every_bytes || by_entries)
+    pub(crate) const fn schedule(&self) -> &SnapshotSchedule {
+        &self.schedule
     }
 
     /// Returns whether the options, a request, a new member or a compaction require a snapshot, and
     /// no snapshot is in progress.
     pub(crate) fn is_snapshot_due(&self) -> bool {
-        let is_scheduled =
-            self.fills_interval(self.bytes_since_snapshot, self.entries_since_snapshot);
         let is_needed =
             matches!(self.first_snapshot, FirstSnapshot::DueAfter(index) if self.next > index);
         !self.snapshotting
             && (self.is_snapshot_requested
-                || is_scheduled
+                || self.schedule.is_due()
                 || is_needed
                 || self.compaction == Compaction::Wanted)
     }
@@ -356,8 +324,7 @@ impl ApplyQueue {
             if matches!(self.first_snapshot, FirstSnapshot::DueAfter(index) if self.next > index) {
                 self.first_snapshot = FirstSnapshot::Begun;
             }
-            self.bytes_since_snapshot = 0;
-            self.entries_since_snapshot = 0;
+            self.schedule.begin_interval();
         }
         due
     }
@@ -373,7 +340,7 @@ impl ApplyQueue {
         if self.compaction == Compaction::Begun {
             return 0;
         }
-        let behind_snapshot = self.bytes_total - self.bytes_since_snapshot;
+        let behind_snapshot = self.bytes_total - self.schedule.bytes_since_snapshot();
         self.config.keep_bytes.saturating_sub(behind_snapshot)
     }
 

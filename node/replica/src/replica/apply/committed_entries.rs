@@ -18,6 +18,7 @@ use crate::legacy::agreement::Agreement;
 use crate::replica::apply::Apply;
 use crate::replica::apply::apply_queue::SECOND_ENTRY;
 use crate::replica::apply::retention::NO_INDEX;
+use crate::replica::apply::schedule::Rank;
 use crate::replica::{ApplyWork, Load, LoadPurpose, Replica};
 
 /// The place of the applied entries from a given index on.
@@ -68,7 +69,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             {
                 return self.stop(cause);
             }
-            self.apply.queue.dispatch(entry.record_len(), durable);
+            // A replay has no turns, because a persistent state may be ahead of its entries.
+            let rank = Rank::among(self.engine.membership().voters(), self.cx.identity.node)
+                .filter(|_| next > self.apply.recovered);
+            self.apply.queue.dispatch(entry.record_len(), durable, rank);
             self.apply.history.times.record(next, entry.time);
             if let Some(members) = membership_in(&entry) {
                 self.members
@@ -102,12 +106,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 .apply
                 .repairs
                 .is_damaged(self.apply.queue.next().prev());
+        let is_early = is_due && self.apply.queue.schedule().is_due_early();
         // A snapshot must not contain entries that are not durable in this node's log.
         if is_due
             && self.apply.queue.next() <= durable.next()
             && self.apply.queue.begin_snapshot_if_due()
         {
             self.apply.snapshot_times.snapshot_start = Some(self.moment());
+            self.apply.is_snapshot_early = is_early;
             self.out.apply.push(ApplyWork::Snapshot);
         }
     }
@@ -142,6 +148,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     #[doc(hidden)]
     pub const fn compacted_index(&self) -> Index {
         self.log.compacted
+    }
+
+    /// Returns whether the stagger made the last snapshot begin before the end of its interval.
+    #[doc(hidden)]
+    pub const fn is_snapshot_early(&self) -> bool {
+        self.apply.is_snapshot_early
     }
 
     /// Reports the size in bytes of the newest snapshot, which

@@ -8,6 +8,7 @@ pub(crate) mod log_offsets;
 mod log_times;
 pub(crate) mod repair;
 pub(crate) mod retention;
+mod schedule;
 mod snapshot_stall;
 pub(crate) mod snapshots;
 
@@ -30,6 +31,10 @@ pub(crate) struct Apply {
     /// The last index of the newest snapshot.
     pub(crate) snapshot: Index,
     pub(crate) snapshot_times: SnapshotTimes,
+    /// Whether the stagger made the last snapshot begin before the end of its interval.
+    is_snapshot_early: bool,
+    /// The last index of the log at startup.
+    recovered: Index,
     /// The callers that wait for a snapshot.
     pub(crate) waiters: SnapshotWaiters,
     /// The snapshots that replace damaged data or follow a failed snapshot.
@@ -47,6 +52,8 @@ impl Apply {
             queue: ApplyQueue::new(config, restored),
             snapshot: restored,
             snapshot_times: SnapshotTimes::default(),
+            is_snapshot_early: false,
+            recovered: summary.last(),
             waiters: SnapshotWaiters::default(),
             repairs: Repairs::default(),
             // On a slow link, a frame of entries may take as long as a snapshot chunk.

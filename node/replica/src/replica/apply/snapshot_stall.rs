@@ -83,6 +83,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let has_grown = self
             .apply
             .queue
+            .schedule()
             .fills_interval(bytes / STALLED_INTERVALS, entries / STALLED_INTERVALS);
         if !has_grown || duration <= times.duration_max(&self.cx.config) {
             return None;

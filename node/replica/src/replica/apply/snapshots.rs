@@ -109,7 +109,7 @@ mod tests {
             cx.actions.pop(),
             Some(Action::AnswerSnapshot(1, Err(Error::Refused { .. })))
         ));
-        apply.queue.dispatch(100, Index(1));
+        apply.queue.dispatch(100, Index(1), None);
         apply.take_snapshot(2, true, &mut cx);
         apply.complete_snapshot_waiters(&mut cx);
         assert!(apply.queue.begin_snapshot_if_due() && cx.actions.is_empty());

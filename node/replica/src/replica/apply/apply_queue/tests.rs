@@ -24,9 +24,9 @@ fn snapshot_after_byte_limit_is_due_and_retains_tail() {
         ..NodeConfig::default()
     };
     let mut queue = queue(config, usize::MAX, Index::ZERO);
-    (1..=7).for_each(|_| queue.dispatch(1 << 20, DURABLE));
+    (1..=7).for_each(|_| queue.dispatch(1 << 20, DURABLE, None));
     assert!(!queue.begin_snapshot_if_due());
-    queue.dispatch(1 << 20, DURABLE);
+    queue.dispatch(1 << 20, DURABLE, None);
     assert!(queue.begin_snapshot_if_due());
     assert!(
         !queue.begin_snapshot_if_due(),
@@ -58,9 +58,9 @@ fn snapshot_every_entries_zero_disables_entry_trigger() {
     };
     let mut queue = queue(config, usize::MAX, Index::ZERO);
     assert!(!queue.begin_snapshot_if_due(), "nothing has happened yet");
-    queue.dispatch(1 << 20, DURABLE);
+    queue.dispatch(1 << 20, DURABLE, None);
     assert!(!queue.begin_snapshot_if_due());
-    queue.dispatch(64 << 20, DURABLE);
+    queue.dispatch(64 << 20, DURABLE, None);
     assert!(queue.begin_snapshot_if_due(), "bytes still count");
 }
 
@@ -75,7 +75,7 @@ fn log_offsets_entry_triggered_snapshots_stay_bounded() {
     };
     let mut queue = queue(config, usize::MAX, Index::ZERO);
     for index in (100..=100_000).step_by(100) {
-        (0..100).for_each(|_| queue.dispatch(1_000, DURABLE));
+        (0..100).for_each(|_| queue.dispatch(1_000, DURABLE, None));
         assert!(queue.begin_snapshot_if_due());
         assert_eq!(queue.keep_from(Index(index), NO_INDEX), Index(index - 10));
         assert_eq!(
@@ -92,9 +92,9 @@ fn log_offsets_entry_triggered_snapshots_stay_bounded() {
 fn dispatch_over_budget_waits_for_apply() {
     let mut queue = queue(NodeConfig::default(), 100, Index(4));
     assert_eq!(queue.next(), Index(5));
-    queue.dispatch(60, DURABLE);
+    queue.dispatch(60, DURABLE, None);
     assert!(queue.has_capacity());
-    queue.dispatch(60, DURABLE);
+    queue.dispatch(60, DURABLE, None);
     assert!(!queue.has_capacity());
     queue.mark_applied_upto(Index(5));
     assert!(queue.has_capacity());
@@ -104,7 +104,7 @@ fn dispatch_over_budget_waits_for_apply() {
 #[test]
 fn dispatch_during_restore_waits() {
     let mut queue = queue(NodeConfig::default(), 100, Index(4));
-    queue.dispatch(60, DURABLE);
+    queue.dispatch(60, DURABLE, None);
     queue.skip_to(Index(90));
     queue.mark_applied_upto(Index(5));
     assert!(!queue.has_capacity());
@@ -125,14 +125,14 @@ fn run_ahead_over_budget_or_snapshot_due_waits() {
         ..NodeConfig::default()
     };
     let mut queue = queue(config, usize::MAX, Index::ZERO);
-    queue.dispatch(60, Index(1));
-    queue.dispatch(60, Index(1));
+    queue.dispatch(60, Index(1), None);
+    queue.dispatch(60, Index(1), None);
     assert!(queue.may_run_ahead());
-    queue.dispatch(60, Index(1));
+    queue.dispatch(60, Index(1), None);
     assert!(!queue.may_run_ahead());
     queue.mark_durable_upto(Index(2));
     assert!(queue.may_run_ahead());
-    queue.dispatch(1, Index(2));
+    queue.dispatch(1, Index(2), None);
     assert!(!queue.may_run_ahead(), "a snapshot is due");
     assert!(queue.begin_snapshot_if_due());
     assert!(queue.may_run_ahead());
@@ -147,10 +147,10 @@ fn first_snapshot_failed_is_not_retried_at_once() {
         !queue.begin_snapshot_if_due(),
         "no entry has been dispatched yet"
     );
-    queue.dispatch(60, DURABLE);
+    queue.dispatch(60, DURABLE, None);
     assert!(queue.begin_snapshot_if_due());
     queue.end_snapshot();
-    queue.dispatch(60, DURABLE);
+    queue.dispatch(60, DURABLE, None);
     assert!(!queue.begin_snapshot_if_due() && queue.lacks_first_snapshot());
     assert_eq!(
         queue.keep_from(Index(2), NO_INDEX),
@@ -171,7 +171,7 @@ fn first_snapshot_failed_is_not_retried_at_once() {
 fn first_snapshot_without_a_new_member_is_not_due() {
     let mut queue = queue(NodeConfig::default(), usize::MAX, Index::ZERO);
     queue.guard_first_entry(Index::ZERO);
-    queue.dispatch(60, DURABLE);
+    queue.dispatch(60, DURABLE, None);
     assert!(queue.lacks_first_snapshot() && !queue.begin_snapshot_if_due());
     queue.replace_first_entry();
     assert!(queue.begin_snapshot_if_due());
@@ -183,7 +183,7 @@ fn snapshot_interval_after_large_snapshot_grows_with_its_size() {
         let mut queue = ApplyQueue::new(&Arc::new(config), Index::ZERO);
         queue.set_snapshot_bytes(snapshot_mebibytes << 20);
         (1..=10_000).find(|_| {
-            queue.dispatch(1 << 20, queue.next());
+            queue.dispatch(1 << 20, queue.next(), None);
             queue.is_snapshot_due()
         })
     };
