@@ -36,10 +36,10 @@ pub enum SnapshotSource {
     /// The leader. This is the default.
     #[default]
     Leader,
-    /// A follower that has a recent snapshot, which saves the leader's disk and network bandwidth.
-    /// The leader sends the snapshot itself if no follower can, or if the chosen follower is
-    /// unreachable or reports no progress for four times `election_timeout_min`. An engine without
-    /// a leader ignores this setting.
+    /// A follower, which saves the leader's disk and network bandwidth. The follower first takes a
+    /// new snapshot if its own is too old. The leader sends the snapshot itself if no follower can,
+    /// or if the chosen follower is unreachable or reports no progress for four times
+    /// `election_timeout_min`. An engine without a leader ignores this setting.
     Follower,
 }
 

@@ -9,7 +9,7 @@ use quorate::engine::Engine;
 use quorate::local::LocalNetwork;
 use quorate::machine::Index;
 use quorate::transport::{Frame, Lane};
-use quorate::{ApplyContext, NodeConfig, NodeId, StateMachine, snapshot_with_serde};
+use quorate::{ApplyContext, Node, NodeConfig, NodeId, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 use tests::wait::eventually;
 use tests::watched::Watched;
@@ -173,11 +173,11 @@ pub(crate) async fn follower_with_old_snapshot_sends_new_snapshot<E: Engine>() {
     cluster.node(follower).take_snapshot().await.unwrap();
     cluster.node(leader).propose(1).await.unwrap();
     let count = async |node: &Node<Heavy>| node.read(|heavy| heavy.count).await;
-    assert_eq!(count(&cluster.node(follower)).await, Ok(102));
+    assert_eq!(count(cluster.node(follower)).await, Ok(102));
     cluster.node(leader).take_snapshot().await.unwrap();
 
     cluster.start(lagging);
-    assert_eq!(count(&cluster.node(lagging)).await, Ok(102));
+    assert_eq!(count(cluster.node(lagging)).await, Ok(102));
     assert_eq!(chunks.sent(leader), 0, "the leader sent chunks");
     assert!(chunks.sent(follower) >= 3);
 }
