@@ -52,7 +52,7 @@ type Subcommand = dyn FnOnce(&ArgMatches) -> Result<Work, clap::Error>;
 /// # impl StateMachine for Counter {
 /// #     type Command = u64;
 /// #     type Response = u64;
-/// #     fn apply(&mut self, _: ApplyContext, add: u64) -> u64 { self.0 += add; self.0 }
+/// #     fn apply(&mut self, _: ApplyContext, add: u64) -> u64 { self.0 = self.0.saturating_add(add); self.0 }
 /// #     snapshot_with_serde!();
 /// # }
 /// # impl Queryable for Counter {
