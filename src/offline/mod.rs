@@ -24,6 +24,10 @@
 //! | restore it into one group of a host | [`restore_group_until`] |
 //! | move a stopped cluster to another engine | [`change_member_engine`] |
 //!
+//! The functions that take the state machine detect an unreadable state, or the backup of another
+//! service, before the first start. After a failure, a state machine with its own database may have
+//! stored a part of the state, so empty its directory before the next attempt.
+//!
 //! # Examples
 //!
 //! ```no_run

@@ -72,13 +72,17 @@ pub enum RecoveryMode {
     #[default]
     Strict,
     /// Accepts a directory that was moved or copied. The directory must hold the node's newest
-    /// state, and no other copy may ever be used again.
+    /// state, and no other copy may ever be used again. Set this mode for one start only.
     AcceptMoved,
     /// Lets a node with a damaged log rejoin the cluster automatically, without the log's content.
     /// All files but the snapshots are renamed to `*.aside`, and the node starts a new store in
     /// quarantine. The node cannot vote, and its messages do not count, until the cluster has
     /// readmitted it and the leader has replicated everything to it. Readmission requires a
     /// majority without this node, and an engine that supports membership changes.
+    ///
+    /// A directory that was copied or moved, a log of a newer version, and a log whose content is
+    /// invalid although its checksums are right are still refused. They have lost no data, and can
+    /// affect all nodes at once, which would leave no node to send the state.
     ///
     /// This mode can be set permanently. Each start then reads the whole log instead of only its
     /// summary.
@@ -88,6 +92,11 @@ pub enum RecoveryMode {
     /// acknowledged writes, and its members may diverge permanently. Use this mode to save what is
     /// left after the loss of a majority, and remove it after one start. The truncated data is kept
     /// in `*.aside` files.
+    ///
+    /// If the newest snapshot covers later entries, the log continues after that snapshot. On a
+    /// host, all logs are cut at the same position, and groups that were removed after that
+    /// position reappear. There, a snapshot cannot replace missing segments, so a truncation that
+    /// would need them is refused.
     UnsafeTruncate(StoreId),
     /// Former name of [`UnsafeTruncate`](Self::UnsafeTruncate), with the same effect.
     #[deprecated(note = "use `UnsafeTruncate`")]

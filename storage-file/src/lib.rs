@@ -105,7 +105,46 @@
 //!
 //! A rate-limited *scrub* reads the segments and the snapshots in the background. The log reports
 //! damage in [`check_health`](consensus_api::LogStorage::check_health), and asks its node for the
-//! snapshot that makes the damaged file obsolete. `docs/scrub.md` has the details.
+//! snapshot that makes the damaged file obsolete. `docs/recovery.md` says what the operator does.
+//!
+//! ## What the scrub checks
+//!
+//! The scrub verifies every segment up to the last sync, the newest snapshot of each group, and
+//! `IDENTITY`. A missing or truncated file counts as damaged, and so does an I/O error. The scrub
+//! skips bytes that no start needs: padding, spares, and the second copy of a segment's header. It
+//! does not run with the option `inline`, or in a custom `Folder` unless its `is_real` returns
+//! `true`.
+//!
+//! On Linux, the scrub reads with `O_DIRECT`, so it checks the disk itself and evicts nothing from
+//! the page cache. On other systems, and on file systems that reject that flag, it reads through
+//! the page cache. A read has at most 256 KiB, and counts as at least 32 KiB towards
+//! `scrub_bytes_per_second`. A shutdown waits for at most one read.
+//!
+//! The node also repairs damage that it finds while it sends entries or a snapshot, writes a
+//! backup, or starts. These repairs work with the scrub disabled. A backup that reads the damage
+//! fails, and must be repeated. On a host, every group reports the damaged segments and its own
+//! snapshot, and group 0 also reports the snapshots of the other groups.
+//!
+//! ## Repairs
+//!
+//! * **A snapshot, while the node runs.** The node takes a new snapshot. If no entry follows the
+//!   damaged snapshot, the node first commits an empty entry, which needs a majority. The
+//!   replacement needs a higher index because two snapshots of one state may differ in their bytes,
+//!   and a resumed transfer must not combine parts of both.
+//! * **A segment.** The node continues in a new segment, which repeats its votes. Once it has
+//!   applied the entries of the damaged segment, it takes a snapshot, compacts the log and deletes
+//!   the file. On a host, every group with entries in that segment must be running. The node stops
+//!   if it has to read a damaged entry that it has not applied yet.
+//! * **A snapshot, at startup.** The node starts with its log, and asks the other nodes in turn for
+//!   a newer snapshot. This needs a node with an intact state, and a majority, which may include
+//!   this node. The node refuses to start if no other node can have the state.
+//! * **The checkpoint of a state on disk, at startup.** The node starts from its database, and
+//!   writes a new checkpoint. If the database is behind the checkpoint, another node sends a copy.
+//!
+//! A repair takes its snapshot even if automatic snapshots are disabled, and ignores `keep_bytes`.
+//! So a lagging node may need a snapshot afterwards, and a change stream may find its position
+//! compacted. A failed snapshot is retried after 5 s, and then at doubling intervals of up to
+//! 160 s.
 //!
 //! # Assumptions
 //!

@@ -1,6 +1,18 @@
 //! The *record of responses*: a digest of each response of a program, by position. The log has no
-//! responses, so a rehearsal compares the new program with this record. `docs/replay.md` specifies
-//! the format.
+//! responses, so a rehearsal compares the new program with this record.
+//!
+//! The record is text. Only the positions that both programs cover are compared, so an archive may
+//! grow in between.
+//!
+//! | line | content |
+//! |---|---|
+//! | `quorate responses 1` | the format and its version |
+//! | `cluster NAME` | the cluster; bytes other than printable ASCII are escaped, as in `\xc3` |
+//! | `from 17.0` | the first position that is covered |
+//! | `17.0 9a3f01bc` | for each command, its position and the CRC32C of its encoded response |
+//! | `end 18.0` | the first position that is not covered |
+//!
+//! A response that cannot be encoded has the digest `00000000`.
 
 use std::io::{self, BufRead, BufWriter, Read, Write};
 

@@ -1,5 +1,5 @@
 //! [`Scrub`]: the background threads that verify a log's files and measure its disk usage.
-//! `docs/scrub.md` describes the repairs.
+//! The documentation of the crate describes the repairs.
 //!
 //! The threads only read. They open the files themselves and bypass the `Folder` abstraction, so
 //! they run only in a directory of the operating system, and a simulated disk never sees them. They
