@@ -1,4 +1,4 @@
-//! Nodes report their metrics through the `metrics` crate, and `docs/monitoring.md` lists exactly
+//! Nodes report their metrics through the `metrics` crate, and `docs/metrics.md` lists exactly
 //! those metrics.
 
 use std::collections::BTreeSet;
@@ -18,10 +18,10 @@ use tests::{ClusterSetup, lone_node, selected};
 use tests::{stop, sum::Sum, virtual_clock::VirtualClock};
 use tokio::time::sleep;
 
-/// Returns the metric names in `docs/monitoring.md`: those that an exporter always has, and those
+/// Returns the metric names in `docs/metrics.md`: those that an exporter always has, and those
 /// that depend on the node's parts.
 fn documented() -> [BTreeSet<String>; 2] {
-    let page = fs::read_to_string(tests::root().join("docs/monitoring.md")).unwrap();
+    let page = fs::read_to_string(tests::root().join("docs/metrics.md")).unwrap();
     let section = page
         .split("\n## ")
         .find(|section| section.starts_with("Metrics\n"))

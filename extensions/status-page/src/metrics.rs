@@ -10,7 +10,7 @@ use node::{Health, Status};
 use crate::config::{MetricsText, StatusPageConfig};
 use crate::source::Gauge;
 
-/// Returns the exporter's output, followed by the metrics that `docs/monitoring.md` lists. Omits a
+/// Returns the exporter's output, followed by the metrics that `docs/metrics.md` lists. Omits a
 /// metric that the exporter already has, because a name may occur only once.
 pub(crate) fn render<'a>(
     cluster: &str,

@@ -1,4 +1,4 @@
-//! [`Metrics`]: the counters and gauges of a node. `docs/monitoring.md` lists them.
+//! [`Metrics`]: the counters and gauges of a node. `docs/metrics.md` lists them.
 //!
 //! A node always keeps its own [`Counts`], which the status page exports. With the feature
 //! `metrics`, every update also goes to the `metrics` crate, and so to the process's exporter.

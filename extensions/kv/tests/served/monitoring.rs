@@ -61,10 +61,10 @@ fn scrape(cluster: &Cluster, id: u64) -> String {
     http::status_and_body(&response).1.to_owned()
 }
 
-/// Returns the cells of each table row under the heading `section` of `docs/monitoring.md` that
+/// Returns the cells of each table row under the heading `section` of `docs/metrics.md` that
 /// starts with code.
 fn documented(section: &str) -> Vec<Vec<String>> {
-    let page = fs::read_to_string(tests::root().join("docs/monitoring.md")).unwrap();
+    let page = fs::read_to_string(tests::root().join("docs/metrics.md")).unwrap();
     let section = page
         .split("\n## ")
         .find(|text| text.lines().next() == Some(section))
