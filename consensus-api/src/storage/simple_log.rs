@@ -1,4 +1,4 @@
-//! [`SimpleLog`], a log storage trait with 3 plain functions, and [`Simple`], its adapter to
+//! [`SimpleLog`], a log storage trait with three plain functions, and [`Simple`], its adapter to
 //! [`LogStorage`].
 
 use std::fmt;
@@ -20,6 +20,8 @@ use crate::{
 /// The contract of [`LogStorage`] applies: a batch is durable when `write` returns, and is atomic
 /// under a crash. `write` is called only after the previous call has returned, and never after an
 /// error. `read` may run concurrently with `write`, so both take `&self`.
+///
+/// The trait has no snapshots, so the log is never compacted and grows without bound.
 #[async_trait]
 pub trait SimpleLog: Send + Sync + 'static {
     /// Recovers the log, or creates a log for `identity`. May block. Must reject the log of another
@@ -30,6 +32,9 @@ pub trait SimpleLog: Send + Sync + 'static {
     fn open(&mut self, identity: &Identity) -> Result<Recovered, StorageError>;
 
     /// Writes a batch, and returns once the batch is durable.
+    ///
+    /// The node's own task polls the future. Do blocking work on another thread, or a slow disk
+    /// delays heartbeats.
     ///
     /// # Errors
     /// Returns the [`StorageError`] of a failed write or sync. The failure is permanent.

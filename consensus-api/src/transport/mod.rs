@@ -17,8 +17,9 @@ use crate::{Identity, NodeId, StoreId};
 /// The version of the protocol between members: the transport's frames and handshake, the messages
 /// of the node and the engines, and the encoding of entries.
 ///
-/// Tests pin the bytes of each of these formats to this version. Any change to a format must raise
-/// the version, so that nodes detect the mismatch.
+/// Tests pin the bytes of each of these formats to this version. A change that an older node would
+/// misread must raise the version, so that nodes detect the mismatch. An addition that an older
+/// node ignores or never receives keeps the version. `transport-tcp/FORMAT.md` lists the cases.
 pub const PROTOCOL_VERSION: u8 = 1;
 
 /// The priority class of a frame, from highest to lowest. A frame never queues behind the frames of
@@ -271,6 +272,11 @@ pub trait Transport: Send + 'static {
     fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<TransportEvent>;
 
     /// Returns the maximum size of a frame, in bytes. The node's own commands must fit into it.
+    ///
+    /// The node does not start unless the size is at least 64 KiB, and unless its options
+    /// `command_bytes_max`, `entry_bytes_max` and `inflight_frame_bytes_max` each fit into a frame
+    /// with 1 KiB to spare. A leader does not know which frames its peers accept, so a transport
+    /// should accept larger frames than it sends.
     fn frame_bytes_max(&self) -> usize;
 
     /// Returns the size in bytes of the largest frame that [`send`](Self::send) accepts. A leader

@@ -40,9 +40,9 @@
 //! # Semantics
 //!
 //! The store follows etcd's semantics for revisions, versions, leases, event order, the queues of
-//! locks and elections, and rejected requests. There are 2 differences. A lease keeps its remaining
-//! TTL across a leader change. The previous value of a put stays available for as long as the put
-//! itself is in the history.
+//! locks and elections, and rejected requests. There are two differences. A lease keeps its
+//! remaining TTL across a leader change. The previous value of a put stays available for as long as
+//! the put itself is in the history.
 
 mod command;
 mod condition;

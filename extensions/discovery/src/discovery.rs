@@ -226,6 +226,9 @@ impl Discovery {
     /// Returns what this machine waits for, with the remedy, or `None` if it does not wait. Show
     /// the text on a status page until [`assignment`](Self::assignment) returns. The log repeats it
     /// every 10 s.
+    ///
+    /// Pass the text to `StatusPageConfig::open_waiting` and to `quorate::client::WaitingListener`.
+    /// Close both once the node has started, and open the node's listeners at the same addresses.
     pub fn waiting_for(&self) -> Option<String> {
         self.0.waiting_for.borrow().clone()
     }

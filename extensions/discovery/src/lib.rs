@@ -32,7 +32,8 @@
 //! ```
 //!
 //! * **A cluster is bootstrapped once**, when the expected number of machines is running. The
-//!   machines choose the initial members by Paxos, so a network partition never creates 2 clusters.
+//!   machines choose the initial members by Paxos, so a network partition never creates two
+//!   clusters.
 //! * **Later machines join** as learners. The leader promotes learners if voters are missing. The
 //!   other learners are standbys.
 //! * **An existing log is adopted.** A machine whose directory holds a restored log, or the log of
