@@ -1,5 +1,9 @@
 //! Side effects of commands: implement [`Outbox`], and run
 //! [`deliver_outbox`](crate::runtime::Node::deliver_outbox) on every member.
+//!
+//! With a leaderless engine, the next voter takes over after `election_timeout_max` without
+//! progress. A receiver that needs longer for one event makes the voters displace each other, so it
+//! gets more repeated events.
 
 #[doc(inline)]
 pub use node::{Delivery, Outbox, OutboxQueue};

@@ -26,9 +26,43 @@
 //! }
 //! ```
 //!
-//! Each seed runs 3 real nodes in the [simulator of hosts](crate::hosts), and adds a fourth node if
-//! the engine supports that. `docs/testing-a-service.md` lists the faults, the checks and the
-//! limits.
+//! # What a seed runs
+//!
+//! 1. Three real nodes start in the [simulator of hosts](crate::hosts). Clients send commands to
+//!    all of them, with and without sessions, and retry a session's command on other nodes.
+//! 2. For 24 s, machines lose power, processes are killed or paused, and disks stall. The network
+//!    is partitioned, and loses, delays and duplicates frames. Snapshots are frequent, so a node
+//!    that was absent usually needs a transfer.
+//! 3. Meanwhile a fourth member is added and promoted, if the engine supports that. Any rolling
+//!    upgrade also runs now. If a program in memory receives the snapshot of a program on disk, the
+//!    simulator upgrades that node at once, as an operator would have to.
+//! 4. The faults stop, and every node must recover. Then all machines lose power, and must recover
+//!    again.
+//! 5. A fresh state machine replays all commands.
+//!
+//! # What it checks
+//!
+//! * Responses and states are equal on all replicas at the same log position, also after a restart
+//!   or a restore, and in the replay.
+//! * Requests are applied at most once, and each client gets the response to its own command. A
+//!   rejected request has no effect, and no session is lost.
+//! * A linearizable read barrier covers all acknowledged writes.
+//! * The change stream of every node has exactly the applied commands in their order, without the
+//!   commands of `members_changed`.
+//! * Timers never fire early, and never stay overdue.
+//! * All replicas get the same `members_changed` commands, and learn the current labels.
+//! * The outbox delivers every event in order, always with the same idempotency key. No two nodes
+//!   share a fencing token.
+//! * No node stops or fails to start. After the faults, every node commits a command and takes a
+//!   snapshot.
+//!
+//! # Kinds of commands and responses
+//!
+//! A kind is the variant of an enum, also inside a `Result`, an `Option` or `Json`. A value without
+//! variants has the kind `_`. In the printed table, `never` marks the commands that did not occur,
+//! unless the enum has serde aliases.
+//!
+//! `docs/testing-a-service.md` describes the limits of these tests.
 
 mod clients;
 mod drive;

@@ -6,7 +6,31 @@
 //! | `POST /v1/queries?level=LEVEL` | `Read` | a query |
 //! | `GET /v1/changes?from=CURSOR` | `Read` | |
 //!
-//! `docs/gateway.md` describes the responses, the errors and the limits.
+//! `docs/service.md` describes the responses and the errors. The query `()` needs no body. Requests
+//! from web pages of another origin are refused. A reload of secrets affects the next request, and
+//! a reload of certificates affects the next connection. Neither reload ends a stream.
+//!
+//! # Limits
+//!
+//! The gateway takes its limits from the options of the node and of the client port, and counts
+//! separately from that port.
+//!
+//! | subject | limit | default |
+//! |---|---|---|
+//! | connections with an authorized request | `connections_max`; as many others, of which the oldest is closed | 1,024 |
+//! | headers | fixed | 32 KiB |
+//! | a body | `command_bytes_max`, at least 64 KiB | 8 MiB |
+//! | nested arrays and objects | fixed | 127 |
+//! | all bodies | `bytes_max` | 64 MiB |
+//! | a response, or a line of a stream | fixed | 64 MiB |
+//! | all unread responses over 64 KiB; all such lines | half of `answers_bytes_max` each, and 1 more response or line | 32 MiB |
+//! | change streams | 1 for each MiB of `answers_bytes_max`, and half of the connections | 64 |
+//! | the TLS handshake; the first 64 KiB of a body; its remainder; a response that is not read | `frame_max` each | 10 s |
+//! | an idle connection; a stream that is not read | `idle_max`; Linux closes a connection that is not read after 1 min | 10 min |
+//! | a handler | 3 × `request_deadline` | 15 s |
+//!
+//! JSON cannot represent NaN, infinity, or a map whose keys are tuples or structs. Such a value is
+//! the error `not_json`. `Some(())` and `Some(None)` become `null`, like `None`.
 
 mod access;
 mod changes;
@@ -123,8 +147,3 @@ impl Gateway {
         self.accepting.close().await;
     }
 }
-
-/// Runs the examples of the manual as doctests.
-#[cfg(doctest)]
-#[doc = include_str!("../../../../docs/gateway.md")]
-struct Manual;
