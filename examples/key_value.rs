@@ -19,8 +19,8 @@
 //! ```
 //!
 //! On several machines, pass the same `--peers` to every member, and the same `--endpoints` to
-//! every member and client. This example authenticates nobody. `docs/deployment.md` and
-//! `docs/clients.md` show how to secure both ports.
+//! every member and client. This example authenticates nobody. `docs/security.md` shows how to
+//! secure both ports.
 
 use std::collections::BTreeMap;
 use std::error::Error;

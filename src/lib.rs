@@ -50,7 +50,7 @@
 //! | [`ClientListener`] | accepts those clients on a member |
 //! | [`Host`] | runs many groups in one process |
 //!
-//! The modules hold the other items by subject. [`guide`] is the manual.
+//! The modules hold the other items by subject. The manual is in the repository's directory `docs`.
 //!
 //! # A service on several machines
 //!
@@ -159,7 +159,7 @@
 //! * `file` (default): logs and snapshots in files.
 //! * `client` (default): exactly-once clients, in process and over TCP.
 //! * `json`, `protobuf`: commands, responses and snapshots as JSON, or as `prost` messages.
-//! * `metrics`: counters and gauges for the `metrics` crate. `docs/monitoring.md` lists them.
+//! * `metrics`: counters and gauges for the `metrics` crate. `docs/metrics.md` lists them.
 //! * `__engine`: internal. Every engine's feature enables it.
 //! * `__mutations`: internal. It adds seeded bugs that tests can enable.
 
@@ -179,12 +179,7 @@ mod compiled;
 pub mod config;
 pub mod disk;
 pub mod engine;
-#[cfg(all(
-    feature = "raft",
-    feature = "tcp",
-    feature = "file",
-    feature = "client"
-))]
+#[doc(hidden)]
 pub mod guide;
 pub mod health;
 pub mod host;
@@ -192,6 +187,14 @@ pub mod host;
 pub mod internal;
 pub mod local;
 pub mod machine;
+#[cfg(all(
+    doctest,
+    feature = "raft",
+    feature = "tcp",
+    feature = "file",
+    feature = "client"
+))]
+mod manual;
 #[cfg(all(feature = "__engine", feature = "file"))]
 pub mod offline;
 pub mod outbox;

@@ -15,7 +15,8 @@
 //!   the same listeners.
 //! * [`Archiver`]: keeps a continuous archive of a cluster, through an [`AdminClient`].
 //! * [`ClientListener`]: the server side of [`Remote`], for a node or for all groups of a host.
-//!   Limits connections, requests, memory and time. `docs/wire-format.md` specifies the protocol.
+//!   Limits connections, requests, memory and time. `transport-tcp/FORMAT.md` specifies the
+//!   protocol.
 //! * [`Extension`] and [`ExtensionClient`]: requests of your own type over the same port, with its
 //!   authentication and limits.
 //! * [`Incoming`] and [`Dialer`]: replace TCP by any byte stream, with

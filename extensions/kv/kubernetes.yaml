@@ -1,5 +1,5 @@
 # Three members of quorate-kv, for Kubernetes 1.28 or newer. Adapt the image, the memory and the disk space.
-# docs/deployment.md gives the reasons, and the steps to update, add and replace members.
+# README.md gives the reasons, and the steps to update, add and replace members.
 # docs/discovery.md shows how to use --seeds in place of --id and --peer.
 #
 # Create the passwords first: that of clients, that of operators, and the secret that the members share.

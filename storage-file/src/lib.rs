@@ -40,7 +40,7 @@
 //! snapshots/7-…/….snap      the newest snapshot of group 7, on a host
 //! ```
 //!
-//! `docs/log-format.md` specifies the encoding.
+//! `FORMAT.md` specifies the encoding.
 //!
 //! # How a write becomes durable
 //!

@@ -133,8 +133,8 @@ impl Member {
     }
 }
 
-/// Encodes a request as in `docs/wire-format.md`. The tests resend the same buffer, so that their
-/// own memory does not count.
+/// Encodes a request as in `transport-tcp/FORMAT.md`. The tests resend the same buffer, so that
+/// their own memory does not count.
 fn frame(kind: u8, head: &[u8], bytes: usize) -> Vec<u8> {
     let contents = [&[0; 8], &[kind][..], head, &vec![7; bytes]].concat();
     let bit = |crc: u32, _| (crc >> 1) ^ (0x82f6_3b78 & (crc & 1).wrapping_neg());

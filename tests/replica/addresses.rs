@@ -15,7 +15,7 @@ use quorate::transport::{ConnectionState, Frame, PeerConnection};
 use crate::replica::stepped::kind;
 use crate::replica::trio::Trio;
 
-// Frame kinds; see `docs/wire-format.md`.
+// Frame kinds; see `transport-tcp/FORMAT.md`.
 const VERSION: u8 = 11;
 const MEMBERS_WANTED: u8 = 16;
 const MEMBERS: u8 = 17;

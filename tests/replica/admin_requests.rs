@@ -8,7 +8,7 @@ use quorate::{Error, NodeId};
 
 use crate::replica::trio::{FOLLOWER, LEADER, STEP, Trio};
 
-// Frame kinds; see `docs/wire-format.md`.
+// Frame kinds; see `transport-tcp/FORMAT.md`.
 const ADMIN_REQUEST: u8 = 8;
 const ADMIN_RESPONSE: u8 = 9;
 /// The time for a retry: one election timeout to detect the lost frame, plus a margin to complete

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::replica::trio::{HANDSHAKE, STEP, Trio};
 
-// Frame kinds; see `docs/wire-format.md`.
+// Frame kinds; see `transport-tcp/FORMAT.md`.
 const FORWARD: u8 = 2;
 const FORWARD_REFUSED: u8 = 3;
 /// A duration longer than the request timeout.

@@ -184,10 +184,10 @@ fn uncompiled_code(page: &Source, sources: &[Source]) -> Option<String> {
         ));
     }
     let path = format!("/docs/{name}.md\")");
-    let in_guide = format!(" \"{name}\",");
+    let in_list = format!(" \"{name}\",");
     let includes = |source: &Source| {
         source.text.lines().any(|line| match source.path.as_str() {
-            "src/guide.rs" => line.ends_with(&in_guide) && !line.contains("#[cfg(not(doctest))]"),
+            "src/manual.rs" => line.ends_with(&in_list),
             _ => line.contains("doc = include_str!(") && line.contains(&path),
         })
     };
@@ -382,10 +382,7 @@ fn unlisted_page_and_broken_link_are_reported() {
 #[test]
 fn ignored_or_untested_rust_block_is_reported() {
     let sources = [
-        Source::new(
-            "src/guide.rs",
-            "    a \"a\",\n    #[cfg(not(doctest))] b \"b\",\n",
-        ),
+        Source::new("src/manual.rs", "    a \"a\",\n"),
         Source::new(
             "c/src/lib.rs",
             "#[doc = include_str!(\"../../docs/c.md\")]\n",

@@ -1,5 +1,5 @@
 //! The frame format: a fixed header, then the head and the body of the payload.
-//! `docs/wire-format.md` is the specification.
+//! `FORMAT.md` is the specification.
 //!
 //! ```text
 //!  0  u16  magic, the bytes "qF"

@@ -42,7 +42,7 @@
 //! **Frames** have a header of 32 bytes with its own checksum, and a checksum over the payload. A
 //! length is checked before anything is allocated, and a large payload reaches the node in the
 //! buffer it was read into. The first invalid frame closes the connection, and the reason is
-//! logged. `docs/wire-format.md` specifies every byte.
+//! logged. `FORMAT.md` specifies every byte.
 //!
 //! **Handshake.** Both sides send their cluster, node, engine, store, incarnation and protocol
 //! versions. On a mismatch the accepting node refuses with a reason. Both nodes report

@@ -40,6 +40,9 @@ use crate::archive::members::Members;
 /// commit. The members retain nothing for it. It may be killed at any time, and continues where the
 /// directory ends.
 ///
+/// If every reachable node has compacted an entry that the archive lacks, the archiver waits 10 s
+/// for an unreachable node before it accepts a gap. On a nearly full disk, the archiver waits.
+///
 /// ```no_run
 /// use quorate_client::{AdminClient, Archiver, ArchiverConfig};
 ///

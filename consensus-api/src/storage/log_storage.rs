@@ -85,6 +85,9 @@ impl DiskSpace {
 /// 7. **Holes.** An entry is stored at its index even if its neighbours are missing. Only
 ///    truncation and compaction remove entries.
 /// 8. **Compacted stays compacted.** A compacted prefix never reappears.
+///
+/// A wrapper around a storage must also forward [`check_health`](Self::check_health),
+/// [`needed_repair`](Self::needed_repair) and the snapshot storage's `reports_damage`.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a log storage",
     note = "give the builder one with `.storage(...)`: `FileLog`, `MemoryLog`, or `Simple` around a `SimpleLog` of your own"

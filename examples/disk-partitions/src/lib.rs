@@ -15,8 +15,8 @@
 //! After a crash, redb reverts to its last flush, and the replica applies the later entries of its
 //! log again.
 //!
-//! `docs/partitions-on-disk.md` has the rules for such a partition, and the commands that start 3
-//! hosts. `tests/nemesis` runs the hosts under faults.
+//! `docs/partitions.md` has the rules for such a partition, and the commands that start three hosts.
+//! `tests/nemesis` runs the hosts under faults.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! A host of partitions on disk, and its client. `docs/partitions-on-disk.md` has the commands.
+//! A host of partitions on disk, and its client. `docs/partitions.md` has the commands.
 
 use std::io::{Write, stdout};
 use std::path::PathBuf;

@@ -126,7 +126,8 @@ options! {
         batch_delay_max: Duration = [5 ms] in [0 ms ..= 100 ms],
         /// Latency above which a proposal or a read is logged as a warning, with the time that it
         /// spent in each stage. The line is in the caller's `tracing` span. A node or a host logs
-        /// at most one proposal and one read per second.
+        /// at most one proposal and one read per second. The line has the field `error` if the
+        /// request has failed, and the field `abandoned` if the caller has stopped waiting.
         #[doc(alias("slow request", "slow log"))]
         request_latency_max: Duration = [500 ms] in [1 ms ..],
         /// Maximum bytes of entries that were passed to the state machine and are not applied yet.

@@ -265,7 +265,7 @@ impl<R: AsyncRead + Unpin> CheckedReader<R> {
     }
 }
 
-/// Encodes the description, as `docs/log-format.md` specifies.
+/// Encodes the description, as `storage-file/FORMAT.md` specifies.
 fn encode_description(info: &BackupInfo, commands: &PayloadSchema) -> Bytes {
     let BackupInfo {
         cluster,

@@ -1,7 +1,7 @@
 //! Backups: a file with the state at a committed index, from which a new cluster can be
 //! bootstrapped.
 //!
-//! [`format`](mod@format) has the encoding, which `docs/log-format.md` specifies.
+//! [`format`](mod@format) has the encoding, which `storage-file/FORMAT.md` specifies.
 //! [`Node::backup`](crate::Node::backup) writes a backup, and
 //! [`restore_backup`](crate::restore_backup) restores it.
 //!

@@ -25,7 +25,8 @@ impl<S: StateMachine, D> Node<S, D> {
     /// The node takes a snapshot, like [`take_snapshot`](Self::take_snapshot), and copies it to
     /// `to`. The node keeps serving meanwhile. A slow `to` blocks nothing, and costs at most 2 MiB
     /// of memory. An incomplete backup is detected when it is read. If `to` is a file, sync it
-    /// after this call.
+    /// after this call. Sync a large file on the log's disk every 1 MiB, because the log's syncs
+    /// wait for its unsynced data.
     ///
     /// ```no_run
     /// # use consensus_api::{Error, StateMachine};

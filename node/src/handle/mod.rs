@@ -439,6 +439,10 @@ impl<S: StateMachine, D> Node<S, D> {
     /// After that limited time, the remaining requests fail, and snapshots and restores are
     /// cancelled. The node waits for the command that is running, or for the running entry if the
     /// state is not only in memory. The next start applies the remaining entries from the log.
+    ///
+    /// The node also waits for a read closure that has started, for the next write or read of a
+    /// snapshot or a restore, and until an export or a digest next checks for cancellation. A
+    /// backup that is already copying its snapshot continues, and does not delay the shutdown.
     pub async fn shutdown(&self) {
         let (done, stopped) = oneshot::channel();
         if self.shared.send(Request::Stop(done)).is_ok() {

@@ -4,7 +4,7 @@
 //! That program cannot apply the survivor's entries. So it stores them, with the survivor's
 //! snapshot, in place of the new cluster's first snapshot. At its first start, the node replays
 //! them and replaces the file atomically. From then on the log is the same as after a recovery with
-//! the state machine, and no other part of the node sees this format. `docs/log-format.md`
+//! the state machine, and no other part of the node sees this format. `storage-file/FORMAT.md`
 //! specifies it.
 //!
 //! The *survivor* is a remaining member of a cluster that has permanently lost its quorum. A

@@ -51,7 +51,7 @@ pub(crate) fn batch_bytes(entries: u64, payload: usize) -> usize {
     harness::durable(&mut log).unwrap();
     let segment = disk.bytes(Path::new("log/0000000000000002.wal")).unwrap();
     // Segment 1 has only a header, so the batch is the first batch of segment 2. See
-    // docs/log-format.md.
+    // FORMAT.md.
     assert_eq!(segment[4096..4100], *b"QBAT");
     48 + u32::from_le_bytes(segment[4104..4108].try_into().unwrap()) as usize
 }

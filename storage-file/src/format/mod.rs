@@ -1,4 +1,4 @@
-//! Encoding of the files in a data directory, as specified in `docs/log-format.md`. Snapshot files
+//! Encoding of the files in a data directory, as specified in `FORMAT.md`. Snapshot files
 //! are encoded in `snapshots::file`.
 
 pub(crate) mod batch;

@@ -252,7 +252,7 @@ impl Seed {
     }
 }
 
-/// Encoded operation header. See "Operations" in `docs/log-format.md`.
+/// Encoded operation header. See "Operations" in `FORMAT.md`.
 struct Header {
     bytes: [u8; HEADER_BYTES],
 }

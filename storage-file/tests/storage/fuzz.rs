@@ -236,7 +236,7 @@ fn fix_entry_checksums(payload: &mut [u8]) -> Vec<u8> {
 }
 
 /// Recomputes all checksums of a segment as far as its batches can be parsed, so that mutations
-/// reach the code behind the checksum checks. Follows `docs/log-format.md`.
+/// reach the code behind the checksum checks. Follows `FORMAT.md`.
 pub(crate) fn fix_checksums(bytes: &mut [u8]) {
     // Skip spares: preallocated segment files without a header.
     if bytes.len() < 4096 || bytes[..4] != *b"QRMW" {

@@ -24,7 +24,7 @@ use testkit::conformance::Model;
 /// Path of the log under test on the simulated disk.
 pub(crate) const DIRECTORY: &str = "/node-1";
 
-/// Offsets of fields in a batch header, as specified in `docs/log-format.md`.
+/// Offsets of fields in a batch header, as specified in `FORMAT.md`.
 pub(crate) mod batch_header {
     pub(crate) const CHECKSUM_AT: usize = 4;
     /// The length of the batch after its header.
@@ -38,7 +38,7 @@ pub(crate) mod batch_header {
     pub(crate) const BYTES: usize = 48;
 }
 
-/// Offsets of fields in a segment header, as specified in `docs/log-format.md`.
+/// Offsets of fields in a segment header, as specified in `FORMAT.md`.
 pub(crate) mod segment_header {
     pub(crate) const WRITER_VERSION_AT: usize = 8;
     pub(crate) const READER_VERSION_AT: usize = 10;

@@ -1,4 +1,4 @@
-//! Builds logs byte by byte from `docs/log-format.md` and opens them. A failure means that the
+//! Builds logs byte by byte from `FORMAT.md` and opens them. A failure means that the
 //! format has changed and needs a new version.
 
 use bytes::{BufMut, Bytes};

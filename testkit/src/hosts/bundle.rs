@@ -1,4 +1,4 @@
-//! Parses the bundles in which hosts exchange the frames of their groups. `docs/wire-format.md`
+//! Parses the bundles in which hosts exchange the frames of their groups. `transport-tcp/FORMAT.md`
 //! specifies the encoding.
 //!
 //! A *group* is one of several replicated logs in a process, and that process is a *host*. A

@@ -1,4 +1,4 @@
-//! Golden bytes of frame headers, as in `docs/wire-format.md`. A failure here means that old and
+//! Golden bytes of frame headers, as in `FORMAT.md`. A failure here means that old and
 //! new builds are incompatible: give the new layout a new protocol version.
 
 use bytes::Bytes;

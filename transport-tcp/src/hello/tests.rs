@@ -1,4 +1,4 @@
-//! Golden bytes of hello and refusal, as in `docs/wire-format.md`, and tests of the negotiation. If
+//! Golden bytes of hello and refusal, as in `FORMAT.md`, and tests of the negotiation. If
 //! these bytes change, old and new builds are incompatible in every protocol version: fields may
 //! only be appended.
 

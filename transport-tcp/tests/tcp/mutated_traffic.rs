@@ -11,7 +11,7 @@ use crate::raw_peer::{HELLO, RawFrame, RawPeer, hello};
 /// Number of replayed connections.
 const REPLAYS: u64 = 300;
 
-// The size of a frame header and the offsets of its fields, as specified in `docs/wire-format.md`.
+// The size of a frame header and the offsets of its fields, as specified in `FORMAT.md`.
 const HEADER_BYTES: usize = 32;
 const HEAD_LENGTH_AT: usize = 8;
 const BODY_LENGTH_AT: usize = 12;

@@ -1,5 +1,5 @@
 //! [`RawPeer`]: a peer that a test drives frame by frame, with valid or invalid bytes. Implemented
-//! from `docs/wire-format.md` without the crate's code, so that the specification and the crate
+//! from `FORMAT.md` without the crate's code, so that the specification and the crate
 //! check each other.
 
 use std::net::SocketAddr;

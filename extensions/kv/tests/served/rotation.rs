@@ -161,7 +161,7 @@ impl Machines {
     }
 }
 
-/// Follows the three steps of docs/rotation.md. In each step, a machine restarts while its peers
+/// Follows the three steps of docs/security.md. In each step, a machine restarts while its peers
 /// are a step behind.
 #[test]
 fn rotation_of_all_secrets_refuses_no_member() {

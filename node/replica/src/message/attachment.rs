@@ -140,7 +140,7 @@ mod tests {
         attachment.entries(&mut entries).map(|()| entries)
     }
 
-    /// See "Entries" in `docs/wire-format.md`.
+    /// See "Entries" in `transport-tcp/FORMAT.md`.
     #[test]
     fn of_many_entries_encodes_log_runs() {
         let entries = [

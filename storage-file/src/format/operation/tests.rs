@@ -136,7 +136,7 @@ fn entry_outside_run_limits_gets_own_operation() {
     );
 }
 
-/// See "Entries" in `docs/wire-format.md`.
+/// See "Entries" in `transport-tcp/FORMAT.md`.
 #[test]
 fn entry_encoding_matches_wire_format() {
     let entries = [entry(1, 300), entry(2, 0), entry(3, 20)];

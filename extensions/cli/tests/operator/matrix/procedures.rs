@@ -1,5 +1,4 @@
-//! The procedures of the matrix, as `docs/recovery.md` and `docs/partitions-recovery.md` describe
-//! them.
+//! The procedures of the matrix, as the manual describes them.
 
 use std::fs;
 use std::io::Cursor;

@@ -117,7 +117,7 @@ fn expiring_certificate_is_problem_until_renewed() {
     }
 }
 
-/// Follows the three steps of docs/rotation.md. In each step, a machine restarts while its peers
+/// Follows the three steps of docs/security.md. In each step, a machine restarts while its peers
 /// are a step behind.
 #[test]
 fn rotation_of_authority_with_seeds_refuses_no_member() {
