@@ -62,6 +62,50 @@ options! {
     ///
     /// let config = PartitionsConfig::default().planner(PlannerConfig::default().split_ranges(true).balance_replicas(true));
     /// ```
+    ///
+    /// The planner stops when the cluster stops changing, and never reverts its own actions. It
+    /// moves a leader or a replica only if that single step is a gain, so it finds no gain that
+    /// needs a chain or an exchange. It does nothing during a recovery.
+    ///
+    /// # Leaders
+    ///
+    /// Leadership moves away from draining hosts, and to a follower whose host leads at least two
+    /// partitions fewer. The follower must be a voter of the highest rank that lags by at most 128
+    /// entries and is not impaired. A group keeps its leader during a split or a move, and if any
+    /// of its hosts places leaders by latency.
+    ///
+    /// If a transfer fails or does not last until the next round, its group gets a backoff of two
+    /// rounds, which doubles up to 64 rounds. So does a host that keeps less than half of its new
+    /// leaders.
+    ///
+    /// # Splits
+    ///
+    /// The largest range is split first, and only while it is healthy and none of its replicas
+    /// moves. If the state machine names no split key, the report shows the error, and the range
+    /// gets a backoff. Hash partitions do not split.
+    ///
+    /// # Replicas
+    ///
+    /// Replicas move for three reasons, in this order:
+    ///
+    /// 1. A host is draining. Its replicas and its vote on the map move, first those of unreachable
+    ///    hosts. Draining preserves zone diversity whenever possible.
+    /// 2. A zone has at least two more replicas of a group than another zone. The voters of the map
+    ///    are spread too. A host without a zone shares a zone with no other host.
+    /// 3. A host has more bytes than another host, by more than the replica's size plus 5% of the
+    ///    mean bytes per host. A replica counts as at least 1 MiB, so small partitions are balanced
+    ///    by count. Such a move never lowers zone diversity.
+    ///
+    /// The last two reasons apply only to healthy groups, and only while all hosts are up or
+    /// draining.
+    ///
+    /// # Dead hosts
+    ///
+    /// No host is replaced while fewer hosts are up than the replication factor. A host that has
+    /// been emptied does not count towards `dead_hosts_max`. A new leader of the map restarts the
+    /// timeout, but continues a replacement that has begun. If the target of a move dies, that host
+    /// is replaced too, and the move is redirected. The replicas of a group without a quorum stay
+    /// where they are.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct PlannerConfig {
         /// Whether leadership moves so that each host leads about the same number of partitions.

@@ -45,6 +45,32 @@ impl<D: DiskPartition> Partitions<OnDisk<D>> {
     /// `open` opens the database in the directory that it gets, or creates an empty database there,
     /// as for [`OnDisk::open`]. It is called for each replica, so give each database a small cache.
     ///
+    /// # The directory
+    ///
+    /// | name | content |
+    /// |---|---|
+    /// | `group-ID` | the state directory of a replica |
+    /// | `orphan-ID-N` | a state directory with data, whose log was missing |
+    /// | `tmp` | backups in progress |
+    /// | `LOCK` | the lock that keeps a second process out |
+    ///
+    /// If the log of a replica is missing, the host logs a warning, and the replica starts empty.
+    /// Delete the orphan once the partition is healthy. Each replica keeps one file open in
+    /// addition to the files of its database. The time to create the partitions grows faster than
+    /// their number.
+    ///
+    /// # Disk space and memory
+    ///
+    /// A move needs a temporary copy of the partition on the sender, a split needs room for the
+    /// upper half, and a backup needs two temporary copies of a partition. None of them uses the
+    /// reserve of a host's disk. When space is short, a move waits, and a backup tries the other
+    /// replicas. A split is abandoned unless each host has room for another copy of the partition.
+    /// A restore stops, and can be repeated once there is space.
+    ///
+    /// A split holds up to `inflight_pieces_max` pages of `piece_bytes_max` in memory, whatever the
+    /// size of the range. While a split is in progress, a timer of the upper half delays the later
+    /// timers of the lower half.
+    ///
     /// # Errors
     /// An error of the file system. Also fails if another host uses `directory`.
     pub fn open_on_disk<H: 'static, E: 'static>(

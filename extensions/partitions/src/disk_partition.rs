@@ -8,8 +8,8 @@ use crate::key::{Key, KeyRange};
 use crate::partition::Partition;
 
 /// The state machine of a partition on disk. Each replica has its own database. Open the partitions
-/// with [`Partitions::open_on_disk`](crate::Partitions::open_on_disk); `docs/partitions-on-disk.md`
-/// has an example.
+/// with [`Partitions::open_on_disk`](crate::Partitions::open_on_disk); `examples/disk-partitions`
+/// implements the trait for redb.
 ///
 /// Splits and backups copy a range in [pages](Page), and a split then deletes the range. Both
 /// changes are commands of your own command type, so they are applied in your transactions like any
@@ -24,6 +24,10 @@ use crate::partition::Partition;
 ///    database reproduces the state of its keys, with their timers and index entries.
 /// 3. **No keys for pages and deletions.** `keys` returns no key for these commands, so a client
 ///    cannot send them.
+/// 4. **Any record key.** [`record`](node::DiskStateMachine::record) accepts every `u32`. The
+///    partition stores its range and its exactly-once responses under the highest keys.
+/// 5. **Stable pages.** Old variants of the page command stay in the command type, because logs and
+///    backups contain them.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be partitioned on disk",
     note = "implement `DiskPartition` for it: `keys`, `query_keys`, `copy_range` and `delete_range`"
@@ -54,6 +58,11 @@ pub trait DiskPartition: DiskQueryable {
     /// Returns the approximate size of the live data in bytes. It must fall when keys are deleted,
     /// which the size of a file may not. With the default, `None`, the host reads all pages, and
     /// caches their size.
+    ///
+    /// The leader repeats that measurement after its start, after an eighth of the size was
+    /// written, and at most 1 minute after any other write. For much data, keep a counter in the
+    /// database instead. If the size does not fall after a split, the planner splits the same range
+    /// again.
     fn size_bytes(&self) -> Option<u64> {
         None
     }

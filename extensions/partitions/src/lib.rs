@@ -5,7 +5,8 @@
 //! record of each partition's keys and hosts.
 //!
 //! Implement [`Partition`] for a state machine, and open [`Partitions`] on every host.
-//! `docs/partitions.md` has an example, the work of operators, and the limits.
+//! `docs/partitions.md` has an example and the limits, and `docs/partitions-operations.md` has the
+//! procedures for operators.
 //!
 //! # Modules
 //!
@@ -116,8 +117,5 @@ pub use statistics::PlannerReport;
 /// Runs the examples of these pages as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
-#[doc = include_str!("../../../docs/partitions-balancing.md")]
-#[doc = include_str!("../../../docs/partitions-on-disk.md")]
-#[doc = include_str!("../../../docs/partitions-recovery.md")]
 #[doc = include_str!("../../../docs/partitions.md")]
 mod pages {}

@@ -31,6 +31,8 @@ impl Table {
     /// before this call. The partitions [hold](Self::hold) the versions of that timestamp until the
     /// backup ends. If `to` is a file, the caller must sync it.
     ///
+    /// The backup omits old versions, locks, and the outcomes of named transactions.
+    ///
     /// # Errors
     /// [`Error::Failed`] if a partition stays unavailable, or if a remote table may not administer.
     /// `to` then holds an incomplete backup, which a restore refuses.
@@ -58,6 +60,8 @@ impl Table {
     /// The cluster may have any number of hosts, and any partitions. Ranges are first split at the
     /// backup's boundaries, and spread over the hosts. No partition serves until the table has as
     /// many keys as the backup. The call can be repeated, also after it has succeeded.
+    ///
+    /// The restore does not check the types of the values.
     ///
     /// # Errors
     /// [`Error::Failed`] if the table has data. After [`Error::Incomplete`], repeat the call, or

@@ -13,7 +13,26 @@ use crate::protocol::Limits;
 use crate::time::millis;
 
 options! {
-    /// The options of a [`Table`](crate::Table). Use the same values on all hosts.
+    /// The options of a [`Table`](crate::Table). Use the same values on all hosts. Only
+    /// `host_retention_bytes_max` and `host_data_bytes_max` may differ.
+    ///
+    /// # Memory
+    ///
+    /// Sizes are estimates: each record counts as its key, its value and 160 bytes. A command can
+    /// take a partition beyond a limit in bytes, and later commands then remove the oldest records
+    /// until the rest fits.
+    ///
+    /// Each host measures its replicas once per `lock_timeout`. It stays within
+    /// `host_retention_bytes_max` as long as it receives less than a quarter of that limit between
+    /// two measurements, which is 64 MiB/s by default.
+    ///
+    /// The data can exceed `host_data_bytes_max` by the writes between two measurements, and by
+    /// replicas that move to the host. Writes succeed again when the host is below its limit, or
+    /// six times `request_deadline` after the host has died or lost the replica. If only held
+    /// versions exceed the limit, the holds of readers end, and the holds of backups stay.
+    ///
+    /// Both limits of a host act through the log, so a partition follows the tightest limit of its
+    /// hosts, and a partition without a quorum cannot be trimmed.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct TableConfig {
         /// Timeout of a transaction or a read, including all retries. A request to a partition that

@@ -107,8 +107,3 @@ struct Manual;
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/partitions-operations.md")]
 struct Operations;
-
-/// Tests the examples of the page about remote clients.
-#[cfg(doctest)]
-#[doc = include_str!("../../../docs/partitions-clients.md")]
-struct RemoteClients;

@@ -92,6 +92,10 @@ pub struct LockList {
 }
 
 /// What the primary partition of a transaction knows about it.
+///
+/// The resolution may lose atomicity after `Unknown`. After `Aborted` or `Undecided`, it may do so
+/// only if the primary was rebuilt from a stale replica, and after `Expired` only if the primary or
+/// the lock's partition was rebuilt.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum LockDecision {

@@ -36,6 +36,27 @@ use crate::view::View;
 ///
 /// Keep a `Table` on every host, including hosts that run no transactions. It resolves abandoned
 /// locks, collects garbage and enforces the host's memory limits, until the last clone is dropped.
+///
+/// A partition with more than 65,536 keys or 80 MiB of history applies its commands on the host's
+/// thread pool, which adds a thread switch to each commit.
+///
+/// # Hot keys
+///
+/// After its second conflict, a transaction waits in a queue for each contended key. The
+/// partition's log orders the hosts that wait for a key. The first host runs its waiting
+/// transactions, oldest first, and then goes to the end of the queue. A queue only decides who
+/// tries next: every commit is still validated.
+///
+/// Up to 16 consecutive commits of a host share a round of consensus. For a named transaction, this
+/// requires that the name's key is in the partition of the hot key.
+///
+/// A dead host loses its place within about twice `lock_timeout`. A closure that hangs loses its
+/// turn after `lock_timeout` plus twice its longest earlier run, and so does a remote client that
+/// has died. A dead client that is still waiting loses its place within a quarter of
+/// `lock_timeout`.
+///
+/// A transaction queues for at most 64 keys. A partition has at most 1,024 queues, each with at
+/// most 1,024 hosts. Beyond these limits, transactions retry with a backoff.
 #[derive(Clone)]
 pub struct Table {
     coordinator: Arc<Coordinator>,
@@ -129,6 +150,9 @@ impl Table {
     ///
     /// If `work` returns an error, exceeds a limit or has a value that cannot be encoded, the name
     /// is withdrawn, so that no earlier call can commit afterwards.
+    ///
+    /// The call first asks the nearest replica for an earlier commit, which is one more round trip
+    /// in a remote table.
     ///
     /// # Errors
     /// As [`transact`](Self::transact), and [`Error::Withdrawn`] or [`Error::Forgotten`].
@@ -263,6 +287,9 @@ impl Table {
     /// Lists the oldest locks of the table. A partition without a quorum lists its locks from a
     /// surviving replica.
     ///
+    /// The call waits one `lock_timeout` for every 64 partitions without a quorum, and twice as
+    /// long if they have no replica left.
+    ///
     /// # Errors
     /// [`Error::Refused`] if a host runs an older version.
     pub async fn locks(&self) -> Result<LockList, Error> {
@@ -275,6 +302,10 @@ impl Table {
     ///
     /// Call it before you rebuild a lost partition: once that partition serves again, its undecided
     /// transactions are aborted within seconds.
+    ///
+    /// The plan covers only transactions that still hold locks. A rebuilt partition can also lack
+    /// its part of transactions that have finished everywhere else. The plan names the timestamp
+    /// after which that is possible.
     ///
     /// # Errors
     /// As [`locks`](Self::locks).

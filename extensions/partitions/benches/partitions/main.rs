@@ -1,5 +1,4 @@
 //! Benchmarks of partitions: the pause of a split, and time and memory as the data grows.
-//! `docs/partitions-on-disk.md` has the method.
 //!
 //! ```sh
 //! cargo bench -p quorate-partitions --bench partitions -- split --help

@@ -1,4 +1,4 @@
-//! The encoding of a backup of partitions. `docs/partitions-operations.md` specifies it.
+//! The encoding of a backup of partitions. This comment is its specification.
 //!
 //! ```text
 //! "QRMPART\n"  version u32  length of the header u32  crc u32
@@ -9,6 +9,11 @@
 //! Each crc is the CRC32C of all preceding bytes except the other crcs. So it also detects a record
 //! from another backup or another position. A length has its own crc, so that a flipped bit cannot
 //! cause a large allocation.
+//!
+//! The version is 1, and integers outside of postcard are little-endian. The [`Header`] and each
+//! [`Record`] are encoded with postcard, in at most 33 MiB each. The numbers of the records are
+//! `End` 0, `Image` 1, `Chunk` 2, `Span` 3 and `Rows` 4. The spans of a backup must cover every key
+//! exactly once.
 //!
 //! *Plain* partitions are those that hold no transactional table. An *image* is a partition's state
 //! at one point of its log. A *span* is a partition's key range or hash slot.

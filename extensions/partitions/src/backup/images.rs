@@ -57,6 +57,11 @@ impl PartitionsAdmin {
     /// before this call. The partitions are from different moments. No key is missed or doubled. If
     /// `to` is a file, the caller must sync it.
     ///
+    /// The backup handles one partition at a time, and survives leader changes and the failure of a
+    /// host. The caller holds one chunk in memory. One host at a time keeps the image of a
+    /// partition: in memory, or in a temporary file for a state on disk. The backup omits the
+    /// responses by which partitions recognize the retries of remote clients.
+    ///
     /// # Errors
     /// [`Error::Failed`] if a partition is unavailable, or for a table, which has its own backup.
     /// `to` then holds an incomplete backup, which a restore refuses.
@@ -102,6 +107,11 @@ impl PartitionsAdmin {
     /// partitions. No partition serves until all partitions have their data. The call can be
     /// repeated, also after it has succeeded.
     ///
+    /// The empty ranges serve while they are split, and a write at that time makes the restore
+    /// fail. Health checks report an unfinished restore, unless it was interrupted before its first
+    /// split had finished. An image of a state in memory cannot be restored into a state on disk,
+    /// or the reverse.
+    ///
     /// # Errors
     /// [`Error::Failed`] if the cluster has data or other boundaries. After [`Error::Incomplete`],
     /// repeat the call, or call [`abort_restore`](Self::abort_restore).
@@ -129,6 +139,8 @@ impl PartitionsAdmin {
 
     /// Drops the data of an incomplete restore of this backup, so that the partitions are empty and
     /// serve.
+    ///
+    /// The partitions keep the boundaries that the restore has created.
     ///
     /// # Errors
     /// [`Error::Failed`] if a partition has already served restored data. After

@@ -63,6 +63,11 @@ impl<S: Partition> Partitions<S> {
     /// `at`. Requests for the upper half wait while it is transferred. Does nothing if a range
     /// already starts at `at`, so the call is idempotent.
     ///
+    /// A command with keys in both halves gets [`Error::Apart`] once the old group has stopped
+    /// serving the upper half. Such a query gets the error once the split is complete. The upper
+    /// half moves only after the new group has agreed on the version of the state machine. A
+    /// replica that cannot restore the upper half stops, until its host runs a program that can.
+    ///
     /// # Errors
     /// [`Error::Refused`] for hash partitions, and if the split was abandoned because a key on disk
     /// is too large or a host lacks disk space. [`Error::Unavailable`] while the range is being
@@ -99,6 +104,8 @@ impl<S: Partition> Partitions<S> {
     /// Moves a group's replica to another host without downtime: the new replica catches up and
     /// becomes a voter before the old replica is removed. To revert a move in progress or redirect
     /// it to a third host, move the replica away from its target.
+    ///
+    /// A move to a host that is down waits, and removes nothing.
     ///
     /// # Errors
     /// As for [`run`](Self::run).

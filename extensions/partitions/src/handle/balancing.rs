@@ -66,6 +66,9 @@ impl<S: Partition> Partitions<S> {
     /// [`balance_leaders`](crate::PlannerConfig#structfield.balance_leaders), the planner reverts
     /// an imbalance that this call causes.
     ///
+    /// With Multi-Paxos, a write that is on its way to the former leader may end as
+    /// [`Error::OutcomeUnknown`].
+    ///
     /// # Errors
     /// [`Error::Refused`] with the reason why the leader stays, such as a leaderless engine.
     /// [`Error::Unavailable`] if the host does not respond, or the group has no leader. After

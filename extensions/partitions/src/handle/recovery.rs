@@ -39,6 +39,14 @@ impl<S: Partition> Partitions<S> {
     /// This call drives the recovery. If it is cancelled or fails, splits and moves stay refused
     /// until another call completes the recovery.
     ///
+    /// A rebuilt partition has a new group ID, and its replicas are on the live hosts. If there are
+    /// too few live hosts, lost hosts stay in its placement as joining until they are replaced. If
+    /// the surviving map lacks a split whose new group has no survivor, those keys restart empty.
+    ///
+    /// A recovery of the map changes the cluster ID, and the log of the replaced map stays until
+    /// the next recovery of the map. A host that joins afterwards can cause the warning `is known
+    /// by another disk`. The map's group adds that host again automatically.
+    ///
     /// # Errors
     /// As for [`plan_recovery`](Self::plan_recovery), and [`Error::Refused`] if more would be lost
     /// than `plan` announces; nothing has changed then. [`Error::OutcomeUnknown`] if the recovery

@@ -42,6 +42,16 @@ const TIME_REJECTED: &str = "the partition keeps no records of commands from tha
 /// The client sends each request to the leader of its partition, or to any other host if it cannot
 /// reach the leader. It follows splits, moves, leader changes, and hosts that are added or removed.
 /// The hosts must [serve](crate::Partitions::serve) clients.
+///
+/// The client keeps a connection to every host that it reaches, which counts towards the listener's
+/// `connections_max`. Requests beyond the listener's `requests_max` wait. A command or a query has
+/// at most the hosts' `command_bytes_max`. A response has at most 64 MiB, and must fit into a frame
+/// of the transport if a host forwards it.
+///
+/// Each request carries the cluster ID, so another cluster of the same name rejects it. Create a
+/// new client after a restore. After a recovery of the map, the client learns the new cluster ID
+/// from any host that has run since before the recovery, and hosts that have missed the recovery
+/// reject the client from then on.
 pub struct RemotePartitions<S> {
     shared: Arc<Shared>,
     /// The cluster's name and the credentials for an admin client.
@@ -157,6 +167,10 @@ impl<S: Partition> RemotePartitions<S> {
     /// Executes a command exactly once in the partition of its keys, despite lost responses, failed
     /// hosts, splits and moves. Concurrent commands take effect in any order. If the future is
     /// dropped, the command is applied at most once.
+    ///
+    /// The partition keeps the response for up to 5 minutes, and for a shorter time if its
+    /// responses exceed 4 MiB. A response that is lost and no longer kept results in
+    /// [`Error::OutcomeUnknown`].
     ///
     /// # Errors
     /// After [`Error::OutcomeUnknown`] the command is applied at most once. After any other

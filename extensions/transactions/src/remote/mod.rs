@@ -32,6 +32,15 @@ impl Table {
     /// timestamps come from the [hosts' clocks](RemotePartitions::clock). A client that may only
     /// read can use all methods that do not write.
     ///
+    /// A client that may only read never aborts a transaction: it waits for the hosts to resolve an
+    /// abandoned lock. If the hosts use `clock_bound_wait`, pass a clock with a bound to
+    /// [`RemoteBuilder::clock`](quorate_partitions::RemoteBuilder::clock). `request_timeout` must
+    /// be above the table's `lock_timeout` and below its `outcome_retention`.
+    ///
+    /// A transaction on a hot key waits in the queue of a host, which also runs its commit. Up to
+    /// 64 transactions wait there, each with one request in progress, so keep the listener's
+    /// `requests_max` well above 64. Further transactions wait in the client.
+    ///
     /// # Errors
     /// [`Error::Refused`] if the hosts do not serve a table, or if the client's timeout does not
     /// fit their options.
