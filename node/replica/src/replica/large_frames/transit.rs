@@ -1,8 +1,11 @@
 //! [`EntriesInTransit`]: tells a leaderless engine for which index a large entry is on its way.
 //!
 //! Every member of such an engine may propose for that index, and would preempt the sender long
-//! before the entry arrives. So the sender *announces* the index to all members on the control
-//! lane: at each change, and at each heartbeat until the entry has arrived.
+//! before the entry arrives. So the sender *announces* the index on the control lane: at each
+//! change, and at each heartbeat until the entry has arrived.
+//!
+//! All members get the announcement only while a quorum needs the transfer. Otherwise only the
+//! receivers get it, so that a minority on slow links does not stop the other members.
 //!
 //! An announcement expires after an election timeout, and covers only the entries for peers that
 //! the sender hears. So a sender that has crashed or is cut off does not stop the other members.
@@ -11,12 +14,15 @@ use consensus_api::{Engine, Error, Index, NodeId, Time};
 
 use crate::message::peer_message::PeerMessage;
 use crate::replica::Replica;
+use crate::replica::context::Context;
 
 /// The announcements of this member and of the other members.
 #[derive(Default, Debug)]
 pub(crate) struct EntriesInTransit {
-    /// The index that this member has announced last.
-    own: Index,
+    /// The highest index of a large entry that this member is sending.
+    sending: Index,
+    /// `sending` if a quorum needs that transfer, or else 0. All members get this index.
+    awaited: Index,
     /// The time at which this member repeats its announcement.
     repeat_at: Time,
     received: Vec<Announcement>,
@@ -34,7 +40,7 @@ impl EntriesInTransit {
     /// Returns the highest announced index, or 0.
     fn highest(&self) -> Index {
         let received = self.received.iter().map(|announcement| announcement.index);
-        received.fold(self.own, Index::max)
+        received.fold(self.awaited, Index::max)
     }
 
     /// Makes this member repeat its announcement at once.
@@ -53,17 +59,32 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             cx,
             ..
         } = self;
-        let own = cx
-            .large_paths
-            .last_large_entry(|peer| engine.hears(peer) != Some(false));
-        if own != transit.own || (own > Index::ZERO && cx.now >= transit.repeat_at) {
-            transit.own = own;
+        let is_heard = |peer| engine.hears(peer) != Some(false);
+        let sending = cx.large_paths.last_large_entry(is_heard);
+        let sending_to = |cx: &Context, peer| cx.large_paths.last_large_entry(|to| to == peer);
+        let me = cx.identity.node;
+        let has_quorum_without_receivers = || {
+            let voters = engine.membership().voters().iter().copied();
+            let is_free = |voter: &NodeId| {
+                *voter == me || (is_heard(*voter) && sending_to(cx, *voter) < sending)
+            };
+            voters.filter(is_free).count() >= engine.commit_quorum()
+        };
+        let awaited = if sending == Index::ZERO || has_quorum_without_receivers() {
+            Index::ZERO
+        } else {
+            sending
+        };
+        let has_changed = (sending, awaited) != (transit.sending, transit.awaited);
+        if has_changed || (sending > Index::ZERO && cx.now >= transit.repeat_at) {
+            transit.sending = sending;
+            transit.awaited = awaited;
             transit.repeat_at = cx.now + cx.config.heartbeat;
-            let me = cx.identity.node;
             for peer in engine.membership().members().filter(|peer| *peer != me) {
                 let features = self.members.versions.features_or_ask(peer, cx);
                 if features.is_some_and(|features| features.slow) {
-                    cx.send(peer, PeerMessage::InTransit(own));
+                    let index = sending_to(cx, peer).min(sending).max(awaited);
+                    cx.send(peer, PeerMessage::InTransit(index));
                 }
             }
         }
