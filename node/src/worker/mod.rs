@@ -98,6 +98,8 @@ pub(crate) struct Worker {
     labels: BTreeMap<String, String>,
     /// Whether snapshots of any size are verified.
     verifies_snapshots: bool,
+    /// The applied index after the last restore.
+    restored: Option<Index>,
     /// Whether the worker should run on the node's task or on a thread.
     pub(crate) placement: ApplyPlacement,
     /// The host's threads that write snapshots. `None` for a node without a host.
@@ -154,6 +156,7 @@ impl Worker {
             node,
             labels,
             verifies_snapshots,
+            restored: None,
             placement,
             writers,
             failed,
@@ -381,6 +384,8 @@ impl Worker {
                 self.applier.bootstrapped(members);
                 Ok(())
             }
+            // The previous restore has found a newer snapshot than it asked for.
+            ApplyWork::Restore(mark) if Some(mark.index) <= self.restored => Ok(()),
             ApplyWork::Restore(mark) => {
                 let bytes = restore(
                     &mut self.applier,
@@ -388,6 +393,7 @@ impl Worker {
                     &mark,
                     &FallbackRuntime::not_needed(),
                 )?;
+                self.restored = Some(self.applier.applied());
                 self.report(Feedback::SnapshotBytes(bytes));
                 self.report(Feedback::LogTime(self.applier.log_time()));
                 Ok(())

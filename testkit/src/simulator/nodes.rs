@@ -268,6 +268,10 @@ impl<E: Engine> Simulation<E> {
                 }
                 let digest = running.applier.machine().digest;
                 running.replica.applied(mark.index);
+                // Like the node's worker, restore no snapshot twice.
+                running.apply.retain(
+                    |work| !matches!(work, ApplyWork::Restore(next) if next.index <= mark.index),
+                );
                 self.journal
                     .snapshot(now, member.id, mark.index, "restored");
                 running
