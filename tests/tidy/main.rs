@@ -6,6 +6,7 @@ mod dependencies;
 mod import_cycles;
 mod incidents;
 mod named_engines;
+mod options;
 mod pages;
 mod patterns;
 mod skips;
@@ -14,7 +15,7 @@ mod storage_errors;
 mod tokens;
 mod tree;
 
-/// Panics if there are violations, and lists 1 per line.
+/// Panics if there are violations, and lists one per line.
 fn assert_none(violations: impl IntoIterator<Item = String>) {
     let violations: Vec<String> = violations.into_iter().collect();
     assert!(
