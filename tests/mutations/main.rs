@@ -1,11 +1,11 @@
 //! Mutation tests: each seeded bug in the catalogue is enabled in turn, and some layer of tests
 //! must detect it.
 //!
-//! By default only a sample runs. This command regenerates the whole table in
-//! `docs/dev/seeded-bugs.md`:
+//! By default only a sample runs. This command runs every layer against every bug, and writes the
+//! results to `target/tmp/seeded-bugs.md`:
 //!
 //! ```sh
-//! QUORATE_BLESS=1 cargo test --profile proof --all-features --test mutations full_table -- --ignored
+//! cargo test --profile proof --all-features --test mutations full_table -- --ignored
 //! ```
 
 mod alone;
@@ -59,7 +59,7 @@ fn simulator_detects_sample_of_seeded_bugs() {
 }
 
 #[test]
-fn catalogue_matches_code_and_page() {
+fn catalogue_matches_code() {
     let root = tests::root();
     let mut in_code = BTreeSet::new();
     for directory in [
@@ -82,15 +82,9 @@ fn catalogue_matches_code_and_page() {
         "tests/mutations/catalogue.rs and the code differ"
     );
     assert!(ALL.is_sorted_by_key(|mutation| mutation.name));
-    let page = fs::read_to_string(root.join(table::PAGE)).expect("the page is there");
-    let rows = table::rows(&page);
-    let on_page: BTreeSet<String> = rows.iter().map(|(name, _)| name.clone()).collect();
-    assert_eq!(
-        on_page, listed,
-        "the page is out of date; see the top of this file"
-    );
-    let escaped: Vec<_> = rows.iter().filter(|(_, caught)| !caught).collect();
-    assert!(escaped.is_empty(), "{escaped:?}");
+    for name in table::LEFT_TO_TESTS {
+        assert!(listed.contains(*name), "{name} is not in the catalogue");
+    }
 }
 
 fn names_in(directory: &Path, names: &mut BTreeSet<String>) {
@@ -121,7 +115,7 @@ fn each_bug_is_detected_by_some_layer() {
 }
 
 #[test]
-#[ignore = "takes long: runs everything for every bug, and writes docs/dev/seeded-bugs.md"]
+#[ignore = "takes long: runs everything for every bug, and writes target/tmp/seeded-bugs.md"]
 fn full_table_detects_every_bug() {
     table::write();
 }

@@ -1,5 +1,5 @@
-//! Generates `docs/dev/seeded-bugs.md`, which shows the layers of tests that detect each seeded
-//! bug.
+//! Runs the layers of tests against each seeded bug, and generates a table that shows which layers
+//! detect the bug.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -12,7 +12,85 @@ use crate::catalogue::{ALL, Mutation};
 use crate::simulated::{SearchResult, search_seeds};
 use crate::tested;
 
-pub(crate) const PAGE: &str = "docs/dev/seeded-bugs.md";
+/// The generated table, in Cargo's directory for the files of tests: `target/tmp`.
+const PAGE: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/seeded-bugs.md");
+
+/// The bugs that a simulator could run, but for which [`undetected`] runs only the tests. The
+/// simulators miss these bugs or have not been tried on them, and a futile search takes long.
+pub(crate) const LEFT_TO_TESTS: &[&str] = &[
+    "file/all-groups-told-durable",
+    "file/copy-waits-for-space",
+    "file/removals-forgotten",
+    "host/quiesces-at-any-index",
+    "host/silence-unnoticed",
+    "node/any-disk-is-believed",
+    "node/behind-for-ever",
+    "node/bootstrap-without-all-members",
+    "node/full-log-takes-commands",
+    "node/held-message-sent-though-overwritten",
+    "node/hint-overtakes-writes",
+    "node/leaves-without-handing-over",
+    "node/promoted-before-applied",
+    "node/quarantine-keeps-its-vote",
+    "node/relay-ended-by-another",
+    "node/relay-not-made-ones-own",
+    "node/relay-waited-for-without-end",
+    "node/removal-from-any-sender",
+    "node/removed-before-it-was-added",
+    "node/removed-for-ever",
+    "node/response-to-earlier-incarnation",
+    "node/stale-block-shipped",
+    "node/truncated-entries-stay-cached",
+    "paxos/ack-of-another-ballot",
+    "paxos/any-hand-over-ends-a-lease",
+    "paxos/any-quorum-sizes",
+    "paxos/ballot-before-sync",
+    "paxos/ballot-raised-while-leading",
+    "paxos/ballots-tie",
+    "paxos/beyond-the-window",
+    "paxos/change-done-too-early",
+    "paxos/change-in-force-at-once",
+    "paxos/chosen-not-reported",
+    "paxos/first-value-adopted",
+    "paxos/lease-forgotten-in-a-crash",
+    "paxos/lease-not-granted",
+    "paxos/lowest-ballot-adopted",
+    "paxos/new-voters-not-asked",
+    "paxos/next-slot-by-votes-alone",
+    "paxos/peer-outlives-its-disk",
+    "paxos/promise-of-another-ballot",
+    "paxos/quorums-may-miss",
+    "paxos/reads-outlive-their-quorum",
+    "paxos/register-answered-unfinished",
+    "paxos/register-any-disk-is-believed",
+    "paxos/register-attempts-outlive-a-return",
+    "paxos/register-proposed-before-accepted",
+    "paxos/register-read-from-one",
+    "paxos/single-ballot-outlives-its-voters",
+    "paxos/single-change-undoes-another",
+    "paxos/single-chosen-by-a-rival-unseen",
+    "paxos/single-membership-not-synced",
+    "paxos/single-new-store-votes",
+    "paxos/single-nothing-adopted",
+    "paxos/single-read-of-what-is-known",
+    "paxos/single-read-outlives-its-voters",
+    "paxos/snapshot-ends-a-lease",
+    "paxos/votes-not-voters",
+    "paxos/window-frees-slots",
+    "quorum/one-short",
+    "raft/ack-of-another-term",
+    "raft/leader-without-a-quorum",
+    "raft/lease-forgotten-in-a-crash",
+    "raft/lease-from-host-heartbeat",
+    "raft/lease-from-the-answer",
+    "raft/peer-outlives-its-disk",
+    "raft/read-without-a-quorum",
+    "raft/snapshot-keeps-a-conflict",
+    "raft/snapshot-of-the-past",
+    "raft/transfer-to-an-incomplete-log",
+    "raft/vote-not-written",
+    "raft/vote-under-a-live-leader",
+];
 
 /// Number of seeds for every bug. A bug that these seeds do not detect gets up to `SEEDS_MAX`
 /// seeds.
@@ -22,30 +100,7 @@ const SEEDS_MAX: u64 = 200;
 const HEAD: &str = "\
 # Seeded bugs
 
-A test that cannot fail proves nothing. So the code contains bugs that can be switched on, one at a time (`consensus_api::mutation`;
-ordinary builds contain none of them), and each must be caught by at least one layer of the [tests](testing.md).
-
-* *Simulator*: the number of seeds, of 3,000 events each, that caught the bug; and the first seed, engine and property that caught it. Bugs
-  that need several groups are looked for by the [simulator of hosts](testing.md#hosts-with-many-groups), on Raft. So are bugs that need
-  [several incarnations](testing.md#incarnations), and bugs that need [a service](../testing-a-service.md) with a database or timers.
-  Bugs that need a slow or full member are looked for by [degraded runs](testing.md#slow-and-full-members), in the seeds of one case.
-* *Tests*: how many tests of the crate with the bug fail. For a bug of the host, how many [incidents of groups](incidents.md#many-groups-in-one-process).
-
-The simulator misses most bugs of leases, though it asks at every step whether a leader that has been succeeded would still answer from its
-lease. They need several rare events within a tenth of a second, such as a voter that restarts, and a candidate that is partitioned from the leader and asks this voter
-before the leader reaches it again. Tests of the protocol stage them.
-
-The [store for coordination](testing.md#the-store-for-coordination) has bugs of its own, which only its unit tests can switch on.
-[Their table](../../extensions/coordination/src/tests/bugs.rs) names the property that catches each.
-
-`cargo xtask full seeded-bugs-all` checks that each bug is caught, and stops at the first seed or test that catches it.
-A program that runs all layers writes this page, which takes hours. Run it after a change of the catalogue (`tests/mutations/catalogue.rs`):
-
-```sh
-QUORATE_BLESS=1 cargo test --profile proof --all-features --test mutations full_table -- --ignored
-```
-
-`QUORATE_BUGS=raft/vote,quorum` tries only the bugs whose names contain one of these, and updates their rows. `QUORATE_SEEDS=50` limits the seeds.
+`docs/dev/testing.md` explains the method and the columns.
 
 | bug | what it breaks | simulator | caught first by | tests |
 |---|---|---|---|---|
@@ -89,12 +144,9 @@ fn for_each<T: Send>(
 
 /// Returns the bugs that no layer detects.
 pub(crate) fn undetected() -> Vec<&'static str> {
-    let page = fs::read_to_string(tests::root().join(PAGE)).expect("the page exists");
     let detections = for_each(&chosen(), |bug| {
-        let row = page
-            .lines()
-            .find(|line| line.starts_with(&format!("| `{}` ", bug.name)));
-        let detection = first_detection(bug, row.is_some_and(is_detected_by_simulator));
+        let uses_simulator = bug.is_simulated() && !LEFT_TO_TESTS.contains(&bug.name);
+        let detection = first_detection(bug, uses_simulator);
         eprintln!(
             "{}: {}",
             bug.name,
@@ -109,8 +161,7 @@ pub(crate) fn undetected() -> Vec<&'static str> {
         .collect()
 }
 
-/// Describes the first seed or test that detects `bug`. The simulator runs only if the page says
-/// that it can detect the bug.
+/// Describes the first seed or test that detects `bug`.
 fn first_detection(bug: Mutation, uses_simulator: bool) -> Option<String> {
     if uses_simulator && let Some((seed, engine, property)) = search_seeds(bug, 0, SEEDS_MAX).first
     {
@@ -135,7 +186,8 @@ fn is_detected_by_simulator(row: &str) -> bool {
         .is_some_and(|cell| !cell.starts_with("none") && cell != "–")
 }
 
-/// Runs every layer against every bug, and writes the page if `QUORATE_BLESS` is set.
+/// Runs every layer against every bug, and writes the page. A bug that is not selected keeps its
+/// row from an earlier run.
 pub(crate) fn write() {
     let bugs = chosen();
     let parts: BTreeSet<&str> = bugs.iter().map(|bug| bug.part()).collect();
@@ -151,8 +203,7 @@ pub(crate) fn write() {
         eprint!("{row}");
         row
     });
-    let file = tests::root().join(PAGE);
-    let before = fs::read_to_string(&file).unwrap_or_default();
+    let before = fs::read_to_string(PAGE).unwrap_or_default();
     let kept = |name: &str| {
         before
             .lines()
@@ -163,9 +214,8 @@ pub(crate) fn write() {
         None => kept(bug.name).map(|row| format!("{row}\n")),
     });
     let page: String = std::iter::once(HEAD.to_owned()).chain(all).collect();
-    if std::env::var("QUORATE_BLESS").is_ok() {
-        fs::write(file, &page).expect("the page can be written");
-    }
+    fs::write(PAGE, &page).expect("the page can be written");
+    eprintln!("wrote {PAGE}");
     let escaped: Vec<String> = self::rows(&page)
         .into_iter()
         .filter(|(_, caught)| !caught)
@@ -220,7 +270,7 @@ fn row(bug: Mutation) -> String {
 }
 
 /// Parses the rows of the page: each bug's name, and whether any layer detected the bug.
-pub(crate) fn rows(page: &str) -> Vec<(String, bool)> {
+fn rows(page: &str) -> Vec<(String, bool)> {
     let rows = page.lines().filter_map(|line| line.strip_prefix("| `"));
     rows.map(|row| {
         let cells: Vec<&str> = row.split(" | ").collect();

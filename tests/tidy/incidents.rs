@@ -1,6 +1,6 @@
 //! Checks `raft/incidents.md` and `paxos/src/pitfalls.rs`, which list bugs of other
 //! implementations. Each row must name existing tests or give a reason why it needs none. Each
-//! seeded bug in a row must be listed as caught.
+//! seeded bug in a row must be in the catalogue, whose bugs `tests/mutations` must all detect.
 
 use crate::assert_none;
 use crate::tree::{Source, files, in_backticks, page, root};
@@ -43,7 +43,7 @@ fn exists(name: &str, sources: &[Source]) -> bool {
         .any(|source| [place, &module_path].contains(&&*source.path) && source.has_function(test))
 }
 
-fn violations(row: &Row<'_>, sources: &[Source], caught: &str) -> Vec<String> {
+fn violations(row: &Row<'_>, sources: &[Source], catalogue: &str) -> Vec<String> {
     let Row {
         number,
         proof,
@@ -54,20 +54,20 @@ fn violations(row: &Row<'_>, sources: &[Source], caught: &str) -> Vec<String> {
         .filter(|name| !name.contains(' '))
         .collect();
     let missing = tests.iter().filter(|name| !exists(name, sources));
-    let uncaught = bugs
+    let unknown = bugs
         .iter()
-        .filter(|bug| !caught.contains(&format!("\n| `{bug}` | ")));
+        .filter(|bug| !catalogue.contains(&format!("mutation(\"{bug}\",")));
     let unproven =
         (tests.is_empty() && proof.len() <= 25).then_some(&"neither a test nor a reason");
-    let all = missing.chain(uncaught).chain(unproven);
+    let all = missing.chain(unknown).chain(unproven);
     all.map(|what| format!("incident {number} names {what}, which is not there"))
         .collect()
 }
 
 fn assert_sound(table: &str) {
     let sources = files("rs");
-    let caught = page("docs/dev/seeded-bugs.md");
-    assert_none(rows(table).flat_map(|row| violations(&row, &sources, &caught)));
+    let catalogue = page("tests/mutations/catalogue.rs");
+    assert_none(rows(table).flat_map(|row| violations(&row, &sources, &catalogue)));
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn row_with_unknown_name_is_reported() {
     let count = |line: &str| {
         let found: Vec<Row<'_>> = rows(line).collect();
         assert_eq!((found.len(), found[0].number), (1, "B7"));
-        violations(&found[0], &sources, "\n| `a/bug` | it breaks |").len()
+        violations(&found[0], &sources, r#"mutation("a/bug", "it breaks"),"#).len()
     };
     for sound in [
         "`a::holds`",
