@@ -5,7 +5,7 @@
 //! skip. Without the feature `mutations`, which no crate enables by default, [`mutated`] is the
 //! constant `false` and the place compiles to nothing. With the feature, one bug at a time is
 //! enabled at run time: for a thread by `mutate`, or for the process by the environment variable
-//! `QUORATE_MUTATION`. `docs/dev/seeded-bugs.md` lists all bugs, and the tests that catch each.
+//! `QUORATE_MUTATION`. `tests/mutations/catalogue.rs` lists all bugs.
 
 /// Returns whether the named bug is enabled, which is never the case without the feature
 /// `mutations`.

@@ -1,6 +1,6 @@
 //! Bugs of other Paxos implementations, and the tests that rule them out here. The tests cite the
 //! original reports. The last column names the seeded bug that reproduces the pitfall, if there is
-//! any; `docs/dev/seeded-bugs.md` lists the tests that catch each seeded bug.
+//! any; `docs/dev/testing.md` explains the seeded bugs.
 //!
 //! | # | pitfall | the test, or why it cannot occur | seeded bug |
 //! |---|---|---|---|

@@ -76,8 +76,8 @@
 //! A node whose log is damaged can rejoin its cluster without the log: see
 //! [`RecoveryMode::Quarantine`].
 //!
-//! `docs/storage-errors.md` explains each message and its remedy. The operator selects a remedy
-//! with a [`RecoveryMode`].
+//! `docs/storage-errors.md` lists the classes of errors and their remedies. The operator selects a
+//! remedy with a [`RecoveryMode`].
 //!
 //! Nothing is ever written after a torn tail, because the log continues in a new file after a
 //! start. The new file either follows the last segment and records where that segment ends, or

@@ -207,9 +207,9 @@ pub trait Engine: Clone + Hash + Debug + Send + 'static {
         let _ = (now, member, silence_max);
     }
 
-    /// Reports to a leaderless engine the highest index of a large entry that any member is still
-    /// sending, or 0 once there is none. A competing proposal for that index would waste the
-    /// transfer. Safety must not depend on the report. The default ignores it.
+    /// Reports to a leaderless engine the highest index of a large entry that a quorum or this
+    /// member still waits for, or 0 once there is none. A competing proposal for that index would
+    /// waste the transfer. Safety must not depend on the report. The default ignores it.
     fn record_entry_in_transit(&mut self, index: Index) {
         let _ = index;
     }
