@@ -76,3 +76,13 @@ pub(crate) fn retained_log_is_released_on_catch_up_or_full_disk<E: Engine>() {
         );
     }
 }
+
+pub(crate) fn compaction_of_retained_log_repeats_no_snapshot<E: Engine>() {
+    let (mut trio, writer, _) = with_one_behind::<E>();
+    write(&mut trio, writer, 50);
+    trio.advance(STEP * 5);
+    trio.replica_mut(writer).request_compaction();
+    trio.advance(STEP * 5);
+    trio.replica_mut(writer).request_compaction();
+    assert!(trio.replica(writer).has_applied_all(), "{}", E::NAME);
+}

@@ -167,10 +167,4 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             .queue
             .set_bytes_max(apply_bytes.clamp(1, self.cx.config.apply_bytes_max));
     }
-
-    /// Requests a snapshot and a compaction, because the shared log needs the space. `keep_bytes`
-    /// does not apply to that compaction.
-    pub fn request_compaction(&mut self) {
-        self.apply.queue.want_compaction();
-    }
 }

@@ -247,6 +247,21 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
+    /// Requests a snapshot and a compaction, because a host's shared log needs the space.
+    /// `keep_bytes` does not apply to that compaction.
+    #[doc(hidden)]
+    pub fn request_compaction(&mut self) {
+        let apply = &mut self.apply;
+        let is_retained =
+            apply.retention.retained_behind.is_some() || apply.history.held_behind.is_some();
+        if is_retained && apply.snapshot.next() >= apply.queue.next() {
+            // Another snapshot of the same state would free nothing.
+            self.compact_again();
+        } else {
+            apply.queue.want_compaction();
+        }
+    }
+
     /// Compacts the log behind the snapshot `new`, but retains the entries that other members need.
     /// With `None`, compacts behind the previous snapshot once no member needs its entries.
     #[cold]

@@ -198,7 +198,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Schedules another compaction behind the newest snapshot.
-    fn compact_again(&mut self) {
+    pub(super) fn compact_again(&mut self) {
         if let Some(mark) = self.apply.history.held_behind.take() {
             self.apply.retention.retained_behind = Some(mark);
         }
