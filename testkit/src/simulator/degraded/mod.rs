@@ -24,7 +24,7 @@ use consensus_api::{Engine, Time};
 use node::AdminRequest;
 
 pub use self::cases::DEGRADED_CASES;
-use self::cases::{Case, Degradation};
+use self::cases::{Case, Degradation, Scope};
 use self::conditions::Conditions;
 pub use self::coverage::absent_when_degraded;
 use self::leadership::Leadership;
@@ -50,6 +50,8 @@ pub(super) struct Episode {
     random: Random,
     /// Whether the run has no other faults, so that the checkers of this module apply.
     is_checked: bool,
+    /// Whether the victims include all members, or the leader of an engine that has a leader.
+    quorum_needs_victim: bool,
     bound: Bound,
     stage: Stage,
     victims: Vec<usize>,
@@ -94,6 +96,11 @@ impl<E: Engine> Simulation<E> {
         let episode = Episode {
             case,
             is_checked: self.faults.are_harmless(),
+            quorum_needs_victim: match case.scope {
+                Scope::Leader => E::CAPABILITIES.leader,
+                Scope::All => true,
+                Scope::Follower | Scope::AllFollowers => false,
+            },
             bound: Bound::of(&self.members[0].config),
             stage: Stage::Before,
             victims: Vec::new(),
@@ -177,7 +184,7 @@ impl Episode {
             // The absent member needs a member that has room.
             Degradation::NoRoomForExport => !is_absent || is_healthy,
             // The bound allows for the links that a quorum needs.
-            Degradation::ThinLinks => is_healthy || self.case.includes_leader(),
+            Degradation::ThinLinks => is_healthy || self.quorum_needs_victim,
             // Only an operator can raise the limit that keeps an entry from the absent member.
             Degradation::LoweredFrameLimit => is_healthy && !is_absent,
             _ => is_healthy,

@@ -95,7 +95,9 @@ impl<E: Engine> Simulation<E> {
             return self.poll_backlog(episode);
         }
         let wants_large = match episode.case.kind {
-            Degradation::ThinLinks => episode.must_serve(at, self.members.len()),
+            Degradation::ThinLinks => {
+                episode.case.includes_leader() || episode.must_serve(at, self.members.len())
+            }
             // The options of a victim would not allow such a command.
             Degradation::LowFrameLimit => !episode.victims.contains(&at),
             Degradation::LoweredFrameLimit => episode.stage != Stage::Degraded,
