@@ -14,7 +14,7 @@ options! {
     #[derive(Clone, Copy, Debug)]
     pub struct HostConfig {
         /// Whether idle groups quiesce. A quiescent group sends no heartbeats and frees its
-        /// buffers, and 1 host heartbeat replaces the heartbeats of all such groups. With `false`,
+        /// buffers, and a host heartbeat replaces the heartbeats of all such groups. With `false`,
         /// this host sends no host heartbeats and ignores those that it receives. Quiescence is
         /// also off if `election_timeout_min` is below 4 heartbeats.
         rests: bool = [true] in [any],
