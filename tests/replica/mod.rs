@@ -44,6 +44,7 @@ tests::on_every_engine! { tests::mount:
         follower_on_slow_link_catches_up_under_load,
         retained_log_is_released_on_catch_up_or_full_disk,
         compaction_of_retained_log_repeats_no_snapshot,
+        compaction_frees_entries_from_before_restart,
     }
     admin_requests {
         lost_admin_request_is_retried needs Leader,

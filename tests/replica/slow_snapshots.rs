@@ -86,3 +86,19 @@ pub(crate) fn compaction_of_retained_log_repeats_no_snapshot<E: Engine>() {
     trio.replica_mut(writer).request_compaction();
     assert!(trio.replica(writer).has_applied_all(), "{}", E::NAME);
 }
+
+pub(crate) fn compaction_frees_entries_from_before_restart<E: Engine>() {
+    let mut trio = Trio::<E>::with_config(0, NodeConfig::default().snapshot_every_entries(20));
+    trio.decide(1, 1);
+    write(&mut trio, 1, 70);
+    trio.start(2, trio.disk(2).clone());
+    trio.decide(2, 3);
+    trio.replica_mut(2).take_snapshot(0);
+    trio.advance(STEP * 5);
+    let retained = |trio: &Trio<E>| trio.disk(2).entries(Index(u64::MAX)).count();
+    assert!(retained(&trio) > 40, "{}", E::NAME);
+
+    trio.replica_mut(2).request_compaction();
+    trio.advance(STEP * 5);
+    assert_eq!(retained(&trio), 0, "{}", E::NAME);
+}

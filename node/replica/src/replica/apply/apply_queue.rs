@@ -153,6 +153,12 @@ impl ApplyQueue {
         }
     }
 
+    /// Returns whether the newest snapshot, at `snapshot`, was taken for a compaction, and covers
+    /// all dispatched entries.
+    pub(crate) fn is_compaction_current(&self, snapshot: Index) -> bool {
+        self.compaction == Compaction::Begun && snapshot.next() >= self.next
+    }
+
     pub(crate) const fn next(&self) -> Index {
         self.next
     }

@@ -254,7 +254,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let apply = &mut self.apply;
         let is_retained =
             apply.retention.retained_behind.is_some() || apply.history.held_behind.is_some();
-        if is_retained && apply.snapshot.next() >= apply.queue.next() {
+        if is_retained && apply.queue.is_compaction_current(apply.snapshot) {
             // Another snapshot of the same state would free nothing.
             self.compact_again();
         } else {
