@@ -1,4 +1,5 @@
-//! Membership changes on leaderless Paxos, where they differ from those of an engine with a leader.
+//! Membership changes and large entries on leaderless Paxos, where they differ from those of an
+//! engine with a leader.
 
 use std::time::Duration;
 
@@ -14,6 +15,8 @@ use quorate::{Error, NodeId, Paxos};
 use crate::replica::trio::{HANDSHAKE, STEP, Trio};
 
 const SECOND: Duration = Duration::from_secs(1);
+/// The kind of the frame that announces a large entry in transit.
+const IN_TRANSIT: u8 = 28;
 
 fn add(node: u64) -> AdminRequest {
     AdminRequest::AddLearner {
@@ -125,4 +128,21 @@ fn removal_that_no_member_knows_is_not_reported() {
 fn removes_node_1(entry: &Entry) -> bool {
     entry.kind == EntryKind::Membership
         && Membership::decode(&entry.body).is_ok_and(|members| !members.contains(NodeId(1)))
+}
+
+#[test]
+fn transfer_that_no_quorum_needs_is_announced_only_to_its_receiver() {
+    let mut trio = Trio::<Paxos>::new(0);
+    trio.decide(1, 1);
+    trio.advance(SECOND);
+    trio.drop_incoming(3);
+    trio.propose_long(1, 300 << 10);
+    trio.advance(2 * SECOND);
+    let [to_quorum, to_receiver] = [2, 3].map(|to| {
+        let frames = trio.hold_back(|trio| trio.advance(STEP * 10), NodeId(to), IN_TRANSIT);
+        let head = &frames.last().expect("an announcement").head;
+        u64::from_le_bytes(*head.last_chunk().unwrap())
+    });
+    assert_eq!(to_quorum, 0);
+    assert!(to_receiver > 0);
 }

@@ -338,7 +338,7 @@ impl<E: Engine> Trio<E> {
     }
 
     /// Proposes a command of `bytes` bytes, whose outcome the test ignores.
-    #[cfg(feature = "raft")]
+    #[cfg(any(feature = "raft", feature = "paxos"))]
     pub(crate) fn propose_long(&mut self, id: u64, bytes: usize) {
         self.members[id as usize - 1].propose(self.now, vec![0; bytes].into(), 0);
     }
