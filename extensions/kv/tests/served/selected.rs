@@ -23,7 +23,8 @@ impl Properties {
         Self {
             name: E::NAME,
             capabilities: E::CAPABILITIES,
-            can_take: engines::can_take::<E>,
+            // The closure makes this suite the caller, which a function pointer would hide.
+            can_take: |test, needs| engines::can_take::<E>(test, needs),
         }
     }
 }
