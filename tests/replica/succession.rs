@@ -285,10 +285,10 @@ pub(crate) fn leader_with_unreadable_snapshot_delegates_and_reports_it<E: Engine
     assert_eq!(generation(&trio), before);
 }
 
-/// The second follower has no snapshot to send, but it has the whole log.
+/// The second follower takes no snapshots, but it has the whole log.
 pub(crate) fn leader_with_unreadable_snapshot_hands_over_if_delegation_fails<E: Engine>() {
     let (mut trio, roles) = start::<E>();
-    trio.config = NodeConfig::default();
+    trio.config = NodeConfig::default().snapshot_every_bytes(0);
     trio.start(roles.second, trio.disk(roles.second).clone());
     trio.replica_mut(roles.leader).is_snapshot_unreadable = true;
     leave_first_behind(&mut trio, roles);
