@@ -6,7 +6,7 @@
 
 use std::any::{TypeId, type_name};
 use std::collections::BTreeMap;
-use std::io::{self, Read, Write};
+use std::io::{self, BufWriter, Read, Write};
 use std::sync::Mutex;
 
 use postcard::ser_flavors::Flavor;
@@ -98,17 +98,20 @@ pub(super) fn write<S: Serialize + 'static>(state: S, out: &mut dyn Write) -> io
         None => &UNCHECKED,
     };
     let write_state = |out: &mut dyn Write| {
+        // The serializer writes single bytes, and a dynamic call for each costs more than encoding.
+        let mut out = BufWriter::new(out);
         let mut io_error = None;
-        let written = write_checked(&state, schema, Format::Postcard, out, &mut io_error);
-        written.map_err(|error| {
+        let written = write_checked(&state, schema, Format::Postcard, &mut out, &mut io_error);
+        let mismatch = written.map_err(|error| {
             io_error.unwrap_or_else(|| io::Error::other(refusal(type_name::<S>(), &error)))
-        })
+        })?;
+        out.flush().map(|()| mismatch)
     };
     let Some(mismatch) = write_state(out)? else {
-        return out.flush();
+        return Ok(());
     };
     let Some(reader) = reader else {
-        return out.flush(); // nothing can decode the state here
+        return Ok(()); // nothing can decode the state here
     };
     // A mismatch may be harmless, so decoding decides. `out` cannot be read back, so the state is
     // written a second time, into memory. States without a mismatch never need that buffer.
@@ -120,7 +123,7 @@ pub(super) fn write<S: Serialize + 'static>(state: S, out: &mut dyn Write) -> io
     if (reader.read_back)(&bytes) != original {
         return Err(io::Error::other(refusal(type_name::<S>(), &mismatch)));
     }
-    out.flush()
+    Ok(())
 }
 
 /// Runs the checking serializer into a writer. `io_error` receives the I/O error, which the
@@ -129,19 +132,19 @@ pub(crate) fn write_checked<S: Serialize>(
     state: &S,
     schema: &'static Schema,
     format: Format,
-    out: &mut dyn Write,
+    out: &mut impl Write,
     io_error: &mut Option<io::Error>,
 ) -> Result<Option<Mismatch>, CheckError> {
     checker::write(state, schema, format, Sink { out, io_error })
 }
 
 /// A postcard output that writes to `out`, and stores an I/O error in `io_error`.
-struct Sink<'a> {
-    out: &'a mut dyn Write,
+struct Sink<'a, W> {
+    out: &'a mut W,
     io_error: &'a mut Option<io::Error>,
 }
 
-impl Flavor for Sink<'_> {
+impl<W: Write> Flavor for Sink<'_, W> {
     type Output = ();
 
     #[inline]
