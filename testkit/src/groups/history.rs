@@ -127,14 +127,17 @@ impl History {
         }
     }
 
-    /// Checks the outcomes of all writes against a state that must contain all acknowledged writes.
-    pub(super) fn check_responses(&self, ledger: &Ledger) -> Violations {
+    /// Checks the outcomes of all writes against the result of a linearizable read that was
+    /// `invoked` at that timestamp. Only a write that was acknowledged later may be missing.
+    pub(super) fn check_responses(&self, invoked: u64, ledger: &Ledger) -> Violations {
         let wrong = self.writes.iter().filter_map(|(command, (_, outcome))| {
             let found = ledger.applied.get(command);
             let is_right = match outcome {
                 Outcome::Unknown => true,
                 Outcome::Refused => found.is_none(),
-                Outcome::Applied { at, .. } => found == Some(at),
+                Outcome::Applied { at, answered } => {
+                    found.map_or(*answered > invoked, |found| found == at)
+                }
             };
             (!is_right).then(|| {
                 (

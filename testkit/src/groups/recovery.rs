@@ -75,7 +75,9 @@ impl<E: Engine> Cluster<E> {
             let status = self.status(node, group);
             let mut state = self.state.lock();
             let violations = match write.take().and(read.take()) {
-                Some(ledger) => state.group(group).history.check_responses(&ledger),
+                Some((invoked, ledger)) => {
+                    state.group(group).history.check_responses(invoked, &ledger)
+                }
                 None => vec![(
                     Property::Convergence,
                     format!("node {node} serves no client: {status:?}"),
@@ -86,22 +88,23 @@ impl<E: Engine> Cluster<E> {
         self.fail_on_violation();
     }
 
-    /// Spawns a task that returns a replica's state. If `writes`, the task writes first. It retries
-    /// each request until the request succeeds.
+    /// Spawns a task that returns a replica's state, with the timestamp of the read's invocation. If
+    /// `writes`, the task writes first. It retries each request until the request succeeds.
     fn read_state_with_retries(
         &mut self,
         group: GroupId,
         node: NodeId,
         writes: bool,
-    ) -> Task<Ledger> {
+    ) -> Task<(u64, Ledger)> {
         self.simulation
             .spawn(node, move |service, process| async move {
                 while writes && service.write(group, 0).await.is_err() {
                     process.sleep(RETRY).await;
                 }
                 loop {
+                    let invoked = process.stamp();
                     match service.ledger(group).await {
-                        Ok(ledger) => return ledger,
+                        Ok(ledger) => return (invoked, ledger),
                         Err(_) => process.sleep(RETRY).await,
                     }
                 }
