@@ -113,6 +113,8 @@ problem_kinds! {
     OutboxStuck = "outbox_stuck",
     /// The command of a timer neither removes nor postpones the timer, so the timer keeps firing.
     TimerLoop = "timer_loop",
+    /// A member has a certificate, but still accepts members without TLS.
+    TlsOptional = "tls_optional",
 }
 
 impl ProblemKind {

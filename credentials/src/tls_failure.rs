@@ -31,6 +31,18 @@ pub fn remedy_for_certificate(error: &CertificateError) -> &'static str {
     }
 }
 
+/// Returns whether a dialled member has closed the connection instead of continuing the handshake,
+/// as a member without TLS does.
+///
+/// A rejected certificate is never such an error: the dialling side rejects with `InvalidData`, and
+/// in TLS 1.3 the dialled side verifies only after the dialling side has finished its handshake.
+pub fn peer_lacks_tls(handshake_error: &io::Error) -> bool {
+    matches!(
+        handshake_error.kind(),
+        io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset
+    )
+}
+
 /// Returns the category and the description of a failed handshake on an accepted connection, or
 /// `None` if TLS has not caused `error`.
 pub(crate) fn explain(error: &io::Error) -> Option<(&'static str, String)> {

@@ -157,7 +157,7 @@ fn log_refusal(registry: &Registry, address: Caller, close_reason: &CloseReason)
         }
         CloseReason::Frame(FrameError::Magic { first: TLS_PREFIX }) => {
             let reason = format!(
-                "a connection from {address} uses TLS, and node {me} was given none; use TLS on all nodes or on none"
+                "a connection from {address} uses TLS, and node {me} was given none; that is expected while the cluster moves to TLS; otherwise use TLS on all nodes or on none"
             );
             registry.report_unidentified_refusal(address, "encryption", &reason);
         }

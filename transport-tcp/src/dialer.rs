@@ -52,6 +52,8 @@ pub(crate) struct Dialer {
     pub(crate) secret_refused: AtomicBool,
     /// Whether an attempt has recorded a refusal since this dialer last found no listener.
     pub(crate) has_recorded_refusal: AtomicBool,
+    /// Whether the peer's consensus connection is open and uses TLS.
+    pub(crate) has_tls_connection: Arc<AtomicBool>,
 }
 
 /// An outbound connection whose handshake succeeded.
@@ -132,6 +134,8 @@ impl Dialer {
                 );
                 if self.purpose == Purpose::Consensus {
                     self.registry.set_dialled(self.peer, Arc::clone(&process));
+                    let uses_tls = !matches!(socket, Socket::Plain(_));
+                    self.has_tls_connection.store(uses_tls, Ordering::Relaxed);
                 }
                 self.on_connected(&handshake);
                 *was_connected = self.purpose == Purpose::Consensus;
@@ -284,9 +288,13 @@ impl Dialer {
         let stream = self.streams.dial(address).await?;
         let security = &self.registry.security;
         let identity = &self.registry.identity;
-        let mut socket = security
+        let socket = security
             .connect(stream, identity, self.peer, self.streams.server_name(name))
             .await?;
+        let mut socket = match socket {
+            Some(socket) => socket,
+            None => Socket::Plain(self.streams.dial(address).await?),
+        };
         let refused = self.secret_refused.load(Ordering::Relaxed);
         let key = security
             .secret
@@ -359,6 +367,7 @@ impl Dialer {
             debug!(%peer, address, ?purpose, reason = %close_reason, "connection lost");
             return self.outbox.clear();
         }
+        self.has_tls_connection.store(false, Ordering::Relaxed);
         self.large_outbox.close();
         if self.outbox.close() {
             info!(%peer, address, reason = %close_reason, "unreachable");

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use consensus_api::{
     ConnectionState, Frame, Lane, NodeId, PeerConnection, PeerRefusal, PeerRefusalKind, SendError,
@@ -52,6 +52,8 @@ struct Link {
     /// The outbox for large frames. It is open while the consensus connection is, if the peer
     /// accepts a connection for large frames.
     large: Arc<Outbox>,
+    /// Whether the consensus connection is open and uses TLS.
+    has_tls_connection: Arc<AtomicBool>,
     dialers: [AbortHandle; 3],
 }
 
@@ -116,6 +118,7 @@ impl Links {
         let consensus = Arc::new(Outbox::new(&self.registry.config));
         let bulk = Arc::new(Outbox::new(&self.registry.config));
         let large = Arc::new(Outbox::new(&self.registry.config));
+        let has_tls_connection = Arc::new(AtomicBool::new(false));
         let mut dial = |purpose, outbox: &Arc<Outbox>| {
             let dialer = Dialer {
                 registry: Arc::clone(&self.registry),
@@ -127,6 +130,7 @@ impl Links {
                 large_outbox: Arc::clone(&large),
                 secret_refused: AtomicBool::new(false),
                 has_recorded_refusal: AtomicBool::new(false),
+                has_tls_connection: Arc::clone(&has_tls_connection),
             };
             self.tasks
                 .spawn_on(dialer.run().in_current_span(), &self.runtime)
@@ -143,6 +147,7 @@ impl Links {
                 consensus,
                 bulk,
                 large,
+                has_tls_connection,
                 dialers,
             },
         );
@@ -186,6 +191,15 @@ impl Links {
         } else {
             link.consensus.try_push(Lane::Data, frame)
         }
+    }
+
+    /// Returns the peers that are unreachable, or connected without TLS.
+    pub(crate) fn peers_without_tls(&self) -> Vec<NodeId> {
+        self.by_peer
+            .iter()
+            .filter(|(_, link)| !link.has_tls_connection.load(Ordering::Relaxed))
+            .map(|(peer, _)| *peer)
+            .collect()
     }
 
     pub(crate) fn connections(&self) -> Vec<PeerConnection> {

@@ -44,13 +44,14 @@ impl Security {
         Ok(())
     }
 
-    /// Adds the certificates in use to a health check.
-    pub(crate) fn check_health(&self, findings: &mut Findings) {
+    /// Adds the state of TLS to a health check. This node has no TLS connection to
+    /// `peers_without_tls`.
+    pub(crate) fn check_health(&self, findings: &mut Findings, peers_without_tls: &[NodeId]) {
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
-            tls.check_health(findings);
+            tls.check_health(findings, peers_without_tls);
         }
-        let _ = findings;
+        let _ = (findings, peers_without_tls);
     }
 
     /// Returns a fresh nonce if a secret is configured.
@@ -64,28 +65,29 @@ impl Security {
     }
 
     /// Runs the TLS handshake on an outbound connection to `peer`, if TLS is configured. `host` is
-    /// the host in the peer's address.
+    /// the host in the peer's address. Returns `None` if TLS is optional and the peer has none, so
+    /// that the caller must dial again.
     pub(crate) async fn connect(
         &self,
         stream: ByteStream,
         identity: &Identity,
         peer: NodeId,
         host: Option<String>,
-    ) -> Result<Socket<ByteStream>, CloseReason> {
+    ) -> Result<Option<Socket<ByteStream>>, CloseReason> {
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
             let stream = tls
                 .connect(stream, &identity.cluster, identity.node, peer, host)
                 .await?;
-            return Ok(Socket::Tls(stream));
+            return Ok(stream.map(Socket::Tls));
         }
         let _ = (identity, peer, host);
-        Ok(Socket::Plain(stream))
+        Ok(Some(Socket::Plain(stream)))
     }
 
     /// Runs the TLS handshake on an accepted connection, if TLS is configured. A plaintext
     /// connection is returned unchanged, so that the protocol handshake can refuse the peer with a
-    /// reason.
+    /// reason, or admit the peer if TLS is optional.
     pub(crate) async fn accept(
         &self,
         stream: ByteStream,
@@ -118,6 +120,7 @@ impl Security {
                 Socket::Tls(stream) => {
                     tls::check_peer(local_tls, stream, &identity.cluster, me, peer)
                 }
+                Socket::Plain(_) if local_tls.is_optional() => Ok(()),
                 Socket::Plain(_) => Err(Refusal::Encryption {
                     problem: format!("node {me} demands TLS, and node {peer} called without"),
                 }),

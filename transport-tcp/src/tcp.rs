@@ -162,7 +162,8 @@ impl Tcp {
         self
     }
 
-    /// Enables mutual TLS. Without effect once attached.
+    /// Enables mutual TLS, which all peers must use unless it is [optional](Tls::optional). Without
+    /// effect once attached.
     #[cfg(feature = "tls")]
     #[must_use]
     pub fn with_tls(mut self, tls: &Tls) -> Self {
@@ -377,7 +378,11 @@ impl Transport for Tcp {
     }
 
     fn check_health(&self, findings: &mut Findings) {
-        self.security.check_health(findings);
+        let peers_without_tls = match &*self.stage() {
+            Stage::Bound(_) => Vec::new(),
+            Stage::Attached(links) => links.peers_without_tls(),
+        };
+        self.security.check_health(findings, &peers_without_tls);
     }
 
     fn peers(&self) -> Vec<PeerConnection> {

@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use consensus_api::health::Findings;
+use consensus_api::health::{Condition, Findings, ProblemKind};
 use consensus_api::internal::lock;
 use consensus_api::{ClusterName, NodeId, TransportError};
 use credentials::ByteStream;
@@ -48,6 +48,8 @@ pub struct Tls {
     shared: Arc<Mutex<Shared>>,
     /// Whether certificates name hosts instead of nodes.
     names_hosts: bool,
+    /// Whether members without TLS may connect.
+    is_optional: bool,
 }
 
 /// The state that all clones of a `Tls` share.
@@ -116,6 +118,7 @@ impl Tls {
                 name: None,
             })),
             names_hosts: false,
+            is_optional: false,
         }
     }
 
@@ -130,6 +133,27 @@ impl Tls {
             names_hosts: true,
             ..self
         }
+    }
+
+    /// Also connects to members without TLS, so that a running cluster can move to TLS. Restart one
+    /// member at a time with this setting, and then one member at a time without it.
+    ///
+    /// The node accepts connections with and without TLS. It dials with TLS, and dials again
+    /// without TLS if the peer closes the connection during the handshake. A rejected certificate
+    /// remains a refusal, and a [`Secret`](crate::Secret) applies to all connections.
+    ///
+    /// Optional TLS keeps nobody out, so the node reports [`ProblemKind::TlsOptional`].
+    #[must_use]
+    pub fn optional(self) -> Self {
+        Self {
+            is_optional: true,
+            ..self
+        }
+    }
+
+    /// Returns whether TLS is [optional](Self::optional).
+    pub const fn is_optional(&self) -> bool {
+        self.is_optional
     }
 
     /// Reloads the files. New connections use the new certificates; existing connections are not
@@ -190,13 +214,19 @@ impl Tls {
         Ok(())
     }
 
-    /// Adds the node's certificate and the CA certificates to a health check.
-    pub(crate) fn check_health(&self, findings: &mut Findings) {
+    /// Adds the certificates to a health check, and the next step if TLS is optional. This node has
+    /// no TLS connection to `peers_without_tls`.
+    pub(crate) fn check_health(&self, findings: &mut Findings, peers_without_tls: &[NodeId]) {
         self.shared().configs.audit.report(findings);
+        if self.is_optional {
+            findings
+                .conditions
+                .push(optional_condition(peers_without_tls));
+        }
     }
 
     /// Runs the TLS handshake on an outbound connection. The peer's certificate must name the
-    /// dialled node or host.
+    /// dialled node or host. Returns `None` if TLS is optional and the peer has none.
     pub(crate) async fn connect(
         &self,
         stream: ByteStream,
@@ -204,7 +234,7 @@ impl Tls {
         me: NodeId,
         peer: NodeId,
         host: Option<String>,
-    ) -> Result<Box<TlsStream<ByteStream>>, CloseReason> {
+    ) -> Result<Option<Box<TlsStream<ByteStream>>>, CloseReason> {
         let name = if self.names_hosts {
             host_name(host, peer)
         } else {
@@ -216,11 +246,12 @@ impl Tls {
             Ok(stream) => {
                 let stream = Box::new(stream.into());
                 if uses_our_protocol(&stream) {
-                    Ok(stream)
+                    Ok(Some(stream))
                 } else {
                     Err(Refusal::Application { peer }.into())
                 }
             }
+            Err(error) if self.is_optional && tls::peer_lacks_tls(&error) => Ok(None),
             Err(error) => {
                 if let Some(refusal) = refusal_in(&error, me, peer) {
                     return Err(refusal.into());
@@ -246,6 +277,25 @@ impl Tls {
     fn shared(&self) -> MutexGuard<'_, Shared> {
         lock(&self.shared)
     }
+}
+
+/// Returns the condition of a node whose TLS is optional, with the next step of the move to TLS.
+fn optional_condition(peers_without_tls: &[NodeId]) -> Condition {
+    let cause = "TLS between members is optional";
+    let Some(peer) = peers_without_tls.first() else {
+        return Condition::warning(
+            ProblemKind::TlsOptional,
+            format!("{cause}, and all other members have TLS"),
+            "require TLS: restart one member at a time without --tls-optional or Tls::optional",
+        );
+    };
+    Condition::warning(
+        ProblemKind::TlsOptional,
+        format!("{cause}, and there is no TLS connection to node {peer}"),
+        format!(
+            "restart node {peer} with its certificate, and with --tls-optional or Tls::optional"
+        ),
+    )
 }
 
 /// Returns whether ALPN negotiated this transport's protocol.

@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use consensus_api::health::{Findings, ProblemKind};
 use consensus_api::{
     ClusterName, Identity, Lane, NodeId, PeerRefusalKind, Transport, TransportEvent,
 };
@@ -27,6 +28,7 @@ use self::authority::Authority;
 use crate::member::{Member, config, frame, identity, listen};
 use crate::raw_peer::{REFUSAL, RawFrame, RawPeer, hello};
 use crate::streams::{assert_frames_arrive, pair_in_memory};
+use crate::wait::eventually;
 
 const QUIET_PERIOD: Duration = Duration::from_millis(300);
 /// The refusal of node 1 when node 2 presents a wrong certificate.
@@ -458,4 +460,64 @@ async fn tls_with_secret_on_unix_sockets_carries_frames() {
         secure,
     ))
     .await;
+}
+
+/// Returns the remedy of the problem that optional TLS causes, if `member` has that problem.
+fn next_step(member: &Member) -> Option<String> {
+    let mut findings = Findings::default();
+    member.tcp.check_health(&mut findings);
+    findings
+        .conditions
+        .into_iter()
+        .find(|condition| condition.kind == ProblemKind::TlsOptional)
+        .map(|condition| condition.remedy)
+}
+
+#[tokio::test]
+async fn optional_tls_connects_to_every_stage_and_names_next_step() {
+    let authority = Authority::default();
+    let tls = |node| authority.tls(&name(node));
+    for (other, expected) in [
+        (None, "restart node 2 with its certificate"),
+        (Some(tls(2).optional()), "require TLS"),
+        (Some(tls(2)), "require TLS"),
+    ] {
+        let is_optional = other.as_ref().is_some_and(Tls::is_optional);
+        let [mut a, mut b] = pair([Some(tls(1).optional()), other]).await;
+        a.until_open().await;
+        b.until_open().await;
+        a.exchange_frames(&mut b).await;
+        let remedy = next_step(&a).unwrap();
+        assert!(remedy.starts_with(expected), "{remedy}");
+        assert_eq!(next_step(&b).is_some(), is_optional);
+    }
+}
+
+#[tokio::test]
+async fn optional_tls_with_rejected_certificate_does_not_fall_back() {
+    let our_ca = Authority::default();
+    // Node 2 trusts node 1, so node 1 rejects both as the dialling side and as the dialled side.
+    let [certificate, key] = Authority::named("foreign").issue_to(&name(2));
+    let foreign = Tls::from_pem(&certificate, &key, &our_ca.pem()).unwrap();
+    let members = pair([our_ca.tls(&name(1)), foreign].map(|tls| Some(tls.optional()))).await;
+    for member in &members {
+        eventually("the refusal", async || {
+            member.tcp.peers()[0].refusal.is_some()
+        })
+        .await;
+    }
+    nothing_arrives(members).await;
+}
+
+#[tokio::test]
+async fn optional_tls_checks_secret_on_plain_connection() {
+    let tls = Authority::default().tls(&name(1)).optional();
+    let configure = |tcp: Tcp, node: u64| {
+        let secret = Secret::new(format!("the secret of node {node}")).unwrap();
+        let tcp = tcp.with_secret(secret);
+        if node == 1 { tcp.with_tls(&tls) } else { tcp }
+    };
+    let [mut a, b] = Member::pair_with(configure).await;
+    assert_reports(&mut a, "were given different secrets", None).await;
+    nothing_arrives([a, b]).await;
 }
