@@ -40,6 +40,10 @@ pub struct CredentialOptions {
     /// Every certificate of --tls-ca then passes as any member's. The same on every member.
     #[arg(long, requires = "tls_cert")]
     pub tls_verify_hosts: bool,
+    /// Also connects to members without TLS, while a running cluster moves to TLS. Restart one
+    /// member at a time with this flag, and then one member at a time without it.
+    #[arg(long, requires = "tls_cert")]
+    pub tls_optional: bool,
     /// A file with a secret of at least 16 bytes that all members share. The secret authenticates
     /// members, and encrypts only gossip. A further line `accept: SECRET` adds an accepted secret,
     /// for rotation. SIGHUP reloads the file.
@@ -67,6 +71,8 @@ pub struct CredentialOptions {
 pub struct Credentials {
     /// The secret that the members share.
     pub(crate) secret: Option<Secret>,
+    /// Whether the member has a certificate for the other members, even if TLS is optional.
+    pub(crate) has_member_tls: bool,
     #[cfg(feature = "tls")]
     tls: Option<Tls>,
     client_tls: Option<ListenerTls>,
@@ -88,6 +94,7 @@ impl CredentialOptions {
                 .map_err(|error| error.to_string())?;
             Ok(Credentials {
                 secret,
+                has_member_tls: tls.is_some(),
                 tls,
                 client_tls,
                 reloader,
@@ -103,6 +110,7 @@ impl CredentialOptions {
         {
             None => Ok(Credentials {
                 secret,
+                has_member_tls: false,
                 client_tls: None,
                 reloader,
             }),
@@ -122,12 +130,13 @@ impl CredentialOptions {
         else {
             return Ok(None);
         };
-        let tls = Tls::from_files(certificate, key, authority)?;
-        let tls = if self.tls_verify_hosts {
-            tls.naming_hosts()
-        } else {
-            tls
-        };
+        let mut tls = Tls::from_files(certificate, key, authority)?;
+        if self.tls_verify_hosts {
+            tls = tls.naming_hosts();
+        }
+        if self.tls_optional {
+            tls = tls.optional();
+        }
         let shared = tls.clone();
         add_certificate(reloader, "members", move || shared.reload());
         Ok(Some(tls))
@@ -182,7 +191,7 @@ impl Credentials {
     /// Returns whether peers must authenticate.
     pub const fn are_required(&self) -> bool {
         #[cfg(feature = "tls")]
-        if self.tls.is_some() {
+        if matches!(&self.tls, Some(tls) if !tls.is_optional()) {
             return true;
         }
         self.secret.is_some()

@@ -60,7 +60,8 @@ impl DiscoveryOptions {
         directory: &Path,
         credentials: &Credentials,
     ) -> Result<Discovery, Explanation> {
-        if credentials.are_required() && credentials.secret.is_none() {
+        // Optional TLS counts too, so that no move to TLS begins that could not end.
+        if credentials.has_member_tls && credentials.secret.is_none() {
             return Err(
                 Explanation::new("certificates do not protect the gossip of --seeds")
                     .with_remedy("set --secret-file, too"),

@@ -166,7 +166,7 @@ fn warn_if_unprotected(member: &BoundMember) {
     let address = member.peer_address();
     if !member.setup.credentials.are_required() && !address.ip().to_canonical().is_loopback() {
         tracing::warn!(
-            "anybody who reaches {address} can pose as a member and change all data; set --secret-file or --tls-cert, or restrict access with a firewall"
+            "anybody who reaches {address} can pose as a member and change all data; set --secret-file, require TLS with --tls-cert, or restrict access with a firewall"
         );
     }
 }

@@ -238,3 +238,31 @@ fn refused_tls_handshake_is_logged_once_for_each_port() {
         "{log}"
     );
 }
+
+/// Follows the move to TLS of docs/security.md. After each restart, every machine must write, which
+/// needs its connections to the leader.
+#[test]
+fn running_cluster_moves_to_tls_one_machine_at_a_time() {
+    let authority = Authority::default();
+    let mut machines = Machines::new(3);
+    for at in 0..3 {
+        machines.files(at).write("ca.pem", authority.pem());
+        issue(machines.files(at), "member", &authority, |_| ());
+        machines.start(at, &[]);
+    }
+    (0..3).for_each(|at| machines.write(at, "old"));
+    let optional = [&MEMBER_TLS[..], &["--tls-optional"]].concat();
+    for (options, is_mixed) in [(&optional[..], true), (&MEMBER_TLS[..], false)] {
+        for restarted in 0..3 {
+            machines.start(restarted, options);
+            (0..3).for_each(|at| machines.write(at, "old"));
+        }
+        RERUN.until_blocking("the next step", || {
+            let status = machines.quorate(0, "client", &secret("read", "old"), &["status"]);
+            let page = machines.page(0, "/status.json", &secret("page", "old"));
+            let shown =
+                [status.ok()?, page].map(|text| text.contains("all other members have TLS"));
+            (shown == [is_mixed; 2]).then_some(())
+        });
+    }
+}
