@@ -23,7 +23,7 @@ use program::{Explanation, LogFormat, Logging};
 pub use recovery::RestoreFlags;
 pub use settings::{EngineChoice, Settings};
 use table::{Effect, TABLE};
-pub use tls::{ClientTlsSettings, PeerTlsSettings, SelfSigned};
+pub use tls::{ClientTlsSettings, PeerEncryption, PeerTlsSettings, SelfSigned};
 use tracing::Level;
 pub use url::{dialled_address, host, socket_path};
 

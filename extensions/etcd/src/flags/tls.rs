@@ -31,10 +31,28 @@ pub struct ClientTlsSettings {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PeerTlsSettings {
     pub config: PeerTlsConfig,
-    /// Whether this member falls back to plaintext if a dialled member has no TLS, while the
-    /// cluster moves to TLS.
-    pub dials_plaintext: bool,
+    pub encryption: PeerEncryption,
     pub self_signed: Option<SelfSigned>,
+}
+
+/// When a member that has certificates dials with TLS. The schemes of its peer URLs decide.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum PeerEncryption {
+    /// If the dialled member requires TLS. This member listens only on `http://`, but accepts TLS
+    /// there too, because a member that requires TLS never dials without.
+    OnDemand,
+    /// If the dialled member has TLS. This member listens on both schemes, and advertises
+    /// `http://`.
+    Preferred,
+    /// Always.
+    Required,
+}
+
+impl PeerEncryption {
+    /// Returns the encryption of a member with these settings.
+    pub fn of(settings: Option<&PeerTlsSettings>) -> Self {
+        settings.map_or(Self::OnDemand, |tls| tls.encryption)
+    }
 }
 
 /// The content of a certificate that the member generates.
@@ -57,9 +75,10 @@ pub(super) struct TlsFlags<'a> {
 impl TlsFlags<'_> {
     /// Returns the settings of the client ports, or `None` if none has TLS.
     pub(super) fn client_tls(mut self) -> Result<Option<ClientTlsSettings>, Explanation> {
-        let Some((mut config, self_signed)) = self.certificates("", "client")? else {
+        if !self.has_tls_port("", "client") {
             return Ok(None);
-        };
+        }
+        let (mut config, self_signed) = self.certificates("", "client")?;
         config.allowed_common_names = self.names("client-cert-allowed-cn", &config)?;
         config.allowed_hosts = self.names("client-cert-allowed-hostname", &config)?;
         self.restrict_versions(&mut config)?;
@@ -71,11 +90,24 @@ impl TlsFlags<'_> {
         }))
     }
 
-    /// Returns the settings of the peer ports, or `None` if none has TLS.
+    /// Returns the settings of the peer ports, or `None` if the member has no certificates.
     pub(super) fn peer_tls(mut self) -> Result<Option<PeerTlsSettings>, String> {
-        let Some((mut port, self_signed)) = self.certificates("peer-", "peer")? else {
-            return Ok(None);
+        if !self.has_tls_port("peer-", "peer") {
+            // Without an https:// URL the member needs no certificates, so it starts without them.
+            return Ok(self.peer_settings(PeerEncryption::OnDemand).ok());
+        }
+        let dials_plaintext = self.ports.iter().any(|port| port.accepts_plaintext)
+            && self.advertised_urls.iter().any(|url| !is_encrypted(url));
+        let encryption = if dials_plaintext {
+            PeerEncryption::Preferred
+        } else {
+            PeerEncryption::Required
         };
+        self.peer_settings(encryption).map(Some)
+    }
+
+    fn peer_settings(&mut self, encryption: PeerEncryption) -> Result<PeerTlsSettings, String> {
+        let (mut port, self_signed) = self.certificates("peer-", "peer")?;
         port.allowed_common_names = self.names("peer-cert-allowed-cn", &port)?;
         port.allowed_hosts = self.names("peer-cert-allowed-hostname", &port)?;
         let mut config = PeerTlsConfig::new(port);
@@ -103,13 +135,31 @@ impl TlsFlags<'_> {
                 .find(|file| file.exists());
             config.dialled_authority = system.or_else(|| Some(config.port.certificate.clone()));
         }
-        let dials_plaintext = self.ports.iter().any(|port| port.accepts_plaintext)
-            && self.advertised_urls.iter().any(|url| !is_encrypted(url));
-        Ok(Some(PeerTlsSettings {
+        Ok(PeerTlsSettings {
             config,
-            dials_plaintext,
+            encryption,
             self_signed,
-        }))
+        })
+    }
+
+    /// Returns whether a port has an `https://` URL. Otherwise warns if the flags with `prefix` ask
+    /// for TLS.
+    fn has_tls_port(&mut self, prefix: &str, side: &str) -> bool {
+        if self.ports.iter().any(|port| port.accepts_tls) {
+            return true;
+        }
+        let has_file = ["cert-file", "key-file"]
+            .iter()
+            .any(|flag| self.file(&format!("{prefix}{flag}")).is_some());
+        let has_switch = ["auto-tls", "client-cert-auth"]
+            .iter()
+            .any(|flag| self.flags.is_on(&format!("{prefix}{flag}")));
+        if has_file || has_switch {
+            self.warnings.push(format!(
+                "{side} connections are neither encrypted nor authenticated by certificates; write https:// in --listen-{side}-urls"
+            ));
+        }
+        false
     }
 
     /// Returns the files that the flags with `prefix` name. `side` is `client` or `peer`.
@@ -117,20 +167,12 @@ impl TlsFlags<'_> {
         &mut self,
         prefix: &str,
         side: &str,
-    ) -> Result<Option<(TlsConfig, Option<SelfSigned>)>, String> {
+    ) -> Result<(TlsConfig, Option<SelfSigned>), String> {
         let [certificate, key, authority] = ["cert-file", "key-file", "trusted-ca-file"]
             .map(|flag| self.file(&format!("{prefix}{flag}")));
         let is_on = |flag| self.flags.is_on(&format!("{prefix}{flag}"));
         let is_automatic = is_on("auto-tls");
         let needs_certificate = is_on("client-cert-auth");
-        if !self.ports.iter().any(|port| port.accepts_tls) {
-            if certificate.is_some() || key.is_some() || is_automatic || needs_certificate {
-                self.warnings.push(format!(
-                    "{side} connections are neither encrypted nor authenticated by certificates; write https:// in --listen-{side}-urls"
-                ));
-            }
-            return Ok(None);
-        }
         match (certificate, key) {
             (Some(certificate), Some(key)) => {
                 if authority.is_none() && needs_certificate {
@@ -140,7 +182,7 @@ impl TlsFlags<'_> {
                 }
                 let mut config = TlsConfig::new(certificate, key);
                 config.authority = authority;
-                Ok(Some((config, None)))
+                Ok((config, None))
             }
             (None, None) if is_automatic => {
                 if authority.is_some() || needs_certificate {
@@ -149,10 +191,10 @@ impl TlsFlags<'_> {
                     ));
                 }
                 let directory = self.data.join("fixtures").join(side);
-                Ok(Some((
+                Ok((
                     TlsConfig::new(directory.join("cert.pem"), directory.join("key.pem")),
                     Some(self.self_signed()?),
-                )))
+                ))
             }
             _ => Err(format!(
                 "an https:// URL needs --{prefix}cert-file and --{prefix}key-file, or --{prefix}auto-tls"

@@ -31,7 +31,7 @@ use self::log_replay::LogReplay;
 use self::monitor::Monitor;
 pub use self::origin::Origin;
 use self::roster::RosterProtocol;
-use crate::flags::{EngineChoice, Settings};
+use crate::flags::{EngineChoice, PeerEncryption, Settings};
 use crate::wal_directory;
 
 /// A member that knows its identity, and has locked its data directory.
@@ -60,10 +60,7 @@ impl Lifecycle {
         let protocol = RosterProtocol {
             tls,
             secret,
-            dials_plaintext: settings
-                .peer_tls
-                .as_ref()
-                .is_none_or(|tls| tls.dials_plaintext),
+            encryption: PeerEncryption::of(settings.peer_tls.as_ref()),
         };
         let saved = directory.load_origin()?;
         let mut origin = match saved.clone() {

@@ -11,8 +11,9 @@ use quorate::{Node, NodeId};
 use quorate_etcd::{Server, State};
 use tokio::time::timeout;
 
-use super::roster::{PREAMBLE, Response, Roster, RosterProtocol};
+use super::roster::{Response, Roster, RosterProtocol};
 use crate::flags::Port;
+use crate::peers::PREAMBLE;
 
 /// Maximum number of connections that have not sent their first byte, and of queries in progress.
 /// Each uses a file descriptor.

@@ -5,7 +5,7 @@
 //! other connections between members:
 //!
 //! ```text
-//! caller  PREAMBLE; u8: 1 if it has TLS, else 0
+//! caller  PREAMBLE; u8: 1 if it asks for TLS, else 0
 //! member  PREAMBLE; u8: 1 if a TLS handshake follows, else 0
 //! caller  32 random bytes; proof of 32 bytes
 //! member  u32 length, little-endian; a Response in JSON; proof of 32 bytes
@@ -27,12 +27,9 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
-use crate::flags::{Port, dialled_address, host};
-use crate::peers::PeerDialer;
+use crate::flags::{PeerEncryption, Port, dialled_address, host};
+use crate::peers::{PREAMBLE, PeerDialer, preamble, read_preamble};
 
-/// The first bytes of a query. Neither a frame of the transport nor a TLS record begins with its
-/// first byte.
-pub(super) const PREAMBLE: &[u8; 8] = b"ROSTER01";
 const NONCE_BYTES: usize = 32;
 const RESPONSE_BYTES_MAX: u32 = 4 << 20;
 /// Timeout of a whole query, on both sides. It exceeds the default deadline of a linearizable read.
@@ -94,8 +91,7 @@ pub(super) enum QueryError {
 pub(super) struct RosterProtocol {
     pub(super) tls: Option<PeerTls>,
     pub(super) secret: Option<Secret>,
-    /// Whether this member may ask a member that has no TLS.
-    pub(super) dials_plaintext: bool,
+    pub(super) encryption: PeerEncryption,
 }
 
 impl RosterProtocol {
@@ -124,7 +120,8 @@ impl RosterProtocol {
             |error: &dyn Display| QueryError::Failed(format!("the member at {address}: {error}"));
         let mut stream = dial(address).await.map_err(|error| unreachable(&error))?;
         let greet = async {
-            stream.write_all(&preamble(self.tls.is_some())).await?;
+            let asks_for_tls = self.encryption != PeerEncryption::OnDemand;
+            stream.write_all(&preamble(asks_for_tls)).await?;
             read_preamble(&mut stream).await
         };
         let greeted = timeout(DIAL_TIMEOUT, greet)
@@ -135,7 +132,7 @@ impl RosterProtocol {
             let stream =
                 match self.current_tls() {
                     Some(tls) if uses_tls => tls.connect(stream, host(address)).await?,
-                    _ if self.dials_plaintext && !uses_tls => stream,
+                    _ if self.encryption != PeerEncryption::Required && !uses_tls => stream,
                     _ => return Ok(Err(
                         "only one side uses TLS; write the same scheme in --listen-peer-urls on all members"
                             .to_owned(),
@@ -198,8 +195,10 @@ impl RosterProtocol {
         roster: impl Future<Output = Response>,
     ) -> io::Result<()> {
         let respond = async {
-            let caller_has_tls = read_preamble(&mut stream).await?;
-            let uses_tls = port.accepts_tls && (caller_has_tls || !port.accepts_plaintext);
+            let asks_for_tls = read_preamble(&mut stream).await?;
+            let accepts_tls = port.accepts_tls
+                || (self.tls.is_some() && self.encryption == PeerEncryption::OnDemand);
+            let uses_tls = accepts_tls && (asks_for_tls || !port.accepts_plaintext);
             stream.write_all(&preamble(uses_tls)).await?;
             if uses_tls {
                 stream = self
@@ -245,20 +244,6 @@ impl RosterProtocol {
     }
 }
 
-fn preamble(tls: bool) -> Vec<u8> {
-    [&PREAMBLE[..], &[tls.into()]].concat()
-}
-
-/// Reads a preamble, and returns its flag for TLS.
-async fn read_preamble(stream: &mut ByteStream) -> io::Result<bool> {
-    let mut bytes = [0; PREAMBLE.len() + 1];
-    stream.read_exact(&mut bytes).await?;
-    if !bytes.starts_with(PREAMBLE) {
-        return Err(io::ErrorKind::InvalidData.into());
-    }
-    Ok(bytes.ends_with(&[1]))
-}
-
 /// Returns the proof that `side` knows the peer secret, or zeros without a secret.
 fn proof(key: Option<&Key>, side: Side, nonce: &[u8], message: &[u8]) -> [u8; PROOF_BYTES] {
     key.map_or([0; PROOF_BYTES], |key| key.proof(side, nonce, message))
@@ -268,7 +253,7 @@ fn proof(key: Option<&Key>, side: Side, nonce: &[u8], message: &[u8]) -> [u8; PR
 async fn dial(address: &str) -> io::Result<ByteStream> {
     let dialer = PeerDialer {
         tls: None,
-        allows_plaintext: true,
+        encryption: PeerEncryption::OnDemand,
     };
     let mut outcome = Err(io::ErrorKind::AddrNotAvailable.into());
     for resolved in dialer.resolve(address).await? {
@@ -310,7 +295,7 @@ mod tests {
         RosterProtocol {
             tls: None,
             secret: secret.map(|secret| Secret::new(secret.repeat(16)).unwrap()),
-            dials_plaintext: true,
+            encryption: PeerEncryption::OnDemand,
         }
     }
 

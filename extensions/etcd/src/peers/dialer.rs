@@ -3,30 +3,40 @@
 use std::io;
 
 use credentials::TcpDialer;
+use credentials::tls::peer_lacks_tls;
 use quorate::transport::{ByteStream, Dialer, TransportError};
 use quorate_etcd::PeerTls;
 use tokio::net::UnixStream;
 use tonic::async_trait;
 
-use crate::flags::{host, socket_path};
+use super::preamble::requires_tls;
+use crate::flags::{PeerEncryption, host, socket_path};
 
 /// The dialer for connections to other members.
 pub struct PeerDialer {
     pub tls: Option<PeerTls>,
-    /// Whether a failed TLS handshake is followed by a connection without TLS.
-    pub allows_plaintext: bool,
+    pub encryption: PeerEncryption,
 }
 
 #[async_trait]
 impl Dialer for PeerDialer {
     async fn dial(&self, target: &str) -> io::Result<ByteStream> {
         let (host, address) = target.split_once('@').unwrap_or((target, target));
-        let stream = connect(address).await?;
         let Some(tls) = &self.tls else {
-            return Ok(stream);
+            return connect(address).await;
         };
+        if self.encryption == PeerEncryption::OnDemand
+            && !requires_tls(connect(address).await?).await
+        {
+            return connect(address).await;
+        }
+        let stream = connect(address).await?;
         match tls.connect(stream, host).await {
-            Err(_) if self.allows_plaintext => connect(address).await,
+            Err(error)
+                if self.encryption == PeerEncryption::Preferred && peer_lacks_tls(&error) =>
+            {
+                connect(address).await
+            }
             outcome => outcome,
         }
     }
@@ -55,5 +65,46 @@ async fn connect(address: &str) -> io::Result<ByteStream> {
     match socket_path(address) {
         Some(path) => UnixStream::connect(path).await.map(ByteStream::new),
         None => TcpDialer::default().dial(address).await,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ::tests::authority::Authority;
+    use quorate_etcd::{PeerTlsConfig, TlsConfig};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    /// Returns the TLS of a member whose authority no other member has.
+    fn tls_with_own_authority() -> PeerTls {
+        let directory = tempfile::tempdir().unwrap();
+        let write = |name: &str, content: Vec<u8>| {
+            let path = directory.path().join(name);
+            std::fs::write(&path, content).unwrap();
+            path
+        };
+        let authority = Authority::default();
+        let [certificate, key] = authority.issue(&["127.0.0.1"]);
+        let mut config = TlsConfig::new(write("cert", certificate), write("key", key));
+        config.authority = Some(write("ca", authority.pem()));
+        PeerTls::new(PeerTlsConfig::new(config)).unwrap()
+    }
+
+    #[tokio::test]
+    async fn preferred_tls_with_rejected_certificate_does_not_fall_back() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let target = format!("127.0.0.1@{}", listener.local_addr().unwrap());
+        let dialer = PeerDialer {
+            tls: Some(tls_with_own_authority()),
+            encryption: PeerEncryption::Preferred,
+        };
+        let foreign = tls_with_own_authority();
+        let accept = async {
+            let stream = ByteStream::new(listener.accept().await.unwrap().0);
+            foreign.accept(stream, true).await
+        };
+        let (outcome, _) = tokio::join!(dialer.dial(&target), accept);
+        assert_eq!(outcome.unwrap_err().kind(), io::ErrorKind::InvalidData);
     }
 }

@@ -2,6 +2,7 @@
 
 mod accepting;
 mod dialer;
+mod preamble;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,16 +11,18 @@ use credentials::internal::ReloadFailures;
 use futures::StreamExt;
 use futures::stream::{select_all, unfold};
 use quorate::config::TcpConfig;
+use quorate::health::{Condition, ProblemKind};
 use quorate::transport::{Incoming, Secret, Tls, TransportError};
 use quorate::{Node, NodeId, Tcp};
 use quorate_etcd::{PeerTls, State};
 use tokio::time::sleep;
 
-use crate::flags::{PeerTlsSettings, Port, Settings, socket_path};
+use crate::flags::{PeerEncryption, PeerTlsSettings, Port, Settings, socket_path};
 use crate::listen::listen;
 use crate::self_signed;
 use accepting::Accepting;
 pub use dialer::PeerDialer;
+pub use preamble::{PREAMBLE, preamble, read_preamble};
 
 /// Interval at which the peer certificates and the peer secret are reloaded, so that rotations take
 /// effect.
@@ -34,6 +37,8 @@ pub struct PeerCredentials {
     built_in_tls: Option<Tls>,
     /// TLS around the transport's connections, for flags that its own TLS does not implement.
     outer_tls: Option<PeerTls>,
+    /// Whether a peer port accepts connections without TLS.
+    accepts_plaintext: bool,
 }
 
 /// The open peer ports, and the credentials that they require.
@@ -50,12 +55,11 @@ impl PeerPorts {
     /// # Errors
     /// A message that names the port or the file.
     pub async fn open(settings: &Settings) -> Result<Self, String> {
-        let tls = settings
-            .peer_tls
-            .as_ref()
-            .map(load_tls)
-            .transpose()
-            .map_err(|error| error.to_string())?;
+        let tls = match &settings.peer_tls {
+            None => None,
+            Some(tls) if tls.encryption == PeerEncryption::OnDemand => load_tls_if_usable(tls),
+            Some(tls) => Some(load_tls(tls).map_err(|error| error.to_string())?),
+        };
         let mut connections = Vec::new();
         let mut exposed = Vec::new();
         for port in &settings.peer_ports {
@@ -85,11 +89,12 @@ impl PeerPorts {
         let has_unix_peers = members
             .iter()
             .any(|(_, address)| socket_path(address).is_some());
-        let needs_outer_tls = has_unix_peers
-            || settings
-                .peer_ports
-                .iter()
-                .any(|port| port.accepts_plaintext);
+        let encryption = PeerEncryption::of(settings.peer_tls.as_ref());
+        let accepts_plaintext = settings
+            .peer_ports
+            .iter()
+            .any(|port| port.accepts_plaintext);
+        let needs_outer_tls = has_unix_peers || accepts_plaintext;
         let built_in_tls = match &self.tls {
             Some(tls) if !needs_outer_tls => tls.built_in()?,
             _ => None,
@@ -106,10 +111,11 @@ impl PeerPorts {
             secret: self.secret,
             built_in_tls,
             outer_tls,
+            accepts_plaintext,
         };
         let mut sources = Vec::new();
         for (incoming, port) in self.connections.into_iter().zip(&settings.peer_ports) {
-            let tls = if port.accepts_tls {
+            let tls = if port.accepts_tls || encryption == PeerEncryption::OnDemand {
                 credentials.outer_tls.clone()
             } else {
                 None
@@ -125,13 +131,9 @@ impl PeerPorts {
         let mut transport =
             Tcp::from_incoming(id, members.to_vec(), merge(sources)).with_config(config);
         if has_unix_peers || credentials.outer_tls.is_some() {
-            let allows_plaintext = settings
-                .peer_tls
-                .as_ref()
-                .is_some_and(|tls| tls.dials_plaintext);
             transport = transport.with_dialer(PeerDialer {
                 tls: credentials.outer_tls.clone(),
-                allows_plaintext,
+                encryption,
             });
         }
         if let Some(secret) = &credentials.secret {
@@ -149,6 +151,20 @@ fn load_tls(settings: &PeerTlsSettings) -> Result<PeerTls, TransportError> {
         self_signed::ensure(&settings.config.port, content).map_err(TransportError)?;
     }
     PeerTls::new(settings.config.clone())
+}
+
+/// Loads the certificates of a member without an `https://` URL. Such a member also works without
+/// them, so a fault is only a warning.
+fn load_tls_if_usable(settings: &PeerTlsSettings) -> Option<PeerTls> {
+    // Unlike the first load, a reload checks the validity period and the issuer.
+    load_tls(settings)
+        .and_then(|tls| tls.reload().map(|()| tls))
+        .inspect_err(|error| {
+            tracing::warn!(
+                "the peer certificates are not used: {error}; correct them and restart, before any member moves to https://"
+            );
+        })
+        .ok()
 }
 
 /// The connections of a peer port.
@@ -218,14 +234,22 @@ fn load_secret(settings: &Settings, exposed: &[&Port]) -> Result<Option<Secret>,
 
 impl PeerCredentials {
     /// Spawns a task that reloads the credentials and `operator_secret` periodically, and reports
-    /// the certificates and failed reloads to the health checks of `node`.
+    /// the certificates, optional TLS and failed reloads to the health checks of `node`.
     pub fn keep_current(self, node: &Node<State>, operator_secret: Option<Secret>) {
         let failures = Arc::new(ReloadFailures::default());
         let tls = self.outer_tls.clone();
+        let accepts_plaintext = self.accepts_plaintext;
         let reported = failures.clone();
         let check = node.add_health_check(move |findings| {
             if let Some(tls) = &tls {
                 tls.check_health(findings);
+                if accepts_plaintext {
+                    findings.conditions.push(Condition::warning(
+                        ProblemKind::TlsOptional,
+                        "TLS between members is optional, because --listen-peer-urls has a URL without TLS",
+                        "give all members their peer certificates; then update and restart one member at a time, with only https:// peer URLs",
+                    ));
+                }
             }
             reported.check_health(findings);
         });

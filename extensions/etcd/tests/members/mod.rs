@@ -11,6 +11,7 @@ mod monitoring;
 mod processes;
 mod recovery;
 mod snapshots;
+mod tls_move;
 mod undo;
 
 use quorate_etcd::wire::watch_request::RequestUnion;

@@ -35,6 +35,8 @@ pub(crate) struct Cluster {
     pub(crate) secret: &'static str,
     /// For peer TLS: the trusted authority, the member's certificate and its key.
     pub(crate) certificates: Option<[Vec<u8>; 3]>,
+    /// Whether peer URLs have the scheme `http` although there are certificates.
+    pub(crate) keeps_http: bool,
     /// The members' `--initial-cluster-token`.
     pub(crate) name: &'static str,
     /// Further flags for members that are started or restored from now on.
@@ -73,6 +75,7 @@ impl Cluster {
             token: None,
             secret: "a secret that all members of the test share",
             certificates: None,
+            keeps_http: false,
             name: "etcd-cluster",
             flags: Vec::new(),
         }
@@ -83,7 +86,7 @@ impl Cluster {
     }
 
     pub(crate) fn peer_url(&self, id: u64) -> String {
-        let scheme = if self.certificates.is_some() {
+        let scheme = if self.certificates.is_some() && !self.keeps_http {
             "https"
         } else {
             "http"
