@@ -9,6 +9,7 @@ mod named_engines;
 mod options;
 mod pages;
 mod patterns;
+mod publication;
 mod skips;
 mod source_files;
 mod storage_errors;

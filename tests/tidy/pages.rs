@@ -138,6 +138,14 @@ fn anchors(text: &str) -> impl Iterator<Item = String> {
         })
 }
 
+/// Returns the targets of a page's links and images.
+pub(crate) fn links(text: &str) -> impl Iterator<Item = &str> {
+    let inline = prose(text).flat_map(|line| line.split("](").skip(1));
+    let inline = inline.filter_map(|rest| rest.split(')').next());
+    let defined = prose(text).filter_map(|line| line.strip_prefix('[')?.split_once("]: "));
+    inline.chain(defined.map(|(_, target)| target))
+}
+
 /// Returns a violation for each link in `page` to a local file or a heading that does not exist.
 /// `read` returns the text of a file.
 fn broken_links(page: &Source, read: impl Fn(&str) -> Option<String>) -> Vec<String> {
@@ -145,12 +153,7 @@ fn broken_links(page: &Source, read: impl Fn(&str) -> Option<String>) -> Vec<Str
         .path
         .rsplit_once('/')
         .map_or(String::new(), |(directory, _)| format!("{directory}/"));
-    let inline = prose(&page.text).flat_map(|line| line.split("](").skip(1));
-    let inline = inline.filter_map(|rest| rest.split(')').next());
-    let defined = prose(&page.text).filter_map(|line| line.strip_prefix('[')?.split_once("]: "));
-    let targets = inline
-        .chain(defined.map(|(_, target)| target))
-        .filter(|target| !target.contains(':'));
+    let targets = links(&page.text).filter(|target| !target.contains(':'));
     let broken = targets.filter(|target| {
         let (path, anchor) = target.split_once('#').unwrap_or((target, ""));
         let text = if path.is_empty() {
