@@ -33,8 +33,13 @@ const OUTSIDE: [(&str, &str); 6] = [
 
 /// Returns a shell with a separate target directory, so that the tests do not wait for its lock.
 fn shell(project: &Project) -> Result<Shell> {
+    shell_in(project, "lint")
+}
+
+/// Returns a shell for builds that link no program, in this subdirectory of the target directory.
+pub(crate) fn shell_in(project: &Project, subdirectory: &str) -> Result<Shell> {
     let sh = project.shell()?;
-    let target = project.target().join("lint");
+    let target = project.target().join(subdirectory);
     sh.set_var("CARGO_TARGET_DIR", &target);
     // Nothing is linked here, so an empty library saves the build of jemalloc.
     let jemalloc = target.join("libjemalloc.a");

@@ -12,6 +12,7 @@ mod lint;
 mod mutants;
 mod nemesis;
 mod outside;
+mod packages;
 mod platforms;
 mod project;
 mod runner;

@@ -1,6 +1,5 @@
 //! The steps that use quorate from outside of this workspace, as its users do.
 
-use std::fmt::Write;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
@@ -77,34 +76,6 @@ pub(crate) fn from_git(project: &Project) -> Result<()> {
     run_service(project, &directory.path().join("counter"), &dependency)
 }
 
-/// Runs the manual's first service with quorate from the archives that `cargo publish` would
-/// upload.
-pub(crate) fn from_packages(project: &Project) -> Result<()> {
-    let sh = project.shell()?;
-    let directory = sh.create_temp_dir()?;
-    let crates = directory.path();
-    let published = || {
-        project
-            .packages()
-            .iter()
-            .filter(|package| package.publish.is_none())
-    };
-    let selection = published().map(|package| format!("--package={}", package.name));
-    cmd!(
-        sh,
-        "cargo package -q {selection...} --no-verify --allow-dirty"
-    )
-    .run()?;
-    let mut patches = "[patch.crates-io]\n".to_owned();
-    for package in published() {
-        let name = format!("{}-{}", package.name, package.version);
-        let archive = project.target().join(format!("package/{name}.crate"));
-        cmd!(sh, "tar -xzf {archive} -C {crates}").quiet().run()?;
-        writeln!(patches, "{} = {{ path = \"../{name}\" }}", package.name)?;
-    }
-    run_counter(project, crates, "\"0.1\"", &patches)
-}
-
 /// Installs quorate-kv from a git URL.
 pub(crate) fn install(project: &Project) -> Result<()> {
     let sh = project.shell()?;
@@ -148,7 +119,12 @@ fn code_blocks<'a>(page: &'a str, language: &'a str) -> impl Iterator<Item = &'a
 
 /// Builds the program of `docs/getting-started.md`, and counts on three nodes while a node is
 /// killed.
-fn run_counter(project: &Project, directory: &Path, dependency: &str, patches: &str) -> Result<()> {
+pub(crate) fn run_counter(
+    project: &Project,
+    directory: &Path,
+    dependency: &str,
+    patches: &str,
+) -> Result<()> {
     let sh = project.shell()?;
     let page = sh.read_file("docs/getting-started.md")?;
     let program = code_blocks(&page, "rust")

@@ -6,7 +6,7 @@ use std::{env, fmt};
 use anyhow::{Context, Result, ensure};
 use cargo_metadata::camino::Utf8Path;
 use cargo_metadata::{Metadata, MetadataCommand, Package};
-use xshell::{Cmd, Shell};
+use xshell::{Cmd, Shell, TempDir, cmd};
 
 /// The engines, by the names of their features.
 pub(crate) const ENGINES: [&str; 3] = ["raft", "multi-paxos", "paxos"];
@@ -73,6 +73,21 @@ impl Project {
         self.0
             .root_package()
             .context("the workspace has no root package")
+    }
+
+    /// Returns a temporary directory with the files of `commit`.
+    pub(crate) fn extract_commit(&self, commit: &str) -> Result<TempDir> {
+        let sh = self.plain_shell()?;
+        let directory = sh.create_temp_dir()?;
+        let path = directory.path();
+        let archive = cmd!(sh, "git archive {commit}")
+            .output()
+            .with_context(|| format!("cannot read the commit {commit}; fetch the history"))?;
+        cmd!(sh, "tar -x -C {path}")
+            .stdin(archive.stdout)
+            .quiet()
+            .run()?;
+        Ok(directory)
     }
 
     /// Returns a shell in the root directory, with the user's environment.

@@ -7,8 +7,8 @@ use self::Tier::{Ci, Full};
 use crate::project::Project;
 use crate::tlc::Bounds;
 use crate::{
-    bench, book, foreign, lint, mutants, nemesis, outside, platforms, simulation, specifications,
-    suites, threads,
+    bench, book, foreign, lint, mutants, nemesis, outside, packages, platforms, simulation,
+    specifications, suites, threads,
 };
 
 /// When a step must pass.
@@ -69,6 +69,8 @@ const STEPS: &[Step] = &[
     step(Full, Background, "features", lint::features, "clippy on the library with each feature alone, and on each program alone"),
     step(Full, Background, "features-all-targets", lint::features_of_all_targets, "clippy on tests, examples and benchmarks with each feature alone, and on each package alone"),
     step(Full, Background, "platforms", platforms::check, "the oldest supported Rust, for Linux, macOS and Windows"),
+    step(Full, Background, "docs-rs", packages::document, "the documentation of each archive builds as on docs.rs, without warnings"),
+    step(Full, Background, "semver", packages::compare_with_release, "cargo-semver-checks: the API of each crate is compatible with the last release"),
     step(Full, Background, "proofs", simulation::proofs, "model checking and all simulation tests, optimised"),
     step(Full, Background, "simulation-long", simulation::long, "more seeds of clusters and of hosts on each engine"),
     step(Full, Background, "threads", |project| threads::check(project, &[]), "loom checks the synchronisation between threads"),
@@ -90,7 +92,7 @@ const STEPS: &[Step] = &[
     step(Full, Foreground, "released-older", outside::released_older, "rolling upgrades from the releases before the last, and their programs"),
     step(Full, Foreground, "readme-programs", outside::readme_programs, "the README's first command and its example, with the default settings"),
     step(Full, Foreground, "outside", outside::from_git, "the manual's two tutorials, with quorate from a git URL; the second on each engine"),
-    step(Full, Foreground, "packages", outside::from_packages, "the manual's first service, with quorate from the packaged crates"),
+    step(Full, Foreground, "packages", packages::build, "every crate builds from its archive, and the manual's first service runs on these crates"),
     step(Full, Foreground, "install", outside::install, "`cargo install --git` of quorate-kv"),
     step(Full, Foreground, "redis-clients", foreign::redis_clients, "redis-py, node-redis and ioredis against quorate-kv"),
     step(Full, Foreground, "etcd-clients", foreign::etcd_clients, "etcdctl and 3 client libraries against quorate-etcd and etcd"),

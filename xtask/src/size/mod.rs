@@ -10,7 +10,6 @@ use std::fs;
 use anyhow::{Context, Result};
 use cargo_metadata::camino::{Utf8Path, Utf8PathBuf};
 use cargo_metadata::{MetadataCommand, Package};
-use xshell::cmd;
 
 use self::source::{Size, Source};
 use crate::project::Project;
@@ -32,17 +31,9 @@ type Sizes = BTreeMap<String, Size>;
 
 /// Prints the sizes of the working tree, beside the sizes of the commit `base`.
 pub(crate) fn report(project: &Project, base: &str) -> Result<()> {
-    let sh = project.plain_shell()?;
-    let directory = sh.create_temp_dir()?;
+    let directory = project.extract_commit(base)?;
     let base_root =
         Utf8Path::from_path(directory.path()).context("a temporary path is not UTF-8")?;
-    let archive = cmd!(sh, "git archive {base}").output();
-    let archive =
-        archive.with_context(|| format!("cannot read {base}; fetch the history, or set --base"))?;
-    cmd!(sh, "tar -x -C {base_root}")
-        .stdin(archive.stdout)
-        .quiet()
-        .run()?;
 
     let current = measure(project.root())?;
     let before = measure(base_root)?;
