@@ -128,7 +128,7 @@ mod tests {
             .unwrap_err()
             .to_string();
         assert!(
-            refused.contains("a node's ID is a number from 1 on"),
+            refused.contains("a member is named by its number"),
             "{refused}"
         );
     }

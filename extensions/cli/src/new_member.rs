@@ -44,13 +44,8 @@ pub(crate) struct NewMemberOptions {
     /// All initial members of the new cluster, such as 1,2,3. Run the command for each of them,
     /// from the same source. By default the cluster starts with a single member, and the others are
     /// added later
-    #[arg(long, value_name = "IDS", value_delimiter = ',', value_parser = listed_id, requires = "destination")]
+    #[arg(long, value_name = "IDS", value_delimiter = ',', value_parser = node_id, requires = "destination")]
     pub(crate) initial_members: Vec<NodeId>,
-}
-
-/// Parses an item of `--initial-members`.
-fn listed_id(text: &str) -> Result<NodeId, String> {
-    node_id(text.trim())
 }
 
 impl NewMemberOptions {

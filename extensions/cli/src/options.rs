@@ -161,10 +161,7 @@ impl Options {
     }
 }
 
-/// Parses the ID of a node, which is at least 1.
-pub(crate) fn node_id(text: &str) -> Result<NodeId, String> {
-    match text.trim().parse() {
-        Ok(0) | Err(_) => Err("a node's ID is a number from 1 on".to_owned()),
-        Ok(id) => Ok(NodeId(id)),
-    }
+/// Parses the ID of a node.
+pub(crate) fn node_id(text: &str) -> Result<NodeId, &'static str> {
+    program::node_id(text).map(NodeId)
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 pub(crate) use program::address::{connect as connect_address, listen as listen_address};
 use program::{duration, size};
-pub(crate) use quorate_service::internal::member_id;
 
 /// Parses a size in bytes, such as 64k, 1mb or 512Mi.
 pub(crate) fn bytes(text: &str) -> Result<usize, String> {

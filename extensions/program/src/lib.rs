@@ -30,6 +30,7 @@
 //! | [`size`] | `512Mi`, `1.5GB`, `64k`, or a number of bytes; counts such as `10_000` |
 //! | [`address`] | `host:port`, `[::1]:7000`, a port alone, `http://` and `tcp://` prefixes |
 //! | [`list`] | items between commas or spaces |
+//! | [`node_id`] | any number from 0 on |
 //! | [`name`] | names with surrounding whitespace |
 //! | [`command_line`] | for clap: lists, empty environment variables, and the carriage return of a script with Windows line endings |
 //!
@@ -43,6 +44,7 @@ pub mod command_line;
 pub mod duration;
 mod escape;
 mod exit_message;
+mod id;
 pub mod list;
 mod logging;
 pub mod name;
@@ -60,4 +62,5 @@ mod tests;
 pub use consensus_api::internal::{Explain, Explanation};
 pub use escape::escaped;
 pub use exit_message::{print_error, report_error};
+pub use id::node_id;
 pub use logging::{LogFormat, LogOptions, Logging};

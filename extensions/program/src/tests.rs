@@ -359,3 +359,13 @@ fn fuzz_parsers_keep_their_properties() {
         }
     }
 }
+
+#[test]
+fn node_id_is_any_unsigned_number() {
+    for (text, id) in [("0", 0), (" 7\r", 7), ("18446744073709551615", u64::MAX)] {
+        assert_eq!(crate::node_id(text), Ok(id));
+    }
+    for text in ["", "-1", "node-3", "18446744073709551616"] {
+        assert!(crate::node_id(text).is_err(), "{text:?}");
+    }
+}

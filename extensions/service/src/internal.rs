@@ -3,4 +3,4 @@
 pub use crate::credentials::handshake::throttled;
 pub use crate::credentials::tls::ListenerTls;
 pub use crate::engine::describe_engine_flag;
-pub use crate::member::peer::{member_id, unique_peers};
+pub use crate::member::peer::unique_peers;

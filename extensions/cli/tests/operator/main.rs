@@ -55,9 +55,18 @@ async fn cluster_on(network: &LocalNetwork) -> Nodes {
 }
 
 async fn cluster_with(network: &LocalNetwork, config: impl Fn(u64) -> NodeConfig) -> Nodes {
-    let setup = tests::ClusterSetup::<Raft>::new("counters", 1..=3);
+    cluster_from(1, network, config).await
+}
+
+/// Starts a cluster like [`cluster`], whose IDs begin with `first`.
+async fn cluster_from(
+    first: u64,
+    network: &LocalNetwork,
+    config: impl Fn(u64) -> NodeConfig,
+) -> Nodes {
+    let setup = tests::ClusterSetup::<Raft>::new("counters", first..first + 3);
     let mut nodes = Vec::new();
-    for id in 1..=4 {
+    for id in first..first + 4 {
         let builder = setup
             .builder(id, Sum::default())
             .transport(network.transport(id));
@@ -177,6 +186,20 @@ async fn status_and_membership_commands_succeed() {
     );
     assert_eq!(run("remove 2 --yes").await.0, 0);
     assert!(run("snapshot").await.1.contains("covers everything"));
+}
+
+#[tokio::test]
+async fn member_with_id_0_leads_and_is_removed() {
+    let nodes = cluster_from(0, &LocalNetwork::new(), |_| NodeConfig::default()).await;
+    let endpoints = endpoints(&nodes[..3]);
+    for id in [1, 0] {
+        let leads = format!("Node {id} leads");
+        run_until(&endpoints, &format!("transfer {id}"), &leads).await;
+        run_until(&endpoints, "status", &leads).await;
+    }
+    run_until(&endpoints, "remove 0 --yes", "Node 0 is no longer a member").await;
+    let (code, members) = run_until(&endpoints, "members --json", r#""node":"1""#).await;
+    assert!(code == 0 && !members.contains(r#""node":"0""#), "{members}");
 }
 
 #[tokio::test]

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use clap::{ArgGroup, ArgMatches, Args, CommandFactory, FromArgMatches, Parser};
 use program::replay::{RehearseOptions, ReplayOptions};
-use program::{Explanation, duration};
+use program::{Explanation, duration, node_id};
 use quorate::offline::Until;
 use quorate_service::{CommonOptions, Configs, MemberOptions, Peer, settings};
 
 use crate::cli::restore::Restore;
 use crate::member::options::{StoreOptions, cluster_flag, engine_flag};
 use crate::protocol::admin_request::AdminRequest;
-use crate::units::{connect_address, listen_address, member_id, name};
+use crate::units::{connect_address, listen_address, name};
 
 /// The prefix of the environment variables of `kv serve`.
 const SETTINGS_PREFIX: &str = "kv";
@@ -119,7 +119,7 @@ pub(crate) enum Subcommand {
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Recovery {
     /// The ID of the surviving member.
-    #[arg(long, value_parser = member_id)]
+    #[arg(long, value_parser = node_id)]
     pub id: u64,
     /// The data directory of the surviving member. It is not modified.
     #[arg(long, value_name = "DIR")]
@@ -138,12 +138,12 @@ pub(crate) struct Recovery {
     #[arg(long, value_name = "STORE", value_parser = name, requires = "new_cluster")]
     pub accept_loss_of: Option<String>,
     /// The ID of the new member. By default the ID of the surviving member.
-    #[arg(long, alias = "founder", value_name = "ID", value_parser = member_id)]
+    #[arg(long, alias = "founder", value_name = "ID", value_parser = node_id)]
     pub initial_member: Option<u64>,
     /// All initial members of the new cluster, such as 1,2,3. Run this command for each of them,
     /// from the same surviving member. By default the cluster starts with a single member, and the
     /// others are added later.
-    #[arg(long, alias = "founders", value_name = "IDS", value_delimiter = ',', value_parser = member_id)]
+    #[arg(long, alias = "founders", value_name = "IDS", value_delimiter = ',', value_parser = node_id)]
     pub initial_members: Vec<u64>,
 }
 

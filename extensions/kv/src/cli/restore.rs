@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use program::Explanation;
+use program::{Explanation, node_id};
 use quorate::NodeId;
 use quorate::admin::EngineKind;
 use quorate::backup::OpenBackup;
@@ -14,7 +14,6 @@ use tokio::fs::File;
 use crate::console;
 use crate::member::options::EngineChoice;
 use crate::state::store::Store;
-use crate::units::member_id;
 
 /// The options of `kv restore`.
 #[derive(Clone, Debug, Args)]
@@ -32,12 +31,12 @@ pub(crate) struct Restore {
     #[arg(long, value_name = "DIR")]
     pub into: PathBuf,
     /// The ID of the new member.
-    #[arg(long, default_value_t = 1, value_parser = member_id)]
+    #[arg(long, default_value_t = 1, value_parser = node_id)]
     pub id: u64,
     /// All initial members of the new cluster, such as 1,2,3. Run this command for each of them,
     /// with the same backup. By default the cluster starts with a single member, and the others are
     /// added later.
-    #[arg(long, alias = "founders", value_name = "IDS", value_delimiter = ',', value_parser = member_id)]
+    #[arg(long, alias = "founders", value_name = "IDS", value_delimiter = ',', value_parser = node_id)]
     pub initial_members: Vec<u64>,
     /// The engine of the new cluster.
     #[arg(long, value_enum, ignore_case = true, default_value_t)]

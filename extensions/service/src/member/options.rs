@@ -3,13 +3,13 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use program::address;
+use program::{address, node_id};
 
 use crate::credentials::CredentialOptions;
 use crate::member::common_options::CommonOptions;
 use crate::member::discovery::DiscoveryOptions;
 use crate::member::page::PageOptions;
-use crate::member::peer::{Peer, member_id};
+use crate::member::peer::Peer;
 
 /// The flags of a member, to be flattened into a program's options.
 ///
@@ -19,8 +19,8 @@ use crate::member::peer::{Peer, member_id};
 #[command(next_help_heading = "Member")]
 #[non_exhaustive]
 pub struct MemberOptions {
-    /// The ID of this member, a number.
-    #[arg(long, value_parser = member_id, required_unless_present = "seeds")]
+    /// The ID of this member, a number from 0 on.
+    #[arg(long, value_parser = node_id, required_unless_present = "seeds")]
     pub id: Option<u64>,
     /// The data directory. It is created if it is missing.
     #[arg(long, value_name = "DIR")]

@@ -2,15 +2,8 @@
 
 use std::str::FromStr;
 
-use program::{Explanation, address};
+use program::{Explanation, address, node_id};
 use quorate::transport::Peers;
-
-/// Parses a member ID.
-pub fn member_id(text: &str) -> Result<u64, &'static str> {
-    text.trim()
-        .parse()
-        .map_err(|_| "a member is named by its number, such as 1")
-}
 
 /// Converts the list of the command-line `option` to [`Peers`]. Fails if the list names a member
 /// twice.
@@ -44,7 +37,7 @@ impl FromStr for Peer {
         const FORM: &str =
             "write it as ID=ADDR, such as 1=10.0.0.1:7000, with commas between the members";
         let (id, address) = text.split_once('=').ok_or(FORM)?;
-        let id = member_id(id)?;
+        let id = node_id(id)?;
         let address = address.trim();
         // A list with another separator would otherwise parse as a single member with an odd
         // address.
