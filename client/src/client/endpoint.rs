@@ -29,6 +29,12 @@ pub trait Endpoint: Send + Sync + 'static {
     fn why_no_leader(&self) -> Option<String> {
         None
     }
+
+    /// Returns whether the member has rejected the client's credentials or its cluster name, and
+    /// has never admitted the client. A request fails at once if that is true of all endpoints.
+    fn rejects_new_client(&self) -> bool {
+        false
+    }
 }
 
 /// The [`Endpoint`] of a node in this process.

@@ -122,6 +122,16 @@ impl Members {
         })
     }
 
+    /// Returns whether every member rejects this client, and none has ever admitted it.
+    pub(crate) fn reject_new_client(&self) -> bool {
+        self.with_list(|known| {
+            !known.is_empty()
+                && known
+                    .iter()
+                    .all(|(_, endpoint)| endpoint.rejects_new_client())
+        })
+    }
+
     pub(crate) fn count(&self) -> usize {
         self.with_list(<[MemberEndpoint]>::len)
     }

@@ -304,11 +304,16 @@ impl Shared {
     /// Records a failed attempt, and updates the member list after any backoff. Fails unless a
     /// retry may help.
     async fn prepare_retry(&self, error: Error, attempts: &mut Attempts) -> Result<(), Error> {
-        if let Some(Following { tracker, .. }) = &*lock(&self.following) {
-            tracker.record_failure();
-            if tracker.is_rejected() {
-                attempts.record_rejection();
+        let is_rejected = match &*lock(&self.following) {
+            Some(Following { tracker, .. }) => {
+                tracker.record_failure();
+                tracker.is_rejected()
             }
+            // A member of an earlier list may have applied the command.
+            None => !attempts.may_have_happened() && self.members.reject_new_client(),
+        };
+        if is_rejected {
+            attempts.record_rejection();
         }
         attempts.record_failure(error).await?;
         self.update_members();

@@ -56,6 +56,8 @@ struct RemoteInner {
     handshake_failure: Mutex<Option<Error>>,
     /// Whether the last attempt to connect has failed because of the client's settings.
     is_rejected: AtomicBool,
+    /// Whether any attempt to connect has succeeded. A later rejection may be part of a rotation.
+    was_admitted: AtomicBool,
     tracking: Option<Arc<Tracking>>,
 }
 
@@ -163,6 +165,7 @@ impl Remote {
             unresponsive_since,
             handshake_failure: Mutex::default(),
             is_rejected: AtomicBool::new(false),
+            was_admitted: AtomicBool::new(false),
             tracking,
         };
         Self {
@@ -448,6 +451,7 @@ impl RemoteInner {
             _ => None,
         };
         let stream = connected?;
+        self.was_admitted.store(true, Ordering::Relaxed);
         let tracking = self.tracking.as_ref();
         let ended = tracking.map(|tracking| tracking.connection_ended.clone());
         let connection = Connection::new(self.address.clone(), stream, ended);
@@ -467,6 +471,10 @@ impl Endpoint for Remote {
 
     fn why_no_leader(&self) -> Option<String> {
         lock(&self.no_leader).clone()
+    }
+
+    fn rejects_new_client(&self) -> bool {
+        self.is_rejected() && !self.inner.was_admitted.load(Ordering::Relaxed)
     }
 }
 

@@ -318,9 +318,14 @@ pub(crate) async fn only_rejection_of_new_client_ends_request_at_once<E: Engine>
     for (name, byte, cause) in [("sums", 9, "secret"), ("other", 2, "not to other")] {
         let credentials = dials.credentials(secret(byte));
         let client = Client::<Sum>::connect(name, [1, 2].map(address), credentials, no_deadline());
-        let error = client.execute(&1).await.unwrap_err();
-        let is_explained = error.is_handshake_failure() && error.to_string().contains(cause);
-        assert!(is_explained, "{error}");
+        let members = [1, 2].map(|id| (id, address(id)));
+        let members =
+            Remote::members_with_credentials(name, members, dials.credentials(secret(byte)));
+        for client in [client, Client::with_config(members, no_deadline())] {
+            let error = client.execute(&1).await.unwrap_err();
+            let is_explained = error.is_handshake_failure() && error.to_string().contains(cause);
+            assert!(is_explained, "{error}");
+        }
     }
     let credentials = ClientCredentials::default();
     let invalid = Client::<Sum>::connect("sums", ["no-port"], credentials, no_deadline());

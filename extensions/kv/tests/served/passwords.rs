@@ -92,7 +92,7 @@ fn passwords_and_secrets_grant_only_their_permissions() {
     assert_refused(
         cluster
             .session_client()
-            .args(["--deadline", "1", "GET", "k"]),
+            .args(["--deadline", "1d", "GET", "k"]),
         "secret",
     );
     let snapshot = |secret: &str| {
