@@ -7,7 +7,7 @@ use std::io::{Write, stderr, stdout};
 use program::{Explanation, LogFormat, escaped, report_error};
 
 /// The name at the beginning of each line on standard error.
-const PROGRAM: &str = "kv";
+const PROGRAM: &str = "quorate-kv";
 
 /// Prints a line to standard output.
 pub(crate) fn print(line: impl Display) {

@@ -7,10 +7,10 @@
 //! redis-cli -p 6403 get greeting               a GET sees every acknowledged SET
 //! ```
 //!
-//! `kv serve` runs a member of a cluster of several machines. `kv node` and `kv join` do the same
-//! with flags alone, for an initial member and for a member that is added later. `kv admin` (or `redis-cli ADMIN`) changes the membership, as docs/membership.md
-//! describes. `kv restore` bootstraps a cluster from a backup. `kv unsafely-recover` is for the
-//! permanent loss of a majority of the disks, as docs/recovery.md describes. `kv --help` lists the
+//! `quorate-kv serve` runs a member of a cluster of several machines. `quorate-kv node` and `quorate-kv join` do the same
+//! with flags alone, for an initial member and for a member that is added later. `quorate-kv admin` (or `redis-cli ADMIN`) changes the membership, as docs/membership.md
+//! describes. `quorate-kv restore` bootstraps a cluster from a backup. `quorate-kv unsafely-recover` is for the
+//! permanent loss of a majority of the disks, as docs/recovery.md describes. `quorate-kv --help` lists the
 //! options.
 //!
 //! # Guarantees
@@ -25,14 +25,14 @@
 //!
 //! # Exactly once
 //!
-//! A Redis client that gets no reply cannot know whether its INCR was applied. `kv client` numbers
+//! A Redis client that gets no reply cannot know whether its INCR was applied. `quorate-kv client` numbers
 //! its commands within a replicated session, and retries on one member after another until a member
 //! responds.
 //!
 //! ```text
-//! kv --client-port 7401
-//! kv client --servers 1=127.0.0.1:7401,2=127.0.0.1:7402,3=127.0.0.1:7403 INCR visits
-//! kv client --servers ... < commands           a command per line, all in the same session
+//! quorate-kv --client-port 7401
+//! quorate-kv client --servers 1=127.0.0.1:7401,2=127.0.0.1:7402,3=127.0.0.1:7403 INCR visits
+//! quorate-kv client --servers ... < commands           a command per line, all in the same session
 //! ```
 //!
 //! # Modules

@@ -31,7 +31,7 @@ pub(crate) fn client_tls_from(authority: &Path) -> Result<ClientTls, String> {
     return ClientTls::from_file(authority).map_err(|error| error.to_string());
     #[cfg(not(feature = "tls"))]
     Err(format!(
-        "this kv was built without TLS, and cannot use {}",
+        "this quorate-kv was built without TLS, and cannot use {}",
         authority.display()
     ))
 }

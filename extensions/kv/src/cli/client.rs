@@ -153,7 +153,7 @@ impl CommandRunner {
             | Request::ReadModifyWrite(_) => {
                 let name = truncated(&words[0], 128);
                 Reply::error(format!(
-                    "ERR {name} belongs to a connection, and `kv client` has none; use redis-cli, or `kv admin`"
+                    "ERR {name} belongs to a connection, and `quorate-kv client` has none; use redis-cli, or `quorate-kv admin`"
                 ))
             }
         }

@@ -39,8 +39,8 @@ pub(crate) struct Options {
     /// The Redis port of the first node. The other nodes use the next 2 ports.
     #[arg(long, default_value_t = 6401, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=65533))]
     pub port: u16,
-    /// The port of the first node for `kv client`. The other nodes use the next 2 ports. Off by
-    /// default.
+    /// The port of the first node for `quorate-kv client` and for `quorate`. The other nodes use
+    /// the next 2 ports. Off by default.
     #[arg(long, alias = "sessions-port", value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=65533))]
     pub client_port: Option<u16>,
     /// The port of the first node's status page. The other nodes use the next 2 ports. Off by
@@ -95,7 +95,7 @@ pub(crate) enum Subcommand {
     /// Runs an initial member of a cluster. The initial members bootstrap the cluster together.
     Node(NodeOptions),
     /// Runs a new member of a running cluster. The member waits until it is added with
-    /// `kv admin add`.
+    /// `quorate-kv admin add`.
     Join(NodeOptions),
     /// Shows or changes the members and the leader, through a running member.
     Admin(AdminOptions),
@@ -233,7 +233,7 @@ impl NodeOptions {
             ))
             .with_remedy(
                 "list an initial member in its own --peer, and a member that was added later starts with \
-                 `kv join`",
+                 `quorate-kv join`",
             )),
             _ => Ok(()),
         }

@@ -100,14 +100,14 @@ pub(super) fn next_steps(member: &NewMember, engine: EngineKind) -> String {
         peers.join(",")
     );
     let start = format!(
-        "kv node {cluster} --id {} --data {} {addresses}",
+        "quorate-kv node {cluster} --id {} --data {} {addresses}",
         member.node,
         member.directory.display()
     );
     member.next_steps(
         engine,
         &start,
-        &format!("kv join {cluster} --id ID --data DIR {addresses},ID=HOST:PORT"),
+        &format!("quorate-kv join {cluster} --id ID --data DIR {addresses},ID=HOST:PORT"),
     )
 }
 

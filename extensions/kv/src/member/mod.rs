@@ -205,7 +205,7 @@ impl RedisPorts {
             .is_some();
         let (program, address) = match &options.client_listen {
             Some(address) if has_admin_secret => ("quorate", address),
-            _ => ("kv admin", &self.listen),
+            _ => ("quorate-kv admin", &self.listen),
         };
         format!(
             "{program} --endpoint {}",

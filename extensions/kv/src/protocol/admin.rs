@@ -97,7 +97,7 @@ pub(crate) async fn execute(node: Node<Store>, request: AdminRequest) -> Reply {
         AdminRequest::Remove { id, .. } => match node.remove(id).await {
             Err(Error::Refused { reason }) if ForcibleRefusal::from_text(&reason).is_some() => {
                 return Reply::error(format!(
-                    "ERR {reason}: ADMIN REMOVE {id} FORCE, or kv admin remove {id} --force; it did not happen"
+                    "ERR {reason}: ADMIN REMOVE {id} FORCE, or quorate-kv admin remove {id} --force; it did not happen"
                 ));
             }
             done => done,

@@ -117,7 +117,7 @@ fn remove_voter_needed_for_quorum_requires_force() {
     cluster.kill(killed);
     let id = needed.to_string();
     let refused = cluster.admin(leader, &["remove", &id]).unwrap_err();
-    let remedy = format!("ADMIN REMOVE {id} FORCE, or kv admin remove {id} --force");
+    let remedy = format!("ADMIN REMOVE {id} FORCE, or quorate-kv admin remove {id} --force");
     assert!(
         refused.contains(&format!("node {killed} does not answer")) && refused.contains(&remedy),
         "{refused}"

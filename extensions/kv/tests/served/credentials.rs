@@ -98,10 +98,10 @@ fn peer_with_wrong_or_no_secret_is_rejected() {
 /// Asserts that member 3 fails to start, with a single error that contains all of `words`.
 fn assert_start_fails(command: &mut Command, words: &[&str]) {
     let output = output_of(command).expect_err("the member fails to start");
-    assert!(output.starts_with("kv: node 3: "), "{output}");
+    assert!(output.starts_with("quorate-kv: node 3: "), "{output}");
     let causes = output
         .lines()
-        .filter(|line| !line.starts_with("kv: remedy: "));
+        .filter(|line| !line.starts_with("quorate-kv: remedy: "));
     assert_eq!(causes.count(), 1, "a single cause: {output}");
     for words in words {
         assert!(output.contains(words), "{output:?} lacks {words:?}");

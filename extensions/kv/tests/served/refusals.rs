@@ -12,7 +12,7 @@ use tests::wait::eventually_blocking;
 /// Asserts that `command` fails with an error about a node, and returns the error.
 fn refused(command: &mut std::process::Command) -> String {
     let output = output_of(command).expect_err("the command fails");
-    assert!(output.starts_with("kv: node "), "{output}");
+    assert!(output.starts_with("quorate-kv: node "), "{output}");
     output
 }
 
@@ -30,7 +30,7 @@ fn directory_in_use_prevents_start() {
     let output = refused(&mut second);
     assert!(
         output.contains(
-            "is in use by another process\nkv: remedy: stop that one, or choose another directory"
+            "is in use by another process\nquorate-kv: remedy: stop that one, or choose another directory"
         ),
         "{output}"
     );
@@ -45,7 +45,7 @@ fn log_of_other_node_prevents_start() {
     wrong.arg("--data").arg(cluster.data(1));
     let output = refused(&mut wrong);
     assert!(
-        output.contains("belongs to node 1, not 2\nkv: remedy: "),
+        output.contains("belongs to node 1, not 2\nquorate-kv: remedy: "),
         "{output}"
     );
 }
@@ -56,7 +56,7 @@ fn log_of_other_cluster_prevents_start() {
     cluster.kill(1);
     let output = refused(cluster.command(1).args(["--cluster", "other"]));
     assert!(
-        output.contains("belongs to cluster kv, not other\nkv: remedy: "),
+        output.contains("belongs to cluster kv, not other\nquorate-kv: remedy: "),
         "{output}"
     );
 }
@@ -82,7 +82,7 @@ fn bootstrap_incomplete_errors_name_missing_member() {
             .expect("the thread does not panic")
             .expect_err("there is no leader");
         assert!(
-            output.starts_with("kv: CLUSTERDOWN") && names_member(&output),
+            output.starts_with("quorate-kv: CLUSTERDOWN") && names_member(&output),
             "{output}"
         );
         let output = client
@@ -90,7 +90,7 @@ fn bootstrap_incomplete_errors_name_missing_member() {
             .expect("the thread does not panic")
             .expect_err("there is no leader");
         assert!(
-            output.starts_with("kv: CLUSTERDOWN") && names_member(&output),
+            output.starts_with("quorate-kv: CLUSTERDOWN") && names_member(&output),
             "{output}"
         );
     });
@@ -149,8 +149,9 @@ fn listen_address_in_use_prevents_start() {
     let taken = cluster.address(2, "redis");
     let output = refused(cluster.command(1).args(["--listen", &taken]));
     assert!(
-        output
-            .contains("is in use\nkv: remedy: stop the other process, or serve clients elsewhere"),
+        output.contains(
+            "is in use\nquorate-kv: remedy: stop the other process, or serve clients elsewhere"
+        ),
         "{output}"
     );
 }
