@@ -11,7 +11,7 @@ pub use crate::by_feature::{Features, SelectEngine};
 pub use crate::compiled::COMPILED_ENGINES;
 #[cfg(all(feature = "__engine", feature = "file"))]
 pub use crate::offline::front_end::{
-    NamedBackup, acceptance_flags, check_directory_cluster, check_initial_member,
+    NamedBackup, acceptance_flags, check_directory_cluster, check_initial_member, check_new_name,
     check_survivor_cluster, nothing_done,
 };
 #[cfg(all(feature = "__engine", feature = "file"))]

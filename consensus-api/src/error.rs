@@ -403,6 +403,18 @@ impl Explain for StorageError {
                     None => damage,
                 }
             }
+            // These fields identify the place of the files, and not an owner.
+            Self::Foreign {
+                path,
+                field: field @ ("file number" | "volume"),
+                found,
+                expected,
+                remedy,
+            } => Explanation::new(format!(
+                "{} was copied or moved, or its file system has changed: its {field} was {found}, and is now {expected}",
+                path.display()
+            ))
+            .with_remedy(remedy),
             Self::Foreign {
                 path,
                 field,

@@ -90,6 +90,16 @@ pub fn check_initial_member(member: &NewMember, id_flag: &str) -> Result<(), Exp
     Err(Explanation::new(cause).with_remedy(format!("choose one of them with {id_flag}")))
 }
 
+/// Checks that `--new-cluster`, the cluster of `member`, differs from the name `old`.
+pub fn check_new_name(member: &NewMember, old: &str) -> Result<(), Explanation> {
+    if member.cluster.name != old {
+        return Ok(());
+    }
+    let cause = format!("--new-cluster needs another name than {old}, the name of the old cluster");
+    Err(Explanation::new(cause)
+        .with_remedy("choose a new name, by which the new members reject the old members"))
+}
+
 /// Checks that `survivor` belongs to the cluster that `--cluster` names.
 pub fn check_survivor_cluster(survivor: &Survivor, cluster: &str) -> Result<(), Explanation> {
     check_directory_cluster(survivor.directory(), survivor.cluster(), cluster)

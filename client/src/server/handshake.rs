@@ -24,7 +24,7 @@ use crate::server::access::ClientAccess;
 pub(crate) const FULL: &str =
     "the member has reached its limit of clients; try another member, or try later";
 /// The refusal of a client without a credential, over plain TCP. "It" is the member.
-const ASKS_FOR_SECRET: &str = "it asks for a secret; give the client a secret that it accepts";
+const ASKS_FOR_SECRET: &str = "it asks for a secret, and the client has none";
 /// The refusal of a client without a credential, over TLS. "It" is the member.
 #[cfg(feature = "tls")]
 const ASKS_FOR_PROOF: &str =

@@ -15,7 +15,7 @@ use quorate::{Error, NodeId};
 use serde_json::json;
 
 use crate::console::{confirm, print};
-use crate::failure::Failure;
+use crate::failure::{Failure, explain};
 use crate::options::{Options, node_id};
 use crate::text::{number, printable};
 
@@ -106,8 +106,7 @@ pub(crate) async fn execute(
         }
         Change::Remove { id, force } => {
             let members = admin.members().await.map_err(|error| {
-                error
-                    .explain()
+                explain(&error)
                     .with_context("nothing was changed, because the members cannot be read")
             })?;
             let warning = removal_warning(&members, *id, *force, &unfit_nodes(admin).await);
@@ -122,7 +121,7 @@ pub(crate) async fn execute(
             let advice = if options.group.is_some() {
                 "Remove its replica from its host."
             } else {
-                "Shut it down."
+                "Stop it if it still runs. To add it again, start it on an empty data directory."
             };
             format!("Node {id} is no longer a member. {advice}")
         }

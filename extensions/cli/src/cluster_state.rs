@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use futures::future::{join, join_all};
-use program::Explain;
+use program::{Explain, Explanation};
 use quorate::admin::AdminClient;
 use quorate::client::ClientCredentials;
 use quorate::health::{Health, MemberHealth};
@@ -20,6 +20,7 @@ use quorate::{Error, Index, NodeId, Status};
 use quorate_partitions::{Map, PartitionsAdmin};
 use tokio::time::{sleep, timeout};
 
+use crate::failure::with_connection_remedy;
 use crate::options::Options;
 
 /// Timeout of the linearizable read. A node that exceeds it counts as not ready.
@@ -204,6 +205,16 @@ impl ClusterState {
             .find(|node| node.readiness.is_ok())
             .or_else(|| self.observer())
             .map(|node| &node.readiness)
+    }
+
+    /// Explains why no endpoint has responded.
+    pub(crate) fn failure(&self) -> Explanation {
+        let errors: Vec<&Error> = self
+            .endpoints
+            .iter()
+            .filter_map(|(_, state)| state.as_ref().err())
+            .collect();
+        with_connection_remedy(Explanation::new(self.errors().join("\n")), &errors)
     }
 
     /// Returns a line for each endpoint that did not respond.

@@ -3,12 +3,21 @@
 
 use std::path::PathBuf;
 
-use clap::{Parser, Subcommand};
+use clap::{Arg, CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 
 use crate::change::Change;
 use crate::options::Options;
 use crate::{archive, bench, change_engine, partitions, recover, restore, upgrade, wait};
+
+/// The heading of the flags of [`Options`] in the help.
+pub(crate) const SHARED_HEADING: &str = "Shared options";
+
+const EXAMPLES: &str = "Examples:
+  quorate --endpoint 10.0.0.1:6400 --secret-file operator.secret status
+  quorate add 4 10.0.0.4:7000
+  quorate backup orders.backup
+  quorate log verify /var/lib/orders";
 
 /// Shows and changes a cluster that runs on quorate, whatever its service.
 #[derive(Parser, Debug)]
@@ -18,6 +27,34 @@ pub struct CommandLine {
     pub(crate) options: Options,
     #[command(subcommand)]
     pub(crate) command: Command,
+}
+
+impl CommandLine {
+    /// Returns the definition of the program `quorate`. The help of a command omits the shared
+    /// flags that the command does not use. They still parse, because scripts pass them to every
+    /// command.
+    pub(crate) fn definition() -> clap::Command {
+        let root = Self::command().mut_args(|flag| flag.help_heading(SHARED_HEADING));
+        let shared: Vec<Arg> = root.get_arguments().cloned().collect();
+        root.after_help(EXAMPLES).mut_subcommands(|command| {
+            let name = command.get_name().to_owned();
+            let unused = shared.iter().filter(|flag| !uses(&name, flag));
+            // A subcommand's own flag takes the place of a global flag with the same ID.
+            command.args(unused.map(|flag| flag.clone().hide(true)))
+        })
+    }
+}
+
+/// Returns whether the subcommand `name` uses `flag`, which is a flag of [`Options`].
+pub(crate) fn uses(name: &str, flag: &Arg) -> bool {
+    let id = flag.get_id().as_str();
+    match name {
+        "completions" => false,
+        "log" => id == "json",
+        "recover" | "change-engine" => matches!(id, "cluster" | "group" | "json" | "yes"),
+        "partitions" => id != "group",
+        _ => true,
+    }
 }
 
 /// The subcommands.
@@ -93,14 +130,30 @@ pub(crate) enum Command {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
     use quorate::NodeId;
 
     use super::*;
 
     #[test]
     fn clap_definition_is_consistent() {
-        CommandLine::command().debug_assert();
+        CommandLine::definition().debug_assert();
+    }
+
+    #[test]
+    fn unused_shared_flag_is_hidden_and_still_parses() {
+        for (command, unused) in [
+            ("recover dir", "--endpoint"),
+            ("log verify dir", "--secret-file"),
+            ("partitions", "--group"),
+        ] {
+            let parse = |rest: &str| {
+                let line = format!("quorate {command} {rest}");
+                CommandLine::definition().try_get_matches_from(line.split(' '))
+            };
+            let help = parse("--help").unwrap_err().to_string();
+            assert!(help.contains("--json") && !help.contains(unused), "{help}");
+            assert!(parse(&format!("{unused} 7")).is_ok(), "{command}");
+        }
     }
 
     #[test]

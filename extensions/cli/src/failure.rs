@@ -28,7 +28,7 @@ impl Failure {
     /// Converts the error of a change request.
     pub(crate) fn of_change(error: Error) -> Self {
         Self {
-            explanation: error.explain(),
+            explanation: explain(&error),
             may_have_happened: error.may_have_happened(),
         }
     }
@@ -51,6 +51,26 @@ impl Failure {
             print_error(program_name(), &Explanation::from(line));
         }
         print_error(program_name(), &last);
+    }
+}
+
+/// Explains the error of a request, with the flags to check if no node was reached.
+pub(crate) fn explain(error: &Error) -> Explanation {
+    with_connection_remedy(error.explain(), &[error])
+}
+
+/// Adds a single remedy for those of `errors` that are failures to connect. The library cannot name
+/// the flags of this program.
+pub(crate) fn with_connection_remedy(explanation: Explanation, errors: &[&Error]) -> Explanation {
+    if errors.iter().any(|error| error.is_handshake_failure()) {
+        explanation.with_remedy("check --secret-file, --cluster and the --tls-... flags")
+    } else if errors.iter().any(|error| error.is_unreachable()) {
+        explanation.with_remedy(
+            "check that the node runs, and that --endpoint names its client port, which is usually \
+             its --client-listen",
+        )
+    } else {
+        explanation
     }
 }
 

@@ -11,7 +11,7 @@ use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, CommandFactory, FromArgMatches};
 
 use crate::change::Change;
-use crate::command_line::{Command, CommandLine};
+use crate::command_line::{Command, CommandLine, SHARED_HEADING, uses};
 use crate::exit_code;
 use crate::options::{Options, ServiceKind};
 use crate::run::run_within;
@@ -50,10 +50,13 @@ fn adapt(command: clap::Command) -> Option<clap::Command> {
 /// Adds the flags of [`Options`] to `command`.
 pub fn with_shared_flags(command: clap::Command) -> clap::Command {
     let quorate = CommandLine::command();
-    let flags = quorate.get_arguments().cloned();
-    command
-        .args(flags.map(|flag| flag.help_heading("Shared options")))
-        .mut_arg("group", refused::<u32>)
+    let name = command.get_name().to_owned();
+    // The `log` of a service also lists the commands of a running member.
+    let flags = quorate.get_arguments().map(|flag| {
+        let is_used = name == "log" || uses(&name, flag);
+        flag.clone().hide(!is_used).help_heading(SHARED_HEADING)
+    });
+    command.args(flags).mut_arg("group", refused::<u32>)
 }
 
 /// Hides `flag`, and refuses each value. The flag must exist, because the options have its field.

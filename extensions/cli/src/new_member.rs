@@ -6,7 +6,7 @@ use clap::Args;
 use program::Explanation;
 use quorate::NodeId;
 use quorate::admin::EngineKind;
-use quorate::internal::{check_initial_member, program_name};
+use quorate::internal::{check_initial_member, check_new_name, program_name};
 use quorate::offline::{NewMember, check_empty};
 use serde_json::{Value, json};
 use storage_file::StoppedLog;
@@ -18,7 +18,8 @@ use crate::text::printable_lines;
 /// The new cluster, and the member of it whose directory is created.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 pub(crate) struct NewMemberOptions {
-    /// The data directory of the new member, on this machine. It must be empty or missing
+    /// The data directory to create for a member of the new cluster, on this machine. It must be
+    /// empty or missing, unless an interrupted attempt has left it. Needs --new-cluster
     #[arg(
         long,
         value_name = "DIR",
@@ -49,9 +50,11 @@ pub(crate) struct NewMemberOptions {
 }
 
 impl NewMemberOptions {
-    /// Returns the member whose log is to be created in `directory`.
+    /// Returns the member whose log is to be created in `directory`, from the data of the cluster
+    /// `old_name`.
     pub(crate) fn member(
         &self,
+        old_name: &str,
         directory: &Path,
         default_id: NodeId,
     ) -> Result<NewMember, Explanation> {
@@ -63,6 +66,7 @@ impl NewMemberOptions {
             directory,
         );
         check_initial_member(&member, "--id")?;
+        check_new_name(&member, old_name)?;
         // The restore or the recovery judges an existing log, which an interrupted attempt may have
         // left.
         if let Some(into) = &self.into

@@ -73,7 +73,9 @@ pub(crate) async fn run(settings: &Settings, options: &Options) -> Result<(), Fa
     let (log, state) = settings.layout(&survivor, into, options)?;
     let engine = survivor.engine();
     let last = survivor.log().last().0;
-    let member = settings.new.member(&log, survivor.node())?;
+    let member = settings
+        .new
+        .member(survivor.cluster(), &log, survivor.node())?;
     let database = state.as_ref().map(|(from, to)| DatabaseCopy::new(from, to));
     let recovered = survivor
         .unsafe_bootstrap_deferred(&member, accepted, database.as_ref())
@@ -146,7 +148,9 @@ async fn recover_until(
         return past.into_host(host, &settings.new).await;
     }
     let engine = survivor.engine();
-    let member = settings.new.member(&log, survivor.node())?;
+    let member = settings
+        .new
+        .member(survivor.cluster(), &log, survivor.node())?;
     past.into_cluster(&member, engine).await
 }
 

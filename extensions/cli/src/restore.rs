@@ -134,7 +134,9 @@ pub(crate) async fn from_history(
         (None, Some(into)) => {
             let engine = settings.engine_or(&info.engine)?;
             let log = options.log_directory(into);
-            let member = settings.new.member(&log, NodeId(1))?;
+            let member = settings
+                .new
+                .member(info.cluster.as_str(), &log, NodeId(1))?;
             past.into_cluster(&member, engine).await
         }
         (None, None) => Err("name the new directory with --into".to_owned().into()),
@@ -160,7 +162,9 @@ pub(crate) async fn into_directory(
         .map_err(Explanation::from)?;
     let engine = settings.engine_or(&described.engine)?;
     let log = options.log_directory(into);
-    let member = settings.new.member(&log, NodeId(1))?;
+    let member = settings
+        .new
+        .member(described.cluster.as_str(), &log, NodeId(1))?;
     let info = source.restore_unchecked(engine, &member).await?;
     let text = if options.json {
         let mut json = backup::json(&info, file);

@@ -5,7 +5,6 @@ use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::CommandFactory;
 use clap_complete::Shell;
 use quorate::internal::program_name;
 use serde_json::json;
@@ -13,7 +12,7 @@ use serde_json::json;
 use crate::cluster_state::ClusterState;
 use crate::command_line::{Command, CommandLine};
 use crate::console::print;
-use crate::failure::Failure;
+use crate::failure::{Failure, explain};
 use crate::options::Options;
 use crate::{
     archive, backup, bench, change, change_engine, compare, exit_code, groups, members, partitions,
@@ -29,7 +28,7 @@ const CLEAR: &str = "\x1b[2J\x1b[H";
 /// help, the version or the error of an invalid command line instead, if `words` call for that.
 pub async fn parse_and_run(words: Vec<OsString>) -> ExitCode {
     let is_json = words.iter().any(|word| word == "--json");
-    match program::command_line::try_parse(CommandLine::command(), words) {
+    match program::command_line::try_parse(CommandLine::definition(), words) {
         Ok(command_line) => run(&command_line).await,
         Err(error) if error.use_stderr() && is_json => {
             Failure::from(
@@ -60,7 +59,7 @@ pub async fn parse_and_run(words: Vec<OsString>) -> ExitCode {
 /// install signal handlers, and ends the process if the reader of standard output has closed the
 /// pipe.
 pub async fn run(command_line: &CommandLine) -> ExitCode {
-    run_within(command_line, CommandLine::command).await
+    run_within(command_line, CommandLine::definition).await
 }
 
 /// Executes a command like [`run`]. `root` returns the definition of the whole program.
@@ -155,7 +154,7 @@ async fn execute_on_cluster(command: &Command, options: &Options) -> Result<Exit
         }
         Command::Groups => groups::show(&admin.groups().await, options)?,
         Command::Members => {
-            let members = admin.members().await.map_err(program::Explanation::from)?;
+            let members = admin.members().await.map_err(|error| explain(&error))?;
             members::show(&members, options)?;
         }
         Command::Snapshot => {

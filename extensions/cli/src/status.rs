@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use program::Explanation;
 use quorate::Status;
 use quorate::admin::Membership;
 use quorate::health::{Contact, Health, MemberHealth, ProblemKind};
@@ -26,7 +27,7 @@ const ZONE_COLUMN: usize = 3;
 
 /// Prints the status of the cluster. Returns whether there are no problems and all endpoints
 /// responded. Fails if no node is ready.
-pub(crate) fn show(cluster: &ClusterState, options: &Options) -> Result<bool, String> {
+pub(crate) fn show(cluster: &ClusterState, options: &Options) -> Result<bool, Explanation> {
     if options.json {
         print(&format!("{}\n", to_json(cluster, options)))?;
     }
@@ -34,7 +35,7 @@ pub(crate) fn show(cluster: &ClusterState, options: &Options) -> Result<bool, St
     let (Some(health), Some(observer), Some(readiness)) =
         (&cluster.health, cluster.observer(), cluster.readiness())
     else {
-        return Err(errors.join("\n"));
+        return Err(cluster.failure());
     };
     let is_partitioned = cluster.is_partitioned == Some(true);
     let problems = if is_partitioned {

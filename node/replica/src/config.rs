@@ -104,11 +104,12 @@ options! {
         change_deadline: Duration = [15 min] in [100 ms ..],
         /// Maximum bytes of requests in flight on this node. Further requests wait.
         request_bytes_max: usize = [64 MiB] in [1 ..],
-        /// Maximum size of a command in bytes. It must not exceed the transport's frame size or
-        /// `request_bytes_max`.
+        /// Maximum size of a command in bytes. It must not exceed `request_bytes_max`, and must be
+        /// at least 1 KiB below the transport's frame size, so 64 MiB itself is refused.
         command_bytes_max: usize = [8 MiB] in [1 ..= 64 MiB],
         /// Maximum bytes of commands that are batched into an entry. A larger command gets an entry
-        /// of its own.
+        /// of its own. Must be at least 1 KiB below the transport's frame size, so 64 MiB itself is
+        /// refused.
         entry_bytes_max: usize = [1 MiB] in [0 ..= 64 MiB],
         /// Size in bytes of the cache of recent entries.
         cache_bytes_max: usize = [32 MiB] in [0 ..],
@@ -118,7 +119,8 @@ options! {
         inflight_frames_max: usize = [4096] in [1 ..],
         /// Maximum bytes of unacknowledged entries per peer.
         inflight_bytes_max: usize = [8 MiB] in [1 ..],
-        /// Maximum bytes of entries in a frame. A larger entry is sent in a frame of its own.
+        /// Maximum bytes of entries in a frame. A larger entry is sent in a frame of its own. Must
+        /// be at least 1 KiB below the transport's frame size, which is at most 64 MiB with TCP.
         inflight_frame_bytes_max: usize = [1 MiB] in [0 ..= 64 MiB],
         /// Longest time that a loaded node delays proposals, so that more of them share an entry
         /// and a sync. The node waits only while further proposals keep arriving, and never with a

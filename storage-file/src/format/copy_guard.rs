@@ -104,18 +104,17 @@ pub(crate) fn check(
 
 static COPY_REMEDY: LazyLock<String> = LazyLock::new(|| {
     format!(
-        "because it was copied or moved, or brought back from a copy, use the \
-         original, or, if this is the newest state there is and the original will never be used again, \
+        "use the original, because a log that was brought back from a copy lacks what the node has \
+         promised since. If this is the newest state and the original will never be used again, \
          run `{} log accept-moved` on it",
         program_name()
     )
 });
 static SNAPSHOT_REMEDY: LazyLock<String> = LazyLock::new(|| {
     format!(
-        "because it was moved there, or a snapshot of its file system was \
-         brought back, which lacks what the node has promised since, use the original, or, if this is \
-         the newest state there is and the original will never be used again, run \
-         `{} log accept-moved` on it",
+        "use the original, because the log lacks what the node has promised since if a snapshot of \
+         its file system was brought back. If this is the newest state and the original will never \
+         be used again, run `{} log accept-moved` on it",
         program_name()
     )
 });

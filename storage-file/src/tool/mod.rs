@@ -19,7 +19,7 @@ use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 pub use self::repair::Repair;
 use crate::error::NO_GROUP;
 use crate::inspect::{Inspection, Part, Verdict, entries_in};
-use crate::stopped::StoppedLog;
+use crate::stopped::{StoppedLog, no_log};
 
 /// All subcommands of `quorate-log`.
 #[derive(Subcommand, Clone, PartialEq, Eq, Debug)]
@@ -153,11 +153,13 @@ fn exit_code(result: Result<(), StartError>, report_error: impl FnOnce(&StartErr
 
 /// Opens the log in `directory`, or in its subdirectory `log`.
 fn open(directory: &Path) -> Result<Inspection, StorageError> {
-    Inspection::open(
-        StoppedLog::locate(directory)
-            .as_deref()
-            .unwrap_or(directory),
-    )
+    let located = StoppedLog::locate(directory);
+    let directory = located.as_deref().unwrap_or(directory);
+    Inspection::open(directory).map_err(|error| match error {
+        // This variant, which `open` returns for a directory without a log, names no path.
+        StorageError::Unsupported { .. } => no_log(directory),
+        error => error,
+    })
 }
 
 /// Exit code of a process killed by SIGPIPE, as most programs are when their output pipe is closed.

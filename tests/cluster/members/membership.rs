@@ -201,7 +201,10 @@ pub(crate) async fn invalid_change_is_refused_without_effect<E: Engine>() {
     assert!(refusal(node.change_membership(no_voters.clone()).await).contains("without voters"));
     assert!(refusal(node.force_membership(no_voters).await).contains("without voters"));
     assert!(refusal(node.force_remove(9).await).contains("no member"));
-    assert!(refusal(node.add_learner(1, "").await).contains("is a voter already"));
+    assert!(
+        refusal(node.add_learner(1, "").await)
+            .contains("is a voter already; to change its address")
+    );
     assert!(
         node.members()
             .await

@@ -77,7 +77,7 @@ pub(super) async fn drain(cluster: &Cluster<'_>, host: NodeId) -> Result<(), Fai
 pub(super) async fn remove_host(cluster: &Cluster<'_>, host: NodeId) -> Result<(), Failure> {
     cluster.admin.remove_host(host).await?;
     cluster.print_done(&format!(
-        "Host {host} no longer belongs to the cluster. Shut it down."
+        "Host {host} no longer belongs to the cluster. Stop it if it still runs."
     ))
 }
 

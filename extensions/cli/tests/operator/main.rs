@@ -218,6 +218,16 @@ async fn connection_errors_name_their_cause() {
     );
     let (code, refused) = quorate("127.0.0.1:1", "members").await;
     assert!(code == 1 && refused.contains("127.0.0.1:1"), "{refused}");
+    assert!(refused.contains("--client-listen"), "{refused}");
+
+    let wrong = NamedTempFile::new().unwrap();
+    std::fs::write(&wrong, "a secret of other people").unwrap();
+    for command in ["status", "members", "transfer 2"] {
+        let arguments = format!("--secret-file {} {command}", wrong.path().display());
+        let (code, refused) = quorate(&endpoints(&nodes), &arguments).await;
+        let remedies = refused.matches("--secret-file").count();
+        assert_eq!((code, remedies), (1, 1), "{refused}");
+    }
 }
 
 #[tokio::test]

@@ -113,7 +113,11 @@ async fn check_restore_into_directory(directory: &Path, backup: Vec<u8>) {
             &backup[..backup.len() - 1],
             "is cut off",
         ),
-        ("counters --into volume", &backup, "needs another name"),
+        (
+            "counters --into volume",
+            &backup,
+            "--new-cluster needs another name",
+        ),
         (
             "new --into volume --cluster orders",
             &backup,
@@ -202,7 +206,7 @@ async fn recover_unsuitable_directory_names_cause_and_changes_nothing() {
     .await;
     refused(
         &format!("recover old --new-cluster old --into new --accept-loss-of {store}"),
-        "needs another name",
+        "--new-cluster needs another name",
     )
     .await;
     let accepted = format!("recover old --new-cluster new --accept-loss-of {store} --into");

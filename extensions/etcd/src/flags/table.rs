@@ -1,6 +1,6 @@
 //! [`TABLE`]: every flag of etcd, and its effect in this server.
 
-use std::fmt::Write;
+use clap::{Arg, ArgAction, Command};
 
 /// The definition of a flag.
 #[derive(Debug)]
@@ -515,33 +515,64 @@ pub(super) fn find(name: &str) -> Option<&'static Entry> {
     TABLE.iter().find(|entry| entry.name == name)
 }
 
+/// The first flag of each section of the help, and the heading of that section.
+const SECTIONS: [(&str, &str); 10] = [
+    ("name", "Member"),
+    ("listen-client-urls", "Ports"),
+    ("peer-secret-file", "Security between members"),
+    ("initial-cluster", "Bootstrap and recovery"),
+    ("heartbeat-interval", "Leadership and upgrades"),
+    ("auto-compaction-retention", "Storage and metrics"),
+    ("cert-file", "TLS for clients"),
+    ("socket-reuse-port", "Connections and requests"),
+    ("auth-token", "Authentication"),
+    ("log-level", "Logging and the gateway"),
+];
+
+const ABOUT: &str = "A replicated store that etcd's clients work with. The flags are etcd's, and are \
+    also read from variables such as ETCD_NAME. Other flags of etcd have no effect here, or are \
+    refused with a remedy.";
+
+const EXAMPLES: &str = "Examples:
+  Three members on this machine:
+    quorate-etcd local
+
+  One member of a cluster:
+    quorate-etcd --name n1 ...
+
+  A member of a new cluster, from a snapshot of this server or of etcd:
+    quorate-etcd restore FILE --name n1 ...
+    quorate-etcd snapshot restore FILE [--skip-hash-check] [--bump-revision N --mark-compacted] ...
+
+  The same from an archive or from a stopped member's directory:
+    quorate-etcd restore DIR --until POSITION|TIME --name n1 ...
+
+  The commands in such a directory:
+    quorate-etcd replay DIR [--from POSITION|TIME] [--until POSITION|TIME]";
+
+/// Returns the help. clap only formats it, because clap cannot parse etcd's syntax.
 pub(super) fn help() -> String {
-    let mut text = "\
-A replicated store that etcd's clients work with.
-
-  quorate-etcd local                      three members on this machine
-  quorate-etcd --name n1 ...              one member of a cluster
-  quorate-etcd restore FILE --name n1 ... bootstraps a new cluster from a snapshot of this server or of etcd;
-                                          also `snapshot restore`, with --skip-hash-check, --bump-revision N --mark-compacted;
-                                          or from an archive or a stopped member's directory, with --until POSITION|TIME
-  quorate-etcd replay DIR                 lists the commands in such a directory; also with --from and --until
-
-Flags are etcd's, also as variables such as ETCD_NAME:
-
-"
-    .to_owned();
+    let mut command = Command::new("quorate-etcd")
+        .about(ABOUT)
+        .after_help(EXAMPLES)
+        .max_term_width(100);
     for entry in TABLE {
-        if let Effect::Supported { default, help } = entry.effect {
-            let default = if default.is_empty() {
-                String::new()
-            } else {
-                format!(" [{default}]")
-            };
-            let _ = writeln!(text, "  --{:<29} {help}{default}", entry.name);
+        if let Some((_, heading)) = SECTIONS.iter().find(|(first, _)| *first == entry.name) {
+            command = command.next_help_heading(*heading);
         }
+        let Effect::Supported { default, help } = entry.effect else {
+            continue;
+        };
+        let help = match default {
+            "" => help.to_owned(),
+            _ => format!("{help} [default: {default}]"),
+        };
+        let flag = Arg::new(entry.name).long(entry.name).help(help);
+        command = command.arg(if entry.is_switch {
+            flag.action(ArgAction::SetTrue)
+        } else {
+            flag.value_name("VALUE")
+        });
     }
-    text.push_str(
-        "\nOther flags of etcd's have no effect here, or are refused with what to do instead.\n",
-    );
-    text
+    command.render_help().to_string()
 }

@@ -4,7 +4,7 @@
 use program::Explanation;
 use quorate::NodeId;
 use quorate::internal::{
-    acceptance_flags, check_initial_member, check_survivor_cluster, nothing_done,
+    acceptance_flags, check_initial_member, check_new_name, check_survivor_cluster, nothing_done,
 };
 use quorate::offline::{NewMember, Survivor};
 
@@ -39,6 +39,7 @@ pub(crate) async fn run(options: &Recovery) -> Result<(), Explanation> {
         into,
     );
     check_initial_member(&member, "--initial-member")?;
+    check_new_name(&member, survivor.cluster())?;
     survivor
         .unsafe_bootstrap(&member, accepted, Store::default())
         .await?;

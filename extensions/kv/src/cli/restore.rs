@@ -7,7 +7,7 @@ use program::{Explanation, node_id};
 use quorate::NodeId;
 use quorate::admin::EngineKind;
 use quorate::backup::OpenBackup;
-use quorate::internal::{NamedBackup, check_initial_member};
+use quorate::internal::{NamedBackup, check_initial_member, check_new_name};
 use quorate::offline::NewMember;
 use tokio::fs::File;
 
@@ -74,6 +74,7 @@ pub(crate) async fn run(options: &Restore) -> Result<(), Explanation> {
         &options.into,
     );
     check_initial_member(&member, "--id")?;
+    check_new_name(&member, backup.info().cluster.as_str())?;
     let store = backup.restore(engine, &member, Store::default()).await?;
     let (keys, _) = store.counts();
     console::print(format_args!(

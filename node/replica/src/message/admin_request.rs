@@ -4,7 +4,7 @@
 
 use bytes::{Bytes, BytesMut};
 use consensus_api::internal::mutation::mutated;
-use consensus_api::internal::{Encoding, Rest, Unused};
+use consensus_api::internal::{Encoding, Rest, Unused, program_name};
 use consensus_api::{Membership, MembershipError, MessageError, NodeId, StoreId, Wire, wire};
 
 use crate::legacy::forced_membership::RequestedMembership;
@@ -151,7 +151,8 @@ impl AdminRequest {
             Self::AddLearner { node, address } => {
                 if to.is_voter(*node) {
                     return Err(format!(
-                        "node {node} is a voter already; to make it a learner, remove it first"
+                        "node {node} is a voter already; to change its address, run `{} address`. To make it a learner, remove it first",
+                        program_name()
                     ));
                 }
                 let grown =

@@ -235,7 +235,7 @@ fn verify_copied_directory_needs_copy_flag() {
     let (directory, _) = written_log();
     let copied = tempfile::tempdir().unwrap();
     copy_directory(directory.path(), copied.path());
-    assert_rejected_like_start(copied.path(), "it was copied or moved");
+    assert_rejected_like_start(copied.path(), "was copied or moved, or its file system");
     let output = run(&["verify", "--copy"], copied.path());
     assert!(output.status.success(), "{}", text(&output.stderr));
     let message = text(&output.stdout);
@@ -443,4 +443,13 @@ fn json_flag_formats_errors_as_json() {
             serde_json::from_str(&refusal(&[command, "--json"], directory.path())).unwrap();
         assert_eq!(message["error"], start_error(directory.path()));
     }
+}
+
+#[test]
+fn directory_without_log_is_named_in_error() {
+    let directory = tempfile::tempdir().unwrap();
+    let refused = run(&["verify"], directory.path());
+    let expected = format!("{}: there is no log", directory.path().display());
+    assert_eq!(refused.status.code(), Some(2));
+    assert!(text(&refused.stderr).contains(&expected), "{refused:?}");
 }
