@@ -23,7 +23,7 @@ pub(crate) const PAGE: &str = include_str!("page.html");
 
 /// The page's Content Security Policy, which allows only the inline style sheet and script, by
 /// SHA-256. A test verifies the hashes.
-pub(crate) const PAGE_POLICY: &str = "default-src 'none'; style-src 'sha256-C2yh41VrAnnGvAUO3AoLo/veNav5Drk5NmQKrh8dKYg='; script-src 'sha256-jm26kLwzUsxuazaeqKA9VhzGzf/N5zzn+URCJrtTh94='; connect-src 'self'; img-src data:; \
+pub(crate) const PAGE_POLICY: &str = "default-src 'none'; style-src 'sha256-C2yh41VrAnnGvAUO3AoLo/veNav5Drk5NmQKrh8dKYg='; script-src 'sha256-mhimlroBnOX61KWMeOjVNYz22qVj482Lz87WlM1qe2M='; connect-src 'self'; img-src data:; \
      base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 /// The Content Security Policy of all other responses.
 const DATA_POLICY: &str = "default-src 'none'; frame-ancestors 'none'";
