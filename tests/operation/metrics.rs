@@ -28,7 +28,7 @@ fn documented() -> [BTreeSet<String>; 2] {
         .unwrap();
     let rows = section.lines().filter_map(|line| line.strip_prefix("| `"));
     let (optional, required): (Vec<_>, Vec<_>) = rows
-        .filter(|row| !row.contains("(page only)"))
+        .filter(|row| !row.contains("(status page only)"))
         .partition(|row| row.contains("; only with "));
     [required, optional].map(|rows| {
         rows.iter()

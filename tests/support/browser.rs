@@ -179,14 +179,19 @@ impl Browser {
         let Some(directory) = env::var_os("QUORATE_SCREENSHOTS") else {
             return;
         };
+        let path = PathBuf::from(directory).join(format!("{name}.png"));
+        fs::write(path, self.png()).unwrap();
+    }
+
+    /// Returns a screenshot of the whole page, as a PNG file.
+    pub fn png(&mut self) -> Vec<u8> {
         let screenshot = self.call(
             "Page.captureScreenshot",
             json!({ "captureBeyondViewport": true }),
         );
-        let bytes = STANDARD
+        STANDARD
             .decode(screenshot["data"].as_str().unwrap())
-            .unwrap();
-        fs::write(PathBuf::from(directory).join(format!("{name}.png")), bytes).unwrap();
+            .unwrap()
     }
 
     /// Presses and releases the Tab key.

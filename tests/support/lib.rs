@@ -9,6 +9,8 @@ pub mod duplex_network;
 pub mod engines;
 pub mod faulty_log;
 pub mod files;
+pub mod flag_reference;
+pub mod generated;
 pub mod http;
 pub mod jobs;
 #[cfg(target_os = "linux")]

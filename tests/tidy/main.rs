@@ -3,6 +3,9 @@
 //! `deny.toml` have the other rules.
 
 mod dependencies;
+#[path = "../support/generated.rs"]
+#[allow(dead_code, reason = "the package `tests` uses the rest")]
+pub mod generated;
 mod import_cycles;
 mod incidents;
 mod named_engines;

@@ -4,10 +4,9 @@
 //! A table stands between `<!-- options: TYPE NAME... -->` and `<!-- /options -->`. It has the named
 //! options of the type. Without names, it has all options of the type that no earlier table has.
 
-use std::{env, fs};
-
 use proc_macro2::{TokenStream, TokenTree};
 
+use crate::generated::assert_current;
 use crate::tokens::{inside, is, sequences, string};
 use crate::tree::{Source, files, page, root};
 
@@ -176,14 +175,7 @@ fn generate(page: &str, sources: &[Source]) -> Result<String, String> {
 fn reference_of_options_is_current() {
     let page = page(PAGE);
     let generated = generate(&page, &files("rs")).unwrap_or_else(|error| panic!("{error}"));
-    if env::var_os("QUORATE_BLESS").is_some() {
-        fs::write(root().join(PAGE), generated).expect("the page can be written");
-    } else {
-        assert!(
-            page == generated,
-            "{PAGE} is out of date; run `QUORATE_BLESS=1 cargo test -p tidy options`"
-        );
-    }
+    assert_current(&root().join(PAGE), &generated);
 }
 
 const EXAMPLE: &str = r#"

@@ -85,7 +85,7 @@ fn append_status(page: &mut Page<'_>, status: &Status) {
         ),
         (
             "quorate_stopped",
-            "1 once this node has stopped, else 0.",
+            "1 once this node has stopped, else 0 (status page only).",
             u64::from(status.stopped.is_some()),
         ),
     ];
@@ -99,7 +99,7 @@ fn append_status(page: &mut Page<'_>, status: &Status) {
         .collect();
     page.peer_gauge(
         "quorate_peer_connected",
-        "1 while frames to this peer get through, else 0.",
+        "1 while frames to this peer get through, else 0 (status page only).",
         &connected,
     );
     let matched: Vec<_> = status
@@ -109,7 +109,7 @@ fn append_status(page: &mut Page<'_>, status: &Status) {
         .collect();
     page.peer_gauge(
         "quorate_peer_matched_index",
-        "The peer holds the leader's log up to here.",
+        "On the leader: the peer holds the log up to this entry (status page only).",
         &matched,
     );
 }

@@ -31,29 +31,29 @@ macro_rules! counters {
 pub(super) const SERVICE_COUNTERS: usize = Series::Proposals as usize;
 
 counters! {
-    "quorate_outbox_deliveries_total", "Events that this node has delivered.": OutboxDeliveries;
+    "quorate_outbox_deliveries_total", "Events that this node has delivered, including repetitions.": OutboxDeliveries;
     "quorate_outbox_failures_total", "Failed attempts to read, deliver or acknowledge events.": OutboxFailures;
     "quorate_timers_fired_total", "Commands of timers that this node has applied.": TimersFired;
-    "quorate_sessions_removed_total", "Client sessions that have ended without a close.":
+    "quorate_sessions_removed_total", "Client sessions that were idle for too long, or did not fit into the table.":
         SessionsExpired(reason = "expired"), SessionsEvicted(reason = "evicted");
     "quorate_proposals_total", "Commands proposed on this node.": Proposals;
     "quorate_proposal_bytes_total", "Bytes of commands proposed on this node.": ProposalBytes;
     "quorate_reads_total", "Linearizable reads requested on this node.": Reads;
-    "quorate_failed_total", "Commands and reads that ended with an error.":
+    "quorate_failed_total", "Commands and reads that failed without effect, or with an unknown outcome.":
         FailedRefused(kind = "refused"), FailedUnknown(kind = "unknown");
-    "quorate_writes_total", "Batches submitted to the log.": Writes;
+    "quorate_writes_total", "Batches submitted to the log; concurrent batches share a sync.": Writes;
     "quorate_frames_sent_total", "Frames that the transport took.":
         ControlFramesSent(lane = "control"), DataFramesSent(lane = "data"), BulkFramesSent(lane = "bulk");
     "quorate_bytes_sent_total", "Bytes of frames that the transport took.":
         ControlBytesSent(lane = "control"), DataBytesSent(lane = "data"), BulkBytesSent(lane = "bulk");
     "quorate_batch_delays_total", "Times that the node delayed proposals to batch them.": BatchDelays;
-    "quorate_frames_dropped_total", "Frames that the transport did not take.": FramesDropped;
+    "quorate_frames_dropped_total", "Frames that the transport did not take, for a full queue or an unreachable peer.": FramesDropped;
     "quorate_frames_received_total", "Frames received.": FramesReceived;
     "quorate_bytes_received_total", "Bytes of frames received.": BytesReceived;
     "quorate_snapshots_taken_total", "Snapshots of this node's own state.": SnapshotsTaken;
     "quorate_snapshots_received_total", "Snapshots received from a peer.": SnapshotsReceived;
     "quorate_elections_total", "Elections that this node started.": Elections;
-    "quorate_leader_changes_total", "Times this node learned of another leader.": LeaderChanges;
+    "quorate_leader_changes_total", "Times this node learned of another leader, itself included.": LeaderChanges;
 }
 
 pub(super) const WRITE_SECONDS: Description = Description {

@@ -24,11 +24,11 @@ pub(super) const SERVICE_GAUGES: [Description; 4] = [
     },
     Description {
         name: "quorate_timer_overdue_seconds",
-        help: "Time by which the earliest timer is overdue.",
+        help: "Time by which the earliest timer is overdue; at most the time for which this node has had a due timer.",
     },
     Description {
         name: "quorate_sessions",
-        help: "Open client sessions.",
+        help: "Open client sessions; expired sessions count until the next request of any session.",
     },
     Description {
         name: "quorate_session_cached_bytes",

@@ -178,3 +178,15 @@ fn program_without_domain_logic_has_at_most_40_lines() {
     let code = lines.filter(|line| !line.is_empty() && !line.starts_with("//"));
     assert!(code.count() <= 40);
 }
+
+#[test]
+fn reference_of_flags_is_current() {
+    // The page of `quorate` has the other commands.
+    let is_listed = |name: &str| {
+        matches!(
+            name,
+            "serve" | "dev" | "config" | "call" | "query" | "log" | "replay" | "rehearse"
+        )
+    };
+    tests::flag_reference::assert_flags_current("service", "reminders", PROGRAM, is_listed);
+}

@@ -52,3 +52,9 @@ async fn durations_and_sizes_take_units() {
         "{result}"
     );
 }
+
+#[cfg(all(feature = "raft", feature = "multi-paxos", feature = "paxos"))]
+#[test]
+fn reference_of_flags_is_current() {
+    tests::flag_reference::assert_flags_current("quorate", "quorate", QUORATE, |_| true);
+}

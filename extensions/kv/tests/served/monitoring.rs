@@ -1,7 +1,7 @@
 //! The documented metrics, the alert rules and the dashboard, against real members and a real
 //! Prometheus.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{self, Write};
 use std::net::TcpStream;
@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use serde_json::{Value, json};
+use tests::generated::assert_part_current;
 use tests::http;
 use tests::ports::free_ports;
 use tests::process::{Process, is_installed, output_of};
@@ -82,18 +83,77 @@ fn documented(section: &str) -> Vec<Vec<String>> {
         .collect()
 }
 
+/// Returns the table of `docs/metrics.md` for the text of a scrape.
+fn metric_table(text: &str) -> String {
+    let comments = |kind: &'static str| {
+        text.lines()
+            .filter_map(move |line| line.strip_prefix(kind)?.split_once(' '))
+    };
+    let kinds: BTreeMap<&str, &str> = comments("# TYPE ").collect();
+    let helps: BTreeMap<&str, &str> = comments("# HELP ").collect();
+    let mut table = "| name | kind | further labels | meaning |\n|---|---|---|---|\n".to_owned();
+    for (name, kind) in kinds {
+        let labels = further_labels(text, name);
+        table.extend([
+            "| `",
+            name,
+            "` | ",
+            kind,
+            " | ",
+            &labels,
+            " | ",
+            helps[name],
+            " |\n",
+        ]);
+    }
+    table
+}
+
+/// Describes the labels of the metric `name` that not every metric has.
+fn further_labels(text: &str, name: &str) -> String {
+    let samples = text
+        .lines()
+        .filter_map(|line| line.strip_prefix(name)?.strip_prefix('{')?.split_once('}'));
+    let pairs = samples.flat_map(|(labels, _)| labels.split(','));
+    let mut labels: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    for (label, value) in pairs.filter_map(|pair| pair.split_once('=')) {
+        labels
+            .entry(label)
+            .or_default()
+            .insert(value.trim_matches('"'));
+    }
+    let mut described = Vec::new();
+    for (label, values) in labels {
+        match label {
+            "cluster" | "node" => {}
+            // The kinds of problems have their own table, and the peers depend on the cluster.
+            _ if label == "peer" || values.len() > 3 => described.push(format!("`{label}`")),
+            _ => described.push(format!(
+                "`{label}` = `{}`",
+                Vec::from_iter(values).join("`, `")
+            )),
+        }
+    }
+    described.join("; ")
+}
+
 #[test]
-fn scrape_has_exactly_the_documented_metrics() {
+fn reference_of_metrics_matches_scrape() {
     let (cluster, files) = start_cluster();
-    let rows = documented("Metrics")
-        .into_iter()
-        .filter(|row| !is_unavailable(&row[0]));
-    let expected: BTreeSet<String> = rows.map(|row| format!("{} {}", row[0], row[1])).collect();
     let text = eventually_blocking("a scrape of the leader", || {
         Some(scrape(&cluster, cluster.leader())).filter(|text| {
             !selected::capabilities().leader || text.contains("quorate_peer_matched_index")
         })
     });
+    // A build or an engine that lacks a metric can check only the names of the others.
+    if cfg!(feature = "tls") && selected::capabilities().leader {
+        let page = tests::root().join("docs/metrics.md");
+        assert_part_current(&page, &metric_table(&text));
+    }
+    let rows = documented("Metrics")
+        .into_iter()
+        .filter(|row| !is_unavailable(&row[0]));
+    let expected: BTreeSet<String> = rows.map(|row| format!("{} {}", row[0], row[1])).collect();
     let types: Vec<&str> = text
         .lines()
         .filter_map(|line| line.strip_prefix("# TYPE "))
@@ -110,10 +170,7 @@ fn scrape_has_exactly_the_documented_metrics() {
         expected.len(),
         "each metric occurs once: {text}"
     );
-    if is_installed(
-        "promtool",
-        "scrape_has_exactly_the_documented_metrics, the lint",
-    ) {
+    if is_installed("promtool", "reference_of_metrics_matches_scrape, the lint") {
         let file = fs::File::open(files.write("scrape", text)).unwrap();
         output_of(
             Command::new("promtool")

@@ -79,3 +79,9 @@ fn data_of_a_cluster_name_with_whitespace_still_opens() {
             .is_err_and(|error| error.contains("belongs to cluster kv\\r, not kv"))
     );
 }
+
+#[cfg(all(feature = "raft", feature = "multi-paxos", feature = "paxos"))]
+#[test]
+fn reference_of_flags_is_current() {
+    tests::flag_reference::assert_flags_current("kv", "quorate-kv", crate::processes::KV, |_| true);
+}

@@ -1,9 +1,11 @@
 //! Tests of the HTML page, mostly in a real browser.
 
+use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ::tests::browser::Browser;
+use ::tests::generated::is_blessing;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use consensus_api::{ConnectionState, Index, Membership, NodeId};
@@ -135,6 +137,11 @@ fn page_renders_each_state_in_light_dark_and_phone_layouts() {
         browser.wait_for(SHOWN);
         let names_engine = browser.value("document.body.innerText.includes('Engine raft')");
         assert_eq!(names_engine, true, "{name}");
+        let text = browser.value("document.body.innerText").to_string();
+        assert!(!text.contains('`'), "{name}: {text}");
+        if matches!(name, "no-leader" | "stopped") {
+            assert!(!text.contains("Up to date"), "{name}: {text}");
+        }
         for (look, width, scheme) in [
             ("light", 1000, "light"),
             ("dark", 1000, "dark"),
@@ -158,6 +165,42 @@ fn page_renders_each_state_in_light_dark_and_phone_layouts() {
             );
             browser.screenshot(&format!("{name}-{look}"));
         }
+    }
+}
+
+/// Pixels depend on the fonts and on the time, so the test checks what the manual says of the
+/// picture. With `QUORATE_BLESS=1`, it also writes the picture.
+#[test]
+#[ignore = "regenerates the screenshot of the manual"]
+fn screenshot_of_manual_shows_problem_and_remedies() {
+    let Some(mut browser) = Browser::start("screenshot_of_manual_shows_problem_and_remedies")
+    else {
+        return;
+    };
+    let runtime = Runtime::new().unwrap();
+    let config = StatusPageConfig::default().admin_command(Some("quorate".to_owned()));
+    let page = open(
+        &runtime,
+        any_port(),
+        config,
+        fake_node(leader_without_node_3()),
+    );
+    browser.resize(1000, "light");
+    browser.open(&format!("http://{}/", page.local_addr()));
+    browser.wait_for(SHOWN);
+    let text = browser.value("document.body.innerText").to_string();
+    for shown in [
+        "Problems",
+        "quorate remove 3",
+        "Unreachable",
+        "Snapshot index",
+    ] {
+        assert!(text.contains(shown), "{shown}: {text}");
+    }
+    let png = browser.png();
+    assert!(png.starts_with(b"\x89PNG"));
+    if is_blessing() {
+        fs::write(::tests::root().join("docs/images/status-page.png"), png).unwrap();
     }
 }
 

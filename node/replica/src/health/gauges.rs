@@ -37,27 +37,27 @@ impl Health {
         let plain = [
             (
                 "quorate_lag_entries",
-                "Committed entries that this node lacks.",
+                "Committed entries that this node lacks; 0 while it keeps up.",
                 member.map(|member| member.lag_entries),
             ),
             (
                 "quorate_data_bytes",
-                "Size of the log and the snapshots.",
+                "Size of the log and the snapshots; only with a log in files.",
                 disk.map(|disk| disk.data_bytes),
             ),
             (
                 "quorate_disk_free_bytes",
-                "Free space on the log's disk.",
+                "Free space on the log's disk; only with a log in files.",
                 disk.map(|disk| disk.free_bytes),
             ),
             (
                 "quorate_disk_capacity_bytes",
-                "Size of the log's file system.",
+                "Size of the log's file system; only with a log in files.",
                 disk.map(|disk| disk.capacity_bytes),
             ),
             (
                 "quorate_certificate_expiry_timestamp_seconds",
-                "Unix time at which the first certificate expires.",
+                "Unix time at which the first certificate expires; only with TLS.",
                 expiry,
             ),
             (
@@ -67,7 +67,7 @@ impl Health {
             ),
             (
                 "quorate_archive_lag_seconds",
-                "Greatest lag of a monitored archive.",
+                "Greatest lag of a monitored archive; 0 without an archive.",
                 Some(self.archive_lags.iter().max().map_or(0, Duration::as_secs)),
             ),
         ];
