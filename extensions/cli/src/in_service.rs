@@ -37,7 +37,9 @@ fn adapt(command: clap::Command) -> Option<clap::Command> {
         ),
         "restore" => command
             .about("Create the data directory of a new cluster's member from a backup or an archive")
-            .mut_arg("into", |into| into.required(true))
+            .mut_arg("into", |into| {
+                into.required(true).help("The data directory of the new member, on this machine. It must be empty or missing")
+            })
             .mut_arg("replace_in_host", refused::<PathBuf>),
         "recover" => command
             .mut_arg("replace_in_host", refused::<PathBuf>)

@@ -19,7 +19,7 @@ use crate::text::printable_lines;
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 pub(crate) struct NewMemberOptions {
     /// The data directory to create for a member of the new cluster, on this machine. It must be
-    /// empty or missing, unless an interrupted attempt has left it. Needs --new-cluster
+    /// empty or missing. Needs --new-cluster
     #[arg(
         long,
         value_name = "DIR",

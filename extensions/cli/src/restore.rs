@@ -19,8 +19,15 @@ use crate::new_member::{self, NewMemberOptions};
 use crate::options::Options;
 use crate::until::{self, PastState, WithProgress};
 
+/// The help of `--into`. Unlike the program of a service, `quorate` does not know the layout of a
+/// data directory.
+const INTO_HELP: &str = "The directory to create for the log of a new cluster's member, on this \
+    machine. It must be empty or missing. That is the data directory, or DATA/log for a service \
+    with a state on disk. Needs --new-cluster";
+
 /// The options of `restore`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
+#[command(mut_arg("into", |into| into.help(INTO_HELP)))]
 pub(crate) struct Settings {
     /// The file with the backup, - for standard input, or the directory of an archive
     pub(crate) file: PathBuf,

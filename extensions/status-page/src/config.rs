@@ -51,10 +51,10 @@ options! {
         /// The URLs of the other members' pages, such as `http://10.0.0.2:8080/`, for this page to
         /// link to.
         pages: BTreeMap<NodeId, String> = [BTreeMap::new()] in [any],
-        /// The service's admin command, such as `kv admin`. The page then suggests
-        /// `kv admin remove 3` instead of the call `node.remove(3)`. The command must support the
-        /// subcommands `remove ID` and `address ID ADDRESS`. The page of a host with partitions
-        /// always suggests `quorate partitions`.
+        /// The service's admin command, such as `quorate-kv admin`. The page then suggests
+        /// `quorate-kv admin remove 3` instead of the call `node.remove(3)`. The command must
+        /// support the subcommands `remove ID` and `address ID ADDRESS`. The page of a host with
+        /// partitions always suggests `quorate partitions`.
         admin_command: Option<String> = [None] in [any],
         /// The output of the service's own exporter, which `/metrics` serves in addition to the
         /// node's status.
