@@ -19,8 +19,15 @@ use crate::new_member::{self, NewMemberOptions};
 use crate::options::Options;
 use crate::until::{self, PastState, WithProgress};
 
+/// The help of `--into`. Unlike the program of a service, `quorate` does not know the layout of a
+/// data directory.
+const INTO_HELP: &str = "The directory to create for the log of a new cluster's member, on this \
+    machine. It must be empty or missing. That is the data directory, or DATA/log for a service \
+    with a state on disk. Needs --new-cluster";
+
 /// The options of `restore`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
+#[command(mut_arg("into", |into| into.help(INTO_HELP)))]
 pub(crate) struct Settings {
     /// The file with the backup, - for standard input, or the directory of an archive
     pub(crate) file: PathBuf,
@@ -134,7 +141,9 @@ pub(crate) async fn from_history(
         (None, Some(into)) => {
             let engine = settings.engine_or(&info.engine)?;
             let log = options.log_directory(into);
-            let member = settings.new.member(&log, NodeId(1))?;
+            let member = settings
+                .new
+                .member(info.cluster.as_str(), &log, NodeId(1))?;
             past.into_cluster(&member, engine).await
         }
         (None, None) => Err("name the new directory with --into".to_owned().into()),
@@ -160,7 +169,9 @@ pub(crate) async fn into_directory(
         .map_err(Explanation::from)?;
     let engine = settings.engine_or(&described.engine)?;
     let log = options.log_directory(into);
-    let member = settings.new.member(&log, NodeId(1))?;
+    let member = settings
+        .new
+        .member(described.cluster.as_str(), &log, NodeId(1))?;
     let info = source.restore_unchecked(engine, &member).await?;
     let text = if options.json {
         let mut json = backup::json(&info, file);

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use clap::{ArgGroup, ArgMatches, Args, CommandFactory, FromArgMatches, Parser};
 use program::replay::{RehearseOptions, ReplayOptions};
-use program::{Explanation, duration};
+use program::{Explanation, duration, node_id};
 use quorate::offline::Until;
 use quorate_service::{CommonOptions, Configs, MemberOptions, Peer, settings};
 
 use crate::cli::restore::Restore;
 use crate::member::options::{StoreOptions, cluster_flag, engine_flag};
 use crate::protocol::admin_request::AdminRequest;
-use crate::units::{connect_address, listen_address, member_id, name};
+use crate::units::{connect_address, listen_address, name};
 
 /// The prefix of the environment variables of `kv serve`.
 const SETTINGS_PREFIX: &str = "kv";
@@ -39,8 +39,8 @@ pub(crate) struct Options {
     /// The Redis port of the first node. The other nodes use the next 2 ports.
     #[arg(long, default_value_t = 6401, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=65533))]
     pub port: u16,
-    /// The port of the first node for `kv client`. The other nodes use the next 2 ports. Off by
-    /// default.
+    /// The port of the first node for `quorate-kv client` and for `quorate`. The other nodes use
+    /// the next 2 ports. Off by default.
     #[arg(long, alias = "sessions-port", value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=65533))]
     pub client_port: Option<u16>,
     /// The port of the first node's status page. The other nodes use the next 2 ports. Off by
@@ -95,7 +95,7 @@ pub(crate) enum Subcommand {
     /// Runs an initial member of a cluster. The initial members bootstrap the cluster together.
     Node(NodeOptions),
     /// Runs a new member of a running cluster. The member waits until it is added with
-    /// `kv admin add`.
+    /// `quorate-kv admin add`.
     Join(NodeOptions),
     /// Shows or changes the members and the leader, through a running member.
     Admin(AdminOptions),
@@ -119,7 +119,7 @@ pub(crate) enum Subcommand {
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Recovery {
     /// The ID of the surviving member.
-    #[arg(long, value_parser = member_id)]
+    #[arg(long, value_parser = node_id)]
     pub id: u64,
     /// The data directory of the surviving member. It is not modified.
     #[arg(long, value_name = "DIR")]
@@ -138,12 +138,12 @@ pub(crate) struct Recovery {
     #[arg(long, value_name = "STORE", value_parser = name, requires = "new_cluster")]
     pub accept_loss_of: Option<String>,
     /// The ID of the new member. By default the ID of the surviving member.
-    #[arg(long, alias = "founder", value_name = "ID", value_parser = member_id)]
+    #[arg(long, alias = "founder", value_name = "ID", value_parser = node_id)]
     pub initial_member: Option<u64>,
     /// All initial members of the new cluster, such as 1,2,3. Run this command for each of them,
     /// from the same surviving member. By default the cluster starts with a single member, and the
     /// others are added later.
-    #[arg(long, alias = "founders", value_name = "IDS", value_delimiter = ',', value_parser = member_id)]
+    #[arg(long, alias = "founders", value_name = "IDS", value_delimiter = ',', value_parser = node_id)]
     pub initial_members: Vec<u64>,
 }
 
@@ -233,7 +233,7 @@ impl NodeOptions {
             ))
             .with_remedy(
                 "list an initial member in its own --peer, and a member that was added later starts with \
-                 `kv join`",
+                 `quorate-kv join`",
             )),
             _ => Ok(()),
         }

@@ -3,18 +3,17 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use program::Explanation;
+use program::{Explanation, node_id};
 use quorate::NodeId;
 use quorate::admin::EngineKind;
 use quorate::backup::OpenBackup;
-use quorate::internal::{NamedBackup, check_initial_member};
+use quorate::internal::{NamedBackup, check_initial_member, check_new_name};
 use quorate::offline::NewMember;
 use tokio::fs::File;
 
 use crate::console;
 use crate::member::options::EngineChoice;
 use crate::state::store::Store;
-use crate::units::member_id;
 
 /// The options of `kv restore`.
 #[derive(Clone, Debug, Args)]
@@ -32,12 +31,12 @@ pub(crate) struct Restore {
     #[arg(long, value_name = "DIR")]
     pub into: PathBuf,
     /// The ID of the new member.
-    #[arg(long, default_value_t = 1, value_parser = member_id)]
+    #[arg(long, default_value_t = 1, value_parser = node_id)]
     pub id: u64,
     /// All initial members of the new cluster, such as 1,2,3. Run this command for each of them,
     /// with the same backup. By default the cluster starts with a single member, and the others are
     /// added later.
-    #[arg(long, alias = "founders", value_name = "IDS", value_delimiter = ',', value_parser = member_id)]
+    #[arg(long, alias = "founders", value_name = "IDS", value_delimiter = ',', value_parser = node_id)]
     pub initial_members: Vec<u64>,
     /// The engine of the new cluster.
     #[arg(long, value_enum, ignore_case = true, default_value_t)]
@@ -75,6 +74,7 @@ pub(crate) async fn run(options: &Restore) -> Result<(), Explanation> {
         &options.into,
     );
     check_initial_member(&member, "--id")?;
+    check_new_name(&member, backup.info().cluster.as_str())?;
     let store = backup.restore(engine, &member, Store::default()).await?;
     let (keys, _) = store.counts();
     console::print(format_args!(
@@ -101,14 +101,14 @@ pub(super) fn next_steps(member: &NewMember, engine: EngineKind) -> String {
         peers.join(",")
     );
     let start = format!(
-        "kv node {cluster} --id {} --data {} {addresses}",
+        "quorate-kv node {cluster} --id {} --data {} {addresses}",
         member.node,
         member.directory.display()
     );
     member.next_steps(
         engine,
         &start,
-        &format!("kv join {cluster} --id ID --data DIR {addresses},ID=HOST:PORT"),
+        &format!("quorate-kv join {cluster} --id ID --data DIR {addresses},ID=HOST:PORT"),
     )
 }
 
