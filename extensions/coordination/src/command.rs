@@ -21,7 +21,7 @@ pub enum Command {
     Compact(Revision),
     /// Grants a lease.
     Grant {
-        /// The lease ID. If `None`, the store chooses an ID.
+        /// The lease ID, which may be negative but not 0. If `None`, the store chooses an ID.
         lease: Option<LeaseId>,
         /// The requested TTL, in seconds, counted from the last renewal.
         ttl_seconds: u64,

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use imbl::{OrdMap, Vector};
 
 use crate::event::Event;
+use crate::event_list::EventList;
 use crate::history::History;
 use crate::key_range::{End, KeyRange};
 use crate::key_value::KeyValue;
@@ -84,6 +85,11 @@ impl Contents {
     /// Returns the compaction revision, which is the oldest revision that can be read.
     pub const fn compacted(&self) -> Revision {
         self.compacted
+    }
+
+    /// Returns the number of current keys.
+    pub fn key_count(&self) -> usize {
+        self.keys.len()
     }
 
     /// Returns the total size of the current keys and values, in bytes.
@@ -365,7 +371,7 @@ impl Contents {
     pub(crate) fn changes_from(
         &self,
         first: Revision,
-    ) -> impl Iterator<Item = (Revision, &Arc<[Event]>)> {
+    ) -> impl Iterator<Item = (Revision, &EventList)> {
         self.history.since(first.max(self.compacted))
     }
 
@@ -480,9 +486,40 @@ impl Contents {
         Ok(())
     }
 
+    /// Frees the pairs that the compaction revision has deleted. Returns the new events of that
+    /// revision, if they have changed.
+    pub(crate) fn free_compacted_deletes(&mut self) -> Option<EventList> {
+        let revision = self.compacted;
+        let at = self.history.position(revision)?;
+        let (_, events) = self.history.since(revision).next()?;
+        // A restore replays the puts of this revision, and would recreate a pair that they wrote.
+        let is_freed = |event: &Event| {
+            let is_older = |before: &KeyValue| before.mod_revision < revision;
+            event.is_delete && event.before.as_deref().is_some_and(is_older)
+        };
+        if !events.iter().any(is_freed) {
+            return None;
+        }
+        let mut events = events.to_vec();
+        // The accounted history begins at this total, so raising the total lowers the size.
+        let uncounted_bytes = self.events_size_before.get_mut(at)?;
+        for event in events.iter_mut().filter(|event| is_freed(event)) {
+            let size_bytes = event.size_bytes();
+            self.history_bytes -= event.bytes_before();
+            self.replaced.remove(&(event.now.key.clone(), revision));
+            event.before = None;
+            *uncounted_bytes += size_bytes - event.size_bytes();
+        }
+        let events = EventList::from(events);
+        self.history.replace(revision, events.clone());
+        Some(events)
+    }
+
     /// Frees up to `changes_max` compacted events. The limit bounds the latency of the calling
-    /// command.
-    pub(crate) fn reclaim(&mut self, changes_max: usize) {
+    /// command. Returns the long lists that have left the history, so that the caller decides when
+    /// they are dropped.
+    pub(crate) fn reclaim(&mut self, changes_max: usize) -> Vec<EventList> {
+        let mut long_lists = Vec::new();
         let mut left = changes_max;
         while left > 0
             && let Some((revision, events)) = self.history.oldest()
@@ -500,8 +537,12 @@ impl Contents {
                 self.history.pop_oldest();
                 self.events_size_before.pop_front();
                 self.reclaimed = 0;
+                if events.is_long() {
+                    long_lists.push(events);
+                }
             }
         }
+        long_lists
     }
 
     /// Inserts `pair` unchanged and without an event, for restores and imports.

@@ -10,7 +10,8 @@ pub struct Event {
     /// The key-value pair after the change. For a delete, only `key` and `mod_revision` (the
     /// revision of the delete) are set.
     pub now: Arc<KeyValue>,
-    /// The key-value pair before the change. `None` if the change created the key.
+    /// The key-value pair before the change. `None` if the change created the key, or if a
+    /// compaction at the revision of the change has freed the pair.
     pub before: Option<Arc<KeyValue>>,
     /// Whether the key was deleted.
     pub is_delete: bool,

@@ -50,6 +50,7 @@ mod contents;
 mod coordination;
 mod error;
 mod event;
+mod event_list;
 mod history;
 #[doc(hidden)]
 pub mod internal;

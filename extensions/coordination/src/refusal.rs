@@ -48,11 +48,12 @@ pub enum Refusal {
     /// A transaction puts a key twice, or both puts and deletes a key.
     #[error("a transaction puts a key twice, or puts and deletes it")]
     ChangedTwice,
-    /// A transaction or a delete exceeds the read limits, which exist because every replica
-    /// executes it. Other reads are unlimited.
+    /// A transaction exceeds the read limits, which exist because every replica executes it. Other
+    /// reads are unlimited. Deletes count only until all members have agreed on version 1 of the
+    /// store.
     #[error(
-        "a delete or a transaction examines at most {keys_max} keys and returns at most {bytes_max} bytes; delete a larger range in \
-         parts, such as by longer prefixes, and read it with a separate request"
+        "a transaction examines at most {keys_max} keys and returns at most {bytes_max} bytes; read large ranges with separate \
+         requests; for a delete of this size, finish the upgrade of all members"
     )]
     ReadsTooMuch {
         /// The maximum number of keys scanned.

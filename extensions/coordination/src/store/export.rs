@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use crate::contents::Contents;
 use crate::event::Event;
+use crate::event_list::EventList;
 use crate::history::History;
 use crate::key_range::KeyRange;
 use crate::key_value::KeyValue;
@@ -22,7 +23,7 @@ pub struct Export {
     oldest_taken: usize,
     history: History,
     /// The events of the revision before `next`.
-    events: Arc<[Event]>,
+    events: EventList,
     /// The number of `events` that were yielded.
     events_taken: usize,
     /// The next revision to read from `history`.
@@ -42,7 +43,7 @@ impl Contents {
             oldest: oldest.into(),
             oldest_taken: 0,
             history: self.history().clone(),
-            events: Arc::new([]),
+            events: EventList::default(),
             events_taken: 0,
             next: self.compacted(),
         }

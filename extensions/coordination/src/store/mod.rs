@@ -24,7 +24,7 @@ use crate::lease_id::LeaseId;
 use crate::refusal::Refusal;
 use crate::size::{EVENT_BYTES, LEASE_BYTES};
 use crate::store::leases::{LeaseClock, Leases, TTL_SECONDS_MAX, TTL_SECONDS_MIN};
-use crate::store::plan::Plan;
+use crate::store::plan::{Plan, ReadLimits};
 pub use crate::store::snapshot::StoreSnapshot;
 use crate::store::write_txn::WriteTxn;
 use crate::transaction::limits::OPERATIONS_MAX;
@@ -37,6 +37,11 @@ const RECLAIMED_MIN: usize = 32;
 /// Maximum number of leases that expire per command. The store's timer expires the remaining
 /// leases.
 const EXPIRATIONS_MAX: usize = 100;
+/// The state machine version that added deletes of any size, and read limits that grow with the
+/// store.
+const LARGE_TRANSACTIONS: u32 = 1;
+/// The state machine version that added grants of negative lease IDs.
+const NEGATIVE_LEASE_IDS: u32 = 1;
 
 /// The replicated [`StateMachine`]: keys with their history, and leases.
 ///
@@ -49,10 +54,16 @@ const EXPIRATIONS_MAX: usize = 100;
 /// let response = contents.range(&RangeQuery::new("leader")); // outside
 /// # }
 /// ```
+///
+/// A state machine that contains a store must map its own agreed version to a version of the store,
+/// and pass that to [`version_agreed`](StateMachine::version_agreed). Version 1 adds deletes of any
+/// size, higher read limits, and negative lease IDs.
 #[derive(Clone, Default, Debug)]
 pub struct Store {
     contents: Contents,
     leases: Leases,
+    /// The version that the members have agreed on. The node sets it again after each restore.
+    version: u32,
     /// Not replicated.
     watches: Watches,
 }
@@ -107,6 +118,23 @@ impl StateMachine for Store {
         Ok(())
     }
 
+    fn machine_version(&self) -> u32 {
+        LARGE_TRANSACTIONS
+    }
+
+    fn version_needed(command: &Command) -> u32 {
+        match command {
+            Command::Grant {
+                lease: Some(lease), ..
+            } if lease.0 < 0 => NEGATIVE_LEASE_IDS,
+            _ => 0,
+        }
+    }
+
+    fn version_agreed(&mut self, version: u32) {
+        self.version = version;
+    }
+
     fn proofread(_version: u32, from: &mut dyn Read) -> Result<(), Failure> {
         snapshot::read(from, 0).map(drop)
     }
@@ -158,7 +186,7 @@ impl Store {
     ) -> Result<TransactionAnswer, Refusal> {
         let mut contents = self.contents.clone();
         let mut leases = self.leases.clone();
-        let plan = Plan::new(transaction, &contents, &leases, operations_max)?;
+        let plan = self.plan(transaction, operations_max)?;
         Ok(WriteTxn::new(&mut contents, &mut leases).transact(transaction, plan))
     }
 
@@ -184,10 +212,43 @@ impl Store {
         // Reclaim faster than the history grows, so that the compacted part is eventually freed.
         // Free at least as many bytes as the command adds, so that large values do not pile up on
         // top of many small compacted events.
-        self.contents
+        let long_lists = self
+            .contents
             .reclaim(RECLAIMED_MIN + 2 * created + (added_bytes / EVENT_BYTES) as usize);
         self.watches.dispatch(&self.contents);
+        // Freeing a large delete takes long, so it must not happen under the lock of the watches.
+        drop(long_lists);
         response
+    }
+
+    /// Frees the pairs that the compaction revision has deleted. Its events remain, without
+    /// [`Event::before`](crate::Event::before). All replicas must call this method after the same
+    /// command.
+    ///
+    /// A state machine with a quota calls this method after each compaction. Otherwise a large
+    /// delete would keep the store full until a later revision is compacted, and a full store may
+    /// be unable to create that revision.
+    pub fn free_compacted_deletes(&mut self) {
+        if let Some(events) = self.contents.free_compacted_deletes() {
+            self.watches
+                .replace_events(self.contents.compacted(), events);
+        }
+    }
+
+    /// Validates `transaction` by the rules of the agreed version, and chooses its branches.
+    fn plan(&self, transaction: &Transaction, operations_max: usize) -> Result<Plan, Refusal> {
+        let limits = if self.version >= LARGE_TRANSACTIONS {
+            ReadLimits::growing_with(&self.contents)
+        } else {
+            ReadLimits::FIXED
+        };
+        Plan::new(
+            transaction,
+            &self.contents,
+            &self.leases,
+            operations_max,
+            limits,
+        )
     }
 
     /// Advances the lease clock, ends the expired leases, and then executes `command`.
@@ -203,7 +264,7 @@ impl Store {
         self.expire_leases();
         match command {
             Command::Transaction(transaction) => {
-                let plan = Plan::new(&transaction, &self.contents, &self.leases, operations_max)?;
+                let plan = self.plan(&transaction, operations_max)?;
                 let txn = WriteTxn::new(&mut self.contents, &mut self.leases);
                 Ok(Done::Transaction(txn.transact(&transaction, plan)))
             }
@@ -277,7 +338,9 @@ impl Store {
             });
         }
         let lease = match lease {
-            Some(lease) if lease.0 <= 0 => return Err(Refusal::NoLease(lease)),
+            Some(lease) if lease.0 == 0 || (lease.0 < 0 && self.version < NEGATIVE_LEASE_IDS) => {
+                return Err(Refusal::NoLease(lease));
+            }
             Some(lease) if self.leases.get(lease).is_some() => {
                 return Err(Refusal::LeaseExists(lease));
             }
@@ -305,7 +368,7 @@ impl Store {
         let mix = |mixed: u64, part: &u64| {
             (mixed.rotate_left(23) ^ part).wrapping_mul(0x9e37_79b9_7f4a_7c15)
         };
-        // Lease IDs are positive, so the sign bit stays clear.
+        // Chosen IDs are positive, as in etcd, so the sign bit stays clear.
         let mut id = parts.iter().fold(0, mix) >> 1;
         while id == 0 || self.leases.get(LeaseId(id.cast_signed())).is_some() {
             id = (id + 1) & i64::MAX.cast_unsigned();

@@ -14,10 +14,48 @@ use crate::store::leases::Leases;
 use crate::transaction::steps::{Branches, TransactionStep, steps};
 use crate::transaction::{Put, PutLease, Transaction};
 
-/// Maximum number of keys that a transaction scans. Every replica does that work.
-const KEYS_MAX: u64 = 1_000_000;
-/// Maximum number of bytes that a transaction returns.
-const BYTES_MAX: u64 = 32 << 20;
+/// Number of keys that a transaction may scan in a store of any size.
+const KEYS_BASE: u64 = 1_000_000;
+/// Number of bytes that a transaction may return from a store of any size.
+const BYTES_BASE: u64 = 32 << 20;
+
+/// The limits of a transaction's reads. Every replica does that work, and without limits each
+/// operation of a small request could copy the whole store.
+///
+/// **Replicas with different limits diverge**, so a change needs a new state machine version.
+#[derive(Clone, Copy)]
+pub(crate) struct ReadLimits {
+    keys_max: u64,
+    bytes_max: u64,
+    /// Whether the keys of a delete count as read.
+    counts_deletes: bool,
+}
+
+impl ReadLimits {
+    /// The limits of version 0.
+    pub(crate) const FIXED: Self = Self {
+        keys_max: KEYS_BASE,
+        bytes_max: BYTES_BASE,
+        counts_deletes: true,
+    };
+
+    /// Returns limits that also admit a condition on all keys of `contents`, and a read of all
+    /// keys. Deletes need no limit, because a transaction can delete each key only once.
+    pub(crate) fn growing_with(contents: &Contents) -> Self {
+        Self {
+            keys_max: KEYS_BASE + 2 * contents.key_count() as u64,
+            bytes_max: BYTES_BASE + contents.live_bytes(),
+            counts_deletes: false,
+        }
+    }
+
+    const fn refusal(self) -> Refusal {
+        Refusal::ReadsTooMuch {
+            keys_max: self.keys_max,
+            bytes_max: self.bytes_max,
+        }
+    }
+}
 
 /// The outcomes of a transaction's conditions, and a copy of the contents for its historical reads.
 pub(crate) struct Plan {
@@ -41,6 +79,7 @@ impl Plan {
         contents: &Contents,
         leases: &Leases,
         operations_max: usize,
+        limits: ReadLimits,
     ) -> Result<Self, Refusal> {
         transaction.check_with_limit(operations_max)?;
         let mut planner = Planner {
@@ -48,8 +87,9 @@ impl Plan {
             leases,
             outcomes: Vec::new(),
             reads_earlier: false,
-            keys_left: KEYS_MAX,
-            bytes_left: BYTES_MAX,
+            limits,
+            keys_left: limits.keys_max,
+            bytes_left: limits.bytes_max,
             puts: BTreeMap::new(),
         };
         planner.decide(Branches::of(transaction))?;
@@ -70,11 +110,6 @@ impl Plan {
     }
 }
 
-const READ_LIMIT_EXCEEDED: Refusal = Refusal::ReadsTooMuch {
-    keys_max: KEYS_MAX,
-    bytes_max: BYTES_MAX,
-};
-
 /// The state of building a [`Plan`], with the remaining read budgets.
 struct Planner<'a> {
     contents: &'a Contents,
@@ -82,6 +117,7 @@ struct Planner<'a> {
     outcomes: Vec<bool>,
     /// True if a query reads at a given revision.
     reads_earlier: bool,
+    limits: ReadLimits,
     keys_left: u64,
     bytes_left: u64,
     /// The keys that the transaction puts, with the size of each put in bytes.
@@ -119,6 +155,7 @@ impl<'a> Planner<'a> {
                 self.charge_scan(&query.range, query.revision, returned)
             }
             TransactionStep::Put(put) => self.check_put(put),
+            TransactionStep::Delete(_) if !self.limits.counts_deletes => Ok(()),
             TransactionStep::Delete(delete) => self.charge_scan(
                 &delete.range,
                 None,
@@ -144,7 +181,7 @@ impl<'a> Planner<'a> {
         self.keys_left = self
             .keys_left
             .checked_sub(keys)
-            .ok_or(READ_LIMIT_EXCEEDED)?;
+            .ok_or_else(|| self.limits.refusal())?;
         Ok(if keys == 0 {
             condition.holds_for(None)
         } else {
@@ -181,11 +218,11 @@ impl<'a> Planner<'a> {
         self.keys_left = self
             .keys_left
             .checked_sub(keys)
-            .ok_or(READ_LIMIT_EXCEEDED)?;
+            .ok_or_else(|| self.limits.refusal())?;
         self.bytes_left = self
             .bytes_left
             .checked_sub(bytes)
-            .ok_or(READ_LIMIT_EXCEEDED)?;
+            .ok_or_else(|| self.limits.refusal())?;
         Ok(())
     }
 
@@ -215,7 +252,7 @@ impl<'a> Planner<'a> {
             self.bytes_left = self
                 .bytes_left
                 .checked_sub(bytes)
-                .ok_or(READ_LIMIT_EXCEEDED)?;
+                .ok_or_else(|| self.limits.refusal())?;
         }
         let bytes = put
             .value

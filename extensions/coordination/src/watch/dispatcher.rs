@@ -11,7 +11,7 @@ use consensus_api::internal::lock;
 use futures::task::AtomicWaker;
 
 use crate::contents::Contents;
-use crate::event::Event;
+use crate::event_list::EventList;
 use crate::history::History;
 use crate::key_range::KeyRange;
 use crate::mutation::mutated;
@@ -19,7 +19,7 @@ use crate::revision::Revision;
 use crate::watch::index::{WatchId, WatchIndex};
 
 /// A revision with its events.
-pub(super) type RevisionEvents = (Revision, Arc<[Event]>);
+pub(super) type RevisionEvents = (Revision, EventList);
 
 /// Maximum number of revisions queued per watch. On overflow, the queue is freed and the watch
 /// catches up from the history.
@@ -115,6 +115,13 @@ impl Dispatcher {
         }
         state.revision = contents.revision();
         state.changes.catch_up_to(contents.history());
+    }
+
+    /// Replaces the events of `revision` in the copy of the history.
+    pub(crate) fn replace_events(&self, revision: Revision, events: EventList) {
+        let previous = self.state().changes.replace(revision, events);
+        // Freeing a large delete takes long, so the lock is released first.
+        drop(previous);
     }
 
     /// Frees the history. Watches that are behind wait until [`reset`](Self::reset).

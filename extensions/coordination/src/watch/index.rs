@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use bytes::Bytes;
 
-use crate::event::Event;
+use crate::event_list::EventList;
 use crate::key_range::{End, KeyRange};
 
 /// The identifier of a watch.
@@ -55,8 +55,43 @@ impl WatchIndex {
     }
 
     /// Returns the IDs of the watches that match any of `events`, sorted and without duplicates.
-    pub(super) fn matching(&self, events: &[Event]) -> Vec<WatchId> {
-        let mut found = Vec::new();
+    pub(super) fn matching(&self, events: &EventList) -> Vec<WatchId> {
+        // The caller holds the dispatcher's lock, so a large delete must not be scanned.
+        let searches = (self.keys.len() + self.prefixes.len()).saturating_mul(events.run_count());
+        let mut found = if searches < events.len() {
+            self.search_events(events)
+        } else {
+            self.look_up_events(events)
+        };
+        let others = self
+            .others
+            .iter()
+            .filter(|(_, range)| events.touches(range));
+        found.extend(others.map(|(id, _)| id));
+        sort_and_dedup(&mut found);
+        found
+    }
+
+    /// Returns the matching watches on keys and prefixes, by a search of `events` for each range.
+    fn search_events(&self, events: &EventList) -> Vec<WatchId> {
+        let mut found: Vec<WatchId> = Vec::new();
+        for (key, watches) in &self.keys {
+            if events.touches(&KeyRange::key(key.clone())) {
+                found.extend(watches);
+            }
+        }
+        for (prefix, watches) in &self.prefixes {
+            if events.touches(&KeyRange::prefix(prefix.clone())) {
+                found.extend(watches);
+            }
+        }
+        found
+    }
+
+    /// Returns the matching watches on keys and prefixes, by a lookup of each event's key.
+    fn look_up_events(&self, events: &EventList) -> Vec<WatchId> {
+        let mut found: Vec<WatchId> = Vec::new();
+        let mut previous: Option<&[u8]> = None;
         let mut distinct = 0;
         for key in events.iter().map(|event| &event.now.key[..]) {
             found.extend(self.keys.get(key).into_iter().flatten());
@@ -65,20 +100,18 @@ impl WatchIndex {
                 .keys()
                 .take_while(|length| **length <= key.len())
             {
-                found.extend(self.prefixes.get(&key[..*length]).into_iter().flatten());
+                let prefix = &key[..*length];
+                // The previous key has already found the watches on a shared prefix.
+                if !previous.is_some_and(|previous| previous.starts_with(prefix)) {
+                    found.extend(self.prefixes.get(prefix).into_iter().flatten());
+                }
             }
-            found.extend(
-                self.others
-                    .iter()
-                    .filter(|(_, range)| range.contains(key))
-                    .map(|(id, _)| id),
-            );
+            previous = Some(key);
             // Deduplicate early, because many events may match the same watches.
             if found.len() > 2 * distinct {
                 distinct = sort_and_dedup(&mut found);
             }
         }
-        sort_and_dedup(&mut found);
         found
     }
 }

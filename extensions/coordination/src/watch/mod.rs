@@ -6,6 +6,7 @@ pub(crate) mod dispatcher;
 mod index;
 #[cfg(test)]
 mod tests;
+pub(crate) mod unread;
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -15,12 +16,14 @@ use consensus_api::internal::lock;
 
 use crate::contents::Contents;
 use crate::event::Event;
+use crate::event_list::EventList;
 use crate::key_range::KeyRange;
 use crate::mutation::mutated;
 use crate::refusal::Refusal;
 use crate::revision::Revision;
 use crate::watch::dispatcher::{Dispatcher, Inbox, RevisionEvents};
 use crate::watch::index::WatchId;
+use crate::watch::unread::UnreadChanges;
 
 /// Maximum number of matching revisions that a watch reads from the history per batch.
 const READ_MAX: usize = if cfg!(test) { 2 } else { 1000 };
@@ -87,6 +90,11 @@ impl Watches {
         self.0.dispatch(contents);
     }
 
+    /// Replaces the events of `revision` for the watches that read it from the history.
+    pub(crate) fn replace_events(&self, revision: Revision, events: EventList) {
+        self.0.replace_events(revision, events);
+    }
+
     /// Frees the history before a snapshot is restored.
     pub(crate) fn suspend(&self) {
         self.0.suspend();
@@ -132,6 +140,19 @@ impl Watch {
 
     /// Polls for the next changes. The poll-based form of [`next`](Self::next).
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Changes, Refusal>> {
+        let unread = ready!(self.poll_unread(cx))?;
+        let revision = unread.revision();
+        let mut events: Vec<_> = unread.collect();
+        if mutated("watch/revision-cut-short") {
+            events.truncate(2);
+        }
+        Poll::Ready(Ok(Changes { revision, events }))
+    }
+
+    /// Polls for the next changes without copying their events. [`progress`](Self::progress) counts
+    /// the returned changes as delivered.
+    #[doc(hidden)]
+    pub fn poll_unread(&mut self, cx: &mut Context<'_>) -> Poll<Result<UnreadChanges, Refusal>> {
         self.inbox.waker.register(cx.waker());
         loop {
             let changed: Vec<_> = {
@@ -145,35 +166,33 @@ impl Watch {
                     }
                 }
             };
-            let Some((revision, _)) = changed.last() else {
+            if changed.is_empty() {
                 // This batch of the history had no match. Yield to other tasks before the next
                 // batch.
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
-            };
-            let mut events = Vec::with_capacity(changed.len());
-            for (_, all) in &changed {
-                events.extend(all.iter().filter(|event| self.matches(event)).cloned());
             }
-            if mutated("watch/revision-cut-short") {
-                events.truncate(2);
-            }
-            if !events.is_empty() {
-                return Poll::Ready(Ok(Changes {
-                    revision: *revision,
-                    events,
-                }));
+            let unread = self.select(&changed);
+            if !unread.is_read() {
+                return Poll::Ready(Ok(unread));
             }
         }
     }
 
-    /// Returns true if the watch delivers `event`.
-    fn matches(&self, event: &Event) -> bool {
-        let mut has_begun = event.now.mod_revision >= self.first;
-        has_begun |= mutated("watch/begins-at-once");
-        let mut is_watched = self.range.contains(&event.now.key);
-        is_watched |= mutated("watch/whole-revision-shown");
-        has_begun && is_watched
+    /// Returns the events of `changed` that the watch delivers.
+    fn select(&self, changed: &[RevisionEvents]) -> UnreadChanges {
+        let mut unread = UnreadChanges::default();
+        for (revision, events) in changed {
+            if *revision < self.first && !mutated("watch/begins-at-once") {
+                continue;
+            }
+            if mutated("watch/whole-revision-shown") {
+                unread.push(*revision, events, &KeyRange::all());
+            } else {
+                unread.push(*revision, events, &self.range);
+            }
+        }
+        unread
     }
 
     /// Returns the revision up to which all changes were delivered, or `None` while changes are
@@ -215,15 +234,10 @@ impl Watch {
                 compacted,
             }));
         }
-        let is_match = |events: &[Event]| {
-            events
-                .iter()
-                .any(|event| self.range.contains(&event.now.key))
-        };
         let mut found = Vec::new();
         let mut read_upto = newest;
         for (scanned, (revision, events)) in (1..).zip(changes.since(first)) {
-            if is_match(events) {
+            if events.touches(&self.range) {
                 found.push((revision, events.clone()));
             }
             if found.len() == READ_MAX || scanned == SCANNED_MAX {

@@ -223,3 +223,30 @@ fn watch_on_new_store_reports_first_revision_as_progress() {
         (Revision(2), Some(Revision::FIRST))
     );
 }
+
+#[test]
+fn large_delete_reaches_exactly_the_watches_of_its_keys() {
+    let mut store = Store::default();
+    let puts = (10..50).fold(Transaction::new(), |all, number| {
+        all.then(Put::new(number.to_string(), "1"))
+    });
+    apply(&mut store, 1, Command::Transaction(puts));
+    let mut watches = [
+        (KeyRange::key("17"), 1),
+        (KeyRange::key("47"), 0),
+        (KeyRange::prefix("2"), 10),
+        (KeyRange::prefix("4"), 0),
+        (KeyRange::between("35", "45"), 5),
+    ]
+    .map(|(range, count)| (store.watches().watch(range, None), count));
+    let delete = Transaction::new().then(Delete::new(KeyRange::between("10", "40")));
+    apply(&mut store, 2, Command::Transaction(delete));
+    for (watch, count) in &mut watches {
+        assert_eq!(watch.progress().is_none(), *count > 0);
+        let changes = watch.next().now_or_never();
+        assert_eq!(
+            changes.map_or(0, |changes| changes.unwrap().events.len()),
+            *count
+        );
+    }
+}

@@ -3,6 +3,7 @@
 mod lease_timer;
 mod leases;
 mod model;
+mod versions;
 
 use bytes::Bytes;
 use consensus_api::{ApplyContext, Index, LogTime, Snapshot, StateMachine};
