@@ -57,7 +57,7 @@ pub use crate::server::protocols::{PortServices, Protocols};
 use crate::server::timekeeping::{advance_lease_time, advance_token_time, expire_leases};
 pub use crate::server::tls::{PeerTls, PeerTlsConfig, Tls, TlsConfig};
 use crate::services::auth::hashed_password::{self, UserAdd, UserChangePassword};
-use crate::services::kv::{put, range};
+use crate::services::kv::{put, range, transaction};
 use crate::services::watch;
 use crate::state::{Announcement, Feeds, State};
 use crate::wire::auth_server::AuthServer;
@@ -481,6 +481,14 @@ async fn route_grpc(
             .await
             .unwrap_or_else(Status::into_http),
         _ if uri.path() == "/etcdserverpb.KV/Put" => put::handle(&as_caller, request)
+            .await
+            .unwrap_or_else(Status::into_http),
+        "etcdserverpb.KV" if method == "DeleteRange" => {
+            transaction::handle_delete(&as_caller, request)
+                .await
+                .unwrap_or_else(Status::into_http)
+        }
+        "etcdserverpb.KV" if method == "Txn" => transaction::handle(&as_caller, request)
             .await
             .unwrap_or_else(Status::into_http),
         "etcdserverpb.KV" => dispatch!(KvServer),

@@ -1,23 +1,24 @@
 //! etcd's KV service: reads, writes, transactions and compaction.
 
+mod body;
 mod limits;
 pub(crate) mod put;
 pub(crate) mod range;
 mod range_stream;
 mod request;
 mod response;
+pub(crate) mod transaction;
 
 use std::pin::Pin;
 
-use coordination::{
-    Command, Contents, Done, RangeQuery, Revision, Selection, Transaction, TransactionAnswer,
-};
+use coordination::{Command, Contents, Done, RangeQuery, Revision, Selection};
 use futures::Stream;
 use quorate::ReadLevel;
 use tonic::{Request, Response, Status, async_trait};
 
-use crate::grpc::status::{from_account_refusal, from_store_refusal, unexpected_result};
+use crate::grpc::status::{from_store_refusal, unexpected_result};
 use crate::member::{LOCAL, MemberHandle};
+use crate::services::kv::body::INLINE_KEYS_MAX;
 use crate::services::kv::range_stream::RangeStream;
 use crate::wire::kv_server::Kv;
 use crate::wire::{
@@ -27,10 +28,6 @@ use crate::wire::{
 
 pub(crate) use request::key_range;
 pub(crate) use response::to_wire_pair;
-
-/// Maximum number of keys that a query scans inline. Larger queries run on a blocking thread, so
-/// that they do not delay other requests.
-const INLINE_KEYS_MAX: u64 = 256;
 
 #[async_trait]
 impl Kv for MemberHandle {
@@ -59,34 +56,17 @@ impl Kv for MemberHandle {
         ))))
     }
 
+    // The server routes these two methods to the module `transaction`. They remain in the generated
+    // trait, because it is a released interface.
     async fn delete_range(
         &self,
-        request: Request<DeleteRangeRequest>,
+        _: Request<DeleteRangeRequest>,
     ) -> Result<Response<DeleteRangeResponse>, Status> {
-        let request = request.into_inner();
-        let bytes = self.check_size(&request).await?;
-        let done = self
-            .transact_unless_busy(bytes, Transaction::new().then(request::delete(request)?))
-            .await?;
-        let header = self.header(done.revision);
-        Ok(Response::new(response::delete(
-            done.answers.into_iter().next(),
-            header,
-        )))
+        Err(Status::unimplemented(""))
     }
 
-    async fn txn(&self, request: Request<TxnRequest>) -> Result<Response<TxnResponse>, Status> {
-        let request = request.into_inner();
-        let bytes = self.check_size(&request).await?;
-        let read_level = request::read_level(&request);
-        let transaction = request::transaction(request)?;
-        self.check_transaction(&transaction)?;
-        let done = match read_level {
-            Some(level) => self.read_transaction(level, transaction).await?,
-            None => self.transact_unless_busy(bytes, transaction).await?,
-        };
-        let header = self.header(done.revision);
-        Ok(Response::new(response::transaction(done, header)))
+    async fn txn(&self, _: Request<TxnRequest>) -> Result<Response<TxnResponse>, Status> {
+        Err(Status::unimplemented(""))
     }
 
     /// Compacts the history. Later writes free it incrementally, so `physical` has no effect.
@@ -105,25 +85,6 @@ impl Kv for MemberHandle {
 }
 
 impl MemberHandle {
-    /// Executes a read-only transaction on a blocking thread, because it may scan many keys.
-    async fn read_transaction(
-        &self,
-        level: ReadLevel,
-        transaction: Transaction,
-    ) -> Result<TransactionAnswer, Status> {
-        let (accounts, store) = self
-            .read(level, |state| (state.accounts.clone(), state.store.clone()))
-            .await?;
-        accounts
-            .check_transaction(self.caller(), &transaction, &store)
-            .map_err(from_account_refusal)?;
-        let result = self
-            .scan_pool()
-            .run(move || store.preview_with_limit(&transaction, usize::MAX))
-            .await?;
-        result.map_err(|refusal| from_store_refusal(&refusal))
-    }
-
     /// Runs a query: inline if it scans few keys, otherwise on a blocking thread.
     pub(crate) async fn search(
         &self,

@@ -3,10 +3,24 @@
 use coordination::{KeyValue, OperationAnswer, RangeAnswer, Revision, TransactionAnswer};
 
 use crate::grpc::to_i64;
-use crate::wire::response_op::Response;
+use crate::services::kv::body::MessageBuilder;
 use crate::wire::{
-    self, DeleteRangeResponse, PutResponse, RangeResponse, ResponseHeader, ResponseOp, TxnResponse,
+    self, DeleteRangeResponse, PutResponse, RangeResponse, ResponseHeader, TxnResponse,
 };
+
+/// Field number of `RangeResponse.kvs`.
+pub(super) const KVS: u32 = 2;
+/// Field number of `PutResponse.prev_kv`.
+const PREV_KV: u32 = 2;
+/// Field number of `DeleteRangeResponse.prev_kvs`.
+const PREV_KVS: u32 = 3;
+/// Field number of `TxnResponse.responses`.
+const RESPONSES: u32 = 3;
+// The field numbers of `ResponseOp`.
+const RESPONSE_RANGE: u32 = 1;
+const RESPONSE_PUT: u32 = 2;
+const RESPONSE_DELETE_RANGE: u32 = 3;
+const RESPONSE_TXN: u32 = 4;
 
 /// Converts a key-value pair into its protobuf message, without copying the value.
 pub(crate) fn to_wire_pair(pair: KeyValue) -> wire::KeyValue {
@@ -20,13 +34,26 @@ pub(crate) fn to_wire_pair(pair: KeyValue) -> wire::KeyValue {
     }
 }
 
-fn range(found: RangeAnswer, header: Option<ResponseHeader>) -> RangeResponse {
-    RangeResponse {
-        header,
-        kvs: found.pairs.into_iter().map(to_wire_pair).collect(),
-        more: found.has_more,
-        count: to_i64(found.count),
-    }
+/// Returns the `RangeResponse` of a query in a transaction.
+fn range(found: RangeAnswer, header: Option<ResponseHeader>) -> MessageBuilder {
+    MessageBuilder::default()
+        .fields(&RangeResponse {
+            header,
+            ..RangeResponse::default()
+        })
+        .pairs(KVS, found.pairs)
+        .fields(&RangeResponse {
+            more: found.has_more,
+            count: to_i64(found.count),
+            ..RangeResponse::default()
+        })
+}
+
+/// Returns the `PutResponse` of a put in a transaction.
+fn nested_put(previous: Option<KeyValue>, header: Option<ResponseHeader>) -> MessageBuilder {
+    MessageBuilder::default()
+        .fields(&put(None, header))
+        .pairs(PREV_KV, previous.into_iter().collect())
 }
 
 pub(super) fn put(result: Option<OperationAnswer>, header: Option<ResponseHeader>) -> PutResponse {
@@ -41,25 +68,30 @@ pub(super) fn put(result: Option<OperationAnswer>, header: Option<ResponseHeader
     }
 }
 
+/// Returns the `DeleteRangeResponse` of a delete.
 pub(super) fn delete(
     result: Option<OperationAnswer>,
     header: Option<ResponseHeader>,
-) -> DeleteRangeResponse {
-    let Some(OperationAnswer::Delete { count, previous }) = result else {
-        return DeleteRangeResponse {
-            header,
-            ..DeleteRangeResponse::default()
-        };
+) -> MessageBuilder {
+    let (count, previous) = match result {
+        Some(OperationAnswer::Delete { count, previous }) => (count, previous),
+        _ => (0, Vec::new()),
     };
-    let prev_kvs = previous.into_iter().map(to_wire_pair).collect();
-    DeleteRangeResponse {
+    let fields = DeleteRangeResponse {
         header,
         deleted: to_i64(count),
-        prev_kvs,
-    }
+        prev_kvs: Vec::new(),
+    };
+    MessageBuilder::default()
+        .fields(&fields)
+        .pairs(PREV_KVS, previous)
 }
 
-pub(super) fn transaction(done: TransactionAnswer, header: Option<ResponseHeader>) -> TxnResponse {
+/// Returns the `TxnResponse` of a transaction.
+pub(super) fn transaction(
+    done: TransactionAnswer,
+    header: Option<ResponseHeader>,
+) -> MessageBuilder {
     let TransactionAnswer {
         revision,
         succeeded,
@@ -77,11 +109,7 @@ pub(super) fn transaction(done: TransactionAnswer, header: Option<ResponseHeader
         current_revision,
         write_revision: revision,
     };
-    TxnResponse {
-        header,
-        succeeded,
-        responses: builder.take(usize::MAX),
-    }
+    builder.take(usize::MAX, succeeded, header)
 }
 
 fn is_change(result: &OperationAnswer) -> bool {
@@ -102,10 +130,19 @@ struct ResponseBuilder {
 }
 
 impl ResponseBuilder {
-    /// Converts the next `count` results, which belong to the same transaction. A nested
+    /// Converts the next `count` results into the `TxnResponse` of their transaction. A nested
     /// transaction's result is followed by those of its operations.
-    fn take(&mut self, count: usize) -> Vec<ResponseOp> {
-        let mut responses = Vec::new();
+    fn take(
+        &mut self,
+        count: usize,
+        succeeded: bool,
+        header: Option<ResponseHeader>,
+    ) -> MessageBuilder {
+        let mut message = MessageBuilder::default().fields(&TxnResponse {
+            header,
+            succeeded,
+            responses: Vec::new(),
+        });
         let end = self.results.len().saturating_sub(count);
         while self.results.len() > end
             && let Some(result) = self.results.next()
@@ -117,26 +154,21 @@ impl ResponseBuilder {
                 revision: to_i64(self.current_revision.0),
                 ..ResponseHeader::default()
             });
-            let response = match result {
-                OperationAnswer::Range(found) => Response::ResponseRange(range(found, header)),
-                OperationAnswer::Put(_) => Response::ResponsePut(put(Some(result), header)),
+            let (field, response) = match result {
+                OperationAnswer::Range(found) => (RESPONSE_RANGE, range(found, header)),
+                OperationAnswer::Put(previous) => (RESPONSE_PUT, nested_put(previous, header)),
                 OperationAnswer::Delete { .. } => {
-                    Response::ResponseDeleteRange(delete(Some(result), header))
+                    (RESPONSE_DELETE_RANGE, delete(Some(result), header))
                 }
                 OperationAnswer::Transaction { succeeded, answers } => {
-                    Response::ResponseTxn(TxnResponse {
-                        header: Some(ResponseHeader::default()),
-                        succeeded,
-                        responses: self.take(answers as usize),
-                    })
+                    let header = Some(ResponseHeader::default());
+                    (RESPONSE_TXN, self.take(answers as usize, succeeded, header))
                 }
                 // The store may gain operations that etcd's clients cannot request.
                 _ => continue,
             };
-            responses.push(ResponseOp {
-                response: Some(response),
-            });
+            message = message.nested(RESPONSES, MessageBuilder::default().nested(field, response));
         }
-        responses
+        message
     }
 }

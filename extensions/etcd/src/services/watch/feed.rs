@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 
 use consensus_api::internal::lock;
+use coordination::internal::UnreadChanges;
 use coordination::{Event, KeyRange, Refusal, Revision, Watch};
 use futures::future::{AbortHandle, Abortable, Pending, abortable, pending};
 use futures::{FutureExt, Stream};
@@ -17,6 +18,9 @@ use crate::wire::watch_create_request::FilterType;
 const RESPONSE_BYTES: u64 = 1 << 20;
 /// Maximum size of a fragment, for clients that accept fragments, unless a single event is larger.
 const FRAGMENT_BYTES_MAX: u64 = 2 << 20;
+/// Maximum number of events that a feed converts in one poll. The node runs on the same thread, and
+/// a large delete must not delay its heartbeats.
+const EVENTS_PER_POLL_MAX: usize = 1000;
 
 /// Identifies a feed within a stream. IDs are never reused.
 pub(super) type FeedId = u64;
@@ -47,20 +51,32 @@ impl WatchOptions {
         }
     }
 
-    /// Drops the events and previous values that the client did not request.
-    fn filter(&self, mut events: Vec<Event>) -> Vec<Event> {
-        events.retain_mut(|event| {
-            if !self.includes_previous {
-                event.before = None;
-            }
-            if event.is_delete {
-                !self.omits_deletes
-            } else {
-                !self.omits_puts
-            }
-        });
-        events
+    /// Returns `event` as the client has requested it, or `None` if the client omits its kind.
+    fn filter(&self, mut event: Event) -> Option<Event> {
+        if !self.includes_previous {
+            event.before = None;
+        }
+        let is_omitted = if event.is_delete {
+            self.omits_deletes
+        } else {
+            self.omits_puts
+        };
+        (!is_omitted).then_some(event)
     }
+}
+
+/// The watch of a feed, with the changes that the feed has taken from the watch but not yielded.
+struct Source {
+    watch: Watch,
+    conversion: Option<Conversion>,
+}
+
+/// The conversion of a batch of changes into responses, which may take several polls.
+struct Conversion {
+    /// The revision that the responses report.
+    revision: Revision,
+    unread: UnreadChanges,
+    responses: Vec<ResponseBatch>,
 }
 
 /// A stream of updates for the watchers that share the same options and position. It ends when its
@@ -68,13 +84,13 @@ impl WatchOptions {
 pub(super) struct Feed {
     id: FeedId,
     options: WatchOptions,
-    watch: Arc<Mutex<Watch>>,
+    source: Arc<Mutex<Source>>,
     cancelled: Abortable<Pending<()>>,
 }
 
 /// Reports the progress of a [`Feed`], and ends the feed when dropped.
 pub(super) struct FeedHandle {
-    watch: Arc<Mutex<Watch>>,
+    source: Arc<Mutex<Source>>,
     canceller: AbortHandle,
 }
 
@@ -91,15 +107,18 @@ pub(super) enum FeedUpdate {
 impl Feed {
     pub(super) fn new(id: FeedId, options: &WatchOptions, watch: Watch) -> (Self, FeedHandle) {
         let (cancelled, canceller) = abortable(pending());
-        let watch = Arc::new(Mutex::new(watch));
+        let source = Arc::new(Mutex::new(Source {
+            watch,
+            conversion: None,
+        }));
         (
             Self {
                 id,
                 options: options.clone(),
-                watch: watch.clone(),
+                source: source.clone(),
                 cancelled,
             },
-            FeedHandle { watch, canceller },
+            FeedHandle { source, canceller },
         )
     }
 }
@@ -108,7 +127,11 @@ impl FeedHandle {
     /// Returns the revision up to which the feed has delivered all events, or `None` while events
     /// are pending.
     pub(super) fn progress(&self) -> Option<Revision> {
-        lock(&self.watch).progress()
+        let source = lock(&self.source);
+        if source.conversion.is_some() {
+            return None;
+        }
+        source.watch.progress()
     }
 }
 
@@ -126,57 +149,69 @@ impl Stream for Feed {
         if this.cancelled.poll_unpin(cx).is_ready() {
             return Poll::Ready(None);
         }
-        let mut watch = lock(&this.watch);
-        let update = match ready!(watch.poll_next(cx)) {
-            Ok(changes) => {
-                // Report the store's revision only if no changes are pending: a client may resume
-                // after the last revision that it received.
-                let revision = watch.progress().unwrap_or(changes.revision);
-                let events = this.options.filter(changes.events);
-                if events.is_empty() {
-                    // Yield, so that a long history of filtered events does not starve other tasks.
-                    cx.waker().wake_by_ref();
-                    return Poll::Pending;
+        let mut source = lock(&this.source);
+        let mut conversion = match source.conversion.take() {
+            Some(conversion) => conversion,
+            None => match ready!(source.watch.poll_unread(cx)) {
+                Ok(unread) => Conversion {
+                    // Report the store's revision only if no changes are pending: a client may
+                    // resume after the last revision that it received.
+                    revision: source.watch.progress().unwrap_or(unread.revision()),
+                    unread,
+                    responses: Vec::new(),
+                },
+                Err(Refusal::Compacted { compacted, .. }) => {
+                    return Poll::Ready(Some((this.id, FeedUpdate::Compacted(compacted))));
                 }
-                FeedUpdate::Changes(
-                    revision,
-                    split_into_responses(events, this.options.accepts_fragments),
-                )
-            }
-            Err(Refusal::Compacted { compacted, .. }) => FeedUpdate::Compacted(compacted),
-            Err(_) => return Poll::Ready(None),
+                Err(_) => return Poll::Ready(None),
+            },
         };
-        Poll::Ready(Some((this.id, update)))
+        let events = conversion.unread.by_ref().take(EVENTS_PER_POLL_MAX);
+        for event in events.filter_map(|event| this.options.filter(event)) {
+            push_event(
+                &mut conversion.responses,
+                event,
+                this.options.accepts_fragments,
+            );
+        }
+        if !conversion.unread.is_read() {
+            source.conversion = Some(conversion);
+        } else if !conversion.responses.is_empty() {
+            let update = FeedUpdate::Changes(conversion.revision, conversion.responses);
+            return Poll::Ready(Some((this.id, update)));
+        }
+        // Yield, so that neither a large revision nor a long history of filtered events starves
+        // other tasks.
+        cx.waker().wake_by_ref();
+        Poll::Pending
     }
 }
 
-/// Splits events into responses of bounded size. The events of a revision stay together, unless the
-/// client accepts fragments.
-fn split_into_responses(events: Vec<Event>, accepts_fragments: bool) -> Vec<ResponseBatch> {
-    let mut last = ResponseBatch {
-        events: Vec::with_capacity(events.len()),
-        ..ResponseBatch::default()
-    };
-    let mut responses = Vec::new();
-    for event in events {
-        let bytes = event_bytes(&event);
-        if let Some(before) = last.events.last() {
-            let is_same_revision = before.now.mod_revision == event.now.mod_revision;
-            let bytes_max = if is_same_revision {
-                FRAGMENT_BYTES_MAX
-            } else {
-                RESPONSE_BYTES
-            };
-            if last.events_bytes + bytes > bytes_max && (accepts_fragments || !is_same_revision) {
-                last.fields.fragment = is_same_revision;
-                responses.push(std::mem::take(&mut last));
-            }
+/// Appends an event to responses of bounded size. The events of a revision stay together, unless
+/// the client accepts fragments.
+fn push_event(responses: &mut Vec<ResponseBatch>, event: Event, accepts_fragments: bool) {
+    let bytes = event_bytes(&event);
+    if let Some(last) = responses.last_mut()
+        && let Some(before) = last.events.last()
+    {
+        let is_same_revision = before.now.mod_revision == event.now.mod_revision;
+        let bytes_max = if is_same_revision {
+            FRAGMENT_BYTES_MAX
+        } else {
+            RESPONSE_BYTES
+        };
+        if last.events_bytes + bytes <= bytes_max || (is_same_revision && !accepts_fragments) {
+            last.events.push(event);
+            last.events_bytes += bytes;
+            return;
         }
-        last.events.push(event);
-        last.events_bytes += bytes;
+        last.fields.fragment = is_same_revision;
     }
-    responses.push(last);
-    responses
+    responses.push(ResponseBatch {
+        events: vec![event],
+        events_bytes: bytes,
+        ..ResponseBatch::default()
+    });
 }
 
 #[cfg(test)]
@@ -197,6 +232,14 @@ mod tests {
             before: None,
             is_delete: false,
         }
+    }
+
+    fn split_into_responses(events: Vec<Event>, accepts_fragments: bool) -> Vec<ResponseBatch> {
+        let mut responses = Vec::new();
+        for event in events {
+            push_event(&mut responses, event, accepts_fragments);
+        }
+        responses
     }
 
     /// Returns the revisions of the events in each response, and its `fragment` flag.

@@ -283,6 +283,34 @@ mod tests {
     }
 
     #[test]
+    fn large_revision_takes_several_polls_and_holds_back_progress() {
+        let mut stream = Stream::default();
+        let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
+        let options = WatchOptions::new(KeyRange::all(), &WatchCreateRequest::default());
+        let watches = stream.store.watches();
+        stream
+            .watchers
+            .add(1, options, Revision(2), &watches, permit);
+        let at = ApplyContext {
+            index: Index(1),
+            offset: 0,
+            time: LogTime::ZERO,
+        };
+        let puts = (0..5_000).fold(Transaction::new(), |all, number| {
+            all.then(Put::new(number.to_string(), ""))
+        });
+        stream
+            .store
+            .apply_with_limit(at, Command::Transaction(puts), usize::MAX)
+            .unwrap();
+        assert!(stream.pending_updates().is_empty());
+        assert_eq!(stream.watchers.progress(), None);
+        let updates: Vec<_> = (0..10).flat_map(|_| stream.pending_updates()).collect();
+        assert_eq!(updates, [(vec![1], vec![2; 5_000])]);
+        assert_eq!(stream.watchers.progress(), Some(Revision(2)));
+    }
+
+    #[test]
     fn feed_without_watchers_is_removed() {
         let mut stream = Stream::default();
         let plain = WatchCreateRequest::default();
