@@ -34,10 +34,11 @@ const AT: ApplyContext = ApplyContext {
 /// Returns a state with accounts, after `commands` random commands.
 fn random_state(seed: u64, commands: u64) -> State {
     let mut state = State::default();
+    state.version_agreed(state.machine_version());
     let rng = &mut Prng::of(seed, NodeId(1));
     for _ in 0..commands {
         let key = format!("k{}", rng.below(20));
-        let lease = LeaseId(1 + rng.below(3).cast_signed());
+        let lease = LeaseId([-5, 1, 2][rng.below(3) as usize]);
         let put = Put::new(key.clone(), vec![7; rng.below(3000) as usize]);
         let command = match rng.below(12) {
             0 => Command::Grant {

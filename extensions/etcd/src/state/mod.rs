@@ -53,6 +53,13 @@ const RAISED_LIMITS: u32 = 3;
 /// The state machine version that added quotas, the effect of the NOSPACE alarm, the extension of
 /// tokens and the exact expiry of leases.
 const LIMITS: u32 = 3;
+/// The state machine version that added version 1 of the store, with deletes of any size and
+/// negative lease IDs. From this version on, a compaction also frees the keys that its own revision
+/// has deleted.
+const LARGE_DELETES: u32 = 4;
+/// Maximum number of keys for applying commands on the node's task. With more keys, a delete or the
+/// end of a lease could delay heartbeats, so the state moves to its own thread.
+const INLINE_KEYS_MAX: usize = 100_000;
 /// The size of an empty state, in bytes. It is the size of etcd's empty database, because `etcdctl`
 /// divides by the size.
 const EMPTY_BYTES: u64 = 20 << 10;
@@ -281,6 +288,7 @@ impl State {
         command: coordination::Command,
     ) -> Answer {
         let alarm = self.quotas.alarm();
+        let is_compaction = matches!(command, coordination::Command::Compact(_));
         let answer = match self.admit(caller, &command) {
             // The proposing member has checked its own limit, which other members may not share.
             Ok(()) if self.has_raised_limits() => self
@@ -294,6 +302,9 @@ impl State {
                 Err(refusal)
             }
         };
+        if is_compaction && answer.is_ok() && self.version >= LARGE_DELETES {
+            self.store.free_compacted_deletes();
+        }
         let store_bytes = self.store.size_bytes();
         self.published
             .store_bytes
@@ -427,15 +438,18 @@ impl StateMachine for State {
     }
 
     fn may_block(&self) -> bool {
-        false
+        self.store.contents().key_count() > INLINE_KEYS_MAX
     }
 
     fn machine_version(&self) -> u32 {
-        KEY_REPLACEMENT
+        LARGE_DELETES
     }
 
     fn version_agreed(&mut self, version: u32) {
         self.version = version;
+        if version >= LARGE_DELETES {
+            self.store.version_agreed(1);
+        }
         self.publish_limits();
     }
 
@@ -447,6 +461,11 @@ impl StateMachine for State {
                 if transaction.exceeds_default_limit() =>
             {
                 RAISED_LIMITS
+            }
+            Command::Store(command) | Command::As(_, command)
+                if Store::version_needed(command) > 0 =>
+            {
+                LARGE_DELETES
             }
             Command::SetQuota(..)
             | Command::ExtendTokens(_)

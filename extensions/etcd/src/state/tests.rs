@@ -400,3 +400,64 @@ fn token_extension_survives_restore_and_revives_no_token() {
     extend(&mut state, 20_000, vec![([1; 16], 15_000)]);
     assert_eq!(feeds.token_ends_ms(&[1; 16]), None);
 }
+
+fn delete_all() -> Command {
+    let delete = coordination::Delete::new(coordination::KeyRange::all());
+    coordination::Command::Transaction(Transaction::new().then(delete.return_previous())).into()
+}
+
+#[test]
+fn large_delete_and_negative_grant_are_refused_until_upgrade() {
+    let grant = Command::Store(coordination::Command::Grant {
+        lease: Some(LeaseId(-5)),
+        ttl_seconds: 9,
+    });
+    assert_eq!(State::version_needed(&grant), LARGE_DELETES);
+    let mut state = State::default();
+    assert_eq!(state.machine_version(), LARGE_DELETES);
+    // The version of release 0.1.2.
+    state.version_agreed(3);
+    put(&mut state, 33 << 20).unwrap();
+    let digest = state.digest();
+    for command in [grant.clone(), delete_all()] {
+        assert!(state.apply(AT, command).is_err());
+    }
+    assert_eq!(state.digest(), digest);
+    state.version_agreed(LARGE_DELETES);
+    for command in [grant, delete_all()] {
+        assert_eq!(state.apply(AT, command).err(), None);
+    }
+}
+
+#[test]
+fn full_quota_clears_by_one_delete_and_its_compaction() {
+    for (version, has_room) in [(LIMITS, false), (LARGE_DELETES, true)] {
+        let mut state = State::default();
+        state.version_agreed(version);
+        state
+            .apply(AT, Command::SetQuota(NodeId(1), Some(1 << 20)))
+            .unwrap();
+        let is_full = (0..5_000).any(|number| {
+            let put = Transaction::new().then(Put::new(number.to_string(), "1"));
+            state.apply(AT, coordination::Command::Transaction(put).into()) == NO_SPACE
+        });
+        assert!(is_full);
+        state.apply(AT, delete_all()).unwrap();
+        let compact = coordination::Command::Compact(state.store.contents().revision());
+        state.apply(AT, compact.into()).unwrap();
+        assert_eq!(put(&mut restored(&state), 1).is_ok(), has_room, "{version}");
+    }
+}
+
+#[test]
+fn state_with_many_keys_may_block() {
+    let mut state = State::default();
+    for number in 0..=INLINE_KEYS_MAX {
+        assert!(!state.may_block());
+        let put = Transaction::new().then(Put::new(number.to_string(), ""));
+        state
+            .apply(AT, coordination::Command::Transaction(put).into())
+            .unwrap();
+    }
+    assert!(state.may_block());
+}

@@ -1,6 +1,8 @@
 //! Tests that the table of recorded calls cannot express: cancelled requests, revoked permissions,
 //! and a member without a leader.
 
+mod limits;
+
 use std::time::Duration;
 
 use base64::Engine as _;
