@@ -8,8 +8,9 @@ options! {
     /// Options of a [`Server`](crate::Server).
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct ServerConfig {
-        /// The node's `election_timeout_min`. After 3 times this duration without a leader, watch
-        /// streams that require a leader end.
+        /// The node's `election_timeout_min`. After 3 times this duration without a leader,
+        /// streams that require a leader end. The minimum TTL of a lease is 1.5 times this
+        /// duration.
         election_timeout: Duration = [1 s] in [2 ms ..= 1_000_000 days],
         /// The time after its last use at which a token expires.
         token_lifetime: Duration = [1 days] in [1 s ..= 1_000_000 days],

@@ -192,6 +192,21 @@ impl Leases {
         self.by_id.iter().map(|(id, lease)| (*id, lease))
     }
 
+    /// Returns all leases with their remaining TTLs, ordered by those TTLs and then by the last
+    /// renewal.
+    pub(crate) fn by_expiry(&self) -> Vec<(LeaseId, Duration)> {
+        let left = |lease: &Lease| {
+            let end_ms = self.renewed_at_ms(lease) + lease.ttl_seconds * 1000;
+            Duration::from_millis(end_ms.saturating_sub(self.clock_ms))
+        };
+        let renewed = self.serials.values().copied();
+        let mut leases: Vec<_> = renewed
+            .filter_map(|id| Some((id, left(self.get(id)?))))
+            .collect();
+        leases.sort_by_key(|(_, left)| *left);
+        leases
+    }
+
     /// Returns the number of leases.
     pub(crate) fn len(&self) -> usize {
         self.by_id.len()

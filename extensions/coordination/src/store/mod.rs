@@ -15,6 +15,7 @@ mod tests;
 mod write_txn;
 
 use std::io::Read;
+use std::time::Duration;
 
 use consensus_api::{ApplyContext, Failure, LogTime, StateMachine};
 
@@ -252,6 +253,12 @@ impl Store {
             left_seconds: self.leases.left_seconds(found),
             keys: found.keys.iter().cloned().collect(),
         })
+    }
+
+    /// Returns all leases with their remaining TTLs, starting with the lease that expires first.
+    /// The order of leases with equal remaining TTLs may differ between replicas.
+    pub fn leases_by_expiry(&self) -> Vec<(LeaseId, Duration)> {
+        self.leases.by_expiry()
     }
 
     /// Returns a reading of the clock by which leases expire, or `None` if there are no leases.

@@ -34,16 +34,25 @@ const SERVICES: [(&str, &str); 9] = [
 
 /// Returns the service, the name and the `grpc_type` of each method.
 pub(super) fn methods() -> impl Iterator<Item = (&'static str, &'static str, &'static str)> {
-    let kind = |service, method| match (service, method) {
-        ("etcdserverpb.Watch", _) | (_, "LeaseKeepAlive") => "bidi_stream",
-        (_, "Watch" | "RangeStream" | "Snapshot" | "Observe") => "server_stream",
-        _ => "unary",
-    };
-    SERVICES.into_iter().flat_map(move |(service, names)| {
+    SERVICES.into_iter().flat_map(|(service, names)| {
         names
             .split_whitespace()
             .map(move |method| (service, method, kind(service, method)))
     })
+}
+
+/// Returns true if a method streams its responses.
+pub(crate) fn is_stream(service: &str, method: &str) -> bool {
+    kind(service, method) != "unary"
+}
+
+/// Returns the `grpc_type` of a method.
+fn kind(service: &str, method: &str) -> &'static str {
+    match (service, method) {
+        ("etcdserverpb.Watch", _) | (_, "LeaseKeepAlive") => "bidi_stream",
+        (_, "Watch" | "RangeStream" | "Snapshot" | "Observe") => "server_stream",
+        _ => "unary",
+    }
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 
 pub(crate) mod framing;
 pub(crate) mod key_value;
-mod methods;
+pub(crate) mod methods;
 pub(crate) mod metrics;
 pub(crate) mod status;
 mod traffic;

@@ -115,9 +115,6 @@ pub(crate) fn from_node_error(error: &Error) -> Status {
     }
 }
 
-/// Metadata key that a client sets to `true` to be rejected by a member without a leader.
-pub(crate) const NEEDS_LEADER: &str = "hasleader";
-
 pub(crate) fn no_leader() -> Status {
     Status::unavailable("etcdserver: no leader")
 }

@@ -11,6 +11,8 @@ mod metrics;
 mod probes;
 mod protocols;
 mod quota;
+mod require_leader;
+mod takeover;
 mod timekeeping;
 mod tls;
 
@@ -45,7 +47,7 @@ use crate::accounts::Caller;
 use crate::config::ServerConfig;
 use crate::gateway;
 use crate::grpc::metrics::code_of;
-use crate::grpc::status::{NEEDS_LEADER, no_leader};
+use crate::grpc::status::no_leader;
 use crate::intake::{AdmittedCall, ChargedBody, ResponseLimiter, STREAM_WINDOW_BYTES};
 use crate::member::MemberHandle;
 use crate::member::availability::{has_leader, stopped};
@@ -346,6 +348,9 @@ fn admit(
     let is_held = gate.is_closed()
         && protocols != Protocols::Metrics
         && !protocols::is_about_process(&request);
+    if is_held && require_leader::cannot_wait(&request) {
+        return Either::Left(ready(no_leader().into_http()));
+    }
     if protocols != Protocols::Metrics && protocols::is_grpc(&request) {
         return serve_call(
             member,
@@ -442,10 +447,7 @@ async fn route_grpc(
     user: Option<Arc<str>>,
     request: Request<Body>,
 ) -> Result<Response<Body>, Infallible> {
-    let needs_leader = request
-        .headers()
-        .get(NEEDS_LEADER)
-        .is_some_and(|value| value == "true");
+    let needs_leader = require_leader::is_required(&request);
     if needs_leader && !has_leader(&member.status().borrow()) {
         return Ok(no_leader().into_http());
     }
@@ -485,7 +487,7 @@ async fn route_grpc(
             .unwrap_or_else(Status::into_http),
         "etcdserverpb.KV" => dispatch!(KvServer),
         "etcdserverpb.Watch" if uri.path() == "/etcdserverpb.Watch/Watch" => {
-            watch::handle(as_caller, request, needs_leader)
+            watch::handle(as_caller, request)
         }
         "etcdserverpb.Watch" => Status::unimplemented("").into_http(),
         "etcdserverpb.Lease" => dispatch!(LeaseServer),
@@ -508,6 +510,15 @@ async fn route_grpc(
     if code == Code::Unimplemented && !response.headers().contains_key("grpc-message") {
         let message = format!("unknown method {method} for service {service}");
         return Ok(Status::unimplemented(message).into_http());
+    }
+    if needs_leader {
+        let availability = member.availability();
+        return Ok(require_leader::end_without_leader(
+            response,
+            service,
+            method,
+            availability,
+        ));
     }
     Ok(response)
 }

@@ -8,6 +8,7 @@ use quorate::Error;
 use tokio::time::{Instant, sleep};
 
 use crate::member::{LOCAL, MemberHandle};
+use crate::server::takeover::Takeover;
 use crate::state::{self, State};
 
 /// Proposes the elapsed time for leases until the node stops. The leader does this, and another
@@ -37,11 +38,16 @@ pub(crate) async fn advance_lease_time(member: MemberHandle) {
 /// earlier version, the lease clock alone ends leases.
 pub(crate) async fn expire_leases(member: MemberHandle) {
     let read = |state: &State| state.has_limits().then(|| state.store.clone());
+    let mut takeover = Takeover::default();
     while member.status().borrow().stopped.is_none() {
+        let is_extended = takeover.extend_leases(&member).await.is_ok();
         // The copy of the store is dropped at once, because writes copy what they share with it.
         let store = member.read(LOCAL, read).await.unwrap_or_default();
         let expire = store.and_then(|store| member.poll_lease_timer(&store, leads(&member)));
+        // Without a leader, the command would wait, and precede the next leader's renewals.
         if let Some(expire) = expire
+            && is_extended
+            && member.node().known_leader().is_some()
             && member.node().propose(expire.into()).await.is_ok()
         {
             continue;

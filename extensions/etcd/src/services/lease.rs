@@ -5,13 +5,14 @@
 
 use std::pin::Pin;
 
-use coordination::{Command, Done, LeaseId};
+use coordination::{Command, Done, LeaseId, Ticker};
 use futures::{Stream, StreamExt};
 use quorate::ReadLevel;
+use tokio::time::sleep;
 use tonic::{Request, Response, Status, Streaming, async_trait};
 
 use crate::accounts::AccountRefusal;
-use crate::grpc::status::{from_account_refusal, unexpected_result};
+use crate::grpc::status::{from_account_refusal, no_leader, unexpected_result};
 use crate::grpc::to_i64;
 use crate::member::MemberHandle;
 use crate::state::State;
@@ -35,7 +36,10 @@ impl Lease for MemberHandle {
         let request = request.into_inner();
         // With the ID 0, the store chooses an ID.
         let lease = (request.id != 0).then_some(LeaseId(request.id));
-        let ttl_seconds = request.ttl.try_into().unwrap_or_default();
+        // As in etcd, a lease lasts for at least 1.5 election timeouts.
+        let ttl_min = self.config().election_timeout * 3 / 2;
+        let ttl_seconds_min = ttl_min.as_secs() + u64::from(ttl_min.subsec_nanos() > 0);
+        let ttl_seconds = ttl_seconds_min.max(request.ttl.try_into().unwrap_or_default());
         match self.propose(Command::Grant { lease, ttl_seconds }).await? {
             Done::Granted {
                 revision,
@@ -131,16 +135,18 @@ impl Lease for MemberHandle {
             state
                 .accounts
                 .check_leases(&caller, state.store.leases(), &state.store)?;
-            let leases = state
-                .store
-                .leases()
-                .map(|lease| LeaseStatus { id: lease.0 });
-            Ok::<_, AccountRefusal>((leases.collect(), state.store.contents().revision()))
+            Ok::<_, AccountRefusal>(state.store.clone())
         };
-        let (leases, revision) = self
+        let store = self
             .read(ReadLevel::Linearizable, list)
             .await?
             .map_err(from_account_refusal)?;
+        let revision = store.contents().revision();
+        let sort = move || store.leases_by_expiry();
+        let leases = self.scan_pool().run(sort).await?.into_iter();
+        let leases = leases
+            .map(|(lease, _)| LeaseStatus { id: lease.0 })
+            .collect();
         Ok(Response::new(LeaseLeasesResponse {
             header: self.header(revision),
             leases,
@@ -152,7 +158,12 @@ impl MemberHandle {
     /// Renews a lease. An expired lease is not an error: the response has a TTL of 0, and the
     /// stream stays open.
     async fn renew(&self, id: i64) -> Result<LeaseKeepAliveResponse, Status> {
-        match self.propose(Command::Renew(vec![LeaseId(id)])).await? {
+        let done = tokio::select! {
+            biased;
+            done = self.propose(Command::Renew(vec![LeaseId(id)])) => done?,
+            () = self.abandon_renewal() => return Err(no_leader()),
+        };
+        match done {
             Done::Renewed {
                 revision,
                 ttls_seconds,
@@ -165,6 +176,19 @@ impl MemberHandle {
                 })
             }
             other => Err(unexpected_result(&other)),
+        }
+    }
+
+    /// Waits until a pending renewal should fail, so that its client tries another member: once an
+    /// election should have ended, and this member has no leader or no quorum.
+    ///
+    /// The end of the stream would be too late for short TTLs. A leader of etcd that is cut off
+    /// confirms renewals until it steps down, so its clients have more time left than the clients
+    /// of this member.
+    async fn abandon_renewal(&self) {
+        sleep(self.config().election_timeout * 2).await;
+        while self.node().coordinator().is_some() {
+            sleep(Ticker::EVERY).await;
         }
     }
 }

@@ -34,7 +34,7 @@ use tokio::time::timeout;
 use tonic::body::Body;
 
 use super::ports::{connect, mutual_tls};
-use super::{first_member, table_file};
+use super::{first_member, leader_loss, table_file};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const VERSIONS: [Version; 2] = [Version::HTTP_11, Version::HTTP_2];
@@ -393,6 +393,25 @@ async fn gateway_without_leader_fails_with_old_and_new_error_fields() {
         ),
         (503, &json!(14))
     );
+}
+
+#[tokio::test]
+async fn gateway_stream_that_requires_leader_ends_at_isolated_member() {
+    let (network, members) = leader_loss::start(leader_loss::SHORT_ELECTION).await;
+    let address = members[0].address;
+    let election = json!({"name": "ZQ=="});
+    call(address, "/v3/election/campaign", election.clone()).await;
+    let mut stream = eventually("the stream", async || {
+        let observe = post("/v3/election/observe", &election);
+        let observe = with_header(observe, "grpc-metadata-hasleader", "true");
+        let stream = send(address, Version::HTTP_11, observe).await;
+        (stream.status() == 200).then_some(stream)
+    })
+    .await;
+    assert!(stream.next().await.unwrap()["result"]["kv"].is_object());
+    network.isolate(members[0].node.id());
+    let end = stream.next().await.unwrap();
+    assert_eq!(end["error"]["message"], "etcdserver: no leader");
 }
 
 #[tokio::test]

@@ -17,6 +17,7 @@
 mod connections;
 mod dynamic_client;
 mod gateway;
+mod leader_loss;
 mod ports;
 mod requests;
 

@@ -14,14 +14,9 @@ use crate::member::MemberHandle;
 use crate::services::watch::body::WatchBody;
 use crate::services::watch::stream::WatchStream;
 
-/// Handles a `Watch` call. If `needs_leader` is true, the stream ends when the member becomes
-/// leaderless.
-pub(crate) fn handle(
-    member: MemberHandle,
-    call: Request<Body>,
-    needs_leader: bool,
-) -> Response<Body> {
+/// Handles a `Watch` call.
+pub(crate) fn handle(member: MemberHandle, call: Request<Body>) -> Response<Body> {
     let requests = framing::requests(call, member.config().message_bytes_max());
-    let stream = WatchStream::new(member, requests, needs_leader);
+    let stream = WatchStream::new(member, requests);
     framing::response(Body::new(WatchBody::new(stream)))
 }

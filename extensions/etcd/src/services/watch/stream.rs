@@ -15,10 +15,10 @@ use tokio::time::{Instant, Interval, interval_at};
 use tonic::{Status, Streaming};
 
 use crate::accounts::Accounts;
-use crate::grpc::status::{COMPACTED, from_account_refusal, no_leader, stopped, to_cancel_reason};
+use crate::grpc::status::{COMPACTED, from_account_refusal, stopped, to_cancel_reason};
 use crate::grpc::to_i64;
 use crate::member::MemberHandle;
-use crate::member::availability::Availability;
+use crate::member::availability;
 use crate::member::watch_scheduler::ScheduledWaker;
 use crate::services::kv::key_range;
 use crate::services::watch::batch::ResponseBatch;
@@ -56,20 +56,11 @@ pub(super) struct WatchStream {
 }
 
 impl WatchStream {
-    pub(super) fn new(
-        member: MemberHandle,
-        requests: Streaming<WatchRequest>,
-        needs_leader: bool,
-    ) -> Self {
-        let mut availability = member.availability();
+    pub(super) fn new(member: MemberHandle, requests: Streaming<WatchRequest>) -> Self {
+        let has_stopped = availability::stopped(member.availability());
         let end = async move {
-            let is_over = |now: &Availability| {
-                *now == Availability::Stopped || needs_leader && *now == Availability::Leaderless
-            };
-            match availability.wait_for(is_over).await.as_deref() {
-                Ok(Availability::Leaderless) => no_leader(),
-                _ => stopped(),
-            }
+            has_stopped.await;
+            stopped()
         };
         let accounts = unfold(member.feeds().accounts(), |mut accounts| async move {
             accounts.changed().await.ok()?;

@@ -1,0 +1,88 @@
+//! [`Takeover`]: a new leader gives the holders of leases time to reach it.
+//!
+//! The clients of a lost leader cannot renew until they have moved to another member. A new leader
+//! of etcd therefore sets every lease to its TTL plus an election timeout. A new leader here does
+//! that only for the leases that are about to end, so that elections do not keep abandoned leases
+//! alive. It renews those leases at once and again after an election timeout, because members of
+//! every version can apply a renewal.
+
+use std::time::Duration;
+
+use coordination::{Command, LeaseId};
+use quorate::ReadLevel;
+use tokio::task::spawn_blocking;
+use tokio::time::Instant;
+use tonic::Status;
+
+use crate::member::MemberHandle;
+
+/// Number of election timeouts after which a member that is cut off has ended its streams: up to
+/// two until it has no leader, and three until it is leaderless.
+const FAILOVER_ELECTION_TIMEOUTS: u32 = 5;
+/// Time that a client has for reaching another member after its stream has ended.
+const RECONNECT_TIME: Duration = Duration::from_secs(5);
+/// Maximum number of leases in a renewal.
+const LEASES_PER_COMMAND_MAX: usize = 500;
+
+/// The progress of a member's renewals as a new leader.
+#[derive(Default)]
+pub(super) struct Takeover {
+    /// The term in which this member has made the first renewal.
+    term: Option<u64>,
+    /// The time and the leases of the second renewal, until it is made.
+    second: Option<(Instant, Vec<LeaseId>)>,
+}
+
+impl Takeover {
+    /// Makes the renewal that is due, if this member is a new leader.
+    ///
+    /// # Errors
+    /// If a renewal has failed. The next call repeats it, and no lease should end before that.
+    pub(super) async fn extend_leases(&mut self, member: &MemberHandle) -> Result<(), Status> {
+        let Some(term) = term_as_leader(member) else {
+            *self = Self::default();
+            return Ok(());
+        };
+        if self.term != Some(term) {
+            let leases = ending_leases(member).await?;
+            renew(member, &leases).await?;
+            self.term = Some(term);
+            self.second = Some((Instant::now() + member.config().election_timeout, leases));
+        } else if let Some((due, leases)) = &self.second
+            && *due <= Instant::now()
+        {
+            renew(member, leases).await?;
+            self.second = None;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the term if this member is the elected leader.
+fn term_as_leader(member: &MemberHandle) -> Option<u64> {
+    let status = member.status().borrow();
+    (status.leader == Some(status.node) && !status.is_leaderless())
+        .then_some(status.generation.round)
+}
+
+/// Returns the leases that could end before their holders have moved to another member. Their
+/// remaining TTLs count from the loss of the previous leader, when the lease clock stopped.
+async fn ending_leases(member: &MemberHandle) -> Result<Vec<LeaseId>, Status> {
+    let failover = member.config().election_timeout * FAILOVER_ELECTION_TIMEOUTS + RECONNECT_TIME;
+    let store = member
+        .read(ReadLevel::Linearizable, |state| state.store.clone())
+        .await?;
+    // The pool for scans may be busy for longer than a TTL.
+    let leases = spawn_blocking(move || store.leases_by_expiry())
+        .await
+        .map_err(|error| Status::internal(error.to_string()))?;
+    let ending = leases.into_iter().take_while(|(_, left)| *left <= failover);
+    Ok(ending.map(|(lease, _)| lease).collect())
+}
+
+async fn renew(member: &MemberHandle, leases: &[LeaseId]) -> Result<(), Status> {
+    for leases in leases.chunks(LEASES_PER_COMMAND_MAX) {
+        member.propose(Command::Renew(leases.to_vec())).await?;
+    }
+    Ok(())
+}

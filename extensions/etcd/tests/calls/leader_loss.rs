@@ -1,0 +1,225 @@
+//! Tests of streams and leases while members lose their leader.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use futures::{StreamExt, stream};
+use prost::Message;
+use quorate::local::{LocalNetwork, MemoryLog};
+use quorate::{Node, NodeConfig, Raft};
+use quorate_etcd::wire::v3electionpb::LeaderRequest;
+use quorate_etcd::wire::{
+    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseLeasesRequest,
+    LeaseLeasesResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, WatchRequest,
+};
+use quorate_etcd::{Server, ServerConfig, State};
+use tests::wait::eventually;
+use tokio::net::TcpListener;
+use tokio::time::timeout;
+use tonic::client::Grpc;
+use tonic::codegen::http::uri::PathAndQuery;
+use tonic::transport::Endpoint;
+use tonic::{Code, Request, Status, Streaming};
+use tonic_prost::ProstCodec;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
+/// An election timeout for servers that end their streams soon.
+pub(super) const SHORT_ELECTION: Duration = Duration::from_millis(100);
+
+/// A member in this process.
+pub(super) struct Member {
+    pub(super) node: Node<State>,
+    pub(super) address: SocketAddr,
+    server: Server,
+}
+
+/// Starts three members, and waits for their leader. No request times out during a test. Only the
+/// servers get `election_timeout`.
+pub(super) async fn start(election_timeout: Duration) -> (LocalNetwork, Vec<Member>) {
+    let network = LocalNetwork::new();
+    let config = ServerConfig::default().election_timeout(election_timeout);
+    let mut members = Vec::new();
+    for id in 1..=3_u64 {
+        let state = State::default();
+        let watches = state.watches();
+        let node = Node::builder("calls", id, 1..=3_u64, state)
+            .engine::<Raft>()
+            .config(NodeConfig::default().request_deadline(5 * TIMEOUT))
+            .storage(MemoryLog::new())
+            .transport(network.transport(id))
+            .start()
+            .unwrap();
+        let server = Server::with_config(node.clone(), watches, &config).unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        members.push(Member {
+            node,
+            address: listener.local_addr().unwrap(),
+            server: server.clone(),
+        });
+        tokio::spawn(async move { server.accept(listener).await });
+    }
+    for member in &members {
+        member.node.wait_for_leader().await.unwrap();
+    }
+    (network, members)
+}
+
+impl Member {
+    /// Starts a call with one request message. A stream of renewals stays open, as a client's does.
+    async fn open<Q, A>(
+        &self,
+        method: &'static str,
+        message: Q,
+        needs_leader: bool,
+    ) -> Result<Streaming<A>, Status>
+    where
+        Q: Message + 'static,
+        A: Message + Default + 'static,
+    {
+        let endpoint = Endpoint::from_shared(format!("http://{}", self.address)).unwrap();
+        let mut client = Grpc::new(endpoint.connect().await.unwrap());
+        client.ready().await.unwrap();
+        let mut requests = stream::iter([message]).boxed();
+        if method == KEEP_ALIVE {
+            requests = requests.chain(stream::pending()).boxed();
+        }
+        let mut request = Request::new(requests);
+        if needs_leader {
+            let metadata = request.metadata_mut();
+            metadata.insert("hasleader", "true".parse().unwrap());
+        }
+        let path = PathAndQuery::from_static(method);
+        let opened = client.streaming(request, path, ProstCodec::default());
+        Ok(timeout(TIMEOUT, opened).await.unwrap()?.into_inner())
+    }
+
+    /// Opens a stream that requires a leader, and ignores the fields of its responses.
+    async fn open_with_leader<Q>(&self, method: &'static str, message: Q) -> Streaming<()>
+    where
+        Q: Message + Clone + 'static,
+    {
+        eventually(method, async || {
+            self.open::<_, ()>(method, message.clone(), true).await
+        })
+        .await
+    }
+
+    async fn call<Q, A>(&self, method: &'static str, message: Q) -> A
+    where
+        Q: Message + 'static,
+        A: Message + Default + 'static,
+    {
+        let mut responses = self.open::<Q, A>(method, message, false).await.unwrap();
+        responses.message().await.unwrap().unwrap()
+    }
+
+    /// Grants a lease, and returns its TTL.
+    async fn grant(&self, id: i64, ttl: i64) -> i64 {
+        let grant = LeaseGrantRequest { ttl, id };
+        let granted: LeaseGrantResponse = self.call("/etcdserverpb.Lease/LeaseGrant", grant).await;
+        granted.ttl
+    }
+
+    async fn seconds_left(&self, id: i64) -> i64 {
+        let request = LeaseTimeToLiveRequest { id, keys: false };
+        let method = "/etcdserverpb.Lease/LeaseTimeToLive";
+        let lease: LeaseTimeToLiveResponse = self.call(method, request).await;
+        lease.ttl
+    }
+}
+
+fn assert_no_leader(status: &Status) {
+    assert_eq!(
+        (status.code(), status.message()),
+        (Code::Unavailable, "etcdserver: no leader")
+    );
+}
+
+async fn assert_ends_without_leader(mut responses: Streaming<()>) {
+    let end = timeout(TIMEOUT, responses.message()).await.unwrap();
+    assert_no_leader(&end.unwrap_err());
+}
+
+#[tokio::test]
+async fn streams_that_require_leader_end_at_isolated_member() {
+    let (network, members) = start(SHORT_ELECTION).await;
+    let member = &members[0];
+    let renewal = LeaseKeepAliveRequest { id: 1 };
+    let mut renewals = member.open_with_leader(KEEP_ALIVE, renewal).await;
+    let mut health = member
+        .open_with_leader("/grpc.health.v1.Health/Watch", ())
+        .await;
+    let watch = member
+        .open_with_leader("/etcdserverpb.Watch/Watch", WatchRequest::default())
+        .await;
+    let election = LeaderRequest { name: "e".into() };
+    let observe = member
+        .open_with_leader("/v3electionpb.Election/Observe", election)
+        .await;
+    renewals.message().await.unwrap().unwrap();
+    health.message().await.unwrap().unwrap();
+    network.isolate(member.node.id());
+    for responses in [renewals, health, watch, observe] {
+        assert_ends_without_leader(responses).await;
+    }
+}
+
+#[tokio::test]
+async fn pending_renewal_at_isolated_member_fails_before_its_deadline() {
+    let (network, members) = start(SHORT_ELECTION).await;
+    network.isolate(members[0].node.id());
+    let renewal = LeaseKeepAliveRequest { id: 1 };
+    let renewals = members[0].open(KEEP_ALIVE, renewal, false).await;
+    assert_ends_without_leader(renewals.unwrap()).await;
+}
+
+#[tokio::test]
+async fn renewals_at_starting_member_are_refused_without_waiting() {
+    let (_network, members) = start(TIMEOUT).await;
+    let directory = tempfile::tempdir().unwrap();
+    let accounts = directory.path().join("accounts");
+    members[0].server.hold_requests(accounts);
+    let renewal = LeaseKeepAliveRequest { id: 1 };
+    let refused = members[0].open::<_, ()>(KEEP_ALIVE, renewal, true).await;
+    assert_no_leader(&refused.unwrap_err());
+}
+
+#[tokio::test]
+async fn new_leader_renews_only_leases_that_are_about_to_end() {
+    let (_network, members) = start(Duration::from_secs(100)).await;
+    let member = &members[0];
+    member.grant(1, 400).await;
+    member.grant(2, 4000).await;
+    let second = coordination::Command::Elapsed {
+        since_ms: u64::MAX,
+        waited_ms: 1000,
+    };
+    for _ in 0..100 {
+        let elapsed = member.node.propose(second.clone().into());
+        elapsed.await.unwrap().unwrap();
+    }
+    let leader = member.node.wait_for_leader().await.unwrap();
+    let mut ids = members.iter().map(|member| member.node.id());
+    let successor = ids.find(|id| *id != leader);
+    eventually("the transfer", async || {
+        member.node.transfer_leadership(successor).await
+    })
+    .await;
+    eventually("the renewal", async || member.seconds_left(1).await > 300).await;
+    assert!(member.seconds_left(2).await <= 3900);
+}
+
+#[tokio::test]
+async fn leases_outlast_an_election_and_are_listed_by_expiry() {
+    let (_network, members) = start(Duration::from_secs(101)).await;
+    let member = &members[0];
+    for (id, ttl) in [(1, 9000), (4, 3000), (3, 3000)] {
+        assert_eq!(member.grant(id, ttl).await, ttl);
+    }
+    assert_eq!(member.grant(2, 5).await, 152);
+    let method = "/etcdserverpb.Lease/LeaseLeases";
+    let listed: LeaseLeasesResponse = member.call(method, LeaseLeasesRequest {}).await;
+    let ids: Vec<_> = listed.leases.iter().map(|lease| lease.id).collect();
+    assert_eq!(ids, [2, 4, 3, 1]);
+}
