@@ -169,7 +169,8 @@ impl Server {
     /// available.
     ///
     /// # Errors
-    /// If no majority responded in time. The call can be retried.
+    /// If no majority responded in time, or if this member was added as a voter and is not promoted
+    /// yet. The call can be retried.
     pub async fn announce(&self, announcement: Announcement) -> Result<(), Status> {
         self.member.announce_self(announcement).await?;
         self.gate.open();

@@ -19,8 +19,6 @@ use crate::wire::{
     MemberUpdateRequest, MemberUpdateResponse, ResponseHeader,
 };
 
-const INVALID_URLS: &str = "etcdserver: given member URLs are invalid";
-
 #[async_trait]
 impl Cluster for MemberHandle {
     /// Adds the member as a learner. Unless it was requested as a learner, it is promoted once it
@@ -34,18 +32,10 @@ impl Cluster for MemberHandle {
             peer_urls,
             is_learner,
         } = request.into_inner();
-        let address = peer_urls.first().and_then(|url| peer_address(url));
-        let address = address.ok_or_else(|| Status::invalid_argument(INVALID_URLS))?;
+        let address = first_address(&peer_urls)?;
         let id = self.new_member_id(&peer_urls)?;
         let members = self.members().await?;
-        if members
-            .iter()
-            .any(|member| member.peer_urls.iter().any(|url| peer_urls.contains(url)))
-        {
-            return Err(Status::failed_precondition(
-                "etcdserver: Peer URLs already exists",
-            ));
-        }
+        check_unused(&peer_urls, &members)?;
         if members.iter().any(|member| member.id == id.0) {
             return Err(Status::failed_precondition(
                 "etcdserver: member ID already exist",
@@ -86,7 +76,7 @@ impl Cluster for MemberHandle {
             self.node()
                 .remove(id)
                 .await
-                .map_err(|error| from_admin_error(&error))?;
+                .map_err(|error| self.removal_error(id, &error))?;
             self.announce(id, None).await?;
             self.members().await?
         };
@@ -103,9 +93,11 @@ impl Cluster for MemberHandle {
     ) -> Result<Response<MemberUpdateResponse>, Status> {
         self.require_root(ReadLevel::Linearizable).await?;
         let MemberUpdateRequest { id, peer_urls } = request.into_inner();
-        let address = peer_urls.first().and_then(|url| peer_address(url));
-        let address = address.ok_or_else(|| Status::invalid_argument(INVALID_URLS))?;
+        let address = first_address(&peer_urls)?;
         let id = self.existing_member(id).await?;
+        let mut others = self.members().await?;
+        others.retain(|member| member.id != id.0);
+        check_unused(&peer_urls, &others)?;
         self.node()
             .set_address(id, address)
             .await
@@ -185,7 +177,59 @@ pub(crate) fn peer_address(url: &str) -> Option<String> {
     Some(Address::to_dial(address).ok()?.to_string())
 }
 
+/// Returns the address at which the member with `peer_urls` is dialled. Fails if any URL is
+/// invalid.
+fn first_address(peer_urls: &[String]) -> Result<String, Status> {
+    let addresses: Option<Vec<_>> = peer_urls.iter().map(|url| peer_address(url)).collect();
+    addresses
+        .and_then(|addresses| addresses.into_iter().next())
+        .ok_or_else(|| Status::invalid_argument("etcdserver: given member URLs are invalid"))
+}
+
+/// Fails if one of `members` has the address of one of `peer_urls`.
+fn check_unused(peer_urls: &[String], members: &[wire::Member]) -> Result<(), Status> {
+    let wanted: Vec<_> = peer_urls
+        .iter()
+        .filter_map(|url| peer_address(url))
+        .collect();
+    let is_used = members
+        .iter()
+        .flat_map(|member| &member.peer_urls)
+        .any(|url| peer_address(url).is_some_and(|address| wanted.contains(&address)));
+    if is_used {
+        return Err(Status::failed_precondition(
+            "etcdserver: Peer URLs already exists",
+        ));
+    }
+    Ok(())
+}
+
 impl MemberHandle {
+    /// Converts the error of the removal of `id`. A refusal gets etcd's error if the remaining
+    /// voters would have no quorum.
+    fn removal_error(&self, id: NodeId, error: &Error) -> Status {
+        let status = self.status().borrow();
+        if !matches!(error, Error::Refused { .. }) || !status.membership.is_voter(id) {
+            return from_admin_error(error);
+        }
+        let voters = status.membership.voters();
+        let remaining: Vec<_> = voters.iter().filter(|voter| **voter != id).collect();
+        let unreachable = status
+            .connections
+            .iter()
+            .filter(|peer| peer.reach != ConnectionState::Open && remaining.contains(&&peer.peer))
+            .count();
+        if remaining.is_empty() {
+            Status::failed_precondition(
+                "etcdserver: re-configuration failed due to not enough started members",
+            )
+        } else if unreachable * 2 >= remaining.len() {
+            Status::unavailable("etcdserver: unhealthy cluster")
+        } else {
+            from_admin_error(error)
+        }
+    }
+
     /// Returns the header for membership responses, which have no revision.
     fn header_of_members(&self) -> Option<ResponseHeader> {
         self.header(coordination::Revision::ZERO)
@@ -212,7 +256,7 @@ impl MemberHandle {
         if let Err(error) = self.node().remove(id).await {
             // If this fails too, the member announces itself at its next start.
             let _ = self.announce(id, announcement).await;
-            return Err(from_admin_error(&error));
+            return Err(self.removal_error(id, &error));
         }
         members.retain(|member| member.id != id.0);
         Ok(members)
@@ -270,18 +314,31 @@ impl MemberHandle {
     }
 
     /// Publishes this member's name and URLs, unless the replicated state has them already.
-    /// Succeeds only if the cluster is available.
+    /// Succeeds only if the cluster is available, and if a member that was added as a voter has its
+    /// vote.
     pub(crate) async fn announce_self(&self, mut announcement: Announcement) -> Result<(), Status> {
         let id = self.node().id();
         let known = self.read(ReadLevel::Linearizable, move |state| {
             state.members.get(&id).cloned()
         });
         let known = known.await?;
-        announcement.awaits_vote = known.as_ref().is_some_and(|known| known.awaits_vote);
+        let awaits_vote = known.as_ref().is_some_and(|known| known.awaits_vote);
+        announcement.awaits_vote = awaits_vote;
         self.update_address_if_alone(&announcement.peer_urls)
             .await?;
         if known.as_ref() != Some(&announcement) {
             self.announce(id, Some(announcement)).await?;
+        }
+        // Operators remove the next member once this member is ready. That fails until the
+        // promotion, which follows the announcement, has completed.
+        if awaits_vote {
+            let members = self.node().members().await;
+            let members = members.map_err(|error| from_node_error(&error))?;
+            if !members.is_voter(id) || members.is_joint() {
+                return Err(Status::unavailable(
+                    "this member waits for its promotion to a voter",
+                ));
+            }
         }
         Ok(())
     }

@@ -15,8 +15,9 @@ mod undo;
 
 use quorate_etcd::wire::watch_request::RequestUnion;
 use quorate_etcd::wire::{
-    MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse, PutRequest,
-    PutResponse, WatchCreateRequest, WatchRequest,
+    MemberAddRequest, MemberAddResponse, MemberRemoveRequest, MemberRemoveResponse,
+    MemberUpdateRequest, MemberUpdateResponse, PutRequest, PutResponse, WatchCreateRequest,
+    WatchRequest,
 };
 use tests::wait::eventually;
 use tonic::Code;
@@ -137,19 +138,67 @@ async fn added_member_catches_up_and_becomes_voter() {
 
     cluster.start_member(4, "existing").await;
     assert!(cluster.value(4, "key".to_owned()).await.is_some());
-    eventually("the promotion", async || {
-        let list = MemberListRequest { linearizable: true };
-        let list: MemberListResponse = cluster.call(4, "Cluster/MemberList", list).await.unwrap();
-        let fourth = list
-            .members
-            .iter()
-            .find(|listed| listed.id == member.id)
-            .unwrap();
-        assert_eq!(
-            (&*fourth.name, &fourth.client_urls),
-            ("n4", &vec![cluster.client_url(4)])
-        );
-        !fourth.is_learner
+    // The member serves only as a voter.
+    let list = cluster.list(4).await.members;
+    let fourth = list.iter().find(|listed| listed.id == member.id).unwrap();
+    assert_eq!(
+        (&*fourth.name, &fourth.client_urls, fourth.is_learner),
+        ("n4", &vec![cluster.client_url(4)], false)
+    );
+}
+
+#[tokio::test]
+async fn learner_serves_writes_and_reads() {
+    let mut cluster = Cluster::start("raft").await;
+    let add = MemberAddRequest {
+        peer_urls: vec![cluster.peer_url(4)],
+        is_learner: true,
+    };
+    let added = cluster.call::<_, MemberAddResponse>(1, "Cluster/MemberAdd", add);
+    assert!(added.await.unwrap().member.unwrap().is_learner);
+    cluster.start_member(4, "existing").await;
+    cluster.put(4, "key".to_owned()).await;
+    assert!(cluster.value(4, "key".to_owned()).await.is_some());
+}
+
+#[tokio::test]
+async fn member_update_with_taken_or_invalid_url_is_refused() {
+    let cluster = Cluster::start("raft").await;
+    let (_, id) = cluster.identity(1).await;
+    let update = async |peer_urls| {
+        let request = MemberUpdateRequest { id, peer_urls };
+        cluster
+            .call::<_, MemberUpdateResponse>(1, "Cluster/MemberUpdate", request)
+            .await
+    };
+    let own = cluster.peer_url(1);
+    for (second, message) in [
+        (cluster.peer_url(2), "etcdserver: Peer URLs already exists"),
+        (
+            "no URL".to_owned(),
+            "etcdserver: given member URLs are invalid",
+        ),
+    ] {
+        let refused = update(vec![own.clone(), second]).await.unwrap_err();
+        assert_eq!(refused.message(), message);
+    }
+    update(vec![own]).await.unwrap();
+}
+
+#[tokio::test]
+async fn removal_that_leaves_no_quorum_fails_with_unhealthy_cluster() {
+    let mut cluster = Cluster::start("raft").await;
+    let (_, id) = cluster.identity(2).await;
+    // After these restarts, no leader has had a response from member 3.
+    (1..=3).for_each(|id| cluster.kill(id));
+    (1..=2).for_each(|id| cluster.spawn(id, "existing"));
+    eventually("the refusal", async || {
+        let request = MemberRemoveRequest { id };
+        let removed =
+            cluster.call_once::<_, MemberRemoveResponse>(1, "Cluster/MemberRemove", request);
+        let refused = removed.await.unwrap_err();
+        assert_eq!(refused.code(), Code::Unavailable, "{refused}");
+        refused.message() == "etcdserver: unhealthy cluster"
     })
     .await;
 }

@@ -265,26 +265,30 @@ impl Cluster {
         Q: Message + Clone + 'static,
         A: Message + Default + 'static,
     {
-        let path: PathAndQuery = format!("/etcdserverpb.{method}").parse().unwrap();
         eventually(method, async || {
-            let response = match self.client(id).await {
-                Ok(mut client) => {
-                    client
-                        .unary(
-                            self.with_token(request.clone()),
-                            path.clone(),
-                            ProstCodec::default(),
-                        )
-                        .await
-                }
-                Err(status) => Err(status),
-            };
-            match response {
+            match self.call_once::<Q, A>(id, method, request.clone()).await {
                 Err(status) if status.code() == Code::Unavailable => Err(status),
-                response => Ok(response.map(tonic::Response::into_inner)),
+                response => Ok(response),
             }
         })
         .await
+    }
+
+    /// Calls a unary method without a retry.
+    pub(crate) async fn call_once<Q, A>(
+        &self,
+        id: u64,
+        method: &str,
+        request: Q,
+    ) -> Result<A, Status>
+    where
+        Q: Message + 'static,
+        A: Message + Default + 'static,
+    {
+        let path: PathAndQuery = format!("/etcdserverpb.{method}").parse().unwrap();
+        let mut client = self.client(id).await?;
+        let response = client.unary(self.with_token(request), path, ProstCodec::default());
+        response.await.map(tonic::Response::into_inner)
     }
 
     /// Adds the user `root`, grants it its role and enables authentication. The array names the
