@@ -146,10 +146,14 @@ impl Maintenance for MemberHandle {
             .ok()
             .filter(|revision| *revision > 0);
         let (hash, contents) = self.hash_at(requested.map(Revision)).await?;
+        let compact_revision = match contents.compacted().0 {
+            0 => -1, // etcd's value before the first compaction
+            compacted => to_i64(compacted),
+        };
         Ok(Response::new(HashKvResponse {
             header: self.header(contents.revision()),
             hash,
-            compact_revision: to_i64(contents.compacted().0),
+            compact_revision,
             hash_revision: to_i64(requested.unwrap_or(contents.revision().0)),
         }))
     }

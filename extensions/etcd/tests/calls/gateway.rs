@@ -415,6 +415,39 @@ async fn gateway_stream_that_requires_leader_ends_at_isolated_member() {
 }
 
 #[tokio::test]
+async fn every_kind_of_write_above_request_limit_is_refused() {
+    let address = serve(ServerConfig::default().request_bytes_max(1000)).await;
+    let large = "AAAA".repeat(400);
+    for (path, request) in [
+        ("/v3/lock/lock", json!({"name": large})),
+        ("/v3/lock/unlock", json!({"key": large})),
+        (
+            "/v3/election/campaign",
+            json!({"name": "ZQ==", "value": large}),
+        ),
+        (
+            "/v3/election/proclaim",
+            json!({"leader": {"key": "ZQ=="}, "value": large}),
+        ),
+        ("/v3/election/resign", json!({"leader": {"key": large}})),
+        ("/v3/auth/role/add", json!({"name": large})),
+    ] {
+        let refused = call(address, path, request).await;
+        assert_eq!(
+            refused["message"], "etcdserver: request is too large",
+            "{path}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn hash_before_first_compaction_has_compact_revision_minus_one() {
+    let address = serve(ServerConfig::default()).await;
+    let hashed = call(address, "/v3/maintenance/hashkv", json!({})).await;
+    assert_eq!(hashed["compact_revision"], "-1");
+}
+
+#[tokio::test]
 async fn gateway_is_absent_if_disabled_and_on_metrics_ports() {
     let config = ServerConfig::default();
     let (_node, metrics) = first_member(

@@ -9,12 +9,14 @@ mod token;
 
 use std::sync::Arc;
 
+use bytes::BytesMut;
 use coordination::Done;
 use quorate::ReadLevel;
+use quorate::machine::Payload;
 use tonic::{Request, Response, Status, async_trait};
 
 use crate::accounts::{Access, AccountChange, AccountRefusal, Accounts, Caller, Hidden};
-use crate::grpc::status::{AUTH_FAILED, from_account_refusal, unexpected_result};
+use crate::grpc::status::{AUTH_FAILED, from_account_refusal, too_large, unexpected_result};
 use crate::member::MemberHandle;
 use crate::state::{Command, State};
 use crate::wire::auth_server::Auth;
@@ -304,6 +306,9 @@ impl MemberHandle {
         change: AccountChange,
     ) -> Result<Option<ResponseHeader>, Status> {
         self.require_authenticated()?;
+        let mut encoded = BytesMut::new();
+        Payload::encode(&change, &mut encoded).map_err(|_| too_large())?;
+        self.check_bytes(encoded.len()).await?;
         match self
             .execute(Command::Account(self.caller().clone(), change))
             .await?

@@ -13,8 +13,12 @@ const PORTABLE_BYTES_MAX: usize = 7 << 20;
 
 impl MemberHandle {
     /// Rejects an oversized write before it reaches the log. Returns its size in bytes.
-    pub(super) async fn check_size(&self, request: &impl prost::Message) -> Result<usize, Status> {
-        let bytes = request.encoded_len();
+    pub(crate) async fn check_size(&self, request: &impl prost::Message) -> Result<usize, Status> {
+        self.check_bytes(request.encoded_len()).await
+    }
+
+    /// Rejects a write of `bytes` if it is oversized. Returns `bytes`.
+    pub(crate) async fn check_bytes(&self, bytes: usize) -> Result<usize, Status> {
         let fits = bytes <= self.config().request_bytes_max
             && (bytes <= PORTABLE_BYTES_MAX || self.read(LOCAL, State::has_raised_limits).await?);
         if fits { Ok(bytes) } else { Err(too_large()) }

@@ -26,6 +26,9 @@ use crate::wire::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResp
 #[async_trait]
 impl Lock for MemberHandle {
     async fn lock(&self, request: Request<LockRequest>) -> Result<Response<LockResponse>, Status> {
+        self.check_size(request.get_ref())
+            .await
+            .map_err(without_code)?;
         let LockRequest { name, lease } = request.into_inner();
         let holder = self
             .contend(&name, lease, Bytes::new())
@@ -45,6 +48,9 @@ impl Lock for MemberHandle {
         &self,
         request: Request<UnlockRequest>,
     ) -> Result<Response<UnlockResponse>, Status> {
+        self.check_size(request.get_ref())
+            .await
+            .map_err(without_code)?;
         let delete = Transaction::new().then(Delete::new(request.into_inner().key));
         let deleted = self.transact(delete).await.map_err(without_code)?;
         Ok(Response::new(UnlockResponse {
@@ -95,6 +101,9 @@ impl Election for MemberHandle {
         &self,
         request: Request<CampaignRequest>,
     ) -> Result<Response<CampaignResponse>, Status> {
+        self.check_size(request.get_ref())
+            .await
+            .map_err(without_code)?;
         let CampaignRequest { name, lease, value } = request.into_inner();
         let holder = self
             .contend(&name, lease, value)
@@ -121,6 +130,9 @@ impl Election for MemberHandle {
         &self,
         request: Request<ProclaimRequest>,
     ) -> Result<Response<ProclaimResponse>, Status> {
+        self.check_size(request.get_ref())
+            .await
+            .map_err(without_code)?;
         let ProclaimRequest { leader, value } = request.into_inner();
         let leader = leader.ok_or_else(missing_leader_field)?;
         let replaced = self
@@ -191,6 +203,9 @@ impl Election for MemberHandle {
         &self,
         request: Request<ResignRequest>,
     ) -> Result<Response<ResignResponse>, Status> {
+        self.check_size(request.get_ref())
+            .await
+            .map_err(without_code)?;
         let leader = request.into_inner().leader;
         let leader = leader.ok_or_else(missing_leader_field)?;
         let resigned = self
