@@ -24,7 +24,8 @@ const SHORT_RUNS: [&str; 7] = [
     "--system bank --engine raft --rate 3 --faults kill,pause,one-way-cut,clock-jump",
     "--system bank --engine multi-paxos --rate 3 --faults kill-all,terminate,isolate,response-cut",
     "--system kv --engine paxos --rate 3 --faults kill,kill-all,pause,isolate,response-cut",
-    "--system etcd --engine raft --rate 3 --faults kill-all,pause,isolate,partial-cut,clock-jump",
+    "--system etcd --engine raft --rate 3 --faults kill-all,pause,isolate,partial-cut,clock-jump \
+     --changes transfer-leadership,replace-member,lose-disk",
     "--system sqlite --engine multi-paxos --rate 3 --faults kill,kill-all,one-way-cut,response-cut",
     STALE_READS,
     "--system disk-partitions --rate 3 --faults kill,kill-all --changes split,move-replica,back-up",

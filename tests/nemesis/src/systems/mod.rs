@@ -47,6 +47,8 @@ pub(crate) enum Change {
     MoveReplica,
     /// A backup is taken while the clients write.
     BackUp,
+    /// Clients of etcd hold leases while one member is isolated or killed.
+    HoldLeases,
 }
 
 /// A running system under test.

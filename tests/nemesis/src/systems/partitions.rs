@@ -372,7 +372,7 @@ impl<S: Partition> Operator for Hosts<'_, S> {
             Change::ReplaceMember => self.replace_oldest_host()?,
             Change::LoseDisk => self.lose_disk(random_member(self.cluster, random)?)?,
             Change::BackUp => self.back_up()?,
-            Change::Snapshot => bail!("partitions do not support this change"),
+            Change::Snapshot | Change::HoldLeases => bail!("partitions do not support this change"),
         }
         Ok(true)
     }

@@ -43,10 +43,10 @@ impl Held {
 
 impl Gateway {
     /// Grants a lease with one key, and returns its ID.
-    fn grant(&self) -> Result<u64> {
+    pub(super) fn grant(&self, ttl: Duration) -> Result<u64> {
         let granted = self.call(
             "lease/grant",
-            &json!({ "TTL": TTL.as_secs() }),
+            &json!({ "TTL": ttl.as_secs() }),
             REQUEST_TIMEOUT,
         )?;
         let id = number(&granted["ID"]).context("the lease has no ID")?;
@@ -66,7 +66,7 @@ impl Gateway {
     }
 
     /// Returns the IDs of the leases whose keys exist.
-    fn leases_with_keys(&self) -> Result<BTreeSet<u64>> {
+    pub(super) fn leases_with_keys(&self) -> Result<BTreeSet<u64>> {
         let [key, end] = ["lease/", "lease0"].map(|key| BASE64_STANDARD.encode(key));
         let range = self.call(
             "kv/range",
@@ -99,7 +99,7 @@ impl Workload for Leases {
             let start = Instant::now();
             let written = match client.random.pick(&ids).filter(|_| client.random.one_in(2)) {
                 Some(id) => gateway.renew(*id),
-                None => gateway.grant().map(Some),
+                None => gateway.grant(TTL).map(Some),
             };
             if let Ok(Some(id)) = written {
                 held.0.insert(id, start + TTL);

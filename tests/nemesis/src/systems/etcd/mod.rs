@@ -1,5 +1,6 @@
 //! [`Etcd`]: `quorate-etcd`, through its JSON gateway.
 
+mod holders;
 mod leases;
 mod watches;
 
@@ -277,11 +278,12 @@ impl Operator for Etcd<'_> {
 
     fn changes(&self) -> &'static [Change] {
         match self.engine {
-            Engine::Paxos => &[Change::ReplaceMember, Change::LoseDisk],
+            Engine::Paxos => &[Change::ReplaceMember, Change::LoseDisk, Change::HoldLeases],
             _ => &[
                 Change::TransferLeadership,
                 Change::ReplaceMember,
                 Change::LoseDisk,
+                Change::HoldLeases,
             ],
         }
     }
@@ -306,6 +308,7 @@ impl Operator for Etcd<'_> {
                 self.remove(member)?;
                 self.add(member)
             })?,
+            Change::HoldLeases => cluster.without_faults(|| self.hold_leases(random))?,
             _ => bail!("quorate-etcd does not support this change"),
         }
         Ok(true)
