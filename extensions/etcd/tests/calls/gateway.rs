@@ -448,6 +448,14 @@ async fn hash_before_first_compaction_has_compact_revision_minus_one() {
 }
 
 #[tokio::test]
+async fn debug_variables_of_go_are_not_found() {
+    let address = serve(ServerConfig::default()).await;
+    let get = Request::get("/debug/vars").body(Body::empty()).unwrap();
+    let get = with_header(get, "host", "localhost:2379");
+    assert_eq!(send(address, Version::HTTP_11, get).await.status(), 404);
+}
+
+#[tokio::test]
 async fn gateway_is_absent_if_disabled_and_on_metrics_ports() {
     let config = ServerConfig::default();
     let (_node, metrics) = first_member(
