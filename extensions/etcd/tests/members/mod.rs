@@ -189,9 +189,7 @@ async fn member_update_with_taken_or_invalid_url_is_refused() {
 async fn removal_that_leaves_no_quorum_fails_with_unhealthy_cluster() {
     let mut cluster = Cluster::start("raft").await;
     let (_, id) = cluster.identity(2).await;
-    // After these restarts, no leader has had a response from member 3.
-    (1..=3).for_each(|id| cluster.kill(id));
-    (1..=2).for_each(|id| cluster.spawn(id, "existing"));
+    cluster.kill(3);
     eventually("the refusal", async || {
         let request = MemberRemoveRequest { id };
         let removed =
