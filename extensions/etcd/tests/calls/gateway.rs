@@ -34,7 +34,7 @@ use tokio::time::timeout;
 use tonic::body::Body;
 
 use super::ports::{connect, mutual_tls};
-use super::{first_member, table_file};
+use super::{first_member, leader_loss, table_file};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const VERSIONS: [Version; 2] = [Version::HTTP_11, Version::HTTP_2];
@@ -393,6 +393,66 @@ async fn gateway_without_leader_fails_with_old_and_new_error_fields() {
         ),
         (503, &json!(14))
     );
+}
+
+#[tokio::test]
+async fn gateway_stream_that_requires_leader_ends_at_isolated_member() {
+    let (network, members) = leader_loss::start(leader_loss::SHORT_ELECTION).await;
+    let address = members[0].address;
+    let election = json!({"name": "ZQ=="});
+    call(address, "/v3/election/campaign", election.clone()).await;
+    let mut stream = eventually("the stream", async || {
+        let observe = post("/v3/election/observe", &election);
+        let observe = with_header(observe, "grpc-metadata-hasleader", "true");
+        let stream = send(address, Version::HTTP_11, observe).await;
+        (stream.status() == 200).then_some(stream)
+    })
+    .await;
+    assert!(stream.next().await.unwrap()["result"]["kv"].is_object());
+    network.isolate(members[0].node.id());
+    let end = stream.next().await.unwrap();
+    assert_eq!(end["error"]["message"], "etcdserver: no leader");
+}
+
+#[tokio::test]
+async fn every_kind_of_write_above_request_limit_is_refused() {
+    let address = serve(ServerConfig::default().request_bytes_max(1000)).await;
+    let large = "AAAA".repeat(400);
+    for (path, request) in [
+        ("/v3/lock/lock", json!({"name": large})),
+        ("/v3/lock/unlock", json!({"key": large})),
+        (
+            "/v3/election/campaign",
+            json!({"name": "ZQ==", "value": large}),
+        ),
+        (
+            "/v3/election/proclaim",
+            json!({"leader": {"key": "ZQ=="}, "value": large}),
+        ),
+        ("/v3/election/resign", json!({"leader": {"key": large}})),
+        ("/v3/auth/role/add", json!({"name": large})),
+    ] {
+        let refused = call(address, path, request).await;
+        assert_eq!(
+            refused["message"], "etcdserver: request is too large",
+            "{path}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn hash_before_first_compaction_has_compact_revision_minus_one() {
+    let address = serve(ServerConfig::default()).await;
+    let hashed = call(address, "/v3/maintenance/hashkv", json!({})).await;
+    assert_eq!(hashed["compact_revision"], "-1");
+}
+
+#[tokio::test]
+async fn debug_variables_of_go_are_not_found() {
+    let address = serve(ServerConfig::default()).await;
+    let get = Request::get("/debug/vars").body(Body::empty()).unwrap();
+    let get = with_header(get, "host", "localhost:2379");
+    assert_eq!(send(address, Version::HTTP_11, get).await.status(), 404);
 }
 
 #[tokio::test]
