@@ -46,12 +46,18 @@ pub(crate) fn message_bytes(
     }
     input.advance(1); // the compression flag
     let bytes = input.get_u32() as usize;
+    check_size(bytes, bytes_max)?;
+    Ok(Some(PREFIX_BYTES + bytes))
+}
+
+/// Refuses a request message of more than `bytes_max`, with the error of the generated methods.
+pub(crate) fn check_size(bytes: usize, bytes_max: usize) -> Result<(), Status> {
     if bytes > bytes_max {
         return Err(Status::out_of_range(format!(
             "Error, decoded message length too large: found {bytes} bytes, the limit is: {bytes_max} bytes"
         )));
     }
-    Ok(Some(PREFIX_BYTES + bytes))
+    Ok(())
 }
 
 /// Returns a gRPC response with this body.

@@ -2,12 +2,14 @@
 //!
 //! The HTTP/2 library buffers whatever a client sends within its flow control windows, which are
 //! far larger than the budgets. So no call waits for a budget: a request is read at once into
-//! memory that is charged, or it is refused. The services get only complete messages.
+//! memory that is charged, or it is refused. The services get only complete, uncompressed
+//! messages.
 //!
 //! A *unary* call has 1 request message here, even if it streams its responses.
 
 mod budgets;
 mod charged_body;
+mod compression;
 mod operations;
 mod relay;
 mod responses;
@@ -24,6 +26,7 @@ use tonic::body::Body;
 use self::budgets::LastingBudget;
 pub(crate) use self::budgets::{Budgets, CALL_BYTES, STREAM_WINDOW_BYTES};
 pub(crate) use self::charged_body::ChargedBody;
+use self::compression::Encoding;
 pub(crate) use self::responses::ResponseLimiter;
 use crate::config::ServerConfig;
 use crate::grpc::framing::{PREFIX_BYTES, message_bytes};
@@ -36,6 +39,7 @@ pub(crate) struct AdmittedCall {
     head: Parts,
     body: ChargedBody,
     kind: CallKind,
+    encoding: Encoding,
 }
 
 /// The kinds of calls, by the budget that they hold.
@@ -53,10 +57,12 @@ impl AdmittedCall {
     /// Charges the memory of a call without its messages.
     ///
     /// # Errors
-    /// "Too many requests" if the call's budget has no room.
+    /// "Too many requests" if the call's budget has no room, and "unimplemented" for an unknown
+    /// compression.
     pub(crate) fn new(call: Request<Body>, budgets: &Budgets) -> Result<Self, Status> {
         let bytes = CALL_BYTES + head_bytes(&call);
-        let (head, body) = call.into_parts();
+        let (mut head, body) = call.into_parts();
+        let encoding = Encoding::take(&mut head.headers)?;
         let mut body = ChargedBody::new(body, budgets);
         let streaming = |budget: &LastingBudget, bytes| {
             let permit = budget.reserve(bytes);
@@ -84,7 +90,12 @@ impl AdmittedCall {
                 CallKind::Brief
             }
         };
-        Ok(Self { head, body, kind })
+        Ok(Self {
+            head,
+            body,
+            kind,
+            encoding,
+        })
     }
 
     /// Receives the call within the budgets, and passes it to `service`.
@@ -101,14 +112,20 @@ impl AdmittedCall {
             head,
             mut body,
             kind,
+            encoding,
         } = self;
+        let bytes_max = config.message_bytes_max();
         if let CallKind::Streaming(budget, permit) = kind {
-            let messages = relay::spawn(body, budget, config.message_bytes_max());
+            let messages = relay::spawn(body, budget, encoding, bytes_max);
             let response = service(Request::from_parts(head, messages)).await;
             return Ok(holding(response, permit));
         }
-        let message = first_message(&mut body, config.message_bytes_max()).await?;
-        // The service refuses a compressed message without decoding it.
+        let mut message = first_message(&mut body, bytes_max).await?;
+        if let Some(compressed) = encoding.compressed(&message, bytes_max)? {
+            body.charge_buffer(message.len() + compressed.decompressed_bytes())?;
+            message = compressed.decompress()?;
+        }
+        // The service refuses a message that is still marked as compressed, without decoding it.
         if head.uri.path() == "/etcdserverpb.KV/Txn"
             && let Some(([0, ..], transaction)) = message.split_first_chunk::<PREFIX_BYTES>()
         {

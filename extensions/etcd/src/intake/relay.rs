@@ -13,6 +13,7 @@ use crate::grpc::framing::message_bytes;
 use crate::grpc::status::stream_overloaded;
 use crate::intake::budgets::{LastingBudget, STREAM_WINDOW_BYTES};
 use crate::intake::charged_body::{ChargedBody, UNCHARGED_BYTES};
+use crate::intake::compression::{Compressed, Encoding};
 
 /// Size of the waiting messages from which the relay stops reading, and charges the stream's flow
 /// control window instead.
@@ -30,11 +31,17 @@ struct Batch {
 
 /// Spawns a task that reads `body`, and returns the body for the service. The task ends when that
 /// body is dropped.
-pub(super) fn spawn(body: ChargedBody, budget: LastingBudget, message_bytes_max: usize) -> Body {
+pub(super) fn spawn(
+    body: ChargedBody,
+    budget: LastingBudget,
+    encoding: Encoding,
+    message_bytes_max: usize,
+) -> Body {
     let (sender, mut batches) = mpsc::channel(1);
     let relay = Relay {
         body: body.for_stream(),
         budget,
+        encoding,
         message_bytes_max,
         buffer: BytesMut::new(),
         batch_bytes_max: UNCHARGED_BYTES,
@@ -64,6 +71,7 @@ struct Relay {
     body: ChargedBody,
     /// The budget that the call holds.
     budget: LastingBudget,
+    encoding: Encoding,
     message_bytes_max: usize,
     /// The input that the service has not taken yet.
     buffer: BytesMut,
@@ -106,13 +114,18 @@ impl Relay {
     }
 
     /// Returns the size of the next batch: the first message, and further messages up to
-    /// [`UNCHARGED_BYTES`]. Returns 0 if the first message is incomplete.
+    /// [`UNCHARGED_BYTES`]. Returns 0 if the first message is incomplete. Messages that may be
+    /// compressed are passed singly, because each may expand to the limit.
     fn batch_bytes(&self) -> Result<usize, Status> {
+        let further_max = match self.encoding {
+            Encoding::Identity => UNCHARGED_BYTES,
+            Encoding::Gzip => 0,
+        };
         let mut end = 0;
         loop {
             match message_bytes(&self.buffer[end..], self.message_bytes_max) {
                 Ok(Some(bytes)) if end + bytes > self.buffer.len() => return Ok(end),
-                Ok(Some(bytes)) if end == 0 || end + bytes <= UNCHARGED_BYTES => end += bytes,
+                Ok(Some(bytes)) if end == 0 || end + bytes <= further_max => end += bytes,
                 Err(status) if end == 0 => return Err(status),
                 _ => return Ok(end),
             }
@@ -128,7 +141,12 @@ impl Relay {
         self.body.append(&mut self.buffer, chunk)
     }
 
-    fn take_batch(&mut self, bytes: usize) -> Result<Batch, Status> {
+    fn take_batch(&mut self, received_bytes: usize) -> Result<Batch, Status> {
+        let received = &self.buffer[..received_bytes];
+        let compressed = self.encoding.compressed(received, self.message_bytes_max)?;
+        let bytes = compressed
+            .as_ref()
+            .map_or(received_bytes, Compressed::decompressed_bytes);
         let mut permit = None;
         if bytes > self.batch_bytes_max {
             let growth = bytes - self.batch_bytes_max;
@@ -136,9 +154,12 @@ impl Relay {
             permit = Some(reserved.map_err(|_| stream_overloaded())?);
             self.batch_bytes_max = bytes;
         }
-        // A slice would keep the whole buffer in memory.
-        let messages = Bytes::copy_from_slice(&self.buffer[..bytes]);
-        self.buffer.advance(bytes);
+        let messages = match compressed {
+            Some(compressed) => compressed.decompress()?,
+            // A slice would keep the whole buffer in memory.
+            None => Bytes::copy_from_slice(received),
+        };
+        self.buffer.advance(received_bytes);
         if self.buffer.is_empty() {
             self.buffer = BytesMut::new();
             self.body.release();

@@ -14,6 +14,7 @@
 //! on the stream `w`, and `w >` waits for its next response. `ann | KV/Put ...` is a call with the
 //! token that `Auth/Authenticate` last returned for `ann`.
 
+mod compression;
 mod connections;
 mod dynamic_client;
 mod gateway;
