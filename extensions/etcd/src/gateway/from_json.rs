@@ -1,7 +1,8 @@
 //! Converts a JSON object to a protobuf message, without building a tree of values.
 //!
-//! The input is as lenient as etcd's: unknown fields, unknown enum names and `null` are ignored, an
-//! integer may be a number or a string, and base64 may be URL-safe or unpadded.
+//! The input is as lenient as etcd's: unknown fields and `null` are ignored, an integer may be a
+//! number or a string, and base64 may be URL-safe or unpadded. But an unknown enum name is refused,
+//! because the enum's first value would silently change the meaning of the request.
 
 use std::fmt;
 
@@ -137,7 +138,12 @@ impl<'de> Visitor<'de> for FieldVisitor<'_> {
         let expected = match self.kind() {
             None => "an array",
             Some(Kind::Message(_)) => "an object",
-            Some(Kind::Enum(_)) => "a name or a number",
+            Some(Kind::Enum(values)) => {
+                for value in values.values() {
+                    write!(f, "{}, ", value.name())?;
+                }
+                "or a number"
+            }
             Some(Kind::Bool) => "true or false",
             Some(Kind::String) => "a string",
             Some(Kind::Bytes) => "a string in base64",
@@ -184,7 +190,7 @@ impl<'de> Visitor<'de> for FieldVisitor<'_> {
             },
             Some(Kind::Enum(values)) => match values.get_value_by_name(text) {
                 Some(value) => self.put_integer(Some(value.number().into()), given),
-                None => Ok(true),
+                None => Err(E::invalid_value(given, &self)),
             },
             _ => self.put_integer(
                 text.parse()

@@ -20,7 +20,7 @@ mod to_json;
 
 use std::time::Duration;
 
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName, HeaderValue};
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName, HeaderValue, UPGRADE};
 use hyper::{HeaderMap, Method, Request, Response, StatusCode, Version};
 use tokio::time::Instant;
 use tonic::Status;
@@ -77,6 +77,12 @@ async fn call<F: Future<Output = Response<Body>>>(
 ) -> Result<Response<Body>, Status> {
     let (head, body) = request.into_parts();
     let method = schema::method(without_prefix(head.uri.path()).unwrap_or_default())?;
+    let upgrade = head.headers.get(UPGRADE);
+    if upgrade.is_some_and(|protocol| protocol.as_bytes().eq_ignore_ascii_case(b"websocket")) {
+        return Err(Status::unimplemented(
+            "WebSocket is not supported; send a POST to this path and read the response line by line, or use gRPC",
+        ));
+    }
     if head.method != Method::POST {
         return Err(Status::unimplemented("Method Not Allowed"));
     }

@@ -517,3 +517,39 @@ async fn gateway_takes_no_user_from_client_certificate() {
         );
     }
 }
+
+#[tokio::test]
+async fn misspelt_enum_is_refused_with_valid_names() {
+    let address = serve(ServerConfig::default()).await;
+    let compare = |field: &str, name: &str| json!({"compare": [{"key": "YQ==", field: name}]});
+    let range = json!({"key": "YQ==", "sort_order": "descend"});
+    let grant = json!({"name": "r", "perm": {"key": "YQ==", "permType": "write"}});
+    for (path, request, valid) in [
+        ("/v3/kv/txn", compare("target", "value"), "VALUE"),
+        ("/v3/kv/txn", compare("target", "MOD_REVISION"), "MOD"),
+        ("/v3/kv/txn", compare("result", "NOTEQUAL"), "NOT_EQUAL"),
+        ("/v3/kv/range", range, "DESCEND"),
+        ("/v3/auth/role/grant", grant, "WRITE"),
+    ] {
+        let error = call(address, path, request).await;
+        assert_eq!(error["code"], 3, "{error}");
+        assert!(
+            error["message"].as_str().unwrap().contains(valid),
+            "{error}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn websocket_is_refused_with_remedy() {
+    let address = serve(ServerConfig::default()).await;
+    let mut request = with_header(post("/v3/watch", ""), "upgrade", "WebSocket");
+    *request.method_mut() = hyper::Method::GET;
+    let mut reply = send(address, Version::HTTP_11, request).await;
+    assert_eq!(reply.status(), 501);
+    let error = reply.next().await.unwrap().to_string();
+    assert!(
+        error.contains("WebSocket is not supported; send a POST"),
+        "{error}"
+    );
+}
