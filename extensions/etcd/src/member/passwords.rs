@@ -1,11 +1,13 @@
 //! [`Passwords`]: hashes and verifies passwords on blocking threads, because bcrypt is slow by
 //! design.
 
-use bcrypt::BcryptError;
 use tonic::Status;
 
 use crate::accounts::Hidden;
 use crate::member::blocking_pool::BlockingPool;
+
+/// Number of bytes of a password that bcrypt uses.
+const PASSWORD_BYTES_MAX: usize = 72;
 
 /// Hashes passwords with bcrypt, as etcd does.
 pub(crate) struct Passwords {
@@ -21,18 +23,18 @@ impl Passwords {
         }
     }
 
+    /// Hashes a new password. Refuses a password that bcrypt would truncate, with etcd's error.
     pub(crate) async fn hash(&self, password: String) -> Result<Hidden<String>, Status> {
+        if password.len() > PASSWORD_BYTES_MAX {
+            return Err(Status::unknown(format!(
+                "bcrypt: password length exceeds {PASSWORD_BYTES_MAX} bytes"
+            )));
+        }
         let cost = self.cost;
-        let hashed = self
-            .pool
-            .run(move || bcrypt::non_truncating_hash(password, cost))
-            .await?;
-        hashed.map(Hidden).map_err(|error| match error {
-            BcryptError::Truncation(_) => {
-                Status::invalid_argument("etcdserver: a password has at most 72 bytes")
-            }
-            other => Status::internal(format!("the password cannot be hashed: {other}")),
-        })
+        let hashed = self.pool.run(move || bcrypt::hash(password, cost)).await?;
+        hashed
+            .map(Hidden)
+            .map_err(|error| Status::internal(format!("the password cannot be hashed: {error}")))
     }
 
     /// Returns true if the password matches `hash`. Takes equally long without a hash, so that
@@ -49,7 +51,8 @@ impl Passwords {
                     let _ = bcrypt::hash(password, cost);
                     return false;
                 };
-                bcrypt::non_truncating_verify(password, &hash).unwrap_or(false)
+                // Truncate as etcd does: its earlier versions have accepted longer passwords.
+                bcrypt::verify(password, &hash).unwrap_or(false)
             })
             .await
     }

@@ -689,3 +689,25 @@ async fn empty_password_or_invalid_hash_is_refused() {
         set_password(&channel, method, "plain", "").await.unwrap();
     }
 }
+
+#[tokio::test]
+async fn password_above_72_bytes_logs_in_but_cannot_be_set() {
+    let (node, channel) = connect_to_first(1).await;
+    enable_auth(&node, &channel).await;
+    let [shorter, longest, too_long, imported] = [71, 72, 73, 128].map(|bytes| "p".repeat(bytes));
+    set_password(&channel, USER_ADD, &longest, "")
+        .await
+        .unwrap();
+    log_in(&channel, "bob", &longest).await.unwrap();
+    log_in(&channel, "bob", &shorter).await.unwrap_err();
+    let refused = set_password(&channel, CHANGE_PASSWORD, &too_long, "").await;
+    assert_eq!(
+        refused.unwrap_err().message(),
+        "bcrypt: password length exceeds 72 bytes"
+    );
+    // A restore stores etcd's hash unchanged, as this request does.
+    set_password(&channel, CHANGE_PASSWORD, "", &hashed(&imported))
+        .await
+        .unwrap();
+    log_in(&channel, "bob", &imported).await.unwrap();
+}
