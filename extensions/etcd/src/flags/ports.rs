@@ -1,5 +1,7 @@
 //! [`Port`]: the addresses that a member listens on.
 
+use std::net::SocketAddrV6;
+
 use program::Explanation;
 use quorate_etcd::Protocols;
 
@@ -59,9 +61,10 @@ fn add(
     flag: &str,
     protocols: Protocols,
 ) -> Result<(), Explanation> {
-    for url in list(flag, flags.value(flag))? {
-        let address = address(&url);
-        let accepts_tls = is_encrypted(&url);
+    let urls = list(flag, flags.value(flag))?;
+    for url in &urls {
+        let address = listen_address(url, &urls);
+        let accepts_tls = is_encrypted(url);
         // The system chooses another port for each listener on port 0.
         match ports
             .iter_mut()
@@ -84,4 +87,20 @@ fn add(
         }
     }
     Ok(())
+}
+
+/// Returns the address to listen on for `url`. As in etcd, `0.0.0.0` means `[::]`, which serves
+/// IPv4 and IPv6. The exception is a port at which `urls` list a specific IPv6 address, because the
+/// two sockets would conflict.
+fn listen_address(url: &str, urls: &[String]) -> String {
+    let given = address(url);
+    let is_taken = |port: &str| {
+        urls.iter()
+            .filter_map(|other| address(other).parse::<SocketAddrV6>().ok())
+            .any(|other| !other.ip().is_unspecified() && port.parse::<u16>() == Ok(other.port()))
+    };
+    match given.strip_prefix("0.0.0.0:") {
+        Some(port) if !is_taken(port) => format!("[::]:{port}"),
+        _ => given,
+    }
 }

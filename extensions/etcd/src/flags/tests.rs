@@ -128,7 +128,7 @@ fn helm_chart_flags_are_parsed() {
             &*settings.peer_ports[0].address,
             &*settings.ports[0].address
         ),
-        ("0.0.0.0:2380", "0.0.0.0:2379")
+        ("[::]:2380", "[::]:2379")
     );
     assert_eq!(settings.announcement.client_urls, ["http://10.0.0.1:2379"]);
     assert_eq!(
@@ -338,7 +338,7 @@ fn values_with_units_and_short_addresses_are_parsed() {
         .iter()
         .map(|port| port.address.as_str())
         .collect();
-    assert_eq!(addresses, ["0.0.0.0:2379", "[::1]:2381"]);
+    assert_eq!(addresses, ["[::]:2379", "[::1]:2381"]);
     assert_eq!(settings.initial.members.len(), 2);
 }
 
@@ -421,6 +421,19 @@ fn listen_urls_of_same_address_become_one_port() {
             ("unix://c/d", true, false)
         ]
     );
+}
+
+#[test]
+fn wildcard_beside_ipv6_address_opens_no_conflicting_sockets() {
+    for (urls, expected) in [
+        ("http://0.0.0.0:1,http://[::]:1", &["[::]:1"][..]),
+        ("http://0.0.0.0:1,http://[::1]:1", &["0.0.0.0:1", "[::1]:1"]),
+    ] {
+        let flag = format!("--listen-client-urls={urls}");
+        let ports = settings(&[&flag]).unwrap().ports;
+        let addresses: Vec<_> = ports.iter().map(|port| port.address.as_str()).collect();
+        assert_eq!(addresses, expected);
+    }
 }
 
 fn from_yaml(text: &str) -> Result<Flags, String> {
