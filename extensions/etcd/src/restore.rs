@@ -34,6 +34,7 @@ pub async fn restore(
     flags: RestoreFlags,
 ) -> Result<(), Explanation> {
     let data = &settings.data;
+    let given = Origin::from_flags(settings)?;
     let existed = settings.data.exists();
     let directory = DataDirectory::open(data, &settings.log)?;
     check_empty(data).map_err(|error| format!("--data-dir: {error}"))?;
@@ -42,6 +43,7 @@ pub async fn restore(
         file,
         settings,
         flags,
+        given,
         directory: &directory,
     };
     if let Err(problem) = restore.run().await {
@@ -65,6 +67,8 @@ struct Restore<'a> {
     file: &'a Path,
     settings: &'a Settings,
     flags: RestoreFlags,
+    /// The origin according to the flags.
+    given: Origin,
     directory: &'a DataDirectory,
 }
 
@@ -167,7 +171,7 @@ impl Restore<'_> {
     /// state.
     async fn create_log(&self, path: &Path) -> Result<(Origin, State), String> {
         let info = self.describe_backup().await?;
-        let origin = Origin::restored(self.settings, info.cluster.as_str(), info.checksum);
+        let origin = self.given.restored(info.cluster.as_str(), info.checksum);
         let member = NewMember::new(
             &origin.cluster,
             origin.id,

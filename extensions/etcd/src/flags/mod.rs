@@ -31,6 +31,8 @@ pub use url::{dialled_address, host, socket_path};
 #[derive(Clone, Default, Debug)]
 pub struct Flags {
     values: BTreeMap<&'static str, String>,
+    /// A flag of etcd's discovery service, as the operator wrote it.
+    discovery: Option<String>,
     /// Warnings about ignored flags, to be logged at startup.
     pub warnings: Vec<String>,
 }
@@ -231,6 +233,7 @@ impl Flags {
             Effect::Refused(remedy) if !is_off => {
                 return Err(format!("{given_as} is not supported: {remedy}"));
             }
+            Effect::Discovery if !is_off => self.discovery = Some(given_as.to_owned()),
             _ => {}
         }
         Ok(())

@@ -13,6 +13,7 @@ use super::limits::{COMMAND_BYTES_MAX, with_limits};
 use super::operators::OperatorPortSettings;
 use super::ports::{self, Port};
 use super::recovery::RecoveryFlags;
+use super::table::NO_DISCOVERY;
 use super::tls::{ClientTlsSettings, PeerTlsSettings, TlsFlags};
 use super::url::{address, list};
 
@@ -45,7 +46,9 @@ pub struct Settings {
     pub peer_secret: Option<PathBuf>,
     /// The certificates for peer connections, if these use TLS.
     pub peer_tls: Option<PeerTlsSettings>,
-    pub initial: InitialCluster,
+    /// The initial cluster, or the fault in its flags. As in etcd, that fault prevents only the
+    /// first start, because the flags may be stale later.
+    pub initial: Result<InitialCluster, Explanation>,
     pub recovery: RecoveryFlags,
     pub node_config: NodeConfig,
     pub server: ServerConfig,
@@ -140,7 +143,7 @@ impl Settings {
             operator_port: OperatorPortSettings::from_flags(flags)?,
             reuses_ports: flags.is_on("socket-reuse-port"),
             peer_secret: flags.given("peer-secret-file").map(PathBuf::from),
-            initial: initial_cluster(flags, &name, &peer_urls)?,
+            initial: initial_cluster(flags, &name, &peer_urls),
             server: with_limits(server(flags, &node_config)?, flags, &mut warnings)?,
             recovery: RecoveryFlags::from_flags(flags),
             node_config,
@@ -206,6 +209,9 @@ fn initial_cluster(
     name: &str,
     peer_urls: &[String],
 ) -> Result<InitialCluster, Explanation> {
+    if let Some(flag) = &flags.discovery {
+        return Err(format!("{flag} is not supported: {NO_DISCOVERY}").into());
+    }
     let cluster = flags.value("initial-cluster-token").to_owned();
     let joins = match flags.value("initial-cluster-state") {
         "new" => false,

@@ -26,6 +26,9 @@ pub(super) enum Effect {
     Deprecated(&'static str),
     /// The flag is rejected, with this remedy.
     Refused(&'static str),
+    /// The flag selects etcd's discovery service. It is rejected only at the first start, because
+    /// etcd ignores it later.
+    Discovery,
 }
 
 const fn supported(name: &'static str, default: &'static str, help: &'static str) -> Entry {
@@ -76,8 +79,16 @@ const fn refused(name: &'static str, remedy: &'static str) -> Entry {
     }
 }
 
+const fn discovery(name: &'static str) -> Entry {
+    Entry {
+        name,
+        is_switch: false,
+        effect: Effect::Discovery,
+    }
+}
+
 const NO_DATABASE_FILE: &str = "the state is in memory, and the log is rewritten as it grows";
-const NO_DISCOVERY: &str = "list the members with --initial-cluster";
+pub(super) const NO_DISCOVERY: &str = "list the members with --initial-cluster";
 const ALWAYS_ENABLED: &str = "this is always enabled";
 const STANDARD_ERROR: &str = "lines go to standard error";
 const NO_TRACES: &str = "requests are not traced";
@@ -488,11 +499,11 @@ pub(super) const TABLE: &[Entry] = &[
         "peer-crl-file",
         "revoked certificates are not looked up; list the valid ones in --peer-cert-allowed-cn",
     ),
-    refused("discovery", NO_DISCOVERY),
-    refused("discovery-srv", NO_DISCOVERY),
-    refused("discovery-srv-name", NO_DISCOVERY),
-    refused("discovery-endpoints", NO_DISCOVERY),
-    refused("discovery-token", NO_DISCOVERY),
+    discovery("discovery"),
+    discovery("discovery-srv"),
+    discovery("discovery-srv-name"),
+    discovery("discovery-endpoints"),
+    discovery("discovery-token"),
     refused(
         "client-crl-file",
         "revoked certificates are not looked up; sign new ones with another authority",

@@ -18,8 +18,11 @@ fn read(arguments: &[&str], environment: &[(&str, &str)]) -> Result<Flags, Strin
     }
 }
 
+/// Returns the settings for a first start.
 fn settings(arguments: &[&str]) -> Result<Settings, String> {
-    Ok(Settings::from_flags(&read(arguments, &[])?)?)
+    let settings = Settings::from_flags(&read(arguments, &[])?)?;
+    settings.initial.clone()?;
+    Ok(settings)
 }
 
 #[test]
@@ -118,11 +121,12 @@ fn helm_chart_flags_are_parsed() {
         (id(urls), "10.0.0.1:2380"),
         (id("http://10.0.0.2:2380"), "10.0.0.2:2380"),
     ];
+    let initial = settings.initial.unwrap();
     assert_eq!(
-        settings.initial.members,
+        initial.members,
         members.map(|(id, address)| (id, address.to_owned()))
     );
-    assert_eq!(settings.initial.id, id(urls));
+    assert_eq!(initial.id, id(urls));
     assert_eq!(
         (
             &*settings.peer_ports[0].address,
@@ -196,6 +200,7 @@ fn invalid_flag_error_names_flag_and_remedy() {
         ),
         (&["--initial-cluster=default=http://a:1"], "write the same"),
         (&["--initial-cluster=http://a:1"], "has no name"),
+        (&["--discovery-srv=a"], "--discovery-srv is not supported"),
         (&["--initial-cluster-state=old"], "write new or existing"),
         (
             &["--heartbeat-interval=1x"],
@@ -299,14 +304,12 @@ fn etcd_flags_without_effect_are_accepted() {
 fn local_members_share_initial_cluster() {
     let members = Settings::local(&read(&["local", "--data-dir=d"], &[]).unwrap()).unwrap();
     assert_eq!(members.len(), 3);
+    let first = members[0].initial.as_ref().unwrap();
     for member in &members {
-        assert_eq!(member.initial.members, members[0].initial.members);
-        assert!(
-            member
-                .initial
-                .members
-                .contains(&(member.initial.id, member.peer_ports[0].address.clone()))
-        );
+        let initial = member.initial.as_ref().unwrap();
+        assert_eq!(initial.members, first.members);
+        let own = (initial.id, member.peer_ports[0].address.clone());
+        assert!(initial.members.contains(&own));
     }
     assert_eq!(members[1].ports[0].address, "127.0.0.1:22379");
     assert_eq!(members[2].data, std::path::Path::new("d/n3"));
@@ -339,7 +342,7 @@ fn values_with_units_and_short_addresses_are_parsed() {
         .map(|port| port.address.as_str())
         .collect();
     assert_eq!(addresses, ["[::]:2379", "[::1]:2381"]);
-    assert_eq!(settings.initial.members.len(), 2);
+    assert_eq!(settings.initial.unwrap().members.len(), 2);
 }
 
 #[test]
@@ -532,7 +535,7 @@ fn config_file_values_of_any_type_are_read() {
         ("name: [", "f is not valid YAML"),
         ("ETCD_NAME=a", "f is not a mapping"),
         ("name: {a: b}", "name in f has nested values"),
-        ("discovery-srv: a", "discovery-srv in f is not supported"),
+        ("enable-v2v3: a", "enable-v2v3 in f is not supported"),
         (
             "socket-options: {reuse-port: 2}",
             "socket-options.reuse-port in f is \"2\"",

@@ -41,7 +41,7 @@ pub(super) async fn learn_origin(
     let given = Origin {
         joins: true,
         has_random_id: false,
-        ..Origin::from_flags(settings)
+        ..Origin::from_flags(settings)?
     };
     let peers = given.peer_addresses();
     if peers.is_empty() {

@@ -31,7 +31,7 @@ use self::log_replay::LogReplay;
 use self::monitor::Monitor;
 pub use self::origin::Origin;
 use self::roster::RosterProtocol;
-use crate::flags::{EngineChoice, Settings};
+use crate::flags::{EngineChoice, Settings, dialled_address};
 use crate::wal_directory;
 
 /// A member that knows its identity, and has locked its data directory.
@@ -68,17 +68,26 @@ impl Lifecycle {
         let saved = directory.load_origin()?;
         let mut origin = match saved.clone() {
             Some(saved) if !join::is_unfinished(&saved, &directory).await => saved,
-            None if !settings.initial.joins => Origin::from_flags(settings),
+            None if !settings.initial.clone()?.joins => Origin::from_flags(settings)?,
             unfinished => join::learn_origin(settings, unfinished, &directory, &protocol).await?,
         };
+        if let Err(fault) = &settings.initial {
+            tracing::info!(
+                "the flags of the first start are ignored, because the member has data: {}",
+                fault.cause
+            );
+        }
         if settings.recovery.forces_new_cluster {
             origin = force_new_cluster::run(origin, &directory).await?;
         } else {
             origin.was_forced = false;
         }
         // The only member may have been restored or recovered on another machine.
-        if let [(_, address)] = &mut origin.members[..] {
-            *address = Origin::from_flags(settings).own_address();
+        if let [(_, address)] = &mut origin.members[..]
+            && let Some(url) = settings.announcement.peer_urls.first()
+            && let Some(advertised) = dialled_address(url)
+        {
+            *address = advertised;
         }
         if saved.as_ref() != Some(&origin) {
             directory.save_origin(&origin)?;

@@ -1,6 +1,7 @@
 //! [`Origin`]: the identity of a member, and the peers that it starts with.
 
 use consensus_api::ClusterName;
+use program::Explanation;
 use quorate::NodeId;
 use quorate_etcd::member_id;
 use serde::{Deserialize, Serialize};
@@ -51,27 +52,30 @@ pub enum Evidence {
 
 impl Origin {
     /// Returns the origin that the `--initial-*` flags describe.
-    pub fn from_flags(settings: &Settings) -> Self {
-        let given = &settings.initial;
-        Self {
-            cluster: given.cluster.clone(),
+    ///
+    /// # Errors
+    /// A message that names the flag and the remedy.
+    pub fn from_flags(settings: &Settings) -> Result<Self, Explanation> {
+        let given = settings.initial.clone()?;
+        Ok(Self {
+            cluster: given.cluster,
             id: given.id,
             joins: given.joins,
-            members: given.members.clone(),
+            members: given.members,
             evidence: Evidence::Flags,
             has_random_id: !given.joins,
             was_forced: false,
-        }
+        })
     }
 
-    /// Returns the origin of a member that is restored from a snapshot of `old_cluster`. If the
+    /// Returns the origin of this member after a restore from a snapshot of `old_cluster`. If the
     /// token is that of the old cluster, the name gets a suffix and the members get other IDs.
     /// These depend only on the arguments, so all members derive the same.
-    pub fn restored(settings: &Settings, old_cluster: &str, snapshot_checksum: u32) -> Self {
+    pub fn restored(&self, old_cluster: &str, snapshot_checksum: u32) -> Self {
         let mut origin = Self {
             joins: false,
             has_random_id: true,
-            ..Self::from_flags(settings)
+            ..self.clone()
         };
         if token_of(&origin.cluster) == token_of(old_cluster) {
             let suffix = member_id(old_cluster, &[snapshot_checksum.to_string()]);

@@ -280,10 +280,27 @@ impl MemberHandle {
         announcement.awaits_vote = known.as_ref().is_some_and(|known| known.awaits_vote);
         self.update_address_if_alone(&announcement.peer_urls)
             .await?;
+        if let Some(known) = &known
+            && self.is_dialled_elsewhere(&announcement.peer_urls)
+        {
+            // As in etcd, stale flags do not undo a `MemberUpdate`.
+            announcement.peer_urls.clone_from(&known.peer_urls);
+        }
         if known.as_ref() != Some(&announcement) {
             self.announce(id, Some(announcement)).await?;
         }
         Ok(())
+    }
+
+    /// Returns whether other members exist, and dial this member at none of `peer_urls`.
+    fn is_dialled_elsewhere(&self, peer_urls: &[String]) -> bool {
+        let id = self.node().id();
+        let membership = self.status().borrow().membership.clone();
+        let mut advertised = peer_urls.iter().filter_map(|url| peer_address(url));
+        !membership.members().eq([id])
+            && membership
+                .address(id)
+                .is_some_and(|recorded| advertised.all(|address| recorded != address))
     }
 
     /// Replaces the recorded address of the only member, which may have been recovered on another

@@ -3,7 +3,9 @@
 
 use std::fs;
 
-use quorate_etcd::wire::{MemberRemoveRequest, MemberRemoveResponse};
+use quorate_etcd::wire::{
+    MemberRemoveRequest, MemberRemoveResponse, MemberUpdateRequest, MemberUpdateResponse,
+};
 use tests::authority::Authority;
 use tests::engines;
 
@@ -105,4 +107,40 @@ async fn cluster_id_with_same_flags_differs_and_survives_restart() {
     }
     (1..=3).for_each(|id| cluster.spawn(id, "new"));
     assert_ne!(cluster.identity(1).await.0, first);
+}
+
+#[tokio::test]
+async fn moved_member_with_stale_initial_flags_restarts_at_new_url() {
+    const READY: &str = "is ready to serve client requests";
+    let mut cluster = Cluster::start(&engines::requested()).await;
+    let (_, id) = cluster.identity(3).await;
+    cluster.kill(3);
+    cluster.put(1, "key".to_owned()).await;
+    let url = format!("http://{}", cluster.address(3, "moved"));
+    let update = MemberUpdateRequest {
+        id,
+        peer_urls: vec![url.clone()],
+    };
+    cluster
+        .call::<_, MemberUpdateResponse>(1, "Cluster/MemberUpdate", update)
+        .await
+        .unwrap();
+    let listen: &str = format!("--listen-peer-urls={url}").leak();
+    let old_url: &str = format!("--initial-advertise-peer-urls={}", cluster.peer_url(3)).leak();
+    for flags in [
+        vec![listen],
+        vec![listen, old_url],
+        vec![listen, "--initial-cluster=other=http://127.0.0.1:1"],
+        vec![listen, "--discovery-srv=localhost"],
+    ] {
+        cluster.flags = flags;
+        cluster.spawn_until_logged(3, "new", READY);
+        let members = cluster.list(3).await.members;
+        let moved = members.iter().find(|member| member.id == id).unwrap();
+        assert_eq!(moved.peer_urls, [url.as_str()], "{:?}", cluster.flags);
+        cluster.kill(3);
+    }
+    fs::remove_dir_all(cluster.data(3)).unwrap();
+    cluster.spawn_until_logged(3, "new", "--discovery-srv is not supported");
+    assert_eq!(cluster.exit_code(3).await, Some(1));
 }

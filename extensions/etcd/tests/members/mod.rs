@@ -112,6 +112,25 @@ async fn metrics_without_majority_are_served() {
 }
 
 #[tokio::test]
+async fn ipv4_wildcard_serves_both_ip_versions_on_every_port() {
+    if std::net::TcpListener::bind("[::1]:0").is_err() {
+        println!("skipped: this machine has no IPv6");
+        return;
+    }
+    let mut cluster = Cluster::new("raft");
+    let flags = "--listen-client-urls=http://0.0.0.0:{client} --listen-peer-urls=http://0.0.0.0:{peer} \
+        --listen-metrics-urls=http://0.0.0.0:{metrics} --initial-cluster=n1=http://0.0.0.0:{peer}";
+    let flags: &str = cluster.expand(1, flags).leak();
+    cluster.flags = flags.split(' ').collect();
+    cluster.start_member(1, "new").await;
+    for name in ["client", "peer", "metrics"] {
+        for host in ["127.0.0.1", "::1"] {
+            std::net::TcpStream::connect((host, cluster.port(1, name))).unwrap();
+        }
+    }
+}
+
+#[tokio::test]
 async fn added_member_catches_up_and_becomes_voter() {
     let mut cluster = Cluster::start("raft").await;
     cluster.put(1, "key".to_owned()).await;
