@@ -14,7 +14,7 @@ use consensus_api::ClusterName;
 use program::{Explanation, LogFormat, Logging};
 use quorate::admin::EngineKind;
 use quorate::backup::{BackupInfo, OpenBackup, write_backup};
-use quorate::internal::NamedBackup;
+use quorate::internal::{NamedBackup, byte_size};
 use quorate::offline::{NewMember, Until, check_empty, replay};
 use quorate::{MultiPaxos, Paxos, Raft};
 use quorate_etcd::{State, snapshot_to_backup, snapshot_to_backup_unverified};
@@ -46,18 +46,22 @@ pub async fn restore(
         given,
         directory: &directory,
     };
-    if let Err(problem) = restore.run().await {
+    let state = restore.run().await.inspect_err(|_| {
         directory.discard_restore();
         if !existed {
             let _ = fs::remove_dir(data);
         }
-        return Err(problem);
-    }
+    })?;
+    println!(
+        "The state takes {} of memory, which counts against the quota.",
+        byte_size(state.size_bytes())
+    );
     println!(
         "{} holds the data of {}; start it with the same flags",
         data.display(),
         settings.announcement.name
     );
+    restore.warn(&state.startup_warnings(&settings.server));
     Ok(())
 }
 
@@ -73,7 +77,8 @@ struct Restore<'a> {
 }
 
 impl Restore<'_> {
-    async fn run(&self) -> Result<(), Explanation> {
+    /// Fills the directory, and returns the restored state.
+    async fn run(&self) -> Result<State, Explanation> {
         match self.flags.until {
             None if !self.file.is_dir() => match self.convert() {
                 Err(_) if self.is_plain_backup().await => self.convert_past_state(Until::End)?,
@@ -84,11 +89,18 @@ impl Restore<'_> {
         if self.flags.revision_bump > 0 {
             self.bump_revision().await?;
         }
-        let (origin, _) = self.create_log(&self.directory.log()).await?;
+        let (origin, state) = self.create_log(&self.directory.log()).await?;
         self.directory.save_origin(&origin)?;
         wal_directory::check(&self.settings.data, &self.settings.log)?;
         fs::remove_file(self.directory.restoring()).map_err(|error| self.write_error(&error))?;
-        Ok(self.directory.sync()?)
+        self.directory.sync()?;
+        Ok(state)
+    }
+
+    fn warn(&self, warnings: &[String]) {
+        for warning in warnings {
+            eprintln!("quorate-etcd: {}", self.snapshot_error(warning));
+        }
     }
 
     /// Returns whether the file is an intact file of `quorate backup`, which is no snapshot.
@@ -112,9 +124,7 @@ impl Restore<'_> {
                 io::ErrorKind::InvalidData => self.snapshot_error(&error),
                 _ => self.write_error(&error),
             })?;
-        for warning in &warnings {
-            eprintln!("quorate-etcd: {}", self.snapshot_error(warning));
-        }
+        self.warn(&warnings);
         Ok(())
     }
 
@@ -140,7 +150,9 @@ impl Restore<'_> {
                  unless all clients restart, restore with --bump-revision 1000000000 --mark-compacted"
             );
         }
-        let state = replay.into_state().into_restored();
+        let past = replay.into_state();
+        self.warn(&past.restore_warnings());
+        let state = past.into_restored();
         let state = state.map_err(|failure| self.snapshot_error(&failure))?;
         Ok(self.write_state(info.cluster, &state)?)
     }

@@ -68,6 +68,11 @@ pub enum AccountChange {
 }
 
 impl Accounts {
+    /// Returns true if the accounts are too large for further users, roles and permissions.
+    pub(crate) const fn is_full(&self) -> bool {
+        self.bytes > BYTES_MAX
+    }
+
     /// Applies a change atomically.
     pub(crate) fn change(&mut self, change: AccountChange) -> Result<(), AccountRefusal> {
         let adds = matches!(
@@ -77,7 +82,7 @@ impl Accounts {
                 | AccountChange::GrantRole { .. }
                 | AccountChange::Permit { .. }
         );
-        if adds && self.bytes > BYTES_MAX {
+        if adds && self.is_full() {
             return Err(AccountRefusal::TooMany);
         }
         if self.apply(change)? {

@@ -10,9 +10,10 @@ use sha2::{Digest, Sha256};
 
 use super::bolt::Reader;
 use super::schema::{self, Lease, RevisionKey, Role, User};
+use super::warnings::dropped_alarm;
 use super::{damaged, invalid_data, not_a_snapshot};
 use crate::accounts::{Access, AccountList, Accounts, Hidden, ListedUser};
-use crate::state::State;
+use crate::state::{Alarm, State};
 use crate::wire;
 use crate::wire::permission::Type;
 
@@ -42,12 +43,38 @@ impl Imported {
             }
             Ok(())
         })?;
+        warn_of_rest(&mut reader, &mut warnings)?;
         Ok(Self {
             state,
             cluster,
             warnings,
         })
     }
+}
+
+/// Warns about the alarms, and about the buckets that remain after the import. The old members need
+/// no warning, because every restore replaces them.
+fn warn_of_rest(
+    reader: &mut Reader<impl Read + Seek>,
+    warnings: &mut Vec<String>,
+) -> io::Result<()> {
+    reader.read(schema::ALARMS, |record, _| {
+        let raised: wire::AlarmMember = decode("an alarm", record)?;
+        warnings.push(dropped_alarm(Alarm {
+            member: raised.member_id,
+            kind: raised.alarm,
+        }));
+        Ok(())
+    })?;
+    for name in reader.unread() {
+        if !schema::MEMBER_BUCKETS.map(str::as_bytes).contains(&name) {
+            warnings.push(format!(
+                "its bucket \"{}\" is unknown, and is not carried over",
+                name.escape_ascii()
+            ));
+        }
+    }
+    Ok(())
 }
 
 fn decode<M: Message + Default>(what: &str, record: &[u8]) -> io::Result<M> {
@@ -81,11 +108,12 @@ fn store(reader: &mut Reader<impl Read + Seek>, warnings: &mut Vec<String>) -> i
     let compacted = compacted(reader)?;
     let mut import = Import::new(compacted);
     let mut newest = Revision::ZERO;
-    let mut leases = 0;
+    let mut ttls = BTreeMap::new();
     reader.read(schema::LEASES, |_, record| {
         let Lease { id, ttl_seconds } = decode("a lease", record)?;
-        import.lease(LeaseId(id), ttl_seconds.try_into().unwrap_or(0));
-        leases += 1;
+        let ttl_seconds = u64::try_from(ttl_seconds).unwrap_or(0);
+        import.lease(LeaseId(id), ttl_seconds);
+        ttls.insert(id, ttl_seconds);
         Ok(())
     })?;
     reader.read(schema::KEYS, |at, record| {
@@ -107,7 +135,16 @@ fn store(reader: &mut Reader<impl Read + Seek>, warnings: &mut Vec<String>) -> i
     })?;
     let store = import.finish(newest);
     let oldest = store.contents().compacted();
-    let missing_leases = store.leases().count().saturating_sub(leases);
+    let missing_leases = store
+        .leases()
+        .filter(|id| !ttls.contains_key(&id.0))
+        .count();
+    let changed_leases = ttls
+        .iter()
+        .filter(|(id, ttl)| {
+            store.lease(LeaseId(**id)).map(|lease| lease.ttl_seconds) != Some(**ttl)
+        })
+        .count();
     if oldest > compacted {
         warnings.push(format!(
             "its history has gaps, so it was compacted at revision {oldest}"
@@ -116,6 +153,11 @@ fn store(reader: &mut Reader<impl Read + Seek>, warnings: &mut Vec<String>) -> i
     if missing_leases > 0 {
         warnings.push(format!(
             "its keys name {missing_leases} leases that it lacks; these now last until they are revoked"
+        ));
+    }
+    if changed_leases > 0 {
+        warnings.push(format!(
+            "{changed_leases} of its leases have a TTL outside of this server's limits, and get the nearest valid TTL"
         ));
     }
     Ok(store)

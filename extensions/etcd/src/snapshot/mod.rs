@@ -14,6 +14,7 @@ mod schema;
 mod stream;
 #[cfg(test)]
 mod tests;
+mod warnings;
 
 use std::fmt::Display;
 use std::io;

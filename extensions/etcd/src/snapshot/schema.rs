@@ -14,8 +14,10 @@ pub(super) const LEASES: &str = "lease";
 pub(super) const USERS: &str = "authUsers";
 /// Bucket with each [`Role`] by name.
 pub(super) const ROLES: &str = "authRoles";
+/// Bucket whose keys are the raised alarms, each as an [`AlarmMember`](crate::wire::AlarmMember).
+pub(super) const ALARMS: &str = "alarm";
 /// Buckets about the members of the old cluster. They are exported empty and not imported.
-pub(super) const MEMBER_BUCKETS: [&str; 3] = ["alarm", "members", "members_removed"];
+pub(super) const MEMBER_BUCKETS: [&str; 3] = [ALARMS, "members", "members_removed"];
 
 pub(super) const META: &str = "meta";
 /// Keys in [`META`] for the [`RevisionKey`] of the last finished and the last scheduled compaction.

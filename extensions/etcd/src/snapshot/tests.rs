@@ -456,3 +456,57 @@ async fn legacy_format_file_is_restored() {
         random_state(4, 20).digest()
     );
 }
+
+#[test]
+fn import_warns_of_alarms_unknown_buckets_and_changed_leases() {
+    let record = |key: Vec<u8>, value: Vec<u8>| (Bytes::from(key), Bytes::from(value));
+    let alarm = crate::wire::AlarmMember {
+        member_id: 0xab,
+        alarm: state::Alarm::CORRUPT,
+    };
+    let lease = |id: i64, ttl_seconds| {
+        let lease = schema::Lease { id, ttl_seconds };
+        record(id.to_be_bytes().to_vec(), lease.encode_to_vec())
+    };
+    let buckets = || {
+        let alarms = [record(alarm.encode_to_vec(), Vec::new())];
+        vec![
+            Bucket::new(schema::ALARMS, alarms.into_iter()),
+            Bucket::new(schema::KEYS, std::iter::empty()),
+            Bucket::new(schema::LEASES, [lease(1, 1), lease(2, 60)].into_iter()),
+            Bucket::new(schema::META, std::iter::empty()),
+            Bucket::new("novel", std::iter::empty()),
+        ]
+    };
+    let found = imported(&Writer::new(buckets).chunk(usize::MAX)).unwrap();
+    let expected = [
+        "1 of its leases",
+        "CORRUPT of member ab is not carried over",
+        "\"novel\" is unknown",
+    ];
+    assert_eq!(found.warnings.len(), expected.len(), "{:?}", found.warnings);
+    for (warning, words) in found.warnings.iter().zip(expected) {
+        assert!(warning.contains(words), "{warning}");
+    }
+}
+
+#[test]
+fn state_warns_of_dropped_alarm_invalid_hash_and_full_accounts() {
+    let mut state = random_state(1, 0);
+    assert!(state.restore_warnings().is_empty());
+    state.alarms.insert(state::Alarm {
+        member: 1,
+        kind: state::Alarm::NO_SPACE,
+    });
+    assert!(state.restore_warnings()[0].contains("NOSPACE of member 1"));
+    let name = "r".repeat(16 << 20);
+    let add = state::Command::Account(Caller::Server, AccountChange::AddRole { name });
+    state.apply(AT, add).unwrap();
+    let warnings = state.startup_warnings(&crate::ServerConfig::default());
+    assert_eq!(warnings.len(), 2, "{warnings:?}");
+    assert!(
+        warnings[0].contains("\"ann\" cannot log in"),
+        "{warnings:?}"
+    );
+    assert!(warnings[1].contains("none can be added"), "{warnings:?}");
+}

@@ -245,7 +245,7 @@ impl State {
     }
 
     /// Returns the size that the quota limits, in bytes. It is the same on all members.
-    pub(crate) fn size_bytes(&self) -> u64 {
+    pub fn size_bytes(&self) -> u64 {
         EMPTY_BYTES + self.store.size_bytes()
     }
 

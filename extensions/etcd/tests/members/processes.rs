@@ -14,7 +14,7 @@ use quorate_etcd::wire::{
     WatchRequest, WatchResponse,
 };
 use tests::http;
-use tests::process::output_of;
+use tests::process::{output_of, run_to_end};
 use tests::process_cluster::ProcessCluster;
 use tests::wait::eventually;
 use tonic::client::Grpc;
@@ -161,6 +161,14 @@ impl Cluster {
     pub(crate) fn restore(&self, id: u64, file: &Path) -> Result<(), String> {
         output_of(self.add_flags(Command::new(PROGRAM).arg("restore").arg(file), id, "new"))
             .map(drop)
+    }
+
+    /// Runs a `restore` that must succeed, and returns its standard output and standard error.
+    pub(crate) fn restore_output(&self, id: u64, file: &Path) -> [String; 2] {
+        let output =
+            run_to_end(self.add_flags(Command::new(PROGRAM).arg("restore").arg(file), id, "new"));
+        assert!(output.status.success(), "{output:?}");
+        [output.stdout, output.stderr].map(|text| String::from_utf8(text).unwrap())
     }
 
     fn add_flags<'a>(&self, command: &'a mut Command, id: u64, state: &str) -> &'a mut Command {

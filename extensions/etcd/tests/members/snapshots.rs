@@ -212,3 +212,28 @@ async fn snapshot_without_majority_restores_with_same_token_and_bump() {
     assert_ne!(new_cluster, old_cluster);
     assert_eq!(cluster.identity(4).await, (new_cluster, added));
 }
+
+#[tokio::test]
+async fn restore_from_any_source_prints_size_and_warns_beyond_quota() {
+    let mut old = Cluster::start("raft").await;
+    fill(&old).await;
+    old.log_in().await;
+    let file = old.write_file("backup.db", old.snapshot(1).await.unwrap());
+    (1..=3).for_each(|id| old.kill(id));
+    for source in [file, old.data(1)] {
+        let mut new = Cluster::new("raft");
+        for (id, quota, is_exceeded) in [
+            (1, "--quota-backend-bytes=600000", true),
+            (2, "--quota-backend-bytes=6000000", false),
+        ] {
+            new.flags = vec![quota];
+            let [out, warnings] = new.restore_output(id, &source);
+            assert!(out.contains("The state takes 68"), "{out}");
+            assert_eq!(
+                warnings.contains("exceeds the quota"),
+                is_exceeded,
+                "{warnings}"
+            );
+        }
+    }
+}

@@ -89,6 +89,11 @@ impl<F: Read + Seek> Reader<F> {
         self.buckets.contains_key(name.as_bytes())
     }
 
+    /// Returns the names of the buckets that were not read yet.
+    pub(in crate::snapshot) fn unread(&self) -> impl Iterator<Item = &[u8]> {
+        self.buckets.keys().map(Vec::as_slice)
+    }
+
     /// Calls `each` with every key and value of a bucket, in order. A missing or already read
     /// bucket counts as empty.
     pub(in crate::snapshot) fn read(
