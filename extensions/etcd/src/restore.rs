@@ -144,6 +144,12 @@ impl Restore<'_> {
                 info.last
             );
         }
+        if end.index > info.committed.next() {
+            println!(
+                "The entries after {} take effect, though this member does not know them to be committed.",
+                info.committed
+            );
+        }
         if self.flags.revision_bump == 0 {
             eprintln!(
                 "quorate-etcd: later revisions will be used again, so watchers and caches may miss changes; \

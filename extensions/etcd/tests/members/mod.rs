@@ -119,7 +119,8 @@ async fn ipv4_wildcard_serves_both_ip_versions_on_every_port() {
     }
     let mut cluster = Cluster::new("raft");
     let flags = "--listen-client-urls=http://0.0.0.0:{client} --listen-peer-urls=http://0.0.0.0:{peer} \
-        --listen-metrics-urls=http://0.0.0.0:{metrics} --initial-cluster=n1=http://0.0.0.0:{peer}";
+        --listen-metrics-urls=http://0.0.0.0:{metrics} --initial-cluster=n1=http://{host}:{peer} \
+        --initial-advertise-peer-urls=http://{host}:{peer}";
     let flags: &str = cluster.expand(1, flags).leak();
     cluster.flags = flags.split(' ').collect();
     cluster.start_member(1, "new").await;
