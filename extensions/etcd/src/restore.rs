@@ -14,7 +14,7 @@ use consensus_api::ClusterName;
 use program::{Explanation, LogFormat, Logging};
 use quorate::admin::EngineKind;
 use quorate::backup::{BackupInfo, OpenBackup, write_backup};
-use quorate::internal::NamedBackup;
+use quorate::internal::{NamedBackup, byte_size};
 use quorate::offline::{NewMember, Until, check_empty, replay};
 use quorate::{MultiPaxos, Paxos, Raft};
 use quorate_etcd::{State, snapshot_to_backup, snapshot_to_backup_unverified};
@@ -34,6 +34,7 @@ pub async fn restore(
     flags: RestoreFlags,
 ) -> Result<(), Explanation> {
     let data = &settings.data;
+    let given = Origin::from_flags(settings)?;
     let existed = settings.data.exists();
     let directory = DataDirectory::open(data, &settings.log)?;
     check_empty(data).map_err(|error| format!("--data-dir: {error}"))?;
@@ -42,20 +43,25 @@ pub async fn restore(
         file,
         settings,
         flags,
+        given,
         directory: &directory,
     };
-    if let Err(problem) = restore.run().await {
+    let state = restore.run().await.inspect_err(|_| {
         directory.discard_restore();
         if !existed {
             let _ = fs::remove_dir(data);
         }
-        return Err(problem);
-    }
+    })?;
+    println!(
+        "The state takes {} of memory, which counts against the quota.",
+        byte_size(state.size_bytes())
+    );
     println!(
         "{} holds the data of {}; start it with the same flags",
         data.display(),
         settings.announcement.name
     );
+    restore.warn(&state.startup_warnings(&settings.server));
     Ok(())
 }
 
@@ -65,11 +71,14 @@ struct Restore<'a> {
     file: &'a Path,
     settings: &'a Settings,
     flags: RestoreFlags,
+    /// The origin according to the flags.
+    given: Origin,
     directory: &'a DataDirectory,
 }
 
 impl Restore<'_> {
-    async fn run(&self) -> Result<(), Explanation> {
+    /// Fills the directory, and returns the restored state.
+    async fn run(&self) -> Result<State, Explanation> {
         match self.flags.until {
             None if !self.file.is_dir() => match self.convert() {
                 Err(_) if self.is_plain_backup().await => self.convert_past_state(Until::End)?,
@@ -80,11 +89,18 @@ impl Restore<'_> {
         if self.flags.revision_bump > 0 {
             self.bump_revision().await?;
         }
-        let (origin, _) = self.create_log(&self.directory.log()).await?;
+        let (origin, state) = self.create_log(&self.directory.log()).await?;
         self.directory.save_origin(&origin)?;
         wal_directory::check(&self.settings.data, &self.settings.log)?;
         fs::remove_file(self.directory.restoring()).map_err(|error| self.write_error(&error))?;
-        Ok(self.directory.sync()?)
+        self.directory.sync()?;
+        Ok(state)
+    }
+
+    fn warn(&self, warnings: &[String]) {
+        for warning in warnings {
+            eprintln!("quorate-etcd: {}", self.snapshot_error(warning));
+        }
     }
 
     /// Returns whether the file is an intact file of `quorate backup`, which is no snapshot.
@@ -108,9 +124,7 @@ impl Restore<'_> {
                 io::ErrorKind::InvalidData => self.snapshot_error(&error),
                 _ => self.write_error(&error),
             })?;
-        for warning in &warnings {
-            eprintln!("quorate-etcd: {}", self.snapshot_error(warning));
-        }
+        self.warn(&warnings);
         Ok(())
     }
 
@@ -130,13 +144,21 @@ impl Restore<'_> {
                 info.last
             );
         }
+        if end.index > info.committed.next() {
+            println!(
+                "The entries after {} take effect, though this member does not know them to be committed.",
+                info.committed
+            );
+        }
         if self.flags.revision_bump == 0 {
             eprintln!(
                 "quorate-etcd: later revisions will be used again, so watchers and caches may miss changes; \
                  unless all clients restart, restore with --bump-revision 1000000000 --mark-compacted"
             );
         }
-        let state = replay.into_state().into_restored();
+        let past = replay.into_state();
+        self.warn(&past.restore_warnings());
+        let state = past.into_restored();
         let state = state.map_err(|failure| self.snapshot_error(&failure))?;
         Ok(self.write_state(info.cluster, &state)?)
     }
@@ -167,7 +189,7 @@ impl Restore<'_> {
     /// state.
     async fn create_log(&self, path: &Path) -> Result<(Origin, State), String> {
         let info = self.describe_backup().await?;
-        let origin = Origin::restored(self.settings, info.cluster.as_str(), info.checksum);
+        let origin = self.given.restored(info.cluster.as_str(), info.checksum);
         let member = NewMember::new(
             &origin.cluster,
             origin.id,
