@@ -4,12 +4,12 @@
 //! of etcd therefore sets every lease to its TTL plus an election timeout. A new leader here does
 //! that only for the leases that are about to end, so that elections do not keep abandoned leases
 //! alive. It renews those leases at once and again after an election timeout, because members of
-//! every version can apply a renewal.
+//! every version can apply a renewal. No member may end a lease ahead of the first renewal.
 
 use std::time::Duration;
 
 use coordination::{Command, LeaseId};
-use quorate::ReadLevel;
+use quorate::{NodeId, ReadLevel};
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 use tonic::Status;
@@ -21,12 +21,19 @@ use crate::member::MemberHandle;
 const FAILOVER_ELECTION_TIMEOUTS: u32 = 5;
 /// Time that a client has for reaching another member after its stream has ended.
 const RECONNECT_TIME: Duration = Duration::from_secs(5);
+/// Time that a follower leaves to a new leader for its first renewal.
+const FIRST_RENEWAL_TIME: Duration = Duration::from_secs(5);
 /// Maximum number of leases in a renewal.
 const LEASES_PER_COMMAND_MAX: usize = 500;
 
-/// The progress of a member's renewals as a new leader.
+/// A term, and its leader if the member knows the leader.
+type Leadership = (u64, Option<NodeId>);
+
+/// The progress of a new leader's renewals, as far as this member knows it.
 #[derive(Default)]
 pub(super) struct Takeover {
+    /// The last leadership that this member has seen, and the time at which it first saw that.
+    seen: Option<(Leadership, Instant)>,
     /// The term in which this member has made the first renewal.
     term: Option<u64>,
     /// The time and the leases of the second renewal, until it is made.
@@ -39,8 +46,13 @@ impl Takeover {
     /// # Errors
     /// If a renewal has failed. The next call repeats it, and no lease should end before that.
     pub(super) async fn extend_leases(&mut self, member: &MemberHandle) -> Result<(), Status> {
+        let current = leadership(&member.status().borrow());
+        if self.seen.is_none_or(|(seen, _)| seen != current) {
+            self.seen = Some((current, Instant::now()));
+        }
         let Some(term) = term_as_leader(member) else {
-            *self = Self::default();
+            self.term = None;
+            self.second = None;
             return Ok(());
         };
         if self.term != Some(term) {
@@ -56,6 +68,31 @@ impl Takeover {
         }
         Ok(())
     }
+
+    /// Returns true if the cluster works now, and if its leader has had the time for its first
+    /// renewal.
+    ///
+    /// A member notices the loss of its leader only after an election timeout. A command that the
+    /// member proposed in the meantime would wait, and would precede the next leader's renewal.
+    pub(super) async fn allows_expiry(&self, member: &MemberHandle) -> bool {
+        if member.read(ReadLevel::Linearizable, |_| ()).await.is_err() {
+            return false;
+        }
+        let status = member.status().borrow();
+        if status.is_leaderless() {
+            true
+        } else if status.leader == Some(status.node) {
+            self.term == Some(status.generation.round)
+        } else {
+            self.seen.is_some_and(|(seen, since)| {
+                seen == leadership(&status) && since.elapsed() >= FIRST_RENEWAL_TIME
+            })
+        }
+    }
+}
+
+const fn leadership(status: &quorate::Status) -> Leadership {
+    (status.generation.round, status.leader)
 }
 
 /// Returns the term if this member is the elected leader.

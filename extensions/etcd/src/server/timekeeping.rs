@@ -37,23 +37,28 @@ pub(crate) async fn advance_lease_time(member: MemberHandle) {
 /// Ends each lease as soon as its TTL has passed, until the node stops. While a member runs an
 /// earlier version, the lease clock alone ends leases.
 pub(crate) async fn expire_leases(member: MemberHandle) {
-    let read = |state: &State| state.has_limits().then(|| state.store.clone());
     let mut takeover = Takeover::default();
     while member.status().borrow().stopped.is_none() {
         let is_extended = takeover.extend_leases(&member).await.is_ok();
-        // The copy of the store is dropped at once, because writes copy what they share with it.
-        let store = member.read(LOCAL, read).await.unwrap_or_default();
-        let expire = store.and_then(|store| member.poll_lease_timer(&store, leads(&member)));
-        // Without a leader, the command would wait, and precede the next leader's renewals.
-        if let Some(expire) = expire
+        // The timer is polled twice, because `allows_expiry` may wait until an outage has ended.
+        if due_expiry(&member).await.is_some()
             && is_extended
-            && member.node().known_leader().is_some()
+            && takeover.allows_expiry(&member).await
+            && let Some(expire) = due_expiry(&member).await
             && member.node().propose(expire.into()).await.is_ok()
         {
             continue;
         }
         sleep(Ticker::EVERY).await;
     }
+}
+
+/// Polls the timer of leases. Returns the command that ends the expired leases, if there are any.
+async fn due_expiry(member: &MemberHandle) -> Option<Command> {
+    let read = |state: &State| state.has_limits().then(|| state.store.clone());
+    // The copy of the store is dropped at once, because writes copy what they share with it.
+    let store = member.read(LOCAL, read).await.unwrap_or_default()?;
+    member.poll_lease_timer(&store, leads(member))
 }
 
 /// Extends the tokens in use, and advances the log time by which tokens expire, until the node

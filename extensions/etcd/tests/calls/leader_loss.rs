@@ -3,8 +3,10 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use coordination::{Done, LeaseId};
 use futures::{StreamExt, stream};
 use prost::Message;
+use quorate::config::ApplyOn;
 use quorate::local::{LocalNetwork, MemoryLog};
 use quorate::{Node, NodeConfig, Raft};
 use quorate_etcd::wire::v3electionpb::LeaderRequest;
@@ -13,9 +15,10 @@ use quorate_etcd::wire::{
     LeaseLeasesResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, WatchRequest,
 };
 use quorate_etcd::{Server, ServerConfig, State};
+use tests::virtual_clock::VirtualClock;
 use tests::wait::eventually;
 use tokio::net::TcpListener;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Endpoint;
@@ -208,6 +211,63 @@ async fn new_leader_renews_only_leases_that_are_about_to_end() {
     .await;
     eventually("the renewal", async || member.seconds_left(1).await > 300).await;
     assert!(member.seconds_left(2).await <= 3900);
+}
+
+/// Starts three members without ports, on tokio's paused time.
+fn start_in_virtual_time(network: &LocalNetwork) -> [Node<State>; 3] {
+    let clock = VirtualClock::begin();
+    [1, 2, 3_u64].map(|id| {
+        let state = State::default();
+        let watches = state.watches();
+        let node = Node::builder("calls", id, 1..=3_u64, state)
+            .engine::<Raft>()
+            .config(NodeConfig::default().apply_on(Some(ApplyOn::Inline)))
+            .storage(MemoryLog::new())
+            .transport(network.transport(id))
+            .clock(clock.clone())
+            .start()
+            .unwrap();
+        // The server's background tasks run until the node stops.
+        drop(Server::new(node.clone(), watches));
+        node
+    })
+}
+
+/// Renews `lease`. Returns false if the lease has ended.
+async fn renew(node: &Node<State>, lease: LeaseId) -> bool {
+    let renewal = coordination::Command::Renew(vec![lease]);
+    match node.propose(renewal.into()).await.unwrap().unwrap() {
+        Done::Renewed { ttls_seconds, .. } => ttls_seconds != [0],
+        other => panic!("{other:?}"),
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn lease_whose_ttl_ends_during_election_survives_and_later_ends_on_time() {
+    for left_ms in [100, 400, 700] {
+        let network = LocalNetwork::new();
+        let nodes = start_in_virtual_time(&network);
+        // The members agree on their version, and the first leader is no longer new.
+        sleep(Duration::from_secs(20)).await;
+        let leader = nodes[0].wait_for_leader().await.unwrap();
+        let follower = nodes.iter().find(|node| node.id() != leader).unwrap();
+        let lease = LeaseId(1);
+        let grant = coordination::Command::Grant {
+            lease: Some(lease),
+            ttl_seconds: 5,
+        };
+        for command in [coordination::Command::MEASURE, grant] {
+            follower.propose(command.into()).await.unwrap().unwrap();
+        }
+        sleep(Duration::from_millis(5000 - left_ms)).await;
+        network.isolate(leader);
+        sleep(Duration::from_secs(4)).await;
+        assert!(renew(follower, lease).await, "{left_ms} ms were left");
+        // The lease clock alone would end the lease after 5.7 s.
+        sleep(Duration::from_millis(5500)).await;
+        assert!(!renew(follower, lease).await, "{left_ms} ms were left");
+        tests::stop(nodes).await;
+    }
 }
 
 #[tokio::test]
