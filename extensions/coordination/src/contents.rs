@@ -52,6 +52,8 @@ pub struct Contents {
     events_size_bytes: u64,
     /// The value of `events_size_bytes` before each revision in `history`.
     events_size_before: Vector<u64>,
+    /// The highest number of events that a committed revision had.
+    revision_events_max: usize,
     /// The wrapping sum of the digests of the current pairs.
     digest: u64,
 }
@@ -70,6 +72,7 @@ impl Default for Contents {
             keys_size_bytes: 0,
             events_size_bytes: 0,
             events_size_before: Vector::new(),
+            revision_events_max: 0,
             digest: 0,
         }
     }
@@ -90,6 +93,12 @@ impl Contents {
     /// Returns the number of current keys.
     pub fn key_count(&self) -> usize {
         self.keys.len()
+    }
+
+    /// Returns the number of events of the largest revision that this replica has applied or
+    /// restored. A compaction may have to free that many events at once. Replicas may differ.
+    pub const fn revision_events_max(&self) -> usize {
+        self.revision_events_max
     }
 
     /// Returns the total size of the current keys and values, in bytes.
@@ -458,6 +467,7 @@ impl Contents {
             return;
         }
         self.revision = self.revision.next();
+        self.revision_events_max = self.revision_events_max.max(events.len());
         self.events_size_before.push_back(self.events_size_bytes);
         // In reverse, so that the first event of a key wins: only that event has the value from
         // before the revision.

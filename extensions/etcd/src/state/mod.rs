@@ -57,8 +57,9 @@ const LIMITS: u32 = 3;
 /// negative lease IDs. From this version on, a compaction also frees the keys that its own revision
 /// has deleted.
 const LARGE_DELETES: u32 = 4;
-/// Maximum number of keys for applying commands on the node's task. With more keys, a delete or the
-/// end of a lease could delay heartbeats, so the state moves to its own thread.
+/// Maximum number of keys, in the store or in a past revision, for applying commands on the node's
+/// task. With more keys, a delete, the end of a lease or a compaction could delay heartbeats, so
+/// the state moves to its own thread.
 const INLINE_KEYS_MAX: usize = 100_000;
 /// The size of an empty state, in bytes. It is the size of etcd's empty database, because `etcdctl`
 /// divides by the size.
@@ -438,7 +439,8 @@ impl StateMachine for State {
     }
 
     fn may_block(&self) -> bool {
-        self.store.contents().key_count() > INLINE_KEYS_MAX
+        let contents = self.store.contents();
+        contents.key_count().max(contents.revision_events_max()) > INLINE_KEYS_MAX
     }
 
     fn machine_version(&self) -> u32 {

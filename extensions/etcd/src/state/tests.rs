@@ -450,7 +450,7 @@ fn full_quota_clears_by_one_delete_and_its_compaction() {
 }
 
 #[test]
-fn state_with_many_keys_may_block() {
+fn state_with_many_keys_may_block_also_after_their_delete() {
     let mut state = State::default();
     for number in 0..=INLINE_KEYS_MAX {
         assert!(!state.may_block());
@@ -460,4 +460,6 @@ fn state_with_many_keys_may_block() {
             .unwrap();
     }
     assert!(state.may_block());
+    state.apply(AT, delete_all()).unwrap();
+    assert!(restored(&state).may_block());
 }
