@@ -46,7 +46,11 @@ async fn publish_changes(
         match settled.map(|status| status.is_ok_and(|status| status.stopped.is_none())) {
             Ok(true) => publish(Availability::Available),
             Ok(false) => break,
-            Err(_) => publish(Availability::Leaderless),
+            Err(_) => {
+                publish(Availability::Leaderless);
+                // The wait below would miss a leader that has appeared since the timeout.
+                continue;
+            }
         };
         // No change is missed, because `wait_for` checks the current value first.
         if status
