@@ -1,7 +1,7 @@
 //! [`Members`]: a client's member list, the member that the client tries first, and the members
 //! that it avoids.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
 
 use consensus_api::internal::{FailureKind, SlowTargets, ignore_poison, lock};
@@ -32,6 +32,8 @@ pub(crate) fn keyed(
 /// A client's member list, which can be replaced while requests are in flight.
 pub(crate) struct Members {
     known: RwLock<Vec<MemberEndpoint>>,
+    /// Whether `known` has replaced an earlier list, whose members may have admitted the client.
+    was_replaced: AtomicBool,
     /// The position of the member to which the next command goes first.
     preferred: AtomicUsize,
     slow: Mutex<SlowTargets<MemberKey>>,
@@ -43,6 +45,7 @@ impl Members {
     pub(crate) fn new(members: impl IntoIterator<Item = MemberEndpoint>) -> Self {
         Self {
             known: RwLock::new(members.into_iter().collect()),
+            was_replaced: AtomicBool::new(false),
             preferred: AtomicUsize::new(0),
             slow: Mutex::default(),
             created: Instant::now(),
@@ -51,6 +54,7 @@ impl Members {
 
     pub(crate) fn replace(&self, members: impl IntoIterator<Item = MemberEndpoint>) {
         let members = members.into_iter().collect();
+        self.was_replaced.store(true, Ordering::Relaxed);
         *ignore_poison(self.known.write()) = members;
     }
 
@@ -122,10 +126,12 @@ impl Members {
         })
     }
 
-    /// Returns whether every member rejects this client, and none has ever admitted it.
+    /// Returns whether every member of the first list rejects this client, and none has ever
+    /// admitted it.
     pub(crate) fn reject_new_client(&self) -> bool {
         self.with_list(|known| {
-            !known.is_empty()
+            !self.was_replaced.load(Ordering::Relaxed)
+                && !known.is_empty()
                 && known
                     .iter()
                     .all(|(_, endpoint)| endpoint.rejects_new_client())

@@ -309,8 +309,7 @@ impl Shared {
                 tracker.record_failure();
                 tracker.is_rejected()
             }
-            // A member of an earlier list may have applied the command.
-            None => !attempts.may_have_happened() && self.members.reject_new_client(),
+            None => self.members.reject_new_client(),
         };
         if is_rejected {
             attempts.record_rejection();

@@ -355,6 +355,17 @@ pub(crate) async fn only_rejection_of_new_client_ends_request_at_once<E: Engine>
     dials.wait_for([]).await;
     let (sum, ()) = tokio::join!(client.execute(&1), admit_later(&mut cluster));
     assert_eq!(sum, Ok(2));
+
+    // A client that gets another list during a rotation is no new client.
+    cluster.serve(
+        1,
+        ClientAccess::default().secret(Permission::Write, secret(9)),
+    );
+    let members = [(1_u64, address(1))];
+    let members = Remote::members_with_credentials("sums", members, dials.credentials(secret(2)));
+    client.set_members(members);
+    let (sum, ()) = tokio::join!(client.execute(&1), admit_later(&mut cluster));
+    assert_eq!(sum, Ok(3));
 }
 
 pub(crate) async fn clients_share_health_checks<E: Engine>() {
