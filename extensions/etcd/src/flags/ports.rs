@@ -8,6 +8,15 @@ use quorate_etcd::Protocols;
 use super::Flags;
 use super::url::{address, is_encrypted, list};
 
+/// All flags that name addresses to listen on.
+const LISTEN_FLAGS: [&str; 5] = [
+    "listen-client-urls",
+    "listen-client-http-urls",
+    "listen-metrics-urls",
+    "listen-peer-urls",
+    "listen-operator-address",
+];
+
 /// An address that a member listens on. If the address is listed with both schemes, it accepts both
 /// kinds of connections.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -61,10 +70,9 @@ fn add(
     flag: &str,
     protocols: Protocols,
 ) -> Result<(), Explanation> {
-    let urls = list(flag, flags.value(flag))?;
-    for url in &urls {
-        let address = listen_address(url, &urls);
-        let accepts_tls = is_encrypted(url);
+    for url in list(flag, flags.value(flag))? {
+        let address = listen_address(&url, flags);
+        let accepts_tls = is_encrypted(&url);
         // The system chooses another port for each listener on port 0.
         match ports
             .iter_mut()
@@ -90,13 +98,15 @@ fn add(
 }
 
 /// Returns the address to listen on for `url`. As in etcd, `0.0.0.0` means `[::]`, which serves
-/// IPv4 and IPv6. The exception is a port at which `urls` list a specific IPv6 address, because the
-/// two sockets would conflict.
-fn listen_address(url: &str, urls: &[String]) -> String {
+/// IPv4 and IPv6. The exception is a port at which any flag lists a specific IPv6 address, because
+/// the two sockets would conflict.
+fn listen_address(url: &str, flags: &Flags) -> String {
     let given = address(url);
     let is_taken = |port: &str| {
-        urls.iter()
-            .filter_map(|other| address(other).parse::<SocketAddrV6>().ok())
+        LISTEN_FLAGS
+            .into_iter()
+            .flat_map(|flag| list(flag, flags.value(flag)).unwrap_or_default())
+            .filter_map(|other| address(&other).parse::<SocketAddrV6>().ok())
             .any(|other| !other.ip().is_unspecified() && port.parse::<u16>() == Ok(other.port()))
     };
     match given.strip_prefix("0.0.0.0:") {

@@ -439,6 +439,32 @@ fn wildcard_beside_ipv6_address_opens_no_conflicting_sockets() {
     }
 }
 
+#[test]
+fn wildcard_beside_ipv6_address_of_other_flag_serves_only_ipv4() {
+    for other in [
+        "--listen-client-http-urls=http://[::1]:1",
+        "--listen-metrics-urls=http://[::1]:1",
+        "--listen-peer-urls=http://[::1]:1",
+        "--listen-operator-address=[::1]:1",
+    ] {
+        let wildcard = "--listen-client-urls=http://0.0.0.0:1";
+        let settings = settings(&[wildcard, other, "--operator-secret-file=s"]).unwrap();
+        assert_eq!(settings.ports[0].address, "0.0.0.0:1", "{other}");
+    }
+}
+
+#[test]
+fn generated_certificate_names_ipv4_wildcard_of_listen_url() {
+    let arguments = [
+        "--listen-client-urls=https://0.0.0.0:1",
+        "--advertise-client-urls=https://a:1",
+        "--auto-tls",
+    ];
+    let tls = settings(&arguments).unwrap().tls.unwrap();
+    let hosts = tls.self_signed.unwrap().hosts;
+    assert!(hosts.iter().any(|host| host == "0.0.0.0"), "{hosts:?}");
+}
+
 fn from_yaml(text: &str) -> Result<Flags, String> {
     let mut flags = Flags::default();
     flags.read_yaml(text, "f")?;

@@ -223,6 +223,10 @@ impl TlsFlags<'_> {
             .chain(["localhost", "127.0.0.1", "::1"])
             .map(str::to_owned)
             .collect();
+        // A port has the host `::` even if its URL has `0.0.0.0`, which local clients may dial.
+        if hosts.iter().any(|host| host == "::") {
+            hosts.push("0.0.0.0".to_owned());
+        }
         hosts.sort_unstable();
         hosts.dedup();
         Ok(SelfSigned {
