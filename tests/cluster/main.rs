@@ -16,6 +16,8 @@ mod requests;
 mod services;
 mod state_machines;
 mod status;
+#[cfg(feature = "tls")]
+mod tls_move;
 mod upgrades;
 
 use failures::{failover, faults, full_disk, restarts, rollbacks, termination};
