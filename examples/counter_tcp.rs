@@ -1,4 +1,4 @@
-//! A replicated counter with TCP and a log in files, which takes 2 more calls on the builder. The
+//! A replicated counter with TCP and a log in files, which takes two more calls on the builder. The
 //! count survives a restart of all nodes.
 //!
 //! Here the three nodes share a process, and the system chooses their ports. A service runs a node

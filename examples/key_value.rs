@@ -9,7 +9,8 @@
 //! cargo run --example key_value -- member 3 --data /tmp/key-value-3
 //! ```
 //!
-//! Send requests from a fourth terminal. The requests succeed as long as 2 of the 3 members run.
+//! Send requests from a fourth terminal. The requests succeed as long as two of the three members
+//! run.
 //!
 //! ```text
 //! cargo run --example key_value -- put color red

@@ -1,8 +1,9 @@
 //! Leaderless registers in three processes, with files and TCP. The processes agree once on an
 //! owner, and increment a counter with compare-and-set, also after a process is killed.
 //!
-//! Without arguments, the program starts 3 child processes of itself and sends them each other's
-//! addresses. A child reads commands from standard input, and prints a line for each command.
+//! Without arguments, the program starts three child processes of itself and sends them each
+//! other's addresses. A child reads commands from standard input, and prints a line for each
+//! command.
 
 use std::error::Error;
 use std::io::{BufRead, BufReader, Lines, Write, stdin};

@@ -20,7 +20,7 @@ async fn start(medium: &str, count: u64) -> Result<Cluster, Failure> {
     }
 }
 
-/// Prints the throughput and latency of 64 clients for 1, 3, 5 and 7 nodes.
+/// Prints the throughput and latency of 64 clients for one, three, five and seven nodes.
 pub(crate) async fn nodes(rounds: usize, time: Duration) -> Result<(), Failure> {
     header("writes, by number of nodes");
     for medium in MEDIA {

@@ -40,7 +40,7 @@ async fn main() -> Result<(), Failure> {
     system_calls(time).await
 }
 
-/// The 2 ways to submit 64 commands at once: the row's name, the number of clients, and the
+/// The two ways to submit 64 commands at once: the row's name, the number of clients, and the
 /// commands per call.
 const WORKLOADS: [(&str, usize, usize); 2] = [
     ("64 clients, a command each", BATCH, 1),

@@ -1,4 +1,4 @@
-//! [`Cluster`]: 3 processes on an emulated network, and the measurements on them.
+//! [`Cluster`]: three processes on an emulated network, and the measurements on them.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use benches::write_set::WriteSet;
 pub(crate) const MEMBERS: usize = 3;
 const ROUND_TRIP: Duration = Duration::from_millis(1);
 /// Writes per second of each surviving member during a fault. The gap is at least the 2 ms between
-/// 2 writes. The failing member has twice that rate, and so is the busiest member.
+/// two writes. The failing member has twice that rate, and so is the busiest member.
 const SURVIVOR_RATE: u32 = 500;
 
 /// The members at which the writes enter.

@@ -1,4 +1,4 @@
-//! Compares the 3 engines, and publishes the tables of `docs/engines.md`. Needs Linux and root.
+//! Compares the three engines, and publishes the tables of `docs/engines.md`. Needs Linux and root.
 //!
 //! Each round measures every engine on new clusters, and begins with another engine than the
 //! previous round. The logs are in `TMPDIR`, which must be on a real disk.
@@ -27,7 +27,7 @@ struct Options {
     /// Seconds of each measurement.
     #[arg(long, default_value_t = 1.0)]
     seconds: f64,
-    /// Only shows that the benchmark runs, in 1 brief round. Succeeds without root.
+    /// Only shows that the benchmark runs, in one brief round. Succeeds without root.
     #[arg(long, conflicts_with_all = ["rounds", "seconds"])]
     short: bool,
     /// Ignored. `cargo bench` passes this flag to every benchmark.

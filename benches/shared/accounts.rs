@@ -15,7 +15,7 @@ pub(crate) fn note() -> String {
     "n".repeat(100)
 }
 
-/// Returns the SQL that creates a database of about this size. A page of 4 KiB holds 4 accounts.
+/// Returns the SQL that creates a database of about this size. A page of 4 KiB holds four accounts.
 pub(crate) fn create(mebibytes: u32) -> String {
     format!(
         "PRAGMA journal_mode = OFF;

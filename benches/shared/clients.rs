@@ -43,7 +43,7 @@ struct Record {
     /// The highest number of an acknowledged write, plus 1.
     acknowledged_end: u64,
     last_acknowledged_at: Instant,
-    /// The longest time between 2 acknowledgements.
+    /// The longest time between two acknowledgements.
     longest_gap: Duration,
     error: Option<String>,
 }
@@ -178,7 +178,7 @@ impl Clients {
     }
 
     /// Ends the open loop `time` after a new write has succeeded. Returns the longest time between
-    /// 2 acknowledgements since `start`.
+    /// two acknowledgements since `start`.
     pub(crate) async fn finish(&mut self, time: Duration) -> Result<Duration, Failure> {
         self.writer.wait_for_new_write().await?;
         sleep(time).await;

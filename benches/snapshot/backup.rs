@@ -113,7 +113,7 @@ fn measure_during(
     let took = begun.elapsed().as_secs_f64();
     sleep(MARGIN);
     let [_, slowest, longest_stall] = leader.numbers::<f64>("end")?[..] else {
-        return Err("the response to `end` must have 3 numbers".into());
+        return Err("the response to `end` must have three numbers".into());
     };
     let elections = leader.numbers::<u64>("term")?[0] - term;
     let memory_growth = memory(leader.id(), "VmHWM:")? as f64 / before as f64;

@@ -81,8 +81,8 @@ impl Cluster {
             generation: String::new(),
             state_bytes,
         };
-        // No snapshot may be triggered during the 2 baseline measurements and the idle measurement
-        // that can lie between two snapshots.
+        // No snapshot may be triggered during the two baseline measurements and the idle
+        // measurement that can lie between two snapshots.
         cluster.entries = 2 * TRIGGER_ENTRIES + 3 * cluster.seconds() * ENTRIES_PER_SECOND_MAX;
         for id in 1..=MEMBERS as u64 {
             let member = cluster.member(id, "bootstrap", &cluster.peers)?;

@@ -1,8 +1,8 @@
 //! Measures write latency and memory while a large state is snapshotted and sent to a new member.
 //!
-//! `cargo bench --bench snapshot` runs 3 members over TCP with files, each in its own process. The
-//! state machine is the in-memory store of `extensions/kv`. The leader receives writes at a fixed
-//! rate. Each round measures their p99 latency in 3 situations:
+//! `cargo bench --bench snapshot` runs three members over TCP with files, each in its own process.
+//! The state machine is the in-memory store of `extensions/kv`. The leader receives writes at a
+//! fixed rate. Each round measures their p99 latency in three situations:
 //!
 //! 1. Nothing else runs.
 //! 2. A plain file of the snapshot's size is transferred at the same rate, as a baseline.

@@ -1,5 +1,5 @@
-//! The child processes of this benchmark: cluster members, and 2 helpers that measure the memory of
-//! the state alone.
+//! The child processes of this benchmark: cluster members, and two helpers that measure the memory
+//! of the state alone.
 
 use std::fs::File;
 use std::io::stdin;

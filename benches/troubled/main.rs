@@ -1,7 +1,8 @@
-//! Measures how 3 faulty members of 7 affect the write throughput of the 4 healthy members.
+//! Measures how three faulty members of seven affect the write throughput of the four healthy
+//! members.
 //!
 //! `cargo bench --bench troubled` runs two clusters of processes, and loads them alternately. In the
-//! baseline cluster, the 3 other members are down: nothing listens at their addresses. In the
+//! baseline cluster, the three other members are down: nothing listens at their addresses. In the
 //! faulty cluster, one member is paused by SIGSTOP, one member's connections are reset repeatedly,
 //! and one member's address discards all data. `-- --rounds 3 --seconds 1` shortens the run.
 
@@ -20,8 +21,8 @@ use tests::ports::free_ports;
 use tests::proxy::{Fault, Wire};
 use tokio::time::sleep;
 
-/// Number of healthy members, which is a quorum of 7. The next 3 constants are the ids of the
-/// faulty members.
+/// Number of healthy members, which is a quorum of seven. The next three constants are the ids of
+/// the faulty members.
 const HEALTHY: u64 = 4;
 const PAUSED: u64 = 5;
 const FLAPPING: u64 = 6;
@@ -87,7 +88,7 @@ fn load(member: &mut Member, clients: usize, seconds: u64) -> Result<f64, Failur
     Ok(member.ask::<Figures>(request)?.per_second)
 }
 
-/// A cluster of 7 members, of which the last 3 are down or faulty.
+/// A cluster of seven members, of which the last three are down or faulty.
 struct Cluster {
     members: Vec<Member>,
     leader: u64,

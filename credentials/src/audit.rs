@@ -56,8 +56,8 @@ impl CertificateAudit {
         }
     }
 
-    /// Adds the certificates of authorities in `content`, which was read from `source`. At least 1
-    /// must be valid now.
+    /// Adds the certificates of authorities in `content`, which was read from `source`. At least
+    /// one certificate must be valid now.
     pub fn add_authorities(&mut self, content: &[u8], source: &Source) {
         let certificates = pem::certificates(content, "").unwrap_or_default();
         let added = certificates

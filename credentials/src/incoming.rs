@@ -96,8 +96,8 @@ impl Incoming {
     /// Waits for the next connection. Cancel safe.
     ///
     /// # Errors
-    /// The error of the source; the next call begins with a backoff. The end of the source is 1
-    /// error, and later calls never return.
+    /// The error of the source; the next call begins with a backoff. The end of the source is
+    /// reported once as an error, and later calls never return.
     pub async fn accept(&mut self) -> io::Result<ByteStream> {
         if self.has_ended {
             return pending().await;

@@ -166,7 +166,7 @@ mod tests {
         assert_eq!(
             LOOKUP_COUNT.load(Ordering::Relaxed),
             1,
-            "all callers shared 1 lookup"
+            "all callers shared one lookup"
         );
     }
 

@@ -58,7 +58,7 @@ struct Shared {
     initial_keys: Keys,
 }
 
-/// The keys of a [`Secret`] between 2 reloads.
+/// The keys of a [`Secret`] between two reloads.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Keys {
     current: Key,

@@ -1,7 +1,7 @@
 //! A lenient parser for the RFC 3339 timestamps of log lines, such as
 //! `2026-03-01T12:00:00.123456Z`.
 //!
-//! `humantime` rejects UTC offsets, and `jiff` reads at most 9 fractional digits. This parser
+//! `humantime` rejects UTC offsets, and `jiff` reads at most nine fractional digits. This parser
 //! accepts both.
 
 /// Parses a timestamp into microseconds since the Unix epoch. Returns `None` if `text` is invalid

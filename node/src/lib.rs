@@ -36,7 +36,7 @@
 //! # Guarantees
 //!
 //! * **Pipelined log writes.** The log receives the next writes while it syncs the previous write,
-//!   and 1 sync covers all of them. Once a few writes are in flight, further writes are merged.
+//!   and one sync covers all of them. Once a few writes are in flight, further writes are merged.
 //! * **Durable before sent.** A message that asserts durability is held until its write is durable.
 //!   It is dropped if the asserted state was overwritten meanwhile. A leader replicates entries
 //!   without waiting for its own disk.

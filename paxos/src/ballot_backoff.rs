@@ -107,7 +107,7 @@ mod tests {
 
     #[test]
     fn members_after_the_owner_get_turns_that_do_not_overlap() {
-        let membership = Membership::of_voters((1..=4).map(NodeId)).expect("4 members");
+        let membership = Membership::of_voters((1..=4).map(NodeId)).expect("four members");
         let mut backoff = BallotBackoff::new(RETRY, SLOW);
         let latency = RETRY / 10;
         backoff.record_success(latency);

@@ -43,7 +43,7 @@
 //! *Ranges of no-ops.* A run of 64 or more no-ops is sent to each member as one message with the
 //! first and the last slot. Each slot is still written, acknowledged, counted and learnt
 //! individually, as if it had been sent as an entry. No leader proposes more than a **window** of
-//! slots above its commit index, so a hole is at least 1 slot narrower than the window. With a
+//! slots above its commit index, so a hole is at least one slot narrower than the window. With a
 //! window of 1,024 slots, filling the widest hole, or the window after a change of voters, takes 69
 //! bytes per member instead of 74 kB.
 //!
@@ -160,15 +160,15 @@
 //!
 //! # Partial connectivity
 //!
-//! The table shows the 3 scenarios of Omni-Paxos (Ng, Haridi, Carbone 2023) with 3 and 5 members,
-//! in virtual time. The tests are `partitions` of each engine, with an election timeout of 1 to 2 s
-//! and 12 runs of each scenario that elects a leader.
+//! The table shows the three scenarios of Omni-Paxos (Ng, Haridi, Carbone 2023) with three and five
+//! members, in virtual time. The tests are `partitions` of each engine, with an election timeout of
+//! 1 to 2 s and 12 runs of each scenario that elects a leader.
 //!
 //! | | [`MultiPaxos`] | [`Paxos`] |
 //! |---|---|---|
-//! | quorum loss: every member reaches only one hub | With 3 members the leader stays. With 5 the hub leads after 2 to 3 s: the hub follows the old leader until that leader loses its quorum check, after 1 s. | A member that reaches a quorum writes at once. |
-//! | constrained election: as quorum loss, and the hub lacks the newest entries | A member that reaches a quorum leads within 1 timeout, and catches up. | The hub writes at once, and catches up. |
-//! | chained: every member reaches only its neighbours | With 3 members the leader stays. With 5, a member that reaches a quorum and whose neighbours have no leader leads within 1 timeout, and stays leader. | A member that reaches a quorum writes within 10 heartbeats. |
+//! | quorum loss: every member reaches only one hub | With three members the leader stays. With five the hub leads after 2 to 3 s: the hub follows the old leader until that leader loses its quorum check, after 1 s. | A member that reaches a quorum writes at once. |
+//! | constrained election: as quorum loss, and the hub lacks the newest entries | A member that reaches a quorum leads within one timeout, and catches up. | The hub writes at once, and catches up. |
+//! | chained: every member reaches only its neighbours | With three members the leader stays. With five, a member that reaches a quorum and whose neighbours have no leader leads within one timeout, and stays leader. | A member that reaches a quorum writes within 10 heartbeats. |
 //!
 //! # Source layout
 //!

@@ -17,7 +17,7 @@ use crate::quorum::Quorums;
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 pub struct QuorumConfig {
     /// Maximum number of open slots
-    /// ([`window_entries_max`](crate::MultiPaxosConfig::window_entries_max)). 0 in leaderless
+    /// ([`window_entries_max`](crate::MultiPaxosConfig::window_entries_max)). Zero in leaderless
     /// Paxos.
     pub window: u64,
     /// The quorum sizes.
@@ -100,7 +100,7 @@ mod tests {
             window,
             quorums: Quorums::default(),
         };
-        let voters = Membership::of_voters((1..=3).map(NodeId)).expect("3 members");
+        let voters = Membership::of_voters((1..=3).map(NodeId)).expect("three members");
         let differs = |mismatched: &mut Mismatched, from| {
             mismatched.check(NodeId(from), config(8), config(16), &voters)
         };

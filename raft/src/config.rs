@@ -10,16 +10,17 @@ options! {
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct RaftConfig {
         /// The time that new voters have to catch up before the membership change is rolled back.
-        /// The default allows for a large snapshot. A new voter that does not respond for 5 times
-        /// the maximum election timeout aborts the change sooner. A value below the maximum
+        /// The default allows for a large snapshot. A new voter that does not respond for five
+        /// times the maximum election timeout aborts the change sooner. A value below the maximum
         /// election timeout is raised to that timeout.
         catch_up_timeout: Duration = [10 min] in [100 ms ..],
         /// The leadership priority of this member. A leader transfers leadership to a voter with a
         /// higher priority once that voter has caught up.
         priority: u8 = [0] in [0 ..= 255],
-        /// The maximum clock drift between any 2 members, in parts per million. Setting it enables
-        /// leader leases, which serve lease reads without contacting other members. Without it,
-        /// lease reads use the read index protocol. 1000 is more than ordinary clocks need.
+        /// The maximum clock drift between any two members, in parts per million. Setting it
+        /// enables leader leases, which serve lease reads without contacting other members. Without
+        /// it, lease reads use the read index protocol. A value of 1000 is more than ordinary
+        /// clocks need.
         ///
         /// All members must have the same value and the same election timeouts, because a lease
         /// depends on how long the other members wait. A clock that stops, as on a machine that is

@@ -98,7 +98,7 @@ fn check_log(log: &TrackedLog, invariants: &mut Invariants) {
         let continues = run.generation == before && run.first == log.compacted().next();
         invariants.hold(
             run.generation.round > before.round || continues,
-            "terms never decrease along the log, and each term has 1 leader",
+            "terms never decrease along the log, and each term has one leader",
         );
         next = run.last.next();
         before = run.generation;
@@ -195,7 +195,7 @@ fn check_peer(raft: &Raft, peer: &Peer, invariants: &mut Invariants) {
     );
     invariants.hold(
         peer.next <= raft.log.last().next(),
-        "a peer's next index is at most 1 above the last index",
+        "a peer's next index is at most one above the last index",
     );
     let Some(window) = peer.window() else { return };
     invariants.0 += window.check(&raft.limits);

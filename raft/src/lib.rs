@@ -81,15 +81,15 @@
 //!
 //! # Partial network partitions
 //!
-//! The table shows the 3 scenarios of Omni-Paxos (Ng, Haridi, Carbone 2023), simulated in virtual
-//! time with an election timeout of 1 to 2 s and 12 runs per case (`partitions` in the protocol
-//! tests).
+//! The table shows the three scenarios of Omni-Paxos (Ng, Haridi, Carbone 2023), simulated in
+//! virtual time with an election timeout of 1 to 2 s and 12 runs per case (`partitions` in the
+//! protocol tests).
 //!
-//! | scenario | 3 members | 5 members |
+//! | scenario | three members | five members |
 //! |---|---|---|
 //! | quorum loss: all members reach only a hub | The leader stays. | The hub is elected after 2 to 3 s. It follows the old leader until check-quorum deposes that leader after 1 s. |
-//! | constrained election: as above, and the hub lacks the newest entries | The other remaining member is elected within 1 timeout. | **No member can be elected** until another link is restored. The members with the newest entries reach no quorum, and the other members get no votes. |
-//! | chained: each member reaches only its neighbours | The leader stays. | A member that reaches a quorum, and whose neighbours have no leader, is elected within 1 timeout and stays leader. |
+//! | constrained election: as above, and the hub lacks the newest entries | The other remaining member is elected within one timeout. | **No member can be elected** until another link is restored. The members with the newest entries reach no quorum, and the other members get no votes. |
+//! | chained: each member reaches only its neighbours | The leader stays. | A member that reaches a quorum, and whose neighbours have no leader, is elected within one timeout and stays leader. |
 //!
 //! A member that does not reach the leader lags until it does, because only the leader sends
 //! entries.

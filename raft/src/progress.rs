@@ -45,7 +45,7 @@ pub(crate) struct Peer {
     pub(crate) last_response: UnhashedTime,
     /// The leadership priority that the peer reported.
     pub(crate) priority: u8,
-    /// How poor a leader the peer would be, as the node has reported it. 0 for no known reason.
+    /// How poor a leader the peer would be, as the node has reported it. Zero for no known reason.
     pub(crate) impairment: u8,
     /// The time at which the peer was removed from the membership. The peer receives messages until
     /// it learns of its removal.
@@ -55,7 +55,7 @@ pub(crate) struct Peer {
 /// The replication mode of a peer.
 #[derive(Clone, Hash, Debug)]
 pub(crate) enum ProgressState {
-    /// The match index is unknown. The leader sends 1 append at a time until the peer accepts an
+    /// The match index is unknown. The leader sends one append at a time until the peer accepts an
     /// append.
     Probe {
         /// Whether a probe is in flight.

@@ -173,7 +173,9 @@ impl Registers {
             ClusterName::new(&cluster).ok_or(StartError::ClusterName { name: cluster })?;
         let wrong = |problem| Err(StartError::Members { node, problem });
         let Ok(membership) = Membership::of_voters(members) else {
-            return wrong("there are too many members; 3 or 5 are usual, 1024 the most");
+            return wrong(
+                "there are too many members; three or five are usual, and 1024 is the maximum",
+            );
         };
         if !membership.is_voter(node) {
             return wrong(

@@ -59,7 +59,7 @@ impl FileLogConfig {
 /// damaged log names the store ID.
 ///
 /// A node that loses its votes or acknowledgements can make the cluster lose committed entries: the
-/// node may vote for 2 leaders in one term, or promise the same slot twice. Replicating the log
+/// node may vote for two leaders in one term, or promise the same slot twice. Replicating the log
 /// again does not help, because the log does not contain votes. Only a **membership change** helps.
 /// Once a membership without the node is committed, the node's earlier votes no longer count. When
 /// the node is added again, it cannot vote until it holds the whole log. A damaged, lost or

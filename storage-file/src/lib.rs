@@ -57,7 +57,7 @@
 //! freed by a compaction are recycled.
 //!
 //! A program without an async runtime can write a batch on its own thread with
-//! [`FileLog::submit_and_wait`], which saves 2 wake-ups.
+//! [`FileLog::submit_and_wait`], which saves two wake-ups.
 //!
 //! # Recovery after a crash
 //!
@@ -95,9 +95,9 @@
 //! A **full disk** is not a failure, because space is allocated before it is written to.
 //! [`room`](consensus_api::LogStorage::room) reports when there is no space for the segment after
 //! next, and again when the last segment is nearly full. Batches that do not fit wait in order. A
-//! compaction needs no new file, and the files that it frees are recycled. Up to 4 such files are
-//! kept, until a snapshot or a batch larger than a segment needs their space. Copy-on-write file
-//! systems such as btrfs may run out of space even for an overwrite; the write is then retried
+//! compaction needs no new file, and the files that it frees are recycled. Up to four such files
+//! are kept, until a snapshot or a batch larger than a segment needs their space. Copy-on-write
+//! file systems such as btrfs may run out of space even for an overwrite; the write is then retried
 //! until it succeeds. The end of each segment is reserved for hard state and compactions. These
 //! still queue behind a waiting entry, because the log is written in order.
 //!

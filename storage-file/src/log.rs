@@ -130,7 +130,7 @@ impl FileLog {
     /// Submits a batch and blocks until the batch and all earlier batches are durable. Do not call
     /// this method in an async task.
     ///
-    /// The calling thread writes and syncs, which saves 2 wake-ups per batch. While the disk is
+    /// The calling thread writes and syncs, which saves two wake-ups per batch. While the disk is
     /// full the call waits; check [`room`](LogStorage::room) beforehand to avoid that.
     ///
     /// # Errors

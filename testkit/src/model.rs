@@ -102,7 +102,7 @@ impl Model {
             .runs()
             .iter()
             .flat_map(|run| (run.first.0..=run.last.0).map(|index| (Index(index), run.generation)));
-        // Takes 1 more than expected, so that a corrupt run with a huge range is detected without
+        // Takes one more than expected, so that a corrupt run with a huge range is detected without
         // iterating it.
         let runs: Vec<_> = runs.take(self.entries.len() + 1).collect();
         let expected: Vec<_> = self

@@ -16,8 +16,8 @@
 //!
 //! | line | effect |
 //! |---|---|
-//! | `window 3` | in clusters that start from now on, at most 3 frames are in flight to a peer |
-//! | `cluster 3` | starts 3 members with empty disks |
+//! | `window 3` | in clusters that start from now on, at most three frames are in flight to a peer |
+//! | `cluster 3` | starts three members with empty disks |
 //! | `disk 1 round 7 snapshot 10 log 4 4 5` | restarts node 1 on a disk in round 7, with a snapshot up to entry 10, followed by entries of these rounds |
 //! | `disk 1 round 7` | crashes node 1, and restarts it on its own disk, but in round 7 |
 //! | `timeout 1` | advances all clocks to the deadline of node 1, and fires only that node's timer |
@@ -28,7 +28,7 @@
 //! | `lose`, `lose 1 2` | drops the packets in flight (from 1 to 2) |
 //! | `unreachable 1 3` | reports to node 1 that node 3 is unreachable |
 //! | `write 1`, `write 1 once` | makes all pending writes of node 1 durable; makes only its oldest write durable |
-//! | `snapshot 1 2` | takes a snapshot at the applied index of node 1, and keeps the last 2 entries that it covers |
+//! | `snapshot 1 2` | takes a snapshot at the applied index of node 1, and keeps the last two entries that it covers |
 //! | `carry 1 3` | delivers the snapshot that node 1 needs to send to node 3 |
 //! | `show 1 3` | prints the packets in flight from node 1 to node 3 |
 //! | `crash 1` | crashes and restarts node 1 |

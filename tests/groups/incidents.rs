@@ -19,7 +19,7 @@ use crate::options;
 pub(crate) const HEARTBEAT: Duration = Duration::from_millis(100);
 /// The longest election timeout.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(2);
-/// An upper bound on the latency of a write without faults: a few frames and 1 or 2 syncs.
+/// An upper bound on the latency of a write without faults: a few frames and one or two syncs.
 pub(crate) const LATENCY_MAX: Duration = Duration::from_millis(30);
 
 pub(crate) fn start<E: Engine>(plan: Plan) -> Cluster<E> {

@@ -15,7 +15,7 @@ use tests::sum::Sum;
 use crate::files::Files;
 
 const SECOND: Duration = Duration::from_secs(1);
-/// A group whose first leader is node 1, in clusters of 3 and of 5.
+/// A group whose first leader is node 1, in clusters of three and of five.
 const GROUP: u32 = 15;
 
 const fn ms(millis: u64) -> Duration {
@@ -70,7 +70,7 @@ impl<E: Engine> Cluster<E> {
         }
     }
 
-    /// Starts 3 members that place by latency, with the round trips 1-2, 1-3 and 2-3 in
+    /// Starts three members that place by latency, with the round trips 1-2, 1-3 and 2-3 in
     /// milliseconds. Node 1 leads.
     fn at_distances(config: impl Fn(u64) -> NodeConfig, round_trips_ms: [u64; 3]) -> Self {
         let mut cluster =
@@ -297,8 +297,8 @@ fn distant_leader_moves_to_writers_within_10_seconds<E: Engine>() {
     let leader = cluster.await_leader(&[2, 3], 8 * SECOND);
     cluster.simulation.run_for(SECOND);
     // Multi-Paxos cannot tell the outcome of the writes that were on their way to the former
-    // leader. That period has up to 2 round trips of 80 ms: the successor catches up, and is then
-    // told to campaign. Each of the 2 clients begins at most 2 writes in that time.
+    // leader. That period has up to two round trips of 80 ms: the successor catches up, and is then
+    // told to campaign. Each of the two clients begins at most two writes in that time.
     let during = std::mem::take(&mut *cluster.latencies.lock().unwrap());
     let failed = during
         .iter()

@@ -128,7 +128,7 @@ pub(crate) fn search<E: Engine>(with_leases: E::Options, moves: u32) {
     );
     assert!(
         leased > 0 && rivals > 0,
-        "the search visited no state with a lease or with 2 leaders"
+        "the search visited no state with a lease or with two leaders"
     );
 }
 

@@ -1,4 +1,4 @@
-//! Log output: 1 line per event such as an election, no line per entry, and every line names its
+//! Log output: one line per event such as an election, no line per entry, and every line names its
 //! node.
 
 use std::collections::BTreeSet;
@@ -389,7 +389,7 @@ async fn storage_warnings_name_their_node() {
     let mut info_lines = capture.info_lines();
     // The capture also has the lines of other tests, whose storage logs no warnings.
     info_lines.retain(|line| line.target.contains("storage_file") && line.level <= Level::WARN);
-    assert!(!info_lines.is_empty(), "at least 1 line is logged");
+    assert!(!info_lines.is_empty(), "at least one line is logged");
     for line in info_lines {
         assert_eq!(
             line.spans,
@@ -456,7 +456,7 @@ async fn transport_names_its_node_and_logs_refusal_once() {
     let lines: Vec<Line> = lines.collect();
     assert!(
         lines.iter().any(|line| line.level <= Level::INFO),
-        "at least 1 line is logged: {lines:?}"
+        "at least one line is logged: {lines:?}"
     );
     for line in lines {
         assert!(

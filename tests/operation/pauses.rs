@@ -20,7 +20,7 @@ use tests::virtual_clock::VirtualClock;
 use tests::wait::eventually;
 use tokio::time::sleep;
 
-/// The length of a pause, which is 3 times `clock_ahead_max`.
+/// The length of a pause, which is three times `clock_ahead_max`.
 const PAUSE: Duration = Duration::from_millis(300);
 
 /// A correct clock whose reader may be paused just before it reads the wall-clock time. Time then
@@ -70,7 +70,7 @@ impl Timer for PausingTimer {
     }
 }
 
-/// Starts 3 nodes with their clocks. The timeouts are so long that no pause causes an election.
+/// Starts three nodes with their clocks. The timeouts are so long that no pause causes an election.
 fn start(round_trip: Duration) -> [(Node<Sum>, PausingClock); 3] {
     let config = NodeConfig::default()
         .apply_on(Some(ApplyOn::Inline))

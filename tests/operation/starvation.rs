@@ -21,7 +21,7 @@ use tokio::time::sleep;
 
 type Builder<S, E> = NodeBuilder<S, E, quorate::local::MemoryLog, tests::links::LinkedTransport>;
 
-/// Returns options with a request budget of 7 small commands, and an entry for each command.
+/// Returns options with a request budget of seven small commands, and an entry for each command.
 fn config() -> NodeConfig {
     NodeConfig::default()
         // Virtual time would advance while the runtime waits for a thread.
@@ -32,7 +32,7 @@ fn config() -> NodeConfig {
         .entry_bytes_max(0)
 }
 
-/// Starts 3 nodes with a round trip of 10 ms. `adjust` may change the builder of each node.
+/// Starts three nodes with a round trip of 10 ms. `adjust` may change the builder of each node.
 fn start<S: StateMachine + Clone, E: EngineChoice>(
     machine: &S,
     adjust: impl Fn(u64, Builder<S, E>) -> Builder<S, E>,

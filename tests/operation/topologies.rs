@@ -281,6 +281,6 @@ async fn flexible_quorums_tolerate_failures_beyond_larger_quorum_only() {
     sleep(SETTLING_TIME).await;
     assert!(
         !nodes[0].health().await.can_stop(nodes[1].id()),
-        "3 voters could not elect a leader"
+        "three voters could not elect a leader"
     );
 }

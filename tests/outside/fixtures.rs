@@ -116,7 +116,7 @@ fn library_of_mistakes_compiles() {
     }
 }
 
-/// The conformance suite needs 1 dev-dependency and 1 call, and names the promise that a custom
+/// The conformance suite needs one dev-dependency and one call, and names the promise that a custom
 /// storage breaks.
 #[test]
 #[ignore = "builds quorate again"]

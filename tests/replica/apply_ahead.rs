@@ -11,8 +11,8 @@ use super::trio::Trio;
 /// Enough time for a write, and too little to replace a leader with a stalled disk.
 const MOMENT: Duration = Duration::from_millis(60);
 
-/// Starts 3 members, stalls the disk of the leader (node 1 without a leader), and proposes command
-/// 2 there. Also returns that node's ID.
+/// Starts three members, stalls the disk of the leader (node 1 without a leader), and proposes
+/// command 2 there. Also returns that node's ID.
 fn stalled<E: Engine>(config: NodeConfig) -> (Trio<E>, u64) {
     let mut trio = Trio::<E>::with_config(0, config);
     trio.decide(1, 1);

@@ -1,4 +1,4 @@
-//! Edge cases of ordering and timing between 2 of a cluster's 3 replicas.
+//! Edge cases of ordering and timing between two of a cluster's three replicas.
 
 use std::time::Duration;
 

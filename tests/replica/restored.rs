@@ -73,7 +73,7 @@ pub(crate) fn new_disks_with_initial_ids_commit_nothing_after_restore<E: Engine>
     }
     assert!(
         !trio.is_answered(2),
-        "{}: 2 new disks that lack command 1 have committed: {:?}",
+        "{}: two new disks that lack command 1 have committed: {:?}",
         E::NAME,
         trio.applied(1)
     );

@@ -10,9 +10,9 @@ use quorate::storage::DiskSpace;
 
 use super::trio::{STEP, Trio};
 
-/// Starts 3 members, one of which lags and is receiving a snapshot. The transfer outlasts the next
-/// 2 snapshots of the other members. Also returns the IDs of the leader (node 1 without a leader)
-/// and of the lagging member.
+/// Starts three members, one of which lags and is receiving a snapshot. The transfer outlasts the
+/// next two snapshots of the other members. Also returns the IDs of the leader (node 1 without a
+/// leader) and of the lagging member.
 fn with_one_behind<E: Engine>() -> (Trio<E>, u64, u64) {
     let mut trio = Trio::<E>::with_config(
         0,
@@ -30,7 +30,7 @@ fn with_one_behind<E: Engine>() -> (Trio<E>, u64, u64) {
     (trio, writer, behind)
 }
 
-/// Proposes `count` commands at node `writer`, 1 per step.
+/// Proposes `count` commands at node `writer`, one per step.
 fn write<E: Engine>(trio: &mut Trio<E>, writer: u64, count: usize) {
     for _ in 0..count {
         trio.propose(writer, 2);

@@ -62,7 +62,7 @@ pub(crate) fn snapshot_request_completes_when_earlier_entries_are_covered<E: Eng
     assert_eq!(
         pair.snapshots[1..],
         [(2, Ok(second)), (3, Ok(second))],
-        "1 snapshot completes both requests"
+        "one snapshot completes both requests"
     );
     // The newest snapshot covers all entries, so the request completes without a new snapshot.
     pair.members[LEADER].take_snapshot(4);

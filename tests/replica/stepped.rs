@@ -271,7 +271,7 @@ fn bootstrapped(count: u64) -> Membership {
     })
 }
 
-/// Returns the mark of a snapshot at `index`, in the first generation of a 3-node cluster.
+/// Returns the mark of a snapshot at `index`, in the first generation of a three-node cluster.
 pub(crate) fn mark(index: u64) -> SnapshotMark {
     let generation = Generation::new(1, NodeId(1));
     SnapshotMark {

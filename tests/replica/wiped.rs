@@ -31,7 +31,7 @@ fn assert_nothing_is_lost<E: Engine>(trio: &mut Trio<E>) {
     trio.advance(LONG);
     assert!(
         !trio.is_answered(2),
-        "{}: 2 nodes that lack command 1 have committed",
+        "{}: two nodes that lack command 1 have committed",
         E::NAME
     );
     trio.connect(&[1, 2, 3]);

@@ -1,4 +1,4 @@
-//! [`Browser`]: headless Chromium for tests of web pages, driven by the DevTools protocol over 2
+//! [`Browser`]: headless Chromium for tests of web pages, driven by the DevTools protocol over two
 //! pipes.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]

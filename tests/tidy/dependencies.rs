@@ -218,7 +218,7 @@ fn dependency_violation(
 }
 
 /// Rejects the testkit in `src` of `consensus-api` and `node`. The testkit depends on both, so unit
-/// tests would see 2 copies of their types.
+/// tests would see two copies of their types.
 fn testkit_violation(source: &Source) -> Option<String> {
     let below =
         source.path.starts_with("consensus-api/src/") || source.path.starts_with("node/src/");

@@ -55,8 +55,8 @@ impl From<io::Error> for CloseReason {
 }
 
 impl CloseReason {
-    /// Chooses which of 2 failed attempts to report. A refusal, which the operator must fix, takes
-    /// precedence over an unreachable address.
+    /// Chooses which of two failed attempts to report. A refusal, which the operator must fix,
+    /// takes precedence over an unreachable address.
     pub(crate) fn or(self, next: Self) -> Self {
         if matches!(self, Self::Refused(_) | Self::RefusedByPeer { .. }) {
             self

@@ -30,8 +30,8 @@ options! {
         /// lanes. Unlimited if not set.
         bulk_bytes_per_second_max: Option<u64> = [None] in [64 KiB ..],
         /// Maximum number of received bytes that this node has not processed yet, for each of a
-        /// peer's 3 connections, across reconnects. At the limit the node stops reading from the
-        /// socket. A single frame may exceed the limit.
+        /// peer's three connections, across reconnects. At the limit the node stops reading from
+        /// the socket. A single frame may exceed the limit.
         inbox_bytes_max: usize = [32 MiB] in [1 ..],
         /// Maximum number of bytes per write, which bounds the wait of a control frame. A single
         /// frame may exceed the limit.
@@ -51,9 +51,9 @@ options! {
         /// Maximum reconnect backoff; at least `reconnect_wait_min`. Set by
         /// [`backoff_max`](Self::backoff_max).
         reconnect_wait_max: Duration = [1 s] in [1 ms ..= 24 h],
-        /// Idle timeout: a connection without activity from the peer for this duration is closed. 4
-        /// pings are sent per timeout. A node whose inbox stays full for this duration appears dead
-        /// to its peers. Use the same value on all nodes. Set by
+        /// Idle timeout: a connection without activity from the peer for this duration is closed.
+        /// Four pings are sent per timeout. A node whose inbox stays full for this duration appears
+        /// dead to its peers. Use the same value on all nodes. Set by
         /// [`idle_timeout`](Self::idle_timeout).
         silence_max: Duration = [10 s] in [1 ms ..= 24 h],
     }

@@ -67,7 +67,7 @@
 //! # Modules
 //!
 //! * Encodings: `frame`, `hello`; reading: `decoder`; writing: `batch`.
-//! * Tasks: `dialer` (1 per outbound connection), `acceptor` (1), `reader` (1 per inbound
+//! * Tasks: `dialer` (one per outbound connection), `acceptor` (one), `reader` (one per inbound
 //!   connection).
 //! * Between node and tasks: `outbox`, `inbox`. Shared state: `registry`. Peers and their
 //!   addresses: `links`, `peer_addresses`.

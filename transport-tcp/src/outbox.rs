@@ -21,7 +21,7 @@ const LANES: usize = 3;
 const CONTROL_QUEUE_BYTES_MIN: usize = 64 << 10;
 const LANES_BY_PRIORITY: [Lane; LANES] = [Lane::Control, Lane::Data, Lane::Bulk];
 
-/// The send queues between the node and a dialer: 1 queue per lane, bounded in bytes.
+/// The send queues between the node and a dialer: one queue per lane, bounded in bytes.
 #[derive(Debug)]
 pub(crate) struct Outbox {
     state: Mutex<State>,

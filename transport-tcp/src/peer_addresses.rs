@@ -18,7 +18,7 @@ pub(crate) struct Sources {
     suggested: Option<Arc<str>>,
 }
 
-/// The addresses and the reachability of a peer, shared by its 2 dialers.
+/// The addresses and the reachability of a peer, shared by its two dialers.
 #[derive(Debug)]
 pub(crate) struct PeerAddresses {
     sources: watch::Sender<Sources>,

@@ -100,7 +100,7 @@ impl PeerProcesses {
     /// | its store | condition | may replace |
     /// |---|---|---|
     /// | the same | new incarnation | Yes: the peer has restarted, even if the old connection seems alive. `Registry` has already refused clones. |
-    /// | the same | replaced before | Only if the current incarnation is disconnected and never sent a frame. Otherwise 2 processes run on copies of a disk. |
+    /// | the same | replaced before | Only if the current incarnation is disconnected and never sent a frame. Otherwise two processes run on copies of a disk. |
     /// | another | store is recorded | Yes: the current incarnation may use the node ID by mistake, and have connected while the peer was down. |
     /// | another | store is not recorded | Only if the current incarnation has no connection. `process` may use the node ID by mistake. |
     fn may_replace(&self, process: Incarnation, store: StoreId) -> bool {

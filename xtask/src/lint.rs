@@ -9,8 +9,8 @@ use crate::threads::LOOM_MODELS;
 
 const DENY_WARNINGS: [&str; 3] = ["--", "-D", "warnings"];
 
-/// The lints for packages outside of the workspace. The last 3 allow what `clippy.toml` lists for
-/// the pure crates.
+/// The lints for packages outside of the workspace. The last three allow what `clippy.toml` lists
+/// for the pure crates.
 const OUTSIDE_LINTS: [&str; 7] = [
     "-Funsafe_code",
     "-Dclippy::dbg_macro",

@@ -25,7 +25,7 @@ const PACKAGES: [(&str, &[&str]); 3] = [
 struct Mutant {
     /// The name in cargo-mutants: `FILE:LINE:COLUMN: CHANGE`.
     name: String,
-    /// The first 2 lines of the mutant's entry in a list. The key identifies exactly one mutant,
+    /// The first two lines of the mutant's entry in a list. The key identifies exactly one mutant,
     /// and has no line number, so that edits elsewhere in the file leave the entry valid.
     key: String,
     /// Whether the mutant changes an operator in the switch of a seeded bug.
@@ -73,7 +73,7 @@ pub(crate) fn check(project: &Project) -> Result<()> {
             "cargo mutants --package={package} --output={output} {others...} {selection...}"
         );
         let status = Command::from(run).status()?;
-        // 2 means that a mutant survived, and 3 that a mutant made a test hang.
+        // Exit code 2 means that a mutant survived, and 3 that a mutant made a test hang.
         ensure!(
             matches!(status.code(), Some(0 | 2 | 3)),
             "cargo-mutants ended with {status}; its logs are in {output}"
@@ -160,7 +160,7 @@ fn parse_entries(text: &str, mutants: &[Mutant]) -> Result<BTreeSet<String>> {
                     continue;
                 }
             }
-            _ => "This entry needs 3 lines: the mutant, its line of code, and the reason",
+            _ => "This entry needs three lines: the mutant, its line of code, and the reason",
         };
         problems.push(format!("{problem}:\n{}", entry.join("\n")));
     }
@@ -258,7 +258,7 @@ mod tests {
         for (list, problem) in [
             (ENTRY.replace("c > d", "c > e"), "matches no mutant"),
             (ENTRY.replace(" (1 of 2)", ""), "matches no mutant"),
-            (ENTRY.replace("Why.", ""), "needs 3 lines"),
+            (ENTRY.replace("Why.", ""), "needs three lines"),
             (format!("{ENTRY}\n{ENTRY}"), "duplicate"),
         ] {
             assert_fails(verdict(&list, &[SECOND], &[]), problem);

@@ -183,7 +183,7 @@ fn validate(tlc: &Tlc, specification: &Utf8Path, recordings: &Utf8Path) -> Resul
 }
 
 /// Returns the line number and the text of the first event that TLC has not matched. The `depth`
-/// counts the initial state, and 1 state for each event.
+/// counts the initial state, and one state for each event.
 fn first_unmatched(recording: &str, depth: usize) -> Option<(usize, &str)> {
     (1..)
         .zip(recording.lines())

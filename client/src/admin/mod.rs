@@ -399,7 +399,7 @@ fn failure_kind(error: &Error) -> FailureKind {
 /// Returns the error of a client without addresses.
 fn no_member() -> Error {
     Error::Refused {
-        reason: "the admin client knows no member; configure at least 1 address".to_owned(),
+        reason: "the admin client knows no member; configure at least one address".to_owned(),
     }
 }
 

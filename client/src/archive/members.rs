@@ -221,7 +221,7 @@ impl Members {
         let (given, tracker) = admin.into_members();
         let all: Vec<_> = given.into_iter().map(Member::new).map(Arc::new).collect();
         if all.is_empty() {
-            let problem = "the archiver knows no member; configure at least 1 address";
+            let problem = "the archiver knows no member; configure at least one address";
             return Err(ArchiverError::Refused(problem.to_owned()));
         }
         Ok(Self {

@@ -94,7 +94,7 @@ async fn send<T: Payload>(members: &[Remote], call: &Call) -> Result<T, Error> {
         }
     }
     Err(failures.error().unwrap_or_else(|| Error::Refused {
-        reason: "the client knows no member; configure at least 1 address".to_owned(),
+        reason: "the client knows no member; configure at least one address".to_owned(),
     }))
 }
 

@@ -493,7 +493,7 @@ impl Shared {
         let position = attempts.position(|position| self.members.is_avoided_at(position));
         let Some(member) = self.members.at(position) else {
             return Err(Error::Refused {
-                reason: "the client knows no member; configure at least 1 address".to_owned(),
+                reason: "the client knows no member; configure at least one address".to_owned(),
             });
         };
         let limit = left.min(self.config.attempt_max);

@@ -24,7 +24,7 @@ options! {
         requests_max: usize = [128] in [0 ..],
         /// Memory budget in bytes for all requests in flight; further requests wait in their
         /// sockets. Half is for requests over 64 KiB. A request reserves budget once it, or its
-        /// first 64 KiB, has been received. 1 small and 1 large request are always allowed.
+        /// first 64 KiB, has been received. One small and one large request are always allowed.
         bytes_max: usize = [64 MiB] in [0 ..],
         /// Memory budget in bytes for all responses that clients have not read yet. Half is for
         /// responses over 64 KiB. A response whose half is exhausted is dropped, and its client
@@ -45,7 +45,7 @@ options! {
 }
 
 impl ClientListenerConfig {
-    /// Lowers the limits to what a process with `memory_bytes` can afford: 1 connection for each
+    /// Lowers the limits to what a process with `memory_bytes` can afford: one connection for each
     /// 256 KiB, a third of the memory for requests, and an eighth for responses. `None` stands for
     /// an unknown memory limit, and changes nothing.
     #[must_use]

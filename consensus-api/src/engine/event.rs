@@ -149,7 +149,7 @@ pub enum After {
 }
 
 /// The entries `first ..= last` to send with a message. The node sends as many entries as fit in
-/// `bytes_max`, and at least 1.
+/// `bytes_max`, and at least one.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct EntryRange {
     /// The index of the first entry.

@@ -280,14 +280,14 @@ pub struct Setup<O> {
 /// `election_timeout_min` <= `election_timeout_max`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Timing {
-    /// The interval between a leader's heartbeats. 100 ms by default. An engine may count an entry
-    /// that all peers acknowledge as a heartbeat.
+    /// The interval between a leader's heartbeats. The default is 100 ms. An engine may count an
+    /// entry that all peers acknowledge as a heartbeat.
     pub heartbeat: Duration,
-    /// The minimum time without leader contact before a follower campaigns. 1 s by default. Must be
-    /// at least twice `heartbeat`, and should be well above a round trip plus a slow fsync.
+    /// The minimum time without leader contact before a follower campaigns. The default is 1 s.
+    /// Must be at least twice `heartbeat`, and should be well above a round trip plus a slow fsync.
     pub election_timeout_min: Duration,
-    /// The maximum time without leader contact before a follower campaigns. 2 s by default. Each
-    /// timeout is drawn at random from the range.
+    /// The maximum time without leader contact before a follower campaigns. The default is 2 s.
+    /// Each timeout is drawn at random from the range.
     pub election_timeout_max: Duration,
 }
 
@@ -404,7 +404,7 @@ pub struct EngineStatus {
     /// The member's role.
     pub role: Role,
     /// The highest generation that the engine knows. While a leader is known, this is the leader's
-    /// generation. 0 for a leaderless engine.
+    /// generation. Zero for a leaderless engine.
     pub generation: Generation,
     /// The leader of `generation`, if known. A leaderless engine reports the node itself, while
     /// that node is a member.

@@ -83,8 +83,8 @@ impl Membership {
         Self::new(voters, [], [])
     }
 
-    /// Creates a membership from its 3 sets, each of which is sorted and deduplicated. A node in
-    /// both `voters` and `learners` is a voter. An outgoing voter may also be in `learners`, and
+    /// Creates a membership from its three sets, each of which is sorted and deduplicated. A node
+    /// in both `voters` and `learners` is a voter. An outgoing voter may also be in `learners`, and
     /// then becomes a learner when the change ends.
     ///
     /// # Errors

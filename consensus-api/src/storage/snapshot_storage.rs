@@ -27,7 +27,7 @@ pub struct IncomingSnapshot {
     pub len: u64,
 }
 
-/// The storage for a log's snapshots: the newest finished snapshot, and at most 1 unfinished
+/// The storage for a log's snapshots: the newest finished snapshot, and at most one unfinished
 /// snapshot per writer.
 ///
 /// # Contract
@@ -126,8 +126,8 @@ pub trait SnapshotReader: Send + Sync {
         self.len() == 0
     }
 
-    /// Reads at most `bytes_max` bytes at `offset`. Returns at least 1 byte, unless `offset` is the
-    /// end of the snapshot.
+    /// Reads at most `bytes_max` bytes at `offset`. Returns at least one byte, unless `offset` is
+    /// the end of the snapshot.
     ///
     /// # Errors
     /// Returns [`StorageError`] if the disk fails or its data is corrupt.

@@ -60,7 +60,7 @@ impl SimpleLog for Gated {
             calls.started.push(batch);
             assert!(
                 calls.gate.replace(gate).is_none(),
-                "2 writes ran concurrently"
+                "two writes ran concurrently"
             );
         });
         opened

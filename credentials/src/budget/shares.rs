@@ -2,8 +2,8 @@
 
 /// The assumed memory if the limit is unknown.
 const FALLBACK_MEMORY_BYTES: u64 = 8 << 30;
-/// The memory limit that allows 1 connection. The buffers of an idle connection take an eighth of
-/// it, and those of a busy connection half.
+/// The part of the memory limit that each connection needs. The buffers of an idle connection take
+/// an eighth of that part, and the buffers of a busy connection half.
 const MEMORY_BYTES_PER_CONNECTION: usize = 256 << 10;
 
 /// The shares of a memory limit that the clients of a port may use.

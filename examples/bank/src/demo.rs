@@ -1,7 +1,8 @@
 //! The bank in a single process, with its accounts in 16 partitions: `cargo run -p bank`.
 //!
-//! Each of 3 members transfers money, and audits all balances in a consistent snapshot. Each member
-//! in turn is killed during its transactions, and restarted. The sum of the balances never changes.
+//! Each of three members transfers money, and audits all balances in a consistent snapshot. Each
+//! member in turn is killed during its transactions, and restarted. The sum of the balances never
+//! changes.
 
 use std::path::Path;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -84,7 +85,7 @@ fn start(
     Ok(runtime)
 }
 
-/// Checks the sum of every audit, until 20 further transfers and 4 further audits have been
+/// Checks the sum of every audit, until 20 further transfers and four further audits have been
 /// reported.
 fn watch(when: &str, reports: &Receiver<Report>) -> Result<(), Failure> {
     let mut transfers = 0;

@@ -1,12 +1,12 @@
-//! A bank whose accounts are in a partitioned table. `docs/partitions-tutorial.md` runs it on 3
-//! hosts, and then on 5.
+//! A bank whose accounts are in a partitioned table. `docs/partitions-tutorial.md` runs it on three
+//! hosts, and then on five.
 //!
 //! | module | contents |
 //! |---|---|
 //! | `accounts` | the transactions |
 //! | `host` | `bank host`: a process that stores partitions and serves clients |
 //! | `client` | `bank transfer` and the other commands of a remote client |
-//! | `demo` | `cargo run -p bank`: 3 hosts in a single process, which are killed in turn |
+//! | `demo` | `cargo run -p bank`: three hosts in a single process, which are killed in turn |
 
 mod accounts;
 mod client;
@@ -26,8 +26,8 @@ const CLUSTER: &str = "bank";
 /// no effect.
 const OUTCOME_UNKNOWN: u8 = 3;
 
-/// A bank on a partitioned table. Without a command, runs 3 hosts in this process, and kills them
-/// in turn
+/// A bank on a partitioned table. Without a command, runs three hosts in this process, and kills
+/// them in turn
 #[derive(clap::Parser)]
 #[command(version)]
 struct Options {

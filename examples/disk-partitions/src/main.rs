@@ -74,7 +74,7 @@ struct HostOptions {
     /// The consensus engine, the same on all hosts
     #[arg(long, value_enum, default_value = "raft")]
     engine: EngineChoice,
-    /// The log of a partition between 2 flushes of its database, and the log that is kept for
+    /// The log of a partition between two flushes of its database, and the log that is kept for
     /// lagging replicas
     #[arg(long, value_name = "SIZE", default_value = "16Mi", value_parser = size::bytes)]
     log_bytes: u64,

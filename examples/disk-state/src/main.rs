@@ -44,7 +44,7 @@ use tokio::time::timeout;
 const TEXTS: TableDefinition<&str, &str> = TableDefinition::new("texts");
 /// The node's records, such as the applied index and the client sessions.
 const RECORDS: TableDefinition<u32, &[u8]> = TableDefinition::new("records");
-/// Bytes of log between 2 flushes, and bytes of log that are kept for lagging members. A crash
+/// Bytes of log between two flushes, and bytes of log that are kept for lagging members. A crash
 /// reverts redb to its last flush.
 const LOG_BYTES: u64 = 1 << 20;
 

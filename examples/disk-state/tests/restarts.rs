@@ -1,5 +1,5 @@
-//! Kills 1 of 3 member processes, and then all. The lagging member receives a snapshot, and no
-//! write is lost.
+//! Kills one of three member processes, and then all. The lagging member receives a snapshot, and
+//! no write is lost.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
@@ -55,8 +55,8 @@ impl Member {
     }
 }
 
-/// The number of texts that member 3 misses. Together they are 4 times as large as the log that the
-/// members keep.
+/// The number of texts that member 3 misses. Together they are four times as large as the log that
+/// the members keep.
 const MISSED: usize = 64;
 
 fn large_text(number: usize) -> String {

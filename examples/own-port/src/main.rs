@@ -9,7 +9,7 @@
 //! curl localhost:8003/count
 //! ```
 //!
-//! Any client of the service's routes also reaches the 2 routes of quorate, so both require a
+//! Any client of the service's routes also reaches the two routes of quorate, so both require a
 //! secret. A real service gives its clients another secret than its members.
 
 mod upgrade;

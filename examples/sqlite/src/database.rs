@@ -106,8 +106,8 @@ impl Sqlite {
         })
     }
 
-    /// Runs `statements` on 1 consistent view, beside the writer and other readers. They cannot
-    /// write.
+    /// Runs `statements` on a consistent view, beside the writer and other readers. The statements
+    /// cannot write.
     pub fn select(&self, statements: &[Statement]) -> Outcome {
         let outcome = self.read(|reader| {
             reader.execute_batch("BEGIN")?;

@@ -281,7 +281,7 @@ impl Guarded {
             Error::SqliteFailure(failure, _) => (failure, error.to_string()),
             Error::SqlInputError { error, msg, .. } => (error, msg.clone()),
             Error::Empty | Error::MultipleStatement => {
-                return rejected("the text must have exactly 1 statement");
+                return rejected("the text must have exactly one statement");
             }
             Error::InvalidParameterCount(..) => return rejected(error.to_string()),
             _ => return StatementError::Local(error),

@@ -12,8 +12,8 @@
 //! | `database.rs` | the file and its connections |
 //! | `checkpointer.rs` | copies SQLite's write-ahead log into the file, beside the writer |
 //! | `commands.rs` | the commands, and the tables for timers, events, members and the change feed |
-//! | `batch.rs` | many clients' transactions in 1 transaction of SQLite |
-//! | `guard.rs` | a connection for clients' SQL: the authorizer, the limits, and the 2 kinds of errors |
+//! | `batch.rs` | many clients' transactions in one transaction of SQLite |
+//! | `guard.rs` | a connection for clients' SQL: the authorizer, the limits, and the two kinds of errors |
 //! | `functions.rs` | replacements for the SQL functions that are not deterministic |
 //! | `main.rs`, `http.rs`, `json.rs` | the program: a member with its webhook and change feed, and a client |
 //! | `legacy.rs` | converts the command lines of release 0.1.2 |

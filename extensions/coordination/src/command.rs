@@ -90,8 +90,8 @@ pub enum Done {
     Renewed {
         /// The store's revision.
         revision: Revision,
-        /// The TTL of each lease, in seconds, in the order of the request. 0 for a lease that has
-        /// expired.
+        /// The TTL of each lease, in seconds, in the order of the request. Zero for a lease that
+        /// has expired.
         ttls_seconds: Vec<u64>,
     },
 }

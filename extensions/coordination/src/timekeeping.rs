@@ -148,7 +148,7 @@ impl Ticker {
     }
 }
 
-/// Compacts the history periodically, retaining between 1 and 2 times `retention` of changes.
+/// Compacts the history periodically, retaining between one and two times `retention` of changes.
 pub(crate) async fn compact_periodically<D: 'static>(node: Node<Store, D>, retention: Duration) {
     let revisions = |store: &Store| (store.contents().revision(), store.contents().compacted());
     // The store's revision at the previous iteration, which is at least `retention` old.

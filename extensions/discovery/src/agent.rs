@@ -563,7 +563,7 @@ impl Agent {
 ///
 /// A machine of such a cluster takes its node ID from its log. Its gossip names no cluster until
 /// the node reports the log's cluster ID, from which the machine derives the gossip ID. So the
-/// members of a cluster agree without a vote, and 2 restores of the same backup differ.
+/// members of a cluster agree without a vote, and two restores of the same backup differ.
 impl Agent {
     /// Returns true while the machine has a log, but does not know the log's cluster ID.
     const fn is_adopting(&self) -> bool {

@@ -202,7 +202,7 @@ fn other_clusters(agent: &Agent, machines: &[Machine]) -> Vec<Condition> {
             None => "It is unknown which cluster is newer".to_owned(),
         };
         let cause = format!(
-            "2 clusters have the same name, and both may take writes. {age}. This cluster {}. The other cluster {}",
+            "two clusters have the same name, and both may take writes. {age}. This cluster {}. The other cluster {}",
             own.description, other.description
         );
         let remedy = "stop the clients, and choose the cluster whose data to keep. Back up the other cluster, stop all its machines, and \

@@ -117,7 +117,7 @@ impl Fixture {
         );
     }
 
-    /// Starts a cluster of 3 machines, and increments its sum to 1.
+    /// Starts a cluster of three machines, and increments its sum to 1.
     async fn start_three(&self) -> [Running; 3] {
         let three_machines: [Running; 3] =
             tokio::join!(self.start("a", 0), self.start("b", 1), self.start("c", 2)).into();

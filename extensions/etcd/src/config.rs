@@ -8,7 +8,7 @@ options! {
     /// Options of a [`Server`](crate::Server).
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct ServerConfig {
-        /// The node's `election_timeout_min`. After 3 times this duration without a leader,
+        /// The node's `election_timeout_min`. After three times this duration without a leader,
         /// streams that require a leader end. The minimum TTL of a lease is 1.5 times this
         /// duration.
         election_timeout: Duration = [1 s] in [2 ms ..= 1_000_000 days],
@@ -17,7 +17,7 @@ options! {
         /// The bcrypt cost of password hashes. Each increment doubles the hashing time.
         bcrypt_cost: u32 = [10] in [4 ..= 31],
         /// The maximum number of connections per port. Further clients wait. Each connection uses a
-        /// file descriptor, and the log needs some too. A port also accepts at most 1 connection
+        /// file descriptor, and the log needs some too. A port also accepts at most one connection
         /// for each 256 KiB of the clients' share of
         /// [`memory_bytes`](Self#structfield.memory_bytes).
         connections_max: usize = [65_536] in [1 ..],

@@ -19,7 +19,7 @@ static SERIAL: Mutex<()> = Mutex::new(());
 
 const KEYS: u64 = 100_000;
 const KEY_BYTES: usize = 12;
-/// Not a power of 2, so that a buffer that grew by doubling would show as waste.
+/// Not a power of two, so that a buffer that grew by doubling would show as waste.
 const VALUE_BYTES: usize = 300;
 /// Size of a pair without its bytes: pointers, lengths, reference counts, version and expiry time.
 const PAIR_BYTES: usize = 104;

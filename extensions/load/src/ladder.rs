@@ -56,8 +56,8 @@ impl Series {
 /// A rising sequence of rates that ends at the knee.
 ///
 /// The knee is the first step with an error, a timeout or a median above the latency bound, or the
-/// second of 2 consecutive steps that miss their rate. A high p99 or a single missed rate does not
-/// end the ladder, because one stall can cause these at any rate.
+/// second of two consecutive steps that miss their rate. A high p99 or a single missed rate does
+/// not end the ladder, because one stall can cause these at any rate.
 #[derive(Clone, Debug)]
 pub struct Ladder {
     rates: Vec<u32>,
@@ -80,7 +80,8 @@ impl Ladder {
         }
     }
 
-    /// Creates a ladder that doubles the rate from `first` up to `last`, followed by 2 bisections.
+    /// Creates a ladder that doubles the rate from `first` up to `last`, followed by two
+    /// bisections.
     pub fn doubling(first: u32, last: u32, bound: Duration) -> Self {
         let rates = successors(Some(first.max(1)), |rate| rate.checked_mul(2));
         Self::of(rates.take_while(|rate| *rate < last).chain([last]), bound).bisections(2)

@@ -6,7 +6,7 @@ use hdrhistogram::Histogram;
 
 const NANOSECONDS_MAX: u64 = 3_600_000_000_000;
 
-/// A histogram of latencies of up to 1 hour, with 3 significant digits.
+/// A histogram of latencies of up to 1 hour, with three significant digits.
 #[derive(Clone, Debug)]
 pub struct Latency(Histogram<u64>);
 

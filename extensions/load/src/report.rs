@@ -42,7 +42,7 @@ impl Report {
         }
     }
 
-    /// Returns the first 2 lines of the table.
+    /// Returns the first two lines of the table.
     pub fn header(&self) -> String {
         let width = self.name_width();
         let names = COLUMNS.map(|name| format!("{name:>10}")).join(" | ");

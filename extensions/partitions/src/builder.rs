@@ -87,7 +87,7 @@ pub struct PartitionsBuilder<S, D, E> {
 
 impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
     /// Sets the initial hosts, including this host. Use the same list on each of them, and at every
-    /// start. The hosts with the lowest ids are the voters of the map: 3, or
+    /// start. The hosts with the lowest ids are the voters of the map: three, or
     /// [`copies`](Self::copies) if that is higher.
     #[must_use]
     pub fn hosts(mut self, hosts: impl IntoIterator<Item = impl Into<NodeId>>) -> Self {
@@ -121,7 +121,7 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
         self
     }
 
-    /// Partitions keys by range, with `cuts` as the initial boundaries. `["g", "p"]` gives 3
+    /// Partitions keys by range, with `cuts` as the initial boundaries. `["g", "p"]` gives three
     /// ranges, and so does `["", "g", "p"]`.
     #[must_use]
     pub fn by_range(mut self, cuts: impl IntoIterator<Item = impl Into<Key>>) -> Self {
@@ -134,8 +134,8 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
         self
     }
 
-    /// Sets the replication factor: the number of replicas of each partition. The default is 3, or
-    /// the number of hosts if that is lower.
+    /// Sets the replication factor: the number of replicas of each partition. The default is three,
+    /// or the number of hosts if that is lower.
     #[must_use]
     pub fn copies(mut self, copies: usize) -> Self {
         self.copies = Some(copies);

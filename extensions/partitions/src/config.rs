@@ -35,7 +35,7 @@ options! {
         /// the new group's command size limit requires it.
         piece_bytes_max: usize = [256 KiB] in [1 ..= 32 MiB],
         /// Maximum number of chunks of a split that are in flight. Their total size should cover
-        /// the bandwidth times 2 round trips.
+        /// the bandwidth times two round trips.
         inflight_pieces_max: usize = [32] in [1 ..= 1024],
         /// Maximum bytes of other hosts' requests in flight on this host. Further requests are
         /// rejected, and their routers retry them. The hosts' own work has a reserve of the

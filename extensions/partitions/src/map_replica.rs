@@ -23,8 +23,8 @@ pub(crate) struct MapReplica {
     health_checks: Vec<(Weak<HealthCheck>, HealthCheckGuard)>,
     /// Keeps the health check of the partitions on disk registered.
     _disk_check: Option<Arc<HealthCheck>>,
-    /// The cluster IDs of the replicas that this process has replaced. There is at most 1 for each
-    /// generation of the map.
+    /// The cluster IDs of the replicas that this process has replaced. There is at most one ID for
+    /// each generation of the map.
     former_cluster_ids: Vec<ClusterId>,
 }
 

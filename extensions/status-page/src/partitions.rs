@@ -283,7 +283,7 @@ impl PartitionRow {
         };
         let range = Span::range(&partition.span);
         let work = partition.work();
-        // A worse state sorts higher. 1 is a healthy partition with work in progress, so
+        // A worse state sorts higher. Level 1 is a healthy partition with work in progress, so
         // `has_problem` begins at 2.
         let attention = match partition.group.health {
             GroupHealth::NoQuorum => 6,

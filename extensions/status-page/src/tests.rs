@@ -143,7 +143,7 @@ fn leader() -> Status {
     }
 }
 
-/// Returns the status of the leader of 3 members, with node 3 unreachable.
+/// Returns the status of the leader of three members, with node 3 unreachable.
 fn leader_without_node_3() -> Status {
     let reason = "node 3 does not answer at 10.0.0.3:7000: connection refused; start it there, or correct its address";
     let connections = vec![

@@ -24,8 +24,8 @@ const BATCH_BYTES: usize = 4 << 20;
 const ROW_BYTES: usize = 64;
 
 impl Table {
-    /// Writes a backup of the table to `to`, while transactions, splits and moves continue. Holds 1
-    /// page of a scan in memory at a time.
+    /// Writes a backup of the table to `to`, while transactions, splits and moves continue. Holds
+    /// one page of a scan in memory at a time.
     ///
     /// The backup is consistent at one timestamp, and includes every commit that was acknowledged
     /// before this call. The partitions [hold](Self::hold) the versions of that timestamp until the

@@ -42,7 +42,7 @@ options! {
         /// Time that a host waits for the lock of an undecided transaction before it aborts that
         /// transaction, and for a silent host in the queue of a key. Also the interval at which a
         /// host checks its memory limits. Must be shorter than `request_deadline`, and should be
-        /// well above the latency of 2 writes.
+        /// well above the latency of two writes.
         lock_timeout: Duration = [2 s] in [1 ms ..= 24 h],
         /// Enables the clock-bound wait (commit wait): commits and reads return only once their
         /// timestamp is certainly in the past, which orders them in real time. Every host needs
@@ -64,14 +64,14 @@ options! {
         outcome_bytes_max: u64 = [64 MiB] in [1 MiB ..],
         /// Maximum bytes of replaced versions and outcomes in all replicas on this host together.
         /// Above 3/4 of this limit, the host makes its largest partitions collect their oldest
-        /// records early. The last quarter is for the writes between 2 checks.
+        /// records early. The last quarter is for the writes between two checks.
         host_retention_bytes_max: u64 = [512 MiB] in [1 KiB ..],
         /// Bytes of current and held versions in all replicas on this host, above which its
         /// partitions reject writes that add data. Such a write fails with
         /// [`Error::Full`](crate::Error::Full). `None` means no limit.
         host_data_bytes_max: Option<u64> = [None] in [1 KiB ..],
-        /// Seed that replaces the system's random numbers, for simulators. No 2 tables may ever use
-        /// the same seed, not even after a restart.
+        /// Seed that replaces the system's random numbers, for simulators. No two tables may ever
+        /// use the same seed, not even after a restart.
         seed: Option<u64> = [None] in [0 ..],
     }
     fits Self::fits;

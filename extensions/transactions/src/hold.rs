@@ -17,7 +17,7 @@ use crate::time::HybridTime;
 /// Create it with [`Table::hold`](crate::Table::hold).
 ///
 /// The partitions keep only the versions that are visible at that timestamp, so a hold costs at
-/// most 1 more version of each key in its range. A background task renews the lease, and releases
+/// most one more version of each key in its range. A background task renews the lease, and releases
 /// it when the hold is dropped. If the process dies, the lease expires after six times
 /// [`request_deadline`](crate::TableConfig::request_deadline). A hold also ends if its versions
 /// would make a host exceed [`host_data_bytes_max`](crate::TableConfig::host_data_bytes_max). A

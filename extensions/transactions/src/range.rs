@@ -70,7 +70,8 @@ fn highest_key(range: &KeyRange) -> Bytes {
     key.into()
 }
 
-/// Returns a range with the same keys as `range`, whose bounds have at most 1 byte more than a key.
+/// Returns a range with the same keys as `range`, whose bounds have at most one byte more than a
+/// key.
 pub(crate) fn shorten_bounds(range: KeyRange) -> KeyRange {
     let shorten = |bound: Key| {
         if bound.0.len() > KEY_BYTES_MAX {

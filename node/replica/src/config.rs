@@ -124,7 +124,7 @@ options! {
         inflight_frame_bytes_max: usize = [1 MiB] in [0 ..= 64 MiB],
         /// Longest time that a loaded node delays proposals, so that more of them share an entry
         /// and a sync. The node waits only while further proposals keep arriving, and never with a
-        /// log in memory. 0 disables the delay.
+        /// log in memory. Zero disables the delay.
         batch_delay_max: Duration = [5 ms] in [0 ms ..= 100 ms],
         /// Latency above which a proposal or a read is logged as a warning, with the time that it
         /// spent in each stage. The line is in the caller's `tracing` span. A node or a host logs
@@ -152,9 +152,9 @@ options! {
         #[doc(alias = "clock skew")]
         clock_ahead_max: Duration = [10 s] in [1 ms ..],
         /// Bytes of applied log after which the node takes a snapshot. Voters shorten an interval
-        /// occasionally, to take their snapshots in turn. 0 disables all automatic snapshots.
+        /// occasionally, to take their snapshots in turn. Zero disables all automatic snapshots.
         snapshot_every_bytes: u64 = [64 MiB] in [0 ..],
-        /// Number of applied entries (batches) after which the node takes a snapshot. 0 disables
+        /// Number of applied entries (batches) after which the node takes a snapshot. Zero disables
         /// this trigger.
         snapshot_every_entries: u64 = [100_000] in [0 ..],
         /// Whether a snapshot that is larger than `snapshot_every_bytes` and 64 MiB extends both
@@ -178,7 +178,7 @@ options! {
         snapshot_source: SnapshotSource = [SnapshotSource::Leader] in [any],
         /// Number of entries between consistency checks, in which the replicas compare digests of
         /// their states ([`StateMachine::digest`](consensus_api::StateMachine::digest)). A replica
-        /// that differs from a majority stops, and reports the entry. 0 disables the checks. Use
+        /// that differs from a majority stops, and reports the entry. Zero disables the checks. Use
         /// the same value on all members, because only digests at the same index are compared.
         #[doc(alias("checksum", "consistency check"))]
         compare_every_entries: u64 = [0] in [0 ..],
@@ -198,12 +198,12 @@ options! {
         /// members. An engine without a leader ignores this option.
         leader_placement: LeaderPlacement = [LeaderPlacement::Rank] in [any],
         /// Interval between the health checks that a node runs by itself. They give each problem
-        /// its start time, and they update the log and the metrics. 0 disables them. A group of a
-        /// host, other than group 0, checks its health only on request.
+        /// its start time, and they update the log and the metrics. Zero disables them. A group of
+        /// a host, other than group 0, checks its health only on request.
         health_interval: Duration = [2 s] in [0 ms ..= 1_000_000 days],
         /// Time within which a member must respond to a health check, and must reach the commit
         /// index from the start of the check. A member that takes longer is unresponsive or lags.
-        /// Choose a value well above 2 round trips.
+        /// Choose a value well above two round trips.
         health_timeout: Duration = [1 s] in [1 ms ..= 1 min],
         /// Latency of a sync above which the disk is reported as slow.
         sync_latency_max: Duration = [500 ms] in [1 ms ..],

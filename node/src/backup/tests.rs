@@ -50,7 +50,7 @@ fn read(file: &[u8]) -> Result<BackupInfo, BackupError> {
         .expect("I/O in memory completes at once")
 }
 
-/// A state of 2 full chunks and a partial chunk.
+/// A state of two full chunks and a partial chunk.
 const BYTES: usize = 2 * CHUNK_BYTES + 5;
 
 #[test]

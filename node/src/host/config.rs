@@ -16,7 +16,7 @@ options! {
         /// Whether idle groups quiesce. A quiescent group sends no heartbeats and frees its
         /// buffers, and a host heartbeat replaces the heartbeats of all such groups. With `false`,
         /// this host sends no host heartbeats and ignores those that it receives. Quiescence is
-        /// also off if `election_timeout_min` is below 4 heartbeats.
+        /// also off if `election_timeout_min` is below four heartbeats.
         rests: bool = [true] in [any],
         /// Idle time after which a group quiesces, in heartbeats.
         rest_after_heartbeats: u32 = [10] in [2 ..= 10000],
@@ -27,10 +27,10 @@ options! {
         /// parts, up to their own limits.
         cache_bytes_max: usize = [256 MiB] in [0 ..= 64 GiB],
         /// Maximum bytes of entries that were passed to the state machines and are not applied yet.
-        /// The groups that are not quiescent get equal parts, and at least 1 entry each.
+        /// The groups that are not quiescent get equal parts, and at least one entry each.
         apply_bytes_max: usize = [128 MiB] in [1 ..= 64 GiB],
-        /// Number of threads for the state machines that do not run on their group's task. 0 means
-        /// 1 per processor. More threads are added while all of them are blocked.
+        /// Number of threads for the state machines that do not run on their group's task. Zero
+        /// means one per processor. More threads are added while all of them are blocked.
         threads: usize = [0] in [0 ..= 1024],
     }
     ignored { paces: bool = true, }

@@ -100,7 +100,7 @@ impl Wake for Job {
 }
 
 impl Scheduler {
-    /// Returns a scheduler for `workers` workers, and at least 1. Run each of them with
+    /// Returns a scheduler for `workers` workers, and at least one. Run each worker with
     /// [`Worker::run`].
     pub(crate) fn new(workers: usize) -> Arc<Self> {
         Arc::new(Self {

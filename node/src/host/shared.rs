@@ -77,7 +77,7 @@ pub(crate) struct Counts {
 }
 
 impl Counts {
-    /// Returns the number of replicas that are not quiescent, and at least 1.
+    /// Returns the number of replicas that are not quiescent, but at least 1.
     pub(crate) fn awake(&self) -> usize {
         self.running
             .load(Relaxed)

@@ -118,7 +118,7 @@ impl Drop for SlowRequest {
     }
 }
 
-/// Returns `duration` in milliseconds, with at most 3 decimals.
+/// Returns `duration` in milliseconds, with at most three decimals.
 #[allow(clippy::cast_precision_loss, reason = "a timeline has 32 bits")]
 fn millis(duration: Duration) -> f64 {
     duration.as_micros() as f64 / 1000.0

@@ -276,7 +276,9 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
 pub(crate) fn check_members(node: NodeId, members: &[NodeId]) -> Result<Membership, StartError> {
     let invalid = |problem| Err(StartError::Members { node, problem });
     let Ok(initial_members) = Membership::of_voters(members.iter().copied()) else {
-        return invalid("there are too many members; 3 or 5 are usual, 1024 the most");
+        return invalid(
+            "there are too many members; three or five are usual, and 1024 is the maximum",
+        );
     };
     if initial_members.voters().len() != members.len() {
         return invalid("a node is listed twice among the members; list each once");

@@ -26,9 +26,9 @@ options! {
         /// with a different value stops with an error.
         window_entries_max: u64 = [1024] in [1 ..= 1_000_000],
         /// Maximum time for new voters to catch up, after which the membership change is rolled
-        /// back. The default allows for a large snapshot. A new voter that does not respond for 5
-        /// times the maximum election timeout ends the change sooner. A value below the maximum
-        /// election timeout is raised to that timeout.
+        /// back. The default allows for a large snapshot. A new voter that does not respond for
+        /// five times the maximum election timeout ends the change sooner. A value below the
+        /// maximum election timeout is raised to that timeout.
         catch_up_timeout: Duration = [10 min] in [100 ms ..],
         /// Maximum clock drift between any two members, in parts per million. Setting it enables
         /// leader leases, which serve lease reads without contacting other members. If it is unset,

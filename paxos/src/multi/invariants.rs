@@ -66,7 +66,7 @@ pub(super) fn check(paxos: &MultiPaxos) -> u64 {
         );
         invariants.hold(
             first <= commit.plus(paxos.window),
-            "a chosen membership takes effect within 1 window",
+            "a chosen membership takes effect within one window",
         );
     }
     match &paxos.state {

@@ -53,7 +53,7 @@ pub(super) struct Peer {
     pub(super) transmission: UnhashedTime,
     /// Arrival time of the peer's last message.
     pub(super) last_response: UnhashedTime,
-    /// How poor a leader the peer would be, as the node has reported it. 0 for no known reason.
+    /// How poor a leader the peer would be, as the node has reported it. Zero for no known reason.
     pub(super) impairment: u8,
     /// Set for a removed member, which stays a peer until it has learnt of its removal.
     pub(super) leaving: Option<Removal>,

@@ -135,9 +135,9 @@ impl Hash for Registers {
 /// The timeouts of a register member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Timeouts {
-    /// Interval after which a message without a response is retransmitted. 100 ms by default.
+    /// Interval after which a message without a response is retransmitted. The default is 100 ms.
     pub retry_after: Duration,
-    /// Timeout of a request. 5 s by default.
+    /// Timeout of a request. The default is 5 s.
     #[doc(alias = "timeout")]
     pub deadline: Duration,
 }

@@ -11,7 +11,7 @@ pub struct ChangeId(pub u128);
 /// The contents of a register.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub struct State {
-    /// Number of changes that took effect. 0 for a register that was never written.
+    /// Number of changes that took effect. Zero for a register that was never written.
     pub version: u64,
     /// The value; `None` before the first write and after a deletion.
     pub value: Option<Bytes>,
@@ -50,7 +50,7 @@ pub enum Change {
     Put(Bytes),
     /// Writes the value if the register has the expected version.
     CompareAndSet {
-        /// The expected version. 0 means that the register was never written.
+        /// The expected version. Zero means that the register was never written.
         version: u64,
         /// The value to write.
         value: Bytes,

@@ -20,9 +20,9 @@ options! {
         /// The value must be the same on all members.
         phase_2_quorum: Option<usize> = [None] in [1 ..= 65_535],
         /// Maximum time for new voters to catch up, after which the membership change is rolled
-        /// back. The default allows for a large snapshot. A new voter that does not respond for 5
-        /// times the maximum election timeout ends the change sooner. A value below the maximum
-        /// election timeout is raised to that timeout.
+        /// back. The default allows for a large snapshot. A new voter that does not respond for
+        /// five times the maximum election timeout ends the change sooner. A value below the
+        /// maximum election timeout is raised to that timeout.
         catch_up_timeout: Duration = [10 min] in [100 ms ..],
     }
 }

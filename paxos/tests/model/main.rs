@@ -1,5 +1,5 @@
-//! Exhaustive model checking of single-decree Paxos with 3 acceptors, 2 proposers, 2 ballots and 1
-//! crash. The search runs the real acceptor and proposer of a write-once register
+//! Exhaustive model checking of single-decree Paxos with three acceptors, two proposers, two
+//! ballots and one crash. The search runs the real acceptor and proposer of a write-once register
 //! ([`quorate_paxos::register`]). It explores every order of deliveries, losses, duplicates and
 //! crashes, including crashes before a write is durable, until no new state is reachable.
 //!

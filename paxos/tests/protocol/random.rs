@@ -11,8 +11,8 @@ const ODDS: Odds = Odds {
     cut: 75,
 };
 
-/// Returns the phase 1 and phase 2 quorum sizes: flexible quorums for even seeds with more than 3
-/// voters, and majorities otherwise.
+/// Returns the phase 1 and phase 2 quorum sizes: flexible quorums for even seeds with more than
+/// three voters, and majorities otherwise.
 fn quorums(plan: Plan) -> (Option<usize>, Option<usize>) {
     let flexible = plan
         .voters

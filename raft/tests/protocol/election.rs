@@ -90,8 +90,8 @@ fn longer_log_in_earlier_term_wins_election() {
     assert!(cluster.round(3) > 9);
 }
 
-/// etcd#8334, raft-rs#83: a pre-candidate drops its old leader, so 2 simultaneous pre-candidates do
-/// not block each other.
+/// etcd#8334, raft-rs#83: a pre-candidate drops its old leader, so two simultaneous pre-candidates
+/// do not block each other.
 #[test]
 fn simultaneous_pre_candidates_elect_leader() {
     let mut cluster = Cluster::led(3);
@@ -105,7 +105,7 @@ fn simultaneous_pre_candidates_elect_leader() {
 /// timeout.
 #[test]
 fn rejected_vote_requests_do_not_reset_election_timer() {
-    let mut cluster = Cluster::led(5); // with 3 members, node 2 would campaign at once (see the next test)
+    let mut cluster = Cluster::led(5); // with three members, node 2 would campaign at once (see the next test)
     cluster.write(1);
     cluster.crash(1);
     let deadline = cluster.engine(2).deadline();
@@ -205,7 +205,7 @@ fn unknown_node_with_high_term_does_not_disrupt_leader() {
     );
 }
 
-/// NuRaft#531: 2 leaders in a term mean that a member voted twice. The engine stops instead of
+/// NuRaft#531: two leaders in a term mean that a member voted twice. The engine stops instead of
 /// choosing a leader.
 #[test]
 fn second_leader_in_same_term_is_fatal_without_panic() {

@@ -174,8 +174,8 @@ fn pre_vote_rejection_with_later_term_keeps_lease_safe() {
     assert!(tried > 0);
 }
 
-/// Node 1 of 2 removes itself, and never learns that the removal is committed. From then on, node 2
-/// alone is a quorum.
+/// In a cluster of two, node 1 removes itself, and never learns that the removal is committed. From
+/// then on, node 2 alone is a quorum.
 #[test]
 fn restarted_sole_voter_waits_for_removed_leaders_lease() {
     let mut cluster = leased(2, 1);

@@ -91,7 +91,11 @@ fn candidate_counts_votes_by_uncommitted_membership() {
     cluster.add(5, Image::default());
     cluster.fire(1);
     cluster.settle_without(&[3, 4, 5]);
-    assert_eq!(cluster.role(1), Role::Candidate, "2 of 3 is not 3 of 5");
+    assert_eq!(
+        cluster.role(1),
+        Role::Candidate,
+        "two of three is not three of five"
+    );
     cluster.fire(1);
     cluster.settle_without(&[2, 3, 5]);
     assert_eq!(cluster.role(1), Role::Candidate);

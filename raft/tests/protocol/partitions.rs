@@ -1,6 +1,6 @@
-//! Tests of partial connectivity (Ng, Haridi, Carbone 2023, "Omni-Paxos", section 2) with 3 and 5
-//! members. This file has the constrained election, which Raft's election restriction can block.
-//! The other two scenarios are among the tests for all leader-based engines.
+//! Tests of partial connectivity (Ng, Haridi, Carbone 2023, "Omni-Paxos", section 2) with three and
+//! five members. This file has the constrained election, which Raft's election restriction can
+//! block. The other two scenarios are among the tests for all leader-based engines.
 
 use consensus_api::{Engine, Membership, NodeId};
 use testkit::protocol::{Links, one_timeout, timing};
@@ -8,8 +8,8 @@ use testkit::protocol::{Links, one_timeout, timing};
 use crate::Cluster;
 
 /// Constrained election: all members reach only a hub, the old leader is gone, and the hub's log is
-/// behind. With 3 members, the hub votes for the remaining member. With 5, only the hub reaches a
-/// quorum but gets no votes, so there is no leader until another link is restored.
+/// behind. With three members, the hub votes for the remaining member. With five, only the hub
+/// reaches a quorum but gets no votes, so there is no leader until another link is restored.
 #[test]
 fn constrained_election_never_elects_stale_hub() {
     for count in [3, 5] {

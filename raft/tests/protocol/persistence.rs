@@ -159,11 +159,11 @@ fn follower_quorum_commits_before_leader_write() {
     let mut pair = Cluster::led(2);
     pair.hung.insert(1);
     pair.write(1);
-    assert_eq!(pair.commit(1), 1, "1 of 2 voters is not a quorum");
+    assert_eq!(pair.commit(1), 1, "one of two voters is not a quorum");
 }
 
-/// etcd-io/raft#8: the disk completes 3 writes to the same index, of 3 different terms, late and in
-/// order. Only the last write is for the entry that the log still holds.
+/// etcd-io/raft#8: the disk completes three writes to the same index, of three different terms,
+/// late and in order. Only the last write is for the entry that the log still holds.
 #[test]
 fn late_completions_of_overwritten_entries_are_not_acknowledged() {
     let mut cluster = Cluster::new(7);

@@ -162,7 +162,7 @@ fn uncached_entries_are_sent_once_loaded() {
     );
 }
 
-/// Thesis, end of section 3.5: each conflicting term costs 1 rejection. yugabyte#32876: that also
+/// Thesis, end of section 3.5: each conflicting term costs one rejection. yugabyte#32876: that also
 /// holds with one entry per message.
 #[test]
 fn conflicting_suffix_costs_1_rejection_per_term() {
@@ -210,7 +210,7 @@ fn duplicated_or_delayed_append_truncates_nothing() {
     assert_eq!(cluster.commit(1), 4);
 }
 
-/// hashicorp/raft#695: a heartbeat between any 2 steps of replication does not affect the logs.
+/// hashicorp/raft#695: a heartbeat between any two steps of replication does not affect the logs.
 #[test]
 fn interleaved_heartbeats_do_not_affect_replication() {
     let mut cluster = Cluster::led(3);
@@ -241,8 +241,8 @@ fn interleaved_heartbeats_do_not_affect_replication() {
     assert_eq!([1, 2, 3].map(|id| cluster.commit(id)), [6, 6, 6]);
 }
 
-/// An append that no correct leader can send (a gap, a decreasing term, a future term, 2 leaders of
-/// a term) is dropped as a whole.
+/// An append that no correct leader can send (a gap, a decreasing term, a future term, two leaders
+/// of a term) is dropped as a whole.
 #[test]
 fn malformed_append_is_dropped() {
     let noop = |term, index| Entry::noop(generation_of(term), Index(index));

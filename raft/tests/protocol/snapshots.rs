@@ -153,7 +153,7 @@ fn failed_snapshot_is_retried_after_peer_responds() {
     );
 }
 
-/// raft-rs#417: of 2 snapshots in flight, the older snapshot and its report arrive last.
+/// raft-rs#417: of two snapshots in flight, the older snapshot and its report arrive last.
 #[test]
 fn older_snapshot_after_newer_snapshot_is_ignored() {
     let mut cluster = Cluster::led(3);

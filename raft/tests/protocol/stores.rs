@@ -28,7 +28,7 @@ fn first_store_of_member_is_recorded_and_never_replaced() {
     assert_eq!(cluster.shape(3), "nM");
 }
 
-/// No log may hold 2 uncommitted memberships.
+/// No log may hold two uncommitted memberships.
 #[test]
 fn uncommitted_store_delays_other_stores_changes_and_transfers() {
     let mut cluster = Cluster::led(3);

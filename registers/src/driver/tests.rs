@@ -202,7 +202,8 @@ impl Timer for Mock {
     }
 }
 
-/// Recovers member 1 of 3. Its log has no store id, so the member votes without a bootstrap.
+/// Recovers member 1 of a cluster of three. Its log has no store id, so the member votes without a
+/// bootstrap.
 fn recover_member(summary: &LogSummary, entries: &[consensus_api::Entry]) -> Registers {
     let members = Membership::of_voters([1, 2, 3].map(NodeId)).unwrap();
     let times = (Timeouts::default(), Time::ZERO, 7);

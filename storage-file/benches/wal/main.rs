@@ -36,7 +36,7 @@ struct Arguments {
     /// Directory to write in. Defaults to the temporary directory.
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// Size in MiB of the logs for the reopen benchmark. 0 skips that benchmark.
+    /// Size in MiB of the logs for the reopen benchmark. Zero skips that benchmark.
     #[arg(long, default_value_t = 1024)]
     reopened: u64,
     /// Skip the write benchmarks.

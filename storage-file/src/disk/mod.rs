@@ -200,7 +200,7 @@ impl RealFolder {
 const RENUMBERING_FILE_SYSTEMS: [u32; 7] = [
     0x4d44,      // FAT
     0x2011_bab0, // exFAT
-    0x517b,      // SMB, in 3 versions
+    0x517b,      // SMB, in three versions
     0xff53_4d42,
     0xfe53_4d42,
     0x786f_4256, // VirtualBox shared folders

@@ -56,7 +56,7 @@ pub(crate) struct Extent {
     pub(crate) segment: Arc<Segment>,
     pub(crate) offset: u64,
     pub(crate) bytes: u32,
-    /// Total size of the entries' records while all are live. 0 once any entry was truncated,
+    /// Total size of the entries' records while all are live. Zero once any entry was truncated,
     /// overwritten or compacted.
     record_bytes: u32,
 }

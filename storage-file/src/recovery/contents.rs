@@ -43,7 +43,7 @@ pub(crate) struct Contents {
     pub(crate) tail: Tail,
     /// True if the last valid batch closed the log.
     pub(crate) is_closed: bool,
-    /// True if the last valid batches are an end marker: 2 empty batches that confirm all earlier
+    /// True if the last valid batches are an end marker: two empty batches that confirm all earlier
     /// batches as durable.
     pub(crate) has_end_marker: bool,
     /// Bytes before `end` that no later batch confirms as durable. Only kept for the last segment.

@@ -366,7 +366,7 @@ fn unclean_shutdown_warning(
              was never acknowledged ({problem}); the log ends at entry {last}"
         ));
     }
-    // An end marker consists of 2 empty batches that an idle or closing log writes to confirm all
+    // An end marker consists of two empty batches that an idle or closing log writes to confirm all
     // earlier batches as durable. After the end marker of a closed log, the file can only hold
     // stale data. After an idle end marker, every acknowledged batch would have left a trace. After
     // any other batch, the disk may have lost an acknowledged batch.

@@ -74,7 +74,7 @@ pub(crate) struct Scan<'a> {
     segments_needed: u32,
     /// True if the last valid batch closed the log.
     pub(crate) is_closed: bool,
-    /// True if the last valid batches are an end marker: 2 empty batches that confirm all earlier
+    /// True if the last valid batches are an end marker: two empty batches that confirm all earlier
     /// batches as durable.
     pub(crate) has_end_marker: bool,
     /// Number of consecutive batches without operations before `offset`.
@@ -198,7 +198,7 @@ impl<'a> Scan<'a> {
         } else {
             0
         };
-        // A single empty batch only pads a sector. An end marker has 2.
+        // A single empty batch only pads a sector. An end marker has two.
         self.has_end_marker = self.empty_batches > 1;
     }
 

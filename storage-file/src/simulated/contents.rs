@@ -72,7 +72,7 @@ impl Contents {
             len = self.current.len();
         }
         resize(&mut self.durable, len);
-        // Keep all sectors, none, or each at random. Independent draws alone would make the 2
+        // Keep all sectors, none, or each at random. Independent draws alone would make the two
         // extremes too rare.
         let mode = prng.roll() % 4;
         for (sector, versions) in std::mem::take(&mut self.unsynced) {

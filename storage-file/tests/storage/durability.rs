@@ -78,9 +78,9 @@ fn large_backlog_is_written_in_bounded_writes() {
     let after = disk.counts();
     let writes = after.writes - before.writes;
     let syncs = after.syncs - before.syncs;
-    // Expect 4 log writes: 2 batches each, and the last batch alone. Meanwhile the next segment is
-    // zero-filled in chunks of at most 1 MiB, so that it is ready when the current segment is 3/4
-    // full.
+    // Expect four log writes: two batches each, and the last batch alone. Meanwhile the next
+    // segment is zero-filled in chunks of at most 1 MiB, so that it is ready when the current
+    // segment is 3/4 full.
     let filled = 7 * 3 * 4 / 3;
     assert!((4 + filled..=4 + filled + 4).contains(&writes), "{writes}");
     assert_eq!(syncs, writes);

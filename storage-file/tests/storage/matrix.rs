@@ -4,7 +4,7 @@
 //! batch may be truncated, with a warning. Every case runs on new files and on recycled files with
 //! stale data.
 //!
-//! `QUORATE_MATRIX=full` flips each of the 8 bits of every byte instead of 1 bit.
+//! `QUORATE_MATRIX=full` flips each of the eight bits of every byte instead of one bit.
 
 use std::path::Path;
 
@@ -250,7 +250,7 @@ fn zeroed_sector_or_page_loses_nothing_silently() {
                 let end = bytes.len().min(at + bytes_zeroed);
                 bytes[at..end].fill(0);
             };
-            // Start at every sector, so that 4096 zeros also span 2 pages.
+            // Start at every sector, so that 4096 zeros also span two pages.
             let closed = damage_everywhere(files, true, 512, zero);
             assert!(closed.truncated == 0 && closed.refused > 5, "{closed:?}");
             println!("{bytes_zeroed} zeros, {files:?}: closed {closed:?}");

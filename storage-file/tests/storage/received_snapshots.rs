@@ -10,7 +10,7 @@ use crate::harness::*;
 use crate::snapshots::{content, latest, mark, read, snapshot_files};
 
 const BLOCK: usize = 256 << 10;
-/// Snapshot length in bytes: 2 full blocks and a short block.
+/// Snapshot length in bytes: two full blocks and a short block.
 const LEN: usize = 2 * BLOCK + 1000;
 
 fn incoming(index: u64, store: u128, len: usize) -> IncomingSnapshot {

@@ -15,7 +15,7 @@ use crate::harness::*;
 use crate::snapshots;
 use crate::wait::eventually_blocking;
 
-/// A log with 4 recycled files, on a full disk.
+/// A log with four recycled files, on a full disk.
 struct FullDisk {
     disk: SimulatedDisk,
     plan: FaultPlan,
@@ -73,7 +73,7 @@ fn snapshot_on_full_disk_durably_deletes_oldest_recycled_files() {
     assert_eq!(
         full.plan.count(Operation::FolderSync) - syncs,
         3 + 1,
-        "3 syncs for the deletions, 1 for the snapshot"
+        "three syncs for the deletions, one for the snapshot"
     );
     let reader = snapshots::latest(&full.log).unwrap().unwrap();
     assert_eq!(snapshots::read(&*reader).unwrap(), content);

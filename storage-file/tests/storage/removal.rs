@@ -91,8 +91,8 @@ fn failed_segment_removal_stops_and_is_retried() {
     let (disk, mut log) = new_log(2, inline_config());
     write_entries(&mut log, 1..=60, 500);
     let all = segments(&disk);
-    // 4 operations write and sync the compaction and the oldest needed segment. Operation 5 is the
-    // first removal.
+    // Four operations write and sync the compaction and the oldest needed segment. Operation 5 is
+    // the first removal.
     let at = disk.counts().operations + 5;
     disk.set_faults(Faults {
         fail_at: Some((at, std::io::ErrorKind::Other)),

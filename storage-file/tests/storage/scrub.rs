@@ -79,7 +79,7 @@ fn disk_usage_of_idle_log_follows_files() {
 #[test]
 fn scrub_beside_recycling_and_snapshots_reports_nothing() {
     let directory = tempdir().unwrap();
-    // At this rate, a segment is often recycled between 2 reads of the scrub.
+    // At this rate, a segment is often recycled between two reads of the scrub.
     let (mut log, _) = open_at(
         directory.path(),
         scrubbing().scrub_bytes_per_second(512 << 10),

@@ -119,7 +119,7 @@ fn sleeping_writer_thread_marks_end_after_caller_writes() {
     for seq in 1..=2 {
         log.submit_and_wait(WriteSeq(seq), put([entry(seq, 1, 40)]))
             .unwrap();
-        // Each write yields 4 batches: the data, the sector padding, and 2 for the end marker.
+        // Each write yields four batches: the data, the sector padding, and two for the end marker.
         let batches = || {
             disk.bytes(&path)
                 .unwrap()

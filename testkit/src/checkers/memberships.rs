@@ -1,7 +1,7 @@
 //! Safe membership changes: every quorum of a committed membership intersects every quorum of the
-//! next membership, so that no 2 quorums decide independently (Raft thesis, sections 4.1 and 4.3).
-//! If changes take effect at a log index, each membership names its predecessor and that index.
-//! Without a leader, each membership governs the slots after its own, and quorums need not
+//! next membership, so that no two quorums decide independently (Raft thesis, sections 4.1 and
+//! 4.3). If changes take effect at a log index, each membership names its predecessor and that
+//! index. Without a leader, each membership governs the slots after its own, and quorums need not
 //! intersect. A change that was acknowledged to an operator is committed.
 //!
 //! A log with *holes* may lack entries below its last entry, as in Paxos. A snapshot's *mark* is
@@ -321,7 +321,7 @@ mod tests {
         assert_eq!(
             disjoint_quorum(&three, &voters(&[1, 2, 3, 4], &[])),
             None,
-            "adding 1 voter keeps quorums intersecting"
+            "adding one voter keeps quorums intersecting"
         );
         assert!(disjoint_quorum(&three, &voters(&[1, 2, 3, 4, 5], &[])).is_some());
         assert_eq!(

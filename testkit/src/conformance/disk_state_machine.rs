@@ -3,8 +3,8 @@
 //! states.
 //!
 //! A crash is a copy of the files of the open database. That detects data that is still buffered in
-//! the process, but not a missing sync. The checks run in 1 thread, so they do not test guarantee 4
-//! (Isolated).
+//! the process, but not a missing sync. The checks run in one thread, so they do not test guarantee
+//! 4 (Isolated).
 //!
 //! *Records* are the node's own data, such as the applied index, which the database stores beside
 //! the state. The *script* is the log of test entries.
@@ -194,7 +194,7 @@ fn failed_transactions<D: DiskStateMachine>(
             (subject.is_same)(&before, &replica)
         })?;
         require(is_unchanged, ATOMIC, || {
-            "a batch that has failed has changed the state; apply it in 1 transaction".to_owned()
+            "a batch that has failed has changed the state; apply it in one transaction".to_owned()
         })?;
         first += batch.len();
     }

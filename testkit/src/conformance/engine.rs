@@ -327,7 +327,7 @@ pub fn complete<E: Engine>(options: &E::Options) -> Result<(), Broken> {
     Ok(())
 }
 
-/// Checks that `check`, `check_step` and `check_cluster` each evaluate at least 1 invariant.
+/// Checks that `check`, `check_step` and `check_cluster` each evaluate at least one invariant.
 ///
 /// # Errors
 /// The function that evaluates no invariant.

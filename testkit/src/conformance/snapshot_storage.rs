@@ -367,7 +367,7 @@ pub fn a_reader_stays_whole<O: FnMut() -> S, S: LogStorage>(
     )
 }
 
-/// Checks that a read returns at most the requested bytes, at least 1 byte before the end, and no
+/// Checks that a read returns at most the requested bytes, at least one byte before the end, and no
 /// bytes at the end.
 ///
 /// # Errors

@@ -13,7 +13,7 @@ use super::{Broken, require};
 /// Interval at which a frame is resent until it arrives. A transport may lose frames.
 const RESEND_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Maximum time that counts towards a timeout between 2 polls. [`Ticker`] causes a poll every few
+/// Maximum time that counts towards a timeout between two polls. [`Ticker`] causes a poll every few
 /// milliseconds.
 const POLL_GAP_MAX: Duration = Duration::from_millis(50);
 

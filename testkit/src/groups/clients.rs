@@ -108,7 +108,7 @@ impl<E: Engine> Service<E> {
         let state = &self.auditor.state;
         let mut request = pin!(request);
         state.lock().group(group).busy_at = process.now();
-        // Use 2 separate timeouts: after a pause of the process, the first expires before the
+        // Use two separate timeouts: after a pause of the process, the first expires before the
         // replica has been polled.
         for limit in [self.request_deadline, GRACE] {
             if let Some(response) = process.timeout(limit, &mut request).await {

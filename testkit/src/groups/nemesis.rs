@@ -78,8 +78,8 @@ pub fn run_recorded<E: Engine, D: Disk>(
     )
 }
 
-/// 1 in `LASTING_ONE_IN` faults lasts for `LASTING_TIMEOUTS` election timeouts, with no other fault
-/// meanwhile. The liveness properties need such a stable period to detect a violation.
+/// One in `LASTING_ONE_IN` faults lasts for `LASTING_TIMEOUTS` election timeouts, with no other
+/// fault meanwhile. The liveness properties need such a stable period to detect a violation.
 const LASTING_ONE_IN: u64 = 6;
 const LASTING_TIMEOUTS: u32 = 4;
 
@@ -87,7 +87,8 @@ const LASTING_TIMEOUTS: u32 = 4;
 #[derive(Clone, Copy, Default)]
 struct LoadPeriod {
     until: Duration,
-    /// The clients send a request in 1 of this many rounds. 0 means that the group is idle.
+    /// The clients send a request in one out of this many rounds. Zero means that the group is
+    /// idle.
     odds: u64,
     padding_bytes_max: u64,
 }

@@ -102,8 +102,8 @@ impl Plan {
         }
     }
 
-    /// Draws a plan from `seed`, with 3 to 5 machines and 1 to 64 groups. Most plans have at most 5
-    /// groups.
+    /// Draws a plan from `seed`, with three to five machines and 1 to 64 groups. Most plans have at
+    /// most five groups.
     ///
     /// Each plan enables only some kinds of faults, so that bugs that need fault-free periods can
     /// show.
@@ -141,8 +141,8 @@ impl Plan {
     }
 }
 
-/// Draws 1 to 64 groups, 4 on average. A run costs about the same for each group, so only 1 plan in
-/// 12 has more than 5 groups.
+/// Draws 1 to 64 groups, four on average. A run costs about the same for each group, so only one
+/// plan in twelve has more than five groups.
 fn draw_group_count(rng: &mut Random) -> u32 {
     let (low, high) = match rng.below(48) {
         0 => (17, 64),
@@ -154,7 +154,7 @@ fn draw_group_count(rng: &mut Random) -> u32 {
     rng.between(low, high) as u32
 }
 
-/// Draws the members of a group, usually 3.
+/// Draws the members of a group, usually three.
 pub(super) fn draw_members(rng: &mut Random, nodes: u64) -> Vec<NodeId> {
     let mut members: Vec<_> = (1..=nodes).map(NodeId).collect();
     let size = rng.choose([1, 2, 3, 3, 3, 3, 3, 4, 5]);

@@ -31,8 +31,9 @@ pub enum Property {
     Survival,
     /// A generation has at most one leader.
     Leaders,
-    /// A quorum replaces an unresponsive leader within 2 timeouts, or within 6 after a split vote,
-    /// whether or not the group is quiescent. Every member that reaches the leader follows it.
+    /// A quorum replaces an unresponsive leader within two timeouts, or within six after a split
+    /// vote, whether or not the group is quiescent. Every member that reaches the leader follows
+    /// it.
     Failover,
     /// Without faults and admin requests, a group keeps its leader, and no member stops following
     /// that leader.

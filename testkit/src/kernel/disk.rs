@@ -58,7 +58,7 @@ impl DiskFault {
 pub(crate) struct DiskLatency {
     pub(crate) resolution: Resolution,
     pub(crate) normal: RangeInclusive<Duration>,
-    /// 1 in this many writes takes up to `stall_max` longer. 0 means never.
+    /// One in this many writes takes up to `stall_max` longer. Zero means never.
     pub(crate) stall_one_in: u64,
     pub(crate) stall_max: Duration,
 }

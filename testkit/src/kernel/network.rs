@@ -19,7 +19,7 @@ const SLOW_DELAY_MAX: Duration = Duration::from_millis(100);
 /// Bandwidth of an unordered link, in bytes per microsecond.
 const BYTES_PER_MICRO: u64 = 1000;
 
-/// The latency and the fault rates of all links. A rate is "1 in n frames"; 0 disables the fault.
+/// The latency and the fault rates of all links. A rate is "one in n frames"; 0 disables the fault.
 #[derive(Clone, Debug)]
 pub(crate) struct LinkModel {
     pub(crate) order: FrameOrder,
@@ -30,7 +30,8 @@ pub(crate) struct LinkModel {
     /// them.
     pub(crate) late_one_in: u64,
     pub(crate) late_max: Duration,
-    /// Maximum number of frames in flight on a link; further frames are dropped. 0 means no limit.
+    /// Maximum number of frames in flight on a link; further frames are dropped. Zero means no
+    /// limit.
     pub(crate) in_flight_max: u64,
 }
 
@@ -169,7 +170,7 @@ impl Network {
         }
     }
 
-    /// Makes 1 in `one_in` of the links between `nodes` slow. Only unordered links are affected.
+    /// Makes one in `one_in` of the links between `nodes` slow. Only unordered links are affected.
     pub(crate) fn draw_slow_links(&mut self, nodes: &[NodeId], one_in: u64) {
         let mut random = self.random.stream("slow links", 0);
         for link in links_where(nodes, |_, _| random.one_in(one_in)) {

@@ -77,7 +77,7 @@ impl<E: Engine> Cluster<E> {
     }
 
     /// Runs on `links` until a leader commits a new entry. Returns that leader and the time taken,
-    /// or `None` after 4 of the longest election timeouts.
+    /// or `None` after four of the longest election timeouts.
     pub fn until_committed(&mut self, links: &Links) -> Option<(u64, Duration)> {
         let before = self.committed.len();
         let mut took = Duration::ZERO;
@@ -97,7 +97,7 @@ impl<E: Engine> Cluster<E> {
         None
     }
 
-    /// Asserts that `leader` stays the leader, in the same round, for 5 of the longest election
+    /// Asserts that `leader` stays the leader, in the same round, for five of the longest election
     /// timeouts.
     pub fn assert_stays(&mut self, links: &Links, leader: u64) {
         let round = self.round(leader);

@@ -24,7 +24,7 @@ use crate::database_image::DatabaseImage;
 use crate::hosts::{Disk, DiskFault};
 use crate::shared::Shared;
 
-/// An image is taken after 1 in this many commits.
+/// An image is taken after one in this many commits.
 const IMAGE_ONE_IN: u64 = 8;
 
 /// A shared handle to the disk of a member.
@@ -42,7 +42,7 @@ struct State {
     store: Option<StoreId>,
     writes: Writes,
     directory: TempDir,
-    /// The image of the last flush, and at most 1 later image. Empty for a state in memory.
+    /// The image of the last flush, and at most one later image. Empty for a state in memory.
     images: Vec<Arc<DatabaseImage>>,
     /// The image that the next start finds.
     left_by_crash: Option<io::Result<Arc<DatabaseImage>>>,

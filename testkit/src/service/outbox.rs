@@ -16,7 +16,7 @@ use super::probe::{Probe, Tagged};
 
 /// Maximum number of events that are read from an outbox after a batch.
 const EVENTS_MAX: usize = 1 << 16;
-/// 1 in this many deliveries fails, and 1 in this many deliveries is slow.
+/// One in this many deliveries fails, and one in this many deliveries is slow.
 const FAULT_ONE_IN: u64 = 30;
 
 impl<S: StateMachine + Outbox<S::Command>> Outbox<Tagged<S::Command>> for Probe<S> {

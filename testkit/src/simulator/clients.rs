@@ -160,7 +160,7 @@ fn describe_request(op: OpId, kind: Operation) -> String {
     }
 }
 
-/// Draws the level of a read. 1 in `one_in` reads is not at level `Linearizable`.
+/// Draws the level of a read. One in `one_in` reads is not at level `Linearizable`.
 fn draw_level(rng: &mut Random, one_in: u64, history: &History) -> Operation {
     if !rng.one_in(one_in) {
         return Operation::READ;

@@ -64,7 +64,7 @@ pub struct Faults {
     /// minority of the members is affected. If the engine supports membership changes, the member
     /// is removed and added again.
     pub disk_wipe_every_ms: u64,
-    /// Number of entries between snapshots. 0 disables snapshots.
+    /// Number of entries between snapshots. Zero disables snapshots.
     pub snapshot_every_entries: u64,
     /// Number of clients that use sessions and retry each command several times.
     pub session_clients: u64,
@@ -185,7 +185,7 @@ pub const KINDS: [&str; 30] = [
 ];
 
 impl Faults {
-    /// Draws fault rates. Each kind of fault is enabled in about 2 of 3 runs.
+    /// Draws fault rates. Each kind of fault is enabled in about two of three runs.
     pub fn draw(random: &mut Random) -> Self {
         let mut sometimes = |low, high| {
             if random.one_in(3) {

@@ -76,7 +76,7 @@ pub struct Plan {
     pub seed: u64,
     /// Number of events in the fault phase.
     pub steps: u64,
-    /// Number of nodes. `None` draws 1, 3 or 5 from the seed.
+    /// Number of nodes. `None` draws one, three or five from the seed.
     pub nodes: Option<u64>,
     /// The fault rates. `None` draws them from the seed.
     pub faults: Option<Faults>,

@@ -378,7 +378,8 @@ pub(crate) async fn clients_share_health_checks<E: Engine>() {
         clients.push(client);
     }
     eventually("a check", async || checks.load(Relaxed) > 0).await;
-    // The member runs at most 1 check per second, and 1 more if its bootstrap changes its members.
+    // The member runs at most one check per second, and one more if its bootstrap changes its
+    // members.
     assert!(checks.load(Relaxed) <= begun.elapsed().as_secs() + 2);
 }
 

@@ -1,4 +1,5 @@
-//! [`Served`]: 3 members with file logs and client listeners, on a network that can be partitioned.
+//! [`Served`]: three members with file logs and client listeners, on a network that can be
+//! partitioned.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

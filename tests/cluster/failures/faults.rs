@@ -186,7 +186,7 @@ pub(crate) async fn run_until_returns_on_signal_or_failure<E: Engine>() {
 pub(crate) async fn leader_with_hung_disk_steps_down<E: Engine>() {
     let (first, log, [other, _third]) = flaky_cluster::<E>().await;
     log.mode.store(HANG, Ordering::SeqCst);
-    // The 2 healthy disks are a quorum, so the write commits although the leader's disk hangs.
+    // The two healthy disks are a quorum, so the write commits although the leader's disk hangs.
     drop(first.propose(number(1)));
     let mut status = first.watch();
     status

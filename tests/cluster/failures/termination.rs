@@ -267,7 +267,7 @@ pub(crate) async fn snapshot_storage_on_single_thread_does_not_deadlock<E: Engin
 /// The number of values to write, which makes a snapshot longer than one chunk.
 const MANY: usize = 150_000;
 
-/// Starts 3 members. Nodes 1 and 2 have compacted their logs. Node 3 is isolated, and needs a
+/// Starts three members. Nodes 1 and 2 have compacted their logs. Node 3 is isolated, and needs a
 /// snapshot once the network heals.
 async fn lagging_cluster<E: Engine>(
     switches: &[FaultSwitch; 3],

@@ -35,8 +35,8 @@ pub(crate) fn in_memory<E: Engine>(config: &NodeConfig) -> [Node<Ledger>; 3] {
         .into_nodes()
 }
 
-/// Starts 3 nodes with in-memory logs, and waits until node 1 leads. Nodes 2 and 3 have election
-/// and request timeouts of 1 hour.
+/// Starts three nodes with in-memory logs, and waits until node 1 leads. Nodes 2 and 3 have
+/// election and request timeouts of 1 hour.
 pub(crate) async fn led_by_node_1<E: Engine>() -> [Node<Ledger>; 3] {
     let mut setup = ledgers::<E>(1..=3);
     let one = setup.start_node(1, Ledger::default());

@@ -253,8 +253,8 @@ const FRAME_BYTES_MAX: usize = 16 << 20;
 /// the largest window takes many minutes, so only the test of the range bounds uses it.
 const RANDOM_WINDOW_MAX: u128 = 20_000;
 
-/// Sets 1 option at a time to each bound of its range. Skips values that conflict with the defaults
-/// of other options.
+/// Sets one option at a time to each bound of its range. Skips values that conflict with the
+/// defaults of other options.
 pub(crate) fn cluster_with_options_at_range_bounds_works<E: Engine>() {
     let names = names(&mut |choose| {
         let _ = (

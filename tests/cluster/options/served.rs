@@ -58,7 +58,7 @@ struct Configs {
     client: ClientConfig,
 }
 
-/// 1 ms in nanoseconds. An option whose range starts at this value is a duration.
+/// A millisecond in nanoseconds. An option whose range starts at this value is a duration.
 const MILLISECOND: u128 = 1_000_000;
 /// The largest tested segment size. It is small because the log zero-fills the next segment.
 const SEGMENT_BYTES_MAX: u128 = 1 << 20;
@@ -227,8 +227,8 @@ async fn check_idle(io_counter: &IoCounter) -> Result<(), String> {
 const AT_ONCE_MAX: usize = 4;
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Each cluster varies 2 options: 1 of the transport or the log, and 1 of the client or its
-/// listener.
+/// Each cluster varies two options: an option of the transport or the log, and an option of the
+/// client or its listener.
 fn clients_with_options_at_range_bounds_are_served<E: Engine>() {
     let clients = variants(
         |(port, client): (ClientListenerConfig, ClientConfig), choose| {

@@ -13,7 +13,7 @@ use crate::harness::distant::distant_cluster;
 use crate::harness::ledger::{Ledger, number};
 
 const ROUND_TRIP: Duration = Duration::from_millis(60);
-/// Tokio rounds each timer up to 1 ms, so each of up to 4 frames may be late by that time.
+/// Tokio rounds each timer up to 1 ms, so each of up to four frames may be late by that time.
 const ROUNDING: Duration = Duration::from_millis(4);
 const REQUESTS: u32 = 300;
 

@@ -132,7 +132,7 @@ pub(crate) async fn reads_run_beside_apply_and_each_other<E: Engine>() {
     let node = site.start::<E>(1).await;
     let probe = site.probe(1);
     add_all(&node, 0..1).await;
-    // 2 reads and this test meet twice, and a write completes in between.
+    // Two reads and this test meet twice, and a write completes in between.
     let barrier = Arc::new(Barrier::new(3));
     let meet = |times| {
         let barrier = barrier.clone();
@@ -185,8 +185,8 @@ pub(crate) async fn database_error_stops_node_and_keeps_its_type<E: Engine>() {
     node.shutdown().await;
 }
 
-/// Starts 3 nodes, and compacts the logs of nodes 1 and 2 while node 3 is stopped. Returns the 2
-/// running nodes.
+/// Starts three nodes, and compacts the logs of nodes 1 and 2 while node 3 is stopped. Returns the
+/// two running nodes.
 pub(crate) async fn without_node_3<E: Engine>(site: &mut Site) -> Vec<DiskNode> {
     site.setup.config.keep_bytes_max = 0;
     let mut nodes = site.start_all::<E>().await;

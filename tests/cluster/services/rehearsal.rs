@@ -19,7 +19,7 @@ use super::site::Site;
 enum Program {
     #[default]
     Old,
-    /// Doubles the amounts once the version has risen, and migrates in 3 steps.
+    /// Doubles the amounts once the version has risen, and migrates in three steps.
     New,
     /// Doubles the amounts above 2 at any version.
     DoublesEarly,

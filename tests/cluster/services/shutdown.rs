@@ -249,7 +249,7 @@ pub(crate) async fn shutdown_during_snapshot_cancels_and_discards_snapshot<E: En
     node.shutdown().await;
 }
 
-/// Returns a site of 3 members that keep no entry behind a snapshot.
+/// Returns a site of three members that keep no entry behind a snapshot.
 fn without_retention() -> Site {
     let mut site = Site::new(&[1, 2, 3]);
     site.setup.config.keep_bytes_max = 0;

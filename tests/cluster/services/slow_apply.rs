@@ -14,7 +14,7 @@ use tests::wait::eventually;
 use super::disk::add_all;
 use super::site::{Site, numbers};
 
-/// Returns a site with 1 initial member, whose requests time out after 2 s.
+/// Returns a site with one initial member, whose requests time out after 2 s.
 fn short_timeout() -> Site {
     let mut site = Site::new(&[1]);
     site.setup.config.request_deadline = Duration::from_secs(2);

@@ -171,8 +171,8 @@ pub(crate) async fn initial_member_lagging_at_first_entry_gets_responses<E: Engi
     stop(nodes).await;
 }
 
-/// An operator has restored a backup on only 1 of 3 initial members. If the cluster bootstrapped,
-/// the replicas would differ permanently.
+/// An operator has restored a backup on only one of three initial members. If the cluster
+/// bootstrapped, the replicas would differ permanently.
 pub(crate) async fn initial_members_with_different_states_do_not_bootstrap<E: Engine>() {
     let setup = on_files::<E>();
     let initial_jobs = |jobs: &[&str]| first::Jobs {

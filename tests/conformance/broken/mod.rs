@@ -20,7 +20,7 @@ fn assert_breaks(promise: &str, found: Result<(), Broken>) {
     assert_eq!(
         broken.to_string().lines().count(),
         1,
-        "the report is 1 line: {broken}"
+        "the report is one line: {broken}"
     );
 }
 

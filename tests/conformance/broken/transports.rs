@@ -23,7 +23,7 @@ enum Flaw {
     MistakesSender,
     /// Swaps two consecutive frames occasionally.
     Reorders,
-    /// Drops 1 frame in 10 without a report.
+    /// Drops one frame in ten without a report.
     Loses,
     /// Sends all frames in the same lane.
     OneLane,

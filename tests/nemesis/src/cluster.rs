@@ -37,7 +37,7 @@ pub(crate) const SECRET_FILE: &str = "secret";
 const MACHINES: usize = 8;
 /// The host of the network on which all clients run.
 pub(crate) const CLIENT_HOST: usize = MACHINES;
-/// Bound for a data directory, which holds at most a snapshot, the entries since the last 2
+/// Bound for a data directory, which holds at most a snapshot, the entries since the last two
 /// snapshots, and preallocated segments.
 const DIRECTORY_BYTES_MAX: u64 = 640 << 20;
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);

@@ -14,25 +14,25 @@ const CLOCK_JUMPS: [i64; 4] = [5, 30, 3600, 3 * 86_400];
 /// A kind of fault.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub(crate) enum Fault {
-    /// SIGKILL for 1 member.
+    /// SIGKILL for a member.
     Kill,
     /// SIGKILL for all members at once.
     KillAll,
-    /// SIGTERM for 1 member, which must exit with the status 0.
+    /// SIGTERM for a member, which must exit with the status 0.
     Terminate,
-    /// SIGSTOP for 1 member.
+    /// SIGSTOP for a member.
     Pause,
-    /// All packets between 1 member and the other members are lost. Clients still reach every
+    /// All packets between a member and the other members are lost. Clients still reach every
     /// member.
     Isolate,
-    /// The packets from 1 member to the other members are lost, or the packets in the opposite
+    /// The packets from a member to the other members are lost, or the packets in the opposite
     /// direction.
     OneWayCut,
-    /// The packets between 2 members are lost. Both members reach all other members.
+    /// The packets between two members are lost. Both members reach all other members.
     PartialCut,
-    /// The packets from 1 member to the clients are lost. The member still gets their requests.
+    /// The packets from a member to the clients are lost. The member still gets their requests.
     ResponseCut,
-    /// The wall clock of 1 member jumps forward or back.
+    /// The wall clock of a member jumps forward or back.
     ClockJump,
 }
 
@@ -78,7 +78,7 @@ impl Fault {
                 let other = host(
                     *random
                         .pick(&others)
-                        .context("the cluster has only 1 member")?,
+                        .context("the cluster has only one member")?,
                 );
                 cut(
                     cluster,

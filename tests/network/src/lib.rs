@@ -134,7 +134,7 @@ impl Network {
         self.forwarder.queues()[from][to].sent_bytes
     }
 
-    /// Measures the time that 1 datagram takes from `a` to `b` and back. Fails after 10 seconds if
+    /// Measures the time that a datagram takes from `a` to `b` and back. Fails after 10 seconds if
     /// a packet is lost.
     pub fn round_trip(&self, a: usize, b: usize) -> io::Result<Duration> {
         let bind = |host| {

@@ -1,4 +1,5 @@
-//! [`Proxied`]: 3 nodes with in-memory logs, and a fault-injecting proxy in every TCP connection.
+//! [`Proxied`]: three nodes with in-memory logs, and a fault-injecting proxy in every TCP
+//! connection.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -13,7 +14,7 @@ use tests::wait::eventually;
 use tests::{ClusterSetup, TcpNetwork, TestCluster};
 use tokio::time::timeout;
 
-/// A 3-node cluster that tracks its acknowledged writes.
+/// A three-node cluster that tracks its acknowledged writes.
 pub(crate) struct Proxied {
     cluster: TestCluster<Ledger>,
     wires: BTreeMap<(u64, u64), Wire>,
@@ -86,7 +87,7 @@ impl Proxied {
         }
     }
 
-    /// Writes round-robin until `time` has passed and at least 1 write is acknowledged.
+    /// Writes round-robin until `time` has passed and at least one write is acknowledged.
     pub(crate) async fn write_for(&mut self, time: Duration) {
         let begun = Instant::now();
         let answered = self.answered.len();

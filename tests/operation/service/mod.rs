@@ -24,7 +24,7 @@ use tasks::{DiskTasks, Tasks};
 /// The round trip between members. Without it, a timer in a loop would stop virtual time.
 const ROUND_TRIP: Duration = Duration::from_millis(40);
 
-/// Starts 3 nodes in virtual time, and waits until they serve.
+/// Starts three nodes in virtual time, and waits until they serve.
 async fn start_nodes() -> ([Node<Tasks>; 3], Links) {
     let links = Links::with_round_trip(3, ROUND_TRIP);
     let clock = VirtualClock::begin();
@@ -37,7 +37,7 @@ async fn start_nodes() -> ([Node<Tasks>; 3], Links) {
     (nodes, links)
 }
 
-/// Starts 3 hosts in virtual time.
+/// Starts three hosts in virtual time.
 fn start_hosts() -> [Host<Selected>; 3] {
     let links = Links::with_round_trip(3, ROUND_TRIP);
     let clock = VirtualClock::begin();

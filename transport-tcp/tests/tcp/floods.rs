@@ -188,7 +188,7 @@ async fn too_many_connections_are_logged_once() {
     assert_eq!(a.events_within(Duration::from_millis(10)).await, []);
 }
 
-/// The peer sends 1 byte every 5 ms. The timeout covers the whole handshake, so progress does not
+/// The peer sends one byte every 5 ms. The timeout covers the whole handshake, so progress does not
 /// extend it.
 #[tokio::test]
 async fn slow_handshake_times_out() {

@@ -35,7 +35,7 @@ async fn assert_closed_on(bytes: &[u8], reason: &str) {
     assert_eq!(
         lines_with(&[&address.to_string(), reason]),
         1,
-        "expected exactly 1 log line with: {reason}"
+        "expected exactly one log line with: {reason}"
     );
 }
 
@@ -107,7 +107,7 @@ async fn message_before_hello_closes_connection() {
     assert_closed_on(&early.bytes(), "a frame of kind Message has no place here").await;
 }
 
-/// Starts 2 connected members. The first also accepts node 3, which the test impersonates. The
+/// Starts two connected members. The first also accepts node 3, which the test impersonates. The
 /// socket reserves the address of node 3.
 async fn pair_that_knows_node_3(config: TcpConfig) -> (Member, Member, TcpSocket) {
     let (a, b) = Member::connected_pair(config).await;

@@ -224,7 +224,7 @@ async fn errors_and_end_of_incoming_close_no_connection() {
             .send(Ok(stream))
             .map_err(|_| io::ErrorKind::BrokenPipe.into())
     });
-    // The stream ends after the errors and the 2 connections of node 2.
+    // The stream ends after the errors and the two connections of node 2.
     let connections = futures::StreamExt::take(poll_fn(move |cx| receiver.poll_recv(cx)), 3 + 2);
     let one = Tcp::from_incoming(1, URLS, Incoming::new(connections)).with_dialer(network.dialer());
     let two = start(&network, 2, |tcp| tcp);

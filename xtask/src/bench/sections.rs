@@ -122,7 +122,7 @@ pub(super) const SECTIONS: [Section; 12] = [
     },
     Section {
         name: "members",
-        about: "quorate-etcd beside etcd with 3, 5 and 7 members",
+        about: "quorate-etcd beside etcd with three, five and seven members",
         program: BESIDE_ETCD,
         options: "--only members",
         short: "--only members --short",

@@ -24,7 +24,7 @@ const SECRET: &str = "the secret of the benchmark";
 
 #[derive(Parser)]
 struct Options {
-    /// The size of the database. The benchmark needs 3 times as much disk space
+    /// The size of the database. The benchmark needs three times as much disk space
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..))]
     mebibytes: u32,
     /// The duration of the load
@@ -83,7 +83,7 @@ async fn serve(id: u64, options: Options) -> Result<(), Failure> {
     std::future::pending().await
 }
 
-/// Connects once the cluster has 3 voters.
+/// Connects once the cluster has three voters.
 async fn connect(addresses: &[String]) -> Result<Client, Failure> {
     let deadline = Instant::now() + Duration::from_secs(300);
     while Instant::now() < deadline {
@@ -104,7 +104,7 @@ async fn connect(addresses: &[String]) -> Result<Client, Failure> {
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
-    Err("hiqlite has formed no cluster of 3 voters".into())
+    Err("hiqlite has formed no cluster of three voters".into())
 }
 
 async fn measure(options: Options) -> Result<(), Failure> {
@@ -167,7 +167,7 @@ async fn measure(options: Options) -> Result<(), Failure> {
                 .await?
             {
                 if changed? != 1 {
-                    return Err(Failure::from("a statement did not change 1 row"));
+                    return Err(Failure::from("a statement did not change one row"));
                 }
             }
             Ok(())

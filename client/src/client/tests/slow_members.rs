@@ -41,7 +41,7 @@ impl Endpoint for Member {
     }
 }
 
-/// Returns a client of 3 members with these failures. Only the leader is sick.
+/// Returns a client of three members with these failures. Only the leader is sick.
 fn with_sick_leader(failures: [(Duration, Error); 3]) -> (Client<Sum>, [Arc<Member>; 3]) {
     let members = failures.map(|failure| {
         Arc::new(Member {

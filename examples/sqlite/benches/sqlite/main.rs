@@ -32,7 +32,7 @@ const RESULT: &str = "result";
 
 #[derive(Parser)]
 struct Options {
-    /// The size of the database. The benchmark needs 7 times as much disk space
+    /// The size of the database. The benchmark needs seven times as much disk space
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..))]
     mebibytes: u32,
     /// The duration of each period of load
@@ -207,7 +207,7 @@ impl Benchmark {
         })
     }
 
-    /// Measures the load on 3 members. Records the bytes and the space in `costs`.
+    /// Measures the load on three members. Records the bytes and the space in `costs`.
     async fn live(&mut self, costs: &mut Table) -> Result<load::Outcome, Failure> {
         let written_before = self.written.load(Relaxed);
         let before = self.cluster.device_bytes_written();

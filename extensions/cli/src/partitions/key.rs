@@ -9,7 +9,7 @@ pub(super) fn parse(text: &str, is_hex: bool) -> Result<Key, String> {
         let digits = text.strip_prefix("0x").unwrap_or(text).as_bytes();
         let key: Option<Vec<u8>> = digits.chunks(2).map(hex_byte).collect();
         return key.map(Key::from).ok_or_else(|| {
-            format!("invalid key {text:?}: with --hex, write 2 hexadecimal digits for each byte")
+            format!("invalid key {text:?}: with --hex, write two hexadecimal digits for each byte")
         });
     }
     let key = unescape(text.as_bytes());

@@ -242,7 +242,7 @@ async fn invalid_input_names_its_remedy() {
     let nodes = cluster().await;
     let endpoints = endpoints(&nodes);
     for (arguments, code, reason) in [
-        ("partitions split --hex 7", 1, "2 hexadecimal digits"),
+        ("partitions split --hex 7", 1, "two hexadecimal digits"),
         ("partitions move first 1 2", 2, "a group is a number"),
         ("partitions", 1, "serves no partitions"),
         ("partitions --group 7", 1, "leave out --group"),

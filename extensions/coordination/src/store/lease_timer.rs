@@ -36,7 +36,7 @@ const COUNTED_STALL_MAX: Duration = Duration::from_secs(5);
 const GRACE: Duration = Duration::from_secs(2);
 /// Maximum number of leases in a [`Command::Expire`].
 const LEASES_PER_COMMAND_MAX: usize = 500;
-/// Number of obsolete deadlines that are tolerated, in addition to 1 for each lease.
+/// Number of obsolete deadlines that are tolerated, in addition to one for each lease.
 const OBSOLETE_MIN: usize = 1024;
 
 /// Ends leases within a second of their TTL, for servers whose clients expect etcd's timing. Run it

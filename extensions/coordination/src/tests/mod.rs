@@ -63,8 +63,8 @@ const EVENTS_WITH_LEADERS: &[&str] = &[
     "ticks of followers",
 ];
 
-/// Returns the fault plan of `seed`. 3 of 4 seeds raise the rate of faults that are otherwise rare
-/// in short runs.
+/// Returns the fault plan of `seed`. Three of four seeds raise the rate of faults that are
+/// otherwise rare in short runs.
 fn plan(seed: u64) -> Plan {
     let plan = Plan {
         seed,

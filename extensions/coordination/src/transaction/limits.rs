@@ -148,7 +148,7 @@ impl<'a> WriteSet<'a> {
     }
 }
 
-/// Returns the union of 2 sets, and whether they were disjoint. Moves the smaller set into the
+/// Returns the union of two sets, and whether they were disjoint. Moves the smaller set into the
 /// larger set, so that each key moves only a few times at any nesting depth.
 fn union<'a>(one: BTreeSet<&'a [u8]>, other: BTreeSet<&'a [u8]>) -> (BTreeSet<&'a [u8]>, bool) {
     let (mut larger, smaller) = if one.len() < other.len() {

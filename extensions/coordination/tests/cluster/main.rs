@@ -1,4 +1,4 @@
-//! Tests of [`Coordination`] on 3 in-process nodes, with every engine.
+//! Tests of [`Coordination`] on three in-process nodes, with every engine.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 

@@ -29,7 +29,7 @@ type Events = watch::Sender<BTreeMap<&'static str, f64>>;
 #[tokio::main(flavor = "current_thread")]
 pub(crate) async fn run(arguments: &[String]) -> Result<(), Failure> {
     let [expected, private, public, seeds, data] = arguments else {
-        return Err("expected 5 arguments".into());
+        return Err("expected five arguments".into());
     };
     let expected = expected.parse()?;
     let public = format!("127.0.0.1:{public}");

@@ -70,7 +70,7 @@ fn now() -> f64 {
         .as_secs_f64()
 }
 
-/// Runs a single round, and returns the table's 5 columns in seconds.
+/// Runs a single round, and returns the table's five columns in seconds.
 fn round(machines: usize, seed: u64) -> Result<[f64; 5], Failure> {
     let directory = tempfile::tempdir()?;
     let mut rng = StdRng::seed_from_u64(seed);

@@ -197,7 +197,7 @@ fn bootstrap_partitioned_decides_only_on_side_with_seed_majority() {
         assert_eq!(
             simulation.clusters().len(),
             1,
-            "only the side with 2 of the 3 seeds decides"
+            "only the side with two of the three seeds decides"
         );
         assert!(
             simulation.machines[3..]

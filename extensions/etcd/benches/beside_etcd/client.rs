@@ -23,7 +23,7 @@ use tonic_prost::ProstCodec;
 
 use crate::Failure;
 
-/// Number of clients that share 1 HTTP/2 connection.
+/// Number of clients that share one HTTP/2 connection.
 const CLIENTS_PER_CONNECTION: usize = 16;
 /// The size of a transaction of [`Client::fill_log`]. It is below the servers' limit of 1.5 MiB.
 const FILLER_BYTES: usize = 1 << 20;
@@ -189,7 +189,7 @@ fn put_operation(key: String, value: Bytes) -> RequestOp {
     }
 }
 
-/// Puts `keys` keys, 1 per request, from all `clients` concurrently.
+/// Puts `keys` keys, one per request, from all `clients` concurrently.
 pub async fn put_all(
     clients: Vec<Client>,
     keys: usize,

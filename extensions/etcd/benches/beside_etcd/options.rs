@@ -27,13 +27,13 @@ pub enum Case {
     Failover,
     /// A leader that is 80 ms away from the clients, with and without leader placement
     Placement,
-    /// Clusters of 3, 5 and 7 members
+    /// Clusters of three, five and seven members
     Members,
     /// Events for 1,000 watchers
     Watchers,
     /// Throughput and longest gap with one faulty member of three
     Faulty,
-    /// Goodput at 1 and 10 times the capacity
+    /// Goodput at the capacity, and at ten times the capacity
     Overload,
 }
 

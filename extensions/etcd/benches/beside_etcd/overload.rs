@@ -1,4 +1,5 @@
-//! Measures the goodput at 1 and at 10 times the capacity, and how quickly a member refuses writes.
+//! Measures the goodput at the capacity and at ten times the capacity, and how quickly a member
+//! refuses writes.
 //!
 //! The generator shares the processors with the servers, so a cause that costs no CPU time keeps
 //! the capacity low: a sleep in the `apply` of the service on the library, and thin links between

@@ -1,4 +1,4 @@
-//! Measures writes at 2 close members when the third member is far away and leads at first.
+//! Measures writes at two close members when the third member is far away and leads at first.
 //!
 //! *Leader placement* moves leadership to the member at which writes are quickest.
 

@@ -120,7 +120,7 @@ pub fn measure(comparison: &mut Comparison<'_>, clusters: &[Cluster]) -> Result<
     Ok(table.publish()?)
 }
 
-/// Publishes the rows for clusters of 3, 5 and 7 members.
+/// Publishes the rows for clusters of three, five and seven members.
 pub fn measure_cluster_sizes(comparison: &mut Comparison<'_>) -> Result<(), Failure> {
     let figures = [
         "writes/s",

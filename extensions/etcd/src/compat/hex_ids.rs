@@ -4,7 +4,7 @@
 use std::fmt::Write;
 
 /// Minimum number of digits of an ID. A shorter number may be a count, a time, or a hexadecimal ID
-/// without letters. Member IDs are 64-bit hashes, so 1 ID in 1,800 is shorter, and stays decimal.
+/// without letters. Member IDs are 64-bit hashes, so one ID in 1,800 is shorter, and stays decimal.
 const DIGITS_MIN: usize = 17;
 
 /// Replaces each member ID in a message or a log line by its hexadecimal form. In a JSON line, a

@@ -1,5 +1,5 @@
-//! Parses etcd's flags: with 1 or 2 dashes, with `=` or a space, or as environment variables such
-//! as `ETCD_NAME`, or from a file.
+//! Parses etcd's flags: with one or two dashes, with `=` or a space, or as environment variables
+//! such as `ETCD_NAME`, or from a file.
 
 mod file;
 mod gateway;

@@ -12,7 +12,7 @@ use crate::gateway::from_json;
 use crate::grpc::framing;
 use crate::intake::{CALL_BYTES, ChargedBody};
 
-/// Reads a body with 1 JSON object of at most `bytes_max`. An empty body stands for an empty
+/// Reads a body with a single JSON object of at most `bytes_max`. An empty body stands for an empty
 /// object.
 pub(super) async fn unary(
     body: &mut ChargedBody,

@@ -42,8 +42,8 @@ impl Budgets {
             .quota_bytes
             .unwrap_or_else(ServerConfig::default_quota_bytes);
         let client_bytes = client_bytes(limit.memory_bytes as u64, quota_bytes);
-        // Responses, idle connections, and lasting calls each get 2 sixteenths, watchers 3, and
-        // requests 7.
+        // Responses, idle connections, and lasting calls each get two sixteenths, watchers three,
+        // and requests seven.
         let shares = MemoryShares::of(Some(client_bytes));
         let sixteenth = shares.memory_bytes / 16;
         // The half for large requests must fit the largest message, which has twice the size as

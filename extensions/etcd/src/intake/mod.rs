@@ -5,7 +5,7 @@
 //! memory that is charged, or it is refused. The services get only complete, uncompressed
 //! messages.
 //!
-//! A *unary* call has 1 request message here, even if it streams its responses.
+//! A *unary* call has one request message here, even if it streams its responses.
 
 mod budgets;
 mod charged_body;

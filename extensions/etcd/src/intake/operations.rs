@@ -12,7 +12,7 @@ use crate::intake::budgets::Budgets;
 
 /// Estimated memory of a condition or an operation, as a decoded message and in the store's form.
 const OPERATION_BYTES: usize = 512;
-/// Maximum nesting of transactions. Each level takes 2 of the decoder's 100 levels.
+/// Maximum nesting of transactions. Each level takes two of the decoder's 100 levels.
 const DEPTH_MAX: usize = 50;
 /// Field numbers of `TxnRequest`.
 const COMPARE: u32 = 1;

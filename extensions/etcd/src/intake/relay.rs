@@ -18,8 +18,8 @@ use crate::intake::compression::{Compressed, Encoding};
 /// Size of the waiting messages from which the relay stops reading, and charges the stream's flow
 /// control window instead.
 const BACKLOG_BYTES_MAX: usize = 64 << 10;
-/// Number of copies that a service may hold of the largest batch: 1 in the channel, and 2 in the
-/// buffer of its decoder, which doubles and never shrinks.
+/// Number of copies that a service may hold of the largest batch: one in the channel, and two in
+/// the buffer of its decoder, which doubles and never shrinks.
 const BATCH_COPIES: usize = 3;
 
 /// Complete messages for a service.

@@ -2,7 +2,7 @@
 //!
 //! The services encode a chunk of a response when its body is polled, and the HTTP/2 library polls
 //! a body even if the client cannot receive. While the budget for responses is exhausted, each
-//! connection may have only 1 further chunk in memory. So no response is lost, and a client that
+//! connection may have only one further chunk in memory. So no response is lost, and a client that
 //! does not read delays only its own connection.
 
 use std::pin::Pin;

@@ -22,7 +22,7 @@ use super::origin::{Evidence, Origin};
 use super::roster::{Roster, RosterProtocol};
 use crate::flags::Settings;
 
-/// Interval between 2 checks.
+/// Interval between two checks.
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Number of checks in a row without a leader after which a member asks its peers. A usual election
 /// ends sooner.

@@ -13,7 +13,7 @@ const SEPARATOR: char = '~';
 const SUFFIX_DIGITS: usize = 16;
 
 /// The content of `origin.json`. As in etcd, the `--initial-*` flags apply only until this file
-/// exists. Version 0.1.1 writes and reads only the first 4 fields.
+/// exists. Version 0.1.1 writes and reads only the first four fields.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Origin {
     /// The cluster's name: its token, with a suffix if the cluster replaces another cluster of that

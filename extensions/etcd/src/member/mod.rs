@@ -38,7 +38,7 @@ use crate::member::watch_scheduler::WatchScheduler;
 use crate::state::{Command, Feeds, State};
 use crate::wire::ResponseHeader;
 
-/// The etcd version that this server reports, without a suffix, because clients parse it as 3
+/// The etcd version that this server reports, without a suffix, because clients parse it as three
 /// integers. Kubernetes requests watch progress from servers of version 3.5.13 and later.
 pub const VERSION: &str = "3.6.5";
 

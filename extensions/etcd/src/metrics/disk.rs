@@ -22,7 +22,7 @@ pub(super) static SYNC_BUCKETS: Buckets<14> = Buckets::new([
 /// The durations of syncs, in [`SYNC_BUCKETS`].
 pub(super) type SyncHistogram = Histogram<14>;
 
-/// Forwards every call to `log`, and records 1 duration for each sync.
+/// Forwards every call to `log`, and records the duration of each sync.
 pub(super) struct MeteredLog<L> {
     log: L,
     syncs: Arc<Mutex<SyncHistogram>>,

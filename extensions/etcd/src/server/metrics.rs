@@ -100,7 +100,7 @@ async fn append_server(page: &mut Exposition, member: &MemberHandle) -> Option<(
         "1 while this member is a learner.",
         u8::from(is_learner),
     );
-    // Despite their names, etcd declares these 2 metrics as gauges.
+    // Despite their names, etcd declares these two metrics as gauges.
     page.gauge(
         "etcd_server_proposals_committed_total",
         "The commit index.",

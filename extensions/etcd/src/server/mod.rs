@@ -74,9 +74,9 @@ use crate::wire::v3lockpb::lock_server::LockServer;
 /// Maximum number of calls on a connection that were cancelled before the member saw them. Calls
 /// time out in bursts while a member stalls, and a connection that exceeds this limit is closed.
 const CANCELLED_CALLS_MAX: usize = 65_536;
-/// The flow control window of a connection. The HTTP/2 library closes a connection with more than 1
-/// unread small message for each 512 bytes of this window, as when a client creates thousands of
-/// watchers at once.
+/// The flow control window of a connection. The HTTP/2 library closes a connection with more than
+/// one unread small message for each 512 bytes of this window, as when a client creates thousands
+/// of watchers at once.
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 /// Maximum size of the buffers of an HTTP/1 connection, and so of the headers of a request.
 const HTTP1_BUFFER_BYTES_MAX: usize = 64 << 10;
@@ -152,9 +152,9 @@ impl Server {
     /// while the member replays its log. Liveness probes, metrics and status requests are not held
     /// back.
     ///
-    /// If the cluster is not available after 2 election timeouts, the member serves its own state,
-    /// provided that it has the users and permissions with which it last served. The server keeps
-    /// their digest in `file`. Otherwise requests fail with "no leader".
+    /// If the cluster is not available after two election timeouts, the member serves its own
+    /// state, provided that it has the users and permissions with which it last served. The server
+    /// keeps their digest in `file`. Otherwise requests fail with "no leader".
     pub fn hold_requests(&self, file: PathBuf) {
         let wait = self.member.config().election_timeout.saturating_mul(2);
         let task = self.gate.close(self.member.clone(), wait, file);

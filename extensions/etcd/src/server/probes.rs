@@ -74,7 +74,7 @@ pub(super) enum Check {
 
 impl Check {
     /// Returns the checks that `path` selects, or `None` if `path` is neither `/livez` nor
-    /// `/readyz` nor 1 of their checks.
+    /// `/readyz` nor one of their checks.
     pub(super) fn select(path: &str, query: Query<'_>) -> Option<Vec<Self>> {
         let path = path.strip_prefix('/')?;
         let (probe, name) = match path.split_once('/') {

@@ -171,7 +171,7 @@ async fn token_in_use_outlives_its_ttl_and_idle_token_expires() {
     while logged_in_at.elapsed() < 2 * TTL {
         let sent_at = Instant::now();
         if read(&cluster, 2).await.is_err() {
-            // On a loaded machine, the pause between 2 uses may approach the TTL.
+            // On a loaded machine, the pause between two uses may approach the TTL.
             assert!(
                 used_at.elapsed() > TTL / 2,
                 "the token expired while in use"

@@ -32,7 +32,7 @@ const MIB: usize = 1 << 20;
 const SUCCESS: &str = "";
 const TOO_MANY_REQUESTS: &str = "etcdserver: too many requests";
 
-/// Starts a cluster of 1 member with `memory_bytes`.
+/// Starts a cluster of one member with `memory_bytes`.
 async fn start(memory_bytes: usize) -> Cluster {
     let mut cluster = Cluster::new("raft");
     let flags = "--data-dir {data} --listen-client-urls=http://{host}:{client} --listen-peer-urls=http://{host}:{peer} --bcrypt-cost=4";

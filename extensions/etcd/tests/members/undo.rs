@@ -56,7 +56,8 @@ async fn find_mistake(source: &Path) -> &'static str {
     format!("--until={}", line.split(' ').next().unwrap()).leak()
 }
 
-/// Restores 3 members with these flags, and checks that only the delete and later writes are gone.
+/// Restores three members with these flags, and checks that only the delete and later writes are
+/// gone.
 async fn restore(old: &Cluster, source: &Path, flags: Vec<&'static str>, revision: i64) -> Cluster {
     let mut new = Cluster::new("raft");
     for id in 1..=3 {
@@ -135,6 +136,6 @@ async fn delete_of_prefix_is_undone_from_stopped_member() {
     (1..=3).for_each(|id| old.terminate(id));
     let until = find_mistake(&old.data(1)).await;
     let new = restore(&old, &old.data(1), vec![until], revision).await;
-    // The leased key and its revocation take 2 revisions.
+    // The leased key and its revocation take two revisions.
     assert_eq!(new.put(1, "next".to_owned()).await, revision + 3);
 }

@@ -18,7 +18,7 @@ use crate::units::{connect_address, listen_address, name};
 /// The prefix of the environment variables of `kv serve`.
 const SETTINGS_PREFIX: &str = "kv";
 
-/// A replicated key-value store for clients of the Redis protocol. Without a subcommand, runs 3
+/// A replicated key-value store for clients of the Redis protocol. Without a subcommand, runs three
 /// nodes on this machine, with clients at the ports 6401 to 6403.
 #[derive(Clone, Debug, Parser)]
 #[command(
@@ -36,14 +36,14 @@ pub(crate) struct Options {
     /// The parent of the nodes' data directories.
     #[arg(long, default_value = "kv-data", value_name = "DIR")]
     pub data: PathBuf,
-    /// The Redis port of the first node. The other nodes use the next 2 ports.
+    /// The Redis port of the first node. The other nodes use the next two ports.
     #[arg(long, default_value_t = 6401, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=65533))]
     pub port: u16,
     /// The port of the first node for `quorate-kv client` and for `quorate`. The other nodes use
-    /// the next 2 ports. Off by default.
+    /// the next two ports. Off by default.
     #[arg(long, alias = "sessions-port", value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=65533))]
     pub client_port: Option<u16>,
-    /// The port of the first node's status page. The other nodes use the next 2 ports. Off by
+    /// The port of the first node's status page. The other nodes use the next two ports. Off by
     /// default.
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=65533))]
     pub http_port: Option<u16>,

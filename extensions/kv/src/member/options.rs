@@ -86,8 +86,8 @@ pub(crate) fn cluster_flag(flag: Arg) -> Arg {
 #[command(next_help_heading = "Leadership and scrub")]
 pub(crate) struct StoreOptions {
     /// Lets a leader serve queries at the read level LEASE locally. The value bounds the clock
-    /// drift between any 2 members, in parts per million; 1000 is ample. The same on every member.
-    /// Without this option, such a query contacts a majority.
+    /// drift between any two members, in parts per million; 1000 is ample. The same on every
+    /// member. Without this option, such a query contacts a majority.
     #[arg(long, value_name = "PPM", requires = "engine")]
     pub lease_drift_ppm: Option<u32>,
     /// The maximum election timeout. The minimum is half of it. The same on every member.
@@ -108,7 +108,7 @@ pub(crate) struct StoreOptions {
     /// disables the scrub.
     #[arg(long, default_value = "8MiB", value_name = "BYTES", value_parser = bytes)]
     pub scrub_rate: usize,
-    /// The pause between 2 passes of the scrub, in seconds or with a unit.
+    /// The pause between two passes of the scrub, in seconds or with a unit.
     #[arg(long, default_value = "6h", value_name = "TIME", value_parser = scrub_interval)]
     pub scrub_interval: u64,
     #[command(flatten)]

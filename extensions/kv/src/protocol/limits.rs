@@ -23,7 +23,7 @@ pub(crate) struct Limits {
     #[arg(long, default_value_t = Self::default().request_bytes_max, value_name = "BYTES", value_parser = command_bytes)]
     pub request_bytes_max: usize,
     /// Maximum number of connected clients. A further client gets an error and is disconnected. The
-    /// default is lowered to 1 client for each 256 KiB of the memory limit.
+    /// default is lowered to one client for each 256 KiB of the memory limit.
     #[arg(long, default_value_t = Self::default().connections_max, value_name = "COUNT", value_parser = count)]
     pub connections_max: usize,
     /// Maximum number of commands in flight per connection. Further commands wait in the socket.
@@ -87,7 +87,7 @@ impl Limits {
     /// as long as at least `FEW_CONNECTIONS` remain. Defaults also follow the memory limit
     /// silently.
     ///
-    /// Raises the limit of open files as far as the system allows. Each of the 2 client ports may
+    /// Raises the limit of open files as far as the system allows. Each of the two client ports may
     /// use a quarter of the file descriptors. The rest is for the log, snapshots and peers.
     pub(crate) fn effective(self) -> (Self, Vec<String>) {
         // A system that reports no limit is treated as unlimited.

@@ -307,7 +307,7 @@ impl<'a, R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<'a, R, W> {
     }
 }
 
-/// Returns whether a command name is part of an HTTP request. Redis checks for the same 2 words.
+/// Returns whether a command name is part of an HTTP request. Redis checks for the same two words.
 fn is_http(name: &[u8]) -> bool {
     name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:")
 }

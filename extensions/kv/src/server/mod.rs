@@ -86,7 +86,7 @@ pub(crate) struct Server {
     tls_refusals: RefusalLog,
 }
 
-/// Limits a kind of log line to 1 per [`LOG_INTERVAL`]. Holds the time of the last line.
+/// Limits a kind of log line to one per [`LOG_INTERVAL`]. Holds the time of the last line.
 #[derive(Default)]
 pub(crate) struct LogThrottle(Mutex<Option<Instant>>);
 

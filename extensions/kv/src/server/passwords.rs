@@ -1,8 +1,8 @@
 //! [`Passwords`]: authentication on the Redis port, with AUTH or HELLO.
 //!
-//! There are 2 users. `default`, which Redis clients use if they name no user, may read and write.
-//! `admin` may also send ADMIN. If only 1 password is set, both users have that password and all
-//! permissions. The password of the status page belongs to no user.
+//! There are two users. `default`, which Redis clients use if they name no user, may read and
+//! write. `admin` may also send ADMIN. If only one password is set, both users have that password
+//! and all permissions. The password of the status page belongs to no user.
 
 use std::path::{Path, PathBuf};
 

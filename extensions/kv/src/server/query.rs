@@ -2,7 +2,7 @@
 //! range](Query::visits_range) of keys.
 //!
 //! A range query runs on a copy of the store, beside the writes. It stays out of the log even if an
-//! expiry is undecided, because every replica would evaluate it between 2 writes. Instead,
+//! expiry is undecided, because every replica would evaluate it between two writes. Instead,
 //! [`advance_log_time`] decides the expiry, and the query is repeated at log time.
 //!
 //! *Log time* is the timestamp of the last applied command, which is equal on all replicas. Keys

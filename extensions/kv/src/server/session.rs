@@ -294,7 +294,7 @@ fn command(arguments: &[Bytes]) -> Reply {
 }
 
 /// Describes a command with the 10 elements of Redis 7: name, arity, flags, first key, last key,
-/// step, categories, tips, key specifications and subcommands. The last 3 are empty.
+/// step, categories, tips, key specifications and subcommands. The last three are empty.
 fn description(entry: &Entry) -> Reply {
     let set = |word| Reply::Set(vec![Reply::Simple(word)]);
     let mut parts = vec![

@@ -33,7 +33,7 @@ pub(crate) const RECLAIMED_PER_COMMAND_MAX: usize = 16;
 pub(crate) const RECLAIMED_BY_COUNT_MAX: usize = 1000;
 /// Time in milliseconds for which a key stays expired before the timer fires. The timer also
 /// removes the keys that have expired meanwhile, so an idle cluster writes one entry in this time,
-/// or 1 entry for `RECLAIMED_BY_COUNT_MAX` keys.
+/// or one entry for `RECLAIMED_BY_COUNT_MAX` keys.
 pub(crate) const RECLAIM_DELAY_MS: u64 = 70_000;
 /// Maximum size in bytes of a response with several parts. A short command can request 1,000 large
 /// values, and every replica builds the response. A larger response is replaced by

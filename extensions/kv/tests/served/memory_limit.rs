@@ -10,7 +10,7 @@ use crate::processes::{Cluster, TIMEOUT, command};
 
 const MIB: usize = 1 << 20;
 
-/// A cluster of 1 member with 256 MiB.
+/// A cluster of one member with 256 MiB.
 struct Member {
     process: Process,
     cluster: Cluster,

@@ -62,7 +62,7 @@ fn lease_read_with_paused_followers_succeeds() {
     assert_eq!(seen, Ok("v".to_owned()));
 }
 
-/// With 1 of 3 members left, only the levels that need no quorum succeed.
+/// With one of three members left, only the levels that need no quorum succeed.
 #[test]
 fn member_without_quorum_serves_only_local_read_levels() {
     let mut cluster = Cluster::start();

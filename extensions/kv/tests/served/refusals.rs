@@ -99,7 +99,7 @@ fn bootstrap_incomplete_errors_name_missing_member() {
         .expect("STATUS needs no leader");
     assert!(names_member(&status), "{status}");
     cluster.start_member(3);
-    let served = eventually_blocking("the 3 members to serve", || {
+    let served = eventually_blocking("the three members to serve", || {
         cluster.query::<String>(1, &["SET", "k", "v"])
     });
     assert_eq!(served, "OK");

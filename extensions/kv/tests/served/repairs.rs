@@ -192,7 +192,7 @@ fn member_with_damaged_log_rejoins_automatically() {
     });
     // With the third member down, a write needs the vote and the disk of the recovered member.
     cluster.kill(other);
-    eventually_blocking("the 2 running members to commit", || {
+    eventually_blocking("the two running members to commit", || {
         cluster.query::<String>(leader, &["SET", "l", "w"])
     });
     assert_eq!(

@@ -41,7 +41,7 @@ fn status_page_with_killed_members_reports_them() {
     let killed = MEMBERS
         .into_iter()
         .find(|id| *id != observer)
-        .expect("the cluster has 3 members");
+        .expect("the cluster has three members");
     cluster.kill(killed);
     let reports_killed_member = |status: &String| {
         let has_remedy = status.contains(&format!(" remove {killed}\""));
@@ -59,7 +59,7 @@ fn status_page_with_killed_members_reports_them() {
     let last = MEMBERS
         .into_iter()
         .find(|id| ![observer, killed].contains(id))
-        .expect("the cluster has 3 members");
+        .expect("the cluster has three members");
     cluster.kill(last);
     let reason = if selected::capabilities().leader {
         "majority"

@@ -69,7 +69,8 @@ impl ThreeNodes {
     }
 
     fn connect(&self, node: u16) -> Connection {
-        connect(&format!("127.0.0.1:{}", self.first_port + node - 1)).expect("all 3 nodes serve")
+        connect(&format!("127.0.0.1:{}", self.first_port + node - 1))
+            .expect("all three nodes serve")
     }
 
     /// Stops the process with SIGINT, and asserts that it exits successfully.

@@ -28,7 +28,7 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Splits a range on 3 hosts, and measures how long writes wait.
+    /// Splits a range on three hosts, and measures how long writes wait.
     Split(split::Options),
     /// Loads, restarts, moves and splits partitions on disk.
     Scale(scale::Options),

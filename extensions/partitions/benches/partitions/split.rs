@@ -15,7 +15,7 @@ use crate::meter::measure;
 use crate::store::{BATCH_ROWS, InMemory, InRedb, Store, batches_per_partition, key, load, put};
 use crate::{Result, network};
 
-/// Time between 2 writes of a client.
+/// Time between two writes of a client.
 const WRITE_INTERVAL: Duration = Duration::from_millis(5);
 
 #[derive(Parser)]

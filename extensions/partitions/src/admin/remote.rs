@@ -21,7 +21,7 @@ use crate::timer::{sleep, unless};
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The reason of the error for a listener without partitions.
 const NO_PARTITIONS: &str = "the endpoint serves no partitions; check the address, and that the service calls `serve` or `listen` of its partitions";
-const NO_HOST: &str = "no host is given; configure at least 1 address";
+const NO_HOST: &str = "no host is given; configure at least one address";
 
 /// The client ports of some hosts.
 #[derive(Debug)]

@@ -65,7 +65,7 @@ pub struct Summary {
 
 impl Summary {
     /// Reads a whole backup, and verifies its checksums and that its partitions cover every key.
-    /// Holds 1 record in memory at a time.
+    /// Holds one record in memory at a time.
     ///
     /// # Errors
     /// [`Error::File`] with the kind and the position of the fault.

@@ -191,7 +191,7 @@ impl PartitionsAdmin {
 
     /// Splits the ranges at all of the ascending `cuts`.
     pub(super) async fn split_at(&self, cuts: &[Key]) -> Result<(), crate::Error> {
-        // A range has 1 split at a time, but its halves split concurrently. So the middle cut of
+        // A range has one split at a time, but its halves split concurrently. So the middle cut of
         // each part comes first.
         let mut parts: Vec<&[Key]> = vec![cuts];
         loop {

@@ -109,7 +109,7 @@ impl Layout {
     }
 
     /// Returns the hosts of the partition at `position`. Assigned round-robin, so replica counts
-    /// differ by at most 1 between hosts.
+    /// differ by at most one between hosts.
     pub(super) fn hosts_of(&self, position: usize) -> Vec<NodeId> {
         let first = (position * self.copies)
             .checked_rem(self.hosts.len())

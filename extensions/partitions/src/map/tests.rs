@@ -178,7 +178,7 @@ fn map_random_changes_keep_invariants() {
     let maps = (0..20).map(|seed| random_run(seed).unwrap());
     assert!(
         maps.map(|map| map.partitions.len()).max() > Some(2),
-        "no random run has produced more than 2 partitions"
+        "no random run has produced more than two partitions"
     );
     for bug in ["map/open-group-given-up", "map/old-range-kept"] {
         mutation::ON.set(Some(bug));

@@ -19,7 +19,7 @@ use crate::report::{HostState, Report};
 
 /// A rebalancing plan. Its moves empty the draining hosts, spread the replicas of each group over
 /// the zones, and balance the hosts by the sizes of their replicas. Without zones and sizes, the
-/// replica counts of the hosts then differ by at most 1.
+/// replica counts of the hosts then differ by at most one.
 ///
 /// `Display` prints the plan for an operator. Nothing happens until it is
 /// [run](crate::Partitions::run).

@@ -22,7 +22,7 @@ use crate::report::HostState;
 /// Minimum weight of a replica, in bytes. A replica weighs its size, so small replicas and replicas
 /// without a size are balanced by count.
 const WEIGHT_BYTES_MIN: u64 = 1 << 20;
-/// Difference between 2 loads that causes no move, in percent of the mean bytes per host. Sizes
+/// Difference between two loads that causes no move, in percent of the mean bytes per host. Sizes
 /// that fluctuate by less move nothing back.
 const TOLERANCE_PERCENT: u128 = 5;
 
@@ -32,8 +32,8 @@ pub(super) enum Scope {
     /// All moves, for an operator to review. A group may move several replicas at once, also while
     /// another change is in progress.
     Complete,
-    /// The moves of one automatic round: at most 1 in each group, and at most `moves` in the groups
-    /// that have no move in progress.
+    /// The moves of one automatic round: at most one move in each group, and at most `moves` in the
+    /// groups that have no move in progress.
     Round { moves: usize },
 }
 

@@ -18,7 +18,7 @@ use crate::shard::transfer::ShardStep;
 
 /// Reports the bootstrap as complete once every initial member has applied an entry. A member
 /// without an entry needs a response from every other member, so the failure of another member
-/// would cost the group 2 members.
+/// would cost the group two members.
 pub(super) async fn report_bootstrapped(
     context: &HostContext,
     group: GroupId,

@@ -2,9 +2,9 @@
 //! from them. Pure functions of a map and an inventory.
 //!
 //! A map and the groups' logs may disagree in both directions. A surviving map may lack splits that
-//! groups have completed, and the survivor of a group may lack splits that the map has recorded. 2
-//! facts decide: a group's first key never changes, and of two groups with the same first key the
-//! group with the higher id has replaced the other.
+//! groups have completed, and the survivor of a group may lack splits that the map has recorded.
+//! Two facts decide: a group's first key never changes, and of two groups with the same first key
+//! the group with the higher id has replaced the other.
 //!
 //! An *inventory* lists the logs and keys of the replicas on all live hosts. A *span* is a
 //! partition's key range or hash slot. A split *seals* the keys that move (the *half*): the old

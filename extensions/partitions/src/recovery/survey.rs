@@ -23,7 +23,7 @@ use crate::router::Router;
 use crate::timer::sleep;
 
 /// Timeout of an inventory's call, in multiples of `request_deadline`. The called host itself waits
-/// up to 2 of these.
+/// up to twice that deadline.
 const CALL_DEADLINES: u32 = 3;
 
 /// The state of the replicas on the live hosts.

@@ -81,7 +81,7 @@ impl<S: Partition> RemotePartitions<S> {
             .map_err(|error| Error::refused(error.to_string()))?;
         if seeds.is_empty() {
             return Err(Error::refused(
-                "the client has no address; configure the client port of at least 1 host",
+                "the client has no address; configure the client port of at least one host",
             ));
         }
         let runtime = Handle::try_current().map_err(|_| {

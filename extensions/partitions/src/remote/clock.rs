@@ -42,7 +42,7 @@ impl ClusterClock {
         );
         let mut sorted: Vec<i64> = offsets.values().copied().collect();
         sorted.sort_unstable();
-        // Of 2 middle values the lower is used: a partition corrects a time that is behind, but
+        // Of two middle values the lower is used: a partition corrects a time that is behind, but
         // rejects a time that is ahead.
         self.offset_ms
             .store(sorted[(sorted.len() - 1) / 2], Ordering::Relaxed);

@@ -59,7 +59,7 @@ pub(crate) struct Dispatcher {
     pub(crate) config: RemoteConfig,
     pub(crate) clock: Arc<ClusterClock>,
     directory: Mutex<Directory>,
-    /// Locked while a request fetches a newer map, so that concurrent requests cause 1 fetch.
+    /// Locked while a request fetches a newer map, so that concurrent requests cause one fetch.
     fetching: tokio::sync::Mutex<()>,
 }
 

@@ -1,4 +1,4 @@
-//! [`HostChannel`]: requests that a layer on top of partitions sends to 1 particular host.
+//! [`HostChannel`]: requests that a layer on top of partitions sends to a particular host.
 
 use std::fmt;
 use std::sync::Arc;

@@ -220,7 +220,7 @@ impl<S: Partition> Handle<S> {
         *lock(&self.0.published) = own.published(self.0.changes.load(Ordering::SeqCst));
     }
 
-    /// Calls the user's database, which expects 1 call at a time.
+    /// Calls the user's database, which expects one call at a time.
     fn call<T>(&self, call: impl FnOnce(&OwnState, &dyn Database<S>) -> T) -> T {
         call(&lock(&self.0.own), &*self.0.user)
     }

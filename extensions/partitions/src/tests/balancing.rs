@@ -323,8 +323,8 @@ fn initial_zones(engine: TestEngine) -> Violations {
     world.finish_balanced(is_spread(&report), &report)
 }
 
-/// Counts are balanced, but 1 of 4 ranges has most of the bytes. So 1 host should have the 3 other
-/// ranges, and not the large range.
+/// Counts are balanced, but one of four ranges has most of the bytes. So one host should have the
+/// three other ranges, and not the large range.
 fn plan_by_size(engine: TestEngine) -> Violations {
     let mut world = World::filled(engine, 37, ClusterSpec::quiet(4));
     let report = world.run_ok_on(1, async |actor| {
@@ -411,9 +411,9 @@ fn two_dead_hosts(engine: TestEngine) -> Violations {
     world.finish()
 }
 
-/// Runs 5 hosts in 3 zones with clients, random faults and all functions of the planner. Odd seeds
-/// also have operators. Returns whether the planner has completed a transfer, a move, a split and a
-/// replacement.
+/// Runs five hosts in three zones with clients, random faults and all functions of the planner. Odd
+/// seeds also have operators. Returns whether the planner has completed a transfer, a move, a split
+/// and a replacement.
 fn run_random_faults(engine: TestEngine, seed: u64) -> [bool; 4] {
     let planner = |config: PlannerConfig| {
         let config = config

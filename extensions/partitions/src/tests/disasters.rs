@@ -247,9 +247,9 @@ pub(super) enum Outcome {
     Resumed,
 }
 
-/// Runs random faults, and then loses 2 or 3 of the 5 hosts amid clients, splits and moves. Some
-/// lost hosts restart on empty disks at once, and the others return with their old disks after the
-/// recovery.
+/// Runs random faults, and then loses two or three of the five hosts amid clients, splits and
+/// moves. Some lost hosts restart on empty disks at once, and the others return with their old
+/// disks after the recovery.
 pub(super) fn random_disaster(engine: TestEngine, seed: u64) -> (World, BTreeSet<Outcome>) {
     let (mut world, _) = run_nemesis(engine, seed, 4);
     let mut random = Random::new(seed).stream("disaster", 0);

@@ -51,7 +51,7 @@ fn assert_no_violation(what: impl std::fmt::Display, violations: Violations) {
     }
 }
 
-/// Runs 5 hosts with clients, operators and random faults. Host 5 joins later. Every third seed
+/// Runs five hosts with clients, operators and random faults. Host 5 joins later. Every third seed
 /// uses hash partitions.
 fn run_nemesis(engine: TestEngine, seed: u64, seconds: u32) -> (World, FaultKinds) {
     let slots = (seed % 3 == 2).then_some(3);

@@ -111,7 +111,7 @@ pub(crate) struct FaultState {
 #[derive(Default)]
 struct State {
     without_heartbeats: Vec<NodeId>,
-    /// The replica of each group that loses its log. A group of 3 tolerates only one such loss.
+    /// The replica of each group that loses its log. A group of three tolerates only one such loss.
     lost_logs: BTreeMap<GroupId, NodeId>,
     losses_due: BTreeMap<NodeId, GroupId>,
     has_lost_a_log: bool,

@@ -43,7 +43,7 @@ fn split_under_backlog_of_clients_completes() {
     }
 }
 
-/// Starts 2 hosts with a single replica of a single partition. The first host of the result has
+/// Starts two hosts with a single replica of a single partition. The first host of the result has
 /// that replica, whose state machine blocks until the sender is dropped.
 async fn with_blocked_replica(
     config: PartitionsConfig,

@@ -203,7 +203,7 @@ fn wiped_voters(engine: TestEngine) -> Violations {
     world.finish()
 }
 
-/// The only surviving map does not know 2 splits and their groups.
+/// The only surviving map does not know two splits and their groups.
 pub(super) fn map_without_split(engine: TestEngine) -> Violations {
     let mut world = World::filled(engine, 55, ClusterSpec::quiet(3));
     world.with_stale_map_log(3, async |Actor { partitions, .. }| {

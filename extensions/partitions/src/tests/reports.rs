@@ -33,7 +33,7 @@ fn busy_partition(engine: TestEngine) -> Violations {
     } else {
         ReplicaFault::Deaf
     };
-    // The load is from 2 hosts, for 21 seconds: 2 writes and 4 reads a second.
+    // The load is from two hosts, for 21 seconds: 2 writes and 4 reads a second.
     for second in 0..21 {
         if second == 18 {
             world.fault_state.replica_faults.set(

@@ -322,7 +322,7 @@ pub(super) fn away_and_back(engine: TestEngine) -> Violations {
     world.finish()
 }
 
-/// Moves 2 of 3 replicas concurrently.
+/// Moves two of three replicas concurrently.
 pub(super) fn last_copy(engine: TestEngine) -> Violations {
     let mut world = World::filled(engine, 12, ClusterSpec::quiet(5));
     let group = world.group_of("a");
@@ -340,7 +340,7 @@ pub(super) fn last_copy(engine: TestEngine) -> Violations {
 }
 
 /// Host 4 receives no map updates while its replica is moved away and back. Then it receives only
-/// the first of the 2 moves. The script needs Raft, whose learners receive entries only from the
+/// the first of the two moves. The script needs Raft, whose learners receive entries only from the
 /// leader.
 pub(super) fn late_map() -> Violations {
     let mut world = World::filled(Raft, 13, ClusterSpec::quiet(4));

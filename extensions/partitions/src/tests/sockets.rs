@@ -15,7 +15,7 @@ use super::actors::all_keys;
 use super::table::{Append, Lookup, Table};
 use crate::{Error, Partitions, PartitionsConfig};
 
-/// Hosts 1 to 3 with 2 partitions, and addresses for hosts 4 and 5.
+/// Hosts 1 to 3 with two partitions, and addresses for hosts 4 and 5.
 struct Cluster {
     setup: ClusterSetup<Raft, SharedFileLog>,
     addresses: BTreeMap<u64, String>,

@@ -49,7 +49,7 @@ pub(crate) struct ClusterSpec {
     pub(crate) slots: Option<u32>,
     pub(crate) has_clients: bool,
     pub(crate) has_operators: bool,
-    /// The zones that the builder gets for the initial hosts, as 1 letter for each host. Empty for
+    /// The zones that the builder gets for the initial hosts, as a letter for each host. Empty for
     /// none.
     pub(crate) zones: &'static str,
     /// Changes the default options of the planner.

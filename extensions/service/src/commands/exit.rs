@@ -13,7 +13,7 @@ pub(super) const HELP: &str = "Exit codes:
   4  The last command may have been applied, or may be applied later. A repeat can apply it twice
   5  The earlier lines were applied, and the line in the message was not";
 
-/// The exit code of a failure. 3 means that a check has found a problem.
+/// The exit code of a failure. Code 3 means that a check has found a problem.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Code {
     Failed = 1,

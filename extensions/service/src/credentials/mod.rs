@@ -32,7 +32,8 @@ pub struct CredentialOptions {
     /// The private key of --tls-cert.
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     pub tls_key: Option<PathBuf>,
-    /// The certificate of the CA that signs the members' certificates. SIGHUP reloads all 3 files.
+    /// The certificate of the CA that signs the members' certificates. SIGHUP reloads all three
+    /// files.
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     pub tls_ca: Option<PathBuf>,
     /// Expects the members' certificates to name the host or IP address at which each is dialled,

@@ -4,8 +4,8 @@
 //! This module is for a port without the routes and the authentication of a
 //! [`Gateway`](super::Gateway). Its routes may upgrade their connections.
 //!
-//! A connection of HTTP/1 carries 1 request at a time, so a limit on connections bounds the memory.
-//! Limit the size of a request, and derive the number of connections from that size:
+//! A connection of HTTP/1 carries one request at a time, so a limit on connections bounds the
+//! memory. Limit the size of a request, and derive the number of connections from that size:
 //!
 //! ```no_run
 //! # async fn example(routes: axum::Router) -> std::io::Result<()> {
@@ -47,7 +47,7 @@ use tokio::time::{Instant, timeout};
 
 use super::write_timeout::WriteTimeout;
 
-/// Maximum size of each of the 2 buffers of a connection, and so of the headers of a request.
+/// Maximum size of each of the two buffers of a connection, and so of the headers of a request.
 const BUFFER_BYTES_MAX: usize = 32 << 10;
 /// Timeout of waiting for the headers of a request, of receiving its body and executing it, and of
 /// a write.

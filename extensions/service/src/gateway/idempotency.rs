@@ -14,7 +14,7 @@ pub fn idempotency_key(headers: &HeaderMap) -> Result<Option<IdempotencyKey>, Ga
     let invalid = |problem| {
         let bytes_max = IdempotencyKey::BYTES_MAX;
         GatewayError::invalid(format!("the header Idempotency-Key {problem}")).with_remedy(format!(
-            "send 1 key of 1 to {bytes_max} bytes, such as a UUID"
+            "send one key of 1 to {bytes_max} bytes, such as a UUID"
         ))
     };
     let mut values = headers.get_all("idempotency-key").iter();

@@ -34,7 +34,7 @@ pub(super) fn parse<T: DeserializeOwned>(body: &[u8], subject: &str) -> Result<T
                 r#"write a variant with data as {"Name":DATA}, and a variant without data as "Name""#,
             ),
         _ => invalid(format!("the body is not valid JSON: {error}")).with_remedy(format!(
-            "send 1 {subject} as JSON; in a shell, put single quotes around it"
+            "send one {subject} as JSON; in a shell, put single quotes around it"
         )),
     })
 }

@@ -72,7 +72,7 @@ async fn command<S: Servable>(
     body: Bytes,
 ) -> Result<Response, GatewayError> {
     let Query(CommandParameters {}) = Query::try_from_uri(&uri)?;
-    // The encoding of the command may differ between 2 parses of a body: a `HashMap` has another
+    // The encoding of the command may differ between two parses of a body: a `HashMap` has another
     // order, and a newer version of the service may add a field.
     let key = idempotency_key(&headers)?.map(|key| key.with_fingerprint(body.trim_ascii()));
     let has_key = key.is_some();

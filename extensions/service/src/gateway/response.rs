@@ -35,7 +35,7 @@ pub(super) fn reserve_body(
     })
 }
 
-/// A small response needs no permit, because a connection has 1 response at a time.
+/// A small response needs no permit, because a connection has one response at a time.
 fn permit(
     bytes: usize,
     budget: &ResponseBudget,

@@ -17,8 +17,8 @@ use crate::member::common_options::CommonOptions;
 #[non_exhaustive]
 pub struct DiscoveryOptions {
     /// Finds the members by gossip, instead of --id and --peer. Lists the --peer-listen addresses
-    /// of 3 or more machines of the cluster, the same on every machine. Gossip uses UDP on those
-    /// ports.
+    /// of three or more machines of the cluster, the same on every machine. Gossip uses UDP on
+    /// those ports.
     #[arg(long, value_name = "ADDR", value_delimiter = ',', value_parser = address::connect, requires_all = ["expect", "peer_listen"], conflicts_with_all = ["id", "peers"])]
     pub seeds: Vec<String>,
     /// The number of machines with which a new cluster bootstraps. The same on every machine.

@@ -251,7 +251,7 @@ fn unprotected_page_and_wrong_passwords_are_logged() {
     assert_eq!(
         logged("gave a wrong password"),
         1,
-        "at most 1 line per minute"
+        "at most one line per minute"
     );
 }
 

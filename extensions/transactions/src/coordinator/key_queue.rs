@@ -1,6 +1,6 @@
 //! The coordinator's side of the queue of a contended key.
 //!
-//! The partition's log orders the coordinators that wait for a key, with 1 *ticket* for each. A
+//! The partition's log orders the coordinators that wait for a key, with one *ticket* for each. A
 //! coordinator orders its own transactions in memory, oldest first. When its ticket is first, it
 //! grants a [`Turn`] to each transaction that waits at that time. Then it takes a new ticket at the
 //! end of the queue, unless no other coordinator waits.
@@ -256,8 +256,8 @@ impl Coordinator {
     /// Joins the queue, and waits until the ticket is first or has expired. Returns `None` if the
     /// queue is unusable.
     ///
-    /// The ticket keeps its place without waiters, because a remote transaction is absent between 2
-    /// requests.
+    /// The ticket keeps its place without waiters, because a remote transaction is absent between
+    /// two requests.
     async fn wait_until_first(
         &self,
         key: &Bytes,

@@ -252,7 +252,7 @@ pub struct TabletStatus {
     pub locks: u64,
     /// Number of transactions whose locks are older than 10 seconds.
     pub stuck_locks: u64,
-    /// Number of tickets in the queues of contended keys. A host or a remote client has at most 1
+    /// Number of tickets in the queues of contended keys. A host or a remote client has at most one
     /// ticket for each key.
     pub queued: u64,
 }

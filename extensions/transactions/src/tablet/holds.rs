@@ -1,8 +1,8 @@
 //! [`Holds`]: timestamps that stay readable after garbage collection has passed them.
 //!
 //! A hold does not delay garbage collection. When a version that is visible at a held timestamp is
-//! collected, the hold keeps it. A hold therefore keeps at most 1 version of each key in its range,
-//! however often the key is written.
+//! collected, the hold keeps it. A hold therefore keeps at most one version of each key in its
+//! range, however often the key is written.
 //!
 //! A *tablet* is the part of a table in one partition.
 

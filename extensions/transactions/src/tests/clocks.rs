@@ -131,8 +131,9 @@ fn single_clock_an_hour_ahead_falls_back_to_log_time() {
     assert!((1..=HOSTS).all(|host| ahead_ms(&world, host).abs() < 1000));
 }
 
-/// Sets 2 hosts of the partition of key 0 a year ahead until that partition adopts their time. Only
-/// 1 of the 2 hosts has a replica of the partition of key 4. Returns a host that was never ahead.
+/// Sets two hosts of the partition of key 0 a year ahead until that partition adopts their time.
+/// Only one of the two hosts has a replica of the partition of key 4. Returns a host that was never
+/// ahead.
 fn jump_a_majority(world: &mut World, bound: Option<Duration>) -> u64 {
     let map = world.sim.app(1).unwrap().partitions.unwrap().map();
     let hosts = |list_key| {
@@ -174,7 +175,8 @@ pub(super) fn majority_clock_jump_in_one_partition_blocks_no_host() {
     world.read(host, [0]).unwrap();
     append(&mut world, host, 1, &[4]).unwrap();
 
-    // A snapshot that includes the later of 2 commits of one table must include the earlier commit.
+    // A snapshot that includes the later of two commits of one table must include the earlier
+    // commit.
     append(&mut world, host, 2, &[0]).unwrap();
     let between = world.sim.app(host).unwrap().table.now();
     append(&mut world, host, 3, &[4]).unwrap();

@@ -86,7 +86,7 @@ pub(super) fn hot_key_with_120_clients_is_fair_and_not_slower_than_1_client() {
     let results = run_clients(&mut world, 120, 4, Duration::ZERO, transfer);
     assert_eq!(assert_serial(&results), 480);
     let contended = results[479].2 / 480;
-    println!("a transaction takes {alone:?} with 1 client, and {contended:?} with 120");
+    println!("a transaction takes {alone:?} with one client, and {contended:?} with 120");
     assert!(contended <= alone);
     assert_fair(&results, 4);
 }
@@ -125,7 +125,8 @@ fn run_remote_clients(
     results
 }
 
-/// Asserts that no client has finished `count` transactions before every client has finished 1.
+/// Asserts that no client has finished `count` transactions before every client has finished its
+/// first.
 fn assert_fair(results: &[Ended], count: usize) {
     let nth_of = |client, n| {
         results
@@ -171,7 +172,7 @@ fn hot_key_with_120_remote_clients_is_fair_and_not_slower_than_1_client() {
         assert_eq!(assert_serial(&results), 480);
         let contended = results[479].2 / 480;
         println!(
-            "a transaction takes {alone:?} with 1 client, and {contended:?} with {tables} tables"
+            "a transaction takes {alone:?} with one client, and {contended:?} with {tables} tables"
         );
         assert!(contended <= alone);
         assert_round_robin(&results, 120);

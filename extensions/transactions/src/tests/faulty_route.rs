@@ -125,9 +125,9 @@ type Script = Box<dyn FnMut(&Command) -> Option<CommandFault> + Send>;
 pub(super) struct CommandFaults {
     /// Delayed commands that are still in flight, including those of crashed processes.
     pub(super) late: Vec<Command>,
-    /// On average, 1 in this many commands gets a fault.
+    /// On average, one in this many commands gets a fault.
     pub(super) one_in: u64,
-    /// On average, 1 in this many faults is a crash.
+    /// On average, one in this many faults is a crash.
     pub(super) crashes_one_in: u64,
     /// If set, chooses the faults instead of the random generator.
     pub(super) script: Option<Script>,

@@ -7,7 +7,7 @@ use super::world::{Backend, World};
 use crate::protocol::{Command, Step};
 use crate::{Error, LockDecision, LockPlan};
 
-/// Leaves 2 locks in the partition of key 8, and takes the quorum of their primary away. The
+/// Leaves two locks in the partition of key 8, and takes the quorum of their primary away. The
 /// transaction that has locked key 8 has committed, and the transaction that has locked key 10 has
 /// not.
 fn world_with_lost_primary() -> World {

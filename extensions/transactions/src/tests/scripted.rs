@@ -247,7 +247,7 @@ pub(super) fn clock_a_year_ahead_fails_only_its_own_transactions() {
             WALL_START.0 + (world.sim.now() + SECOND).as_millis() as u64,
         ));
         assert!((1..=HOSTS).all(|host| world.sim.app(host).unwrap().table.now() < soon));
-        // Members poll each other's clocks every few seconds. Before the next poll, 2 wrong
+        // Members poll each other's clocks every few seconds. Before the next poll, two wrong
         // readings would form a majority.
         world.sim.run_for(20 * SECOND);
     }
@@ -392,7 +392,7 @@ fn clocks_beyond_bound_violate_only_real_time_order() {
     world.sim.set_wall(2, -200, Some(BOUND));
     world.start_clients(8);
     world.sim.run_for(2 * SECOND);
-    // The properties are checked in order, so all properties before these 2 hold.
+    // The properties are checked in order, so all properties before these two hold.
     let verdict = world.finish_and_check();
     assert!(
         matches!(

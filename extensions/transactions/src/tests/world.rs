@@ -1,4 +1,4 @@
-//! [`World`]: 4 simulated hosts with a table each, on real partitions or on the model.
+//! [`World`]: four simulated hosts with a table each, on real partitions or on the model.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -345,7 +345,7 @@ impl World {
         }
     }
 
-    /// Starts clients on every host, now and after each restart. On average, 1 in `faults_one_in`
+    /// Starts clients on every host, now and after each restart. On average, one in `faults_one_in`
     /// commands gets a fault.
     pub(super) fn start_clients(&mut self, faults_one_in: u64) {
         self.shared_state.lock().unwrap().is_over = false;

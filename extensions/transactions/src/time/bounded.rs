@@ -13,7 +13,7 @@ use crate::time::millis;
 /// maximum error, as chrony and PTP do. Pass a clone to the host, and [`report`](Self::report) each
 /// new measurement.
 ///
-/// Between 2 reports the interval advances by the monotonic clock, and widens by the drift. There
+/// Between two reports the interval advances by the monotonic clock, and widens by the drift. There
 /// is no bound before the first report, once the error exceeds `error_max`, and while the wall
 /// clock is outside the interval, which means that the wall clock was stepped.
 ///

@@ -103,7 +103,7 @@ fn hybrid_clock_without_wall_clock_is_lamport_clock() {
             .iter()
             .all(|(time, _)| time.wall() == LogTime::ZERO && time.counter() <= 500)
     );
-    // The converse does not hold: of 2 causally unrelated events, the later event may have the
+    // The converse does not hold: of two causally unrelated events, the later event may have the
     // lower timestamp.
     assert!(ticks.windows(2).any(|pair| pair[1].0 < pair[0].0));
 }

@@ -16,7 +16,7 @@ use crate::message::digest;
 /// Compares this replica's state digests with the digests in the log.
 #[derive(Debug)]
 pub(crate) struct DivergenceDetector {
-    /// Number of entries between digests. 0 disables digests.
+    /// Number of entries between digests. Zero disables digests.
     interval: u64,
     /// Allocated with the first digest, because most groups of a host never compute any.
     digests: Option<Box<Digests>>,
@@ -143,7 +143,7 @@ mod tests {
         assert_eq!(
             report(&mut diverged, 1, 20, 5),
             Ok(()),
-            "1 other replica is not a majority"
+            "one other replica is not a majority"
         );
         let failure = report(&mut diverged, 2, 20, 5).unwrap_err();
         assert!(failure.0.contains("after entry 20 differs"), "{failure}");

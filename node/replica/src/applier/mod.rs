@@ -173,7 +173,7 @@ impl<S: StateMachine> AnyApplier<S> {
 }
 
 impl AnyApplier {
-    /// Enables a comparison of state digests every `entries` entries. 0 disables it.
+    /// Enables a comparison of state digests every `entries` entries. Zero disables it.
     pub fn compare_every(&mut self, entries: u64) {
         self.divergence = DivergenceDetector::new(entries);
     }

@@ -379,6 +379,6 @@ fn zone_majority(health: &Health) -> Option<Condition> {
     Some(Condition::warning(
         ProblemKind::ZoneMajority,
         cause,
-        "spread the voters over at least 3 zones",
+        "spread the voters over at least three zones",
     ))
 }

@@ -19,7 +19,7 @@ use crate::status::Status;
 const DAY_MS: u64 = 86_400_000;
 const NOW: LogTime = LogTime(1000 * DAY_MS);
 
-/// Returns the status of `node` in a cluster of 3 connected members that node 1 leads.
+/// Returns the status of `node` in a cluster of three connected members that node 1 leads.
 fn status(node: u64) -> Status {
     let mut status = crate::status::tests::status(ConnectionState::Open);
     status

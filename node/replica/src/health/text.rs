@@ -7,7 +7,8 @@ use consensus_api::NodeId;
 /// Maximum size of a text that a part of the node supplies, in bytes.
 const TEXT_BYTES_MAX: usize = 700;
 
-/// Formats a duration in its largest unit of which it has at least 2, such as `90 s` or `12 days`.
+/// Formats a duration in the largest unit that gives a value of at least 2, such as `90 s` or
+/// `12 days`.
 pub fn approximate(duration: Duration) -> String {
     let units = [
         (86_400_000, "days"),

@@ -24,7 +24,7 @@ const VERDICT_KIND: u8 = 2;
 pub(crate) enum Subject {
     /// A verdict for this store follows.
     Store(StoreId),
-    /// The message only carries a hello as its attachment. 16 zeros follow.
+    /// The message only carries a hello as its attachment. Sixteen zeros follow.
     Hello,
     /// The sender's version follows, in 16 bytes.
     Version,

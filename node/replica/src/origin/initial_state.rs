@@ -14,8 +14,8 @@ pub(super) const NO_DIGEST: [u8; 16] = [0; 16];
 /// the bootstrap.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct InitialState {
-    /// The index of the snapshot that holds the state. 0 if the state is blank, or if the storage
-    /// keeps no snapshots.
+    /// The index of the snapshot that holds the state. Zero if the state is blank, or if the
+    /// storage keeps no snapshots.
     pub(crate) index: Index,
     /// The digest of the [canonical form](consensus_api::Snapshot::write_canonical) of the state,
     /// with its sessions and its log time.

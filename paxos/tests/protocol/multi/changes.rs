@@ -127,9 +127,9 @@ fn change_before_effective_slot_needs_old_voters() {
     assert!(cluster.commit(1) >= slot + 8 && !knows_2(&cluster));
 }
 
-/// scylladb #5251, Cassandra CEP-14: 2 of 3 voters are replaced while values are in flight, and the
-/// leader crashes at each step in turn. Chosen values must stay and the cluster must make progress,
-/// whichever member leads next.
+/// scylladb #5251, Cassandra CEP-14: two of three voters are replaced while values are in flight,
+/// and the leader crashes at each step in turn. Chosen values must stay and the cluster must make
+/// progress, whichever member leads next.
 #[test]
 #[ignore = "takes long"]
 fn voter_replacement_with_leader_crash_at_any_step_recovers() {

@@ -4,7 +4,7 @@ use consensus_api::{Engine, Membership, NodeId, Role, StoreId};
 
 use crate::multi::{Cluster, ClusterExt, is_prepare, is_promise, voters};
 
-/// Returns 5 voters, with `store` recorded as the disk of node 3.
+/// Returns five voters, with `store` recorded as the disk of node 3.
 fn with_disk_of_third(store: u128) -> Membership {
     voters(1..=5)
         .with_store(NodeId(3), StoreId(store))

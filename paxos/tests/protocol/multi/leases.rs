@@ -12,7 +12,7 @@ use crate::multi::{
     leader_info, sizes, timing, voters, with_learners,
 };
 
-/// Returns 3 voters with leases for a clock drift of 10%. Node 1 leads, and has just received
+/// Returns three voters with leases for a clock drift of 10%. Node 1 leads, and has just received
 /// responses from all voters.
 fn leased() -> Cluster {
     let mut cluster =
@@ -372,8 +372,8 @@ fn snapshot_of_higher_ballot_does_not_end_lease() {
     );
 }
 
-/// Node 1 of 2 removes itself, and misses that the removal is chosen. Node 2 alone is a quorum from
-/// then on.
+/// In a cluster of two, node 1 removes itself, and misses that the removal is chosen. Node 2 alone
+/// is a quorum from then on.
 #[test]
 fn lease_grant_of_sole_voter_survives_restart() {
     let mut cluster = with_small_window(2);

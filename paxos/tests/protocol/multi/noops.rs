@@ -80,8 +80,9 @@ fn hole_is_filled_with_one_message_per_member() {
     }
 }
 
-/// 100,000 slots take 7 messages of 69 bytes, and no message makes its acceptor write more than a
-/// frame of entries. As entries, the slots would take as many messages and 7.2 MB.
+/// The no-ops of 100,000 slots take seven messages of 69 bytes, and no message makes its acceptor
+/// write more than a frame of entries. As entries, the slots would take as many messages and
+/// 7.2 MB.
 #[test]
 #[ignore = "takes long"]
 fn noop_range_is_limited_to_entries_per_frame() {

@@ -1,6 +1,6 @@
 //! Partial connectivity: the constrained election of Ng, Haridi, Carbone 2023 ("Omni-Paxos",
-//! section 2), with 3 and 5 members. The tests that all leader-based engines share cover the other
-//! two scenarios.
+//! section 2), with three and five members. The tests that all leader-based engines share cover the
+//! other two scenarios.
 
 use testkit::protocol::{Links, one_timeout, two_timeouts};
 

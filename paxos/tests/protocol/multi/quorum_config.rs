@@ -75,9 +75,9 @@ fn member_with_different_config_does_not_vote() {
     }
 }
 
-/// 2 of 5 members have accepted a write, with a phase 1 quorum of 4. A phase 1 quorum of 2 after a
-/// restart could miss both members. Each pair of sizes intersects, but the old phase 2 quorum and
-/// the new phase 1 quorum do not.
+/// Two of five members have accepted a write, with a phase 1 quorum of 4. A phase 1 quorum of 2
+/// after a restart could miss both members. Each pair of sizes intersects, but the old phase 2
+/// quorum and the new phase 1 quorum do not.
 #[test]
 fn restart_with_different_quorums_fails() {
     let mut cluster = cluster_of_five(flexible(4, 2));
@@ -86,7 +86,7 @@ fn restart_with_different_quorums_fails() {
     assert_eq!(
         (cluster.commit(1), cluster.last(3)),
         (2, 1),
-        "2 of 5 members have accepted the write"
+        "two of five members have accepted the write"
     );
     for id in 1..=5 {
         let problem = restart_error(&cluster, id, flexible(2, 4));
@@ -139,8 +139,8 @@ fn restart_with_persisted_window_above_limit_succeeds() {
     );
 }
 
-/// 2 of 5 members were started with a phase 1 quorum of 2. They start no ballot and stop, while the
-/// other members continue. After a restart with the correct quorums, they vote again.
+/// Two of five members were started with a phase 1 quorum of 2. They start no ballot and stop,
+/// while the other members continue. After a restart with the correct quorums, they vote again.
 #[test]
 fn minority_with_different_quorums_stops_and_majority_continues() {
     let mut cluster = cluster_of_five(default_config());

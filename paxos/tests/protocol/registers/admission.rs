@@ -29,7 +29,7 @@ fn assert_reason(cluster: &Cluster, part: &str) {
     assert!(reason.contains(part), "{reason:?}");
 }
 
-/// Returns 3 members, of which node 1 has begun rejoin 1. Its requests are lost.
+/// Returns three members, of which node 1 has begun rejoin 1. Its requests are lost.
 fn rejoining() -> Cluster {
     let mut cluster = Cluster::new(3, 1);
     cluster.wipe(0);

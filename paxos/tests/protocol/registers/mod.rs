@@ -153,7 +153,7 @@ fn write_once_register_with_competing_writers_has_one_value() {
     }
 }
 
-/// Returns 3 members, of which only node 1 has accepted a change to version 1.
+/// Returns three members, of which only node 1 has accepted a change to version 1.
 fn partially_accepted() -> Cluster {
     let mut cluster = Cluster::new(3, 1);
     cluster.submit(0, "a", 1, Change::Put(Bytes::from_static(b"half")));
@@ -447,7 +447,7 @@ fn retry_without_quorum_returns_unknown() {
         value: Bytes::from_static(b"mine"),
     };
     let first = cluster.submit(0, "a", 1, change.clone());
-    accept_only_at(&mut cluster, 2); // 2 of 3 members have accepted, so the change took effect, but the responses are lost
+    accept_only_at(&mut cluster, 2); // two of three members have accepted, so the change took effect, but the responses are lost
     let assert_times_out = |cluster: &mut Cluster, operation: usize| {
         while cluster.history[operation].ended.is_none() {
             cluster.packets.clear();

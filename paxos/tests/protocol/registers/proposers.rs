@@ -11,7 +11,7 @@ use crate::logs::ballot;
 
 const PUT: Change = Change::Put(Bytes::from_static(b"first"));
 
-/// Returns 3 members, of which node 1 is in phase 1 of request 0, at ballot 1. Its messages are
+/// Returns three members, of which node 1 is in phase 1 of request 0, at ballot 1. Its messages are
 /// lost.
 fn preparing() -> Cluster {
     let mut cluster = Cluster::new(3, 1);

@@ -223,7 +223,8 @@ fn invalid_change_is_refused_with_reason() {
     let mut cluster = Cluster::with_options(voters(1..=3), options, 1);
     cluster.exchange_status();
     let joint = Membership::new([NodeId(1)], [NodeId(2)], []).expect("two members");
-    let with_learner = Membership::new([1, 2, 3].map(NodeId), [], [NodeId(4)]).expect("4 members");
+    let with_learner =
+        Membership::new([1, 2, 3].map(NodeId), [], [NodeId(4)]).expect("four members");
     for (target, reason) in [
         (Membership::default(), "without voters"),
         (joint, "without outgoing voters"),

@@ -39,7 +39,7 @@ fn commits_within_a_second(members: u64, hops: u32) -> BTreeMap<u64, u32> {
     commits
 }
 
-/// A backoff that grows with each defeat would starve the loser: with 2 members and 5 ms writes,
+/// A backoff that grows with each defeat would starve the loser: with two members and 5 ms writes,
 /// one member would get nothing chosen in 1 s. The engine does not know the write latency in
 /// advance.
 #[test]

@@ -1,6 +1,6 @@
-//! Partial connectivity: the 3 scenarios of Ng, Haridi, Carbone 2023 ("Omni-Paxos", section 2),
-//! with 3 and 5 members. There are no elections, so the tests check that exactly the members that
-//! reach a quorum can write, and without a long delay.
+//! Partial connectivity: the three scenarios of Ng, Haridi, Carbone 2023 ("Omni-Paxos", section 2),
+//! with three and five members. There are no elections, so the tests check that exactly the members
+//! that reach a quorum can write, and without a long delay.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

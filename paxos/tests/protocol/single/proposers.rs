@@ -20,7 +20,7 @@ fn slots_of(cluster: &Cluster, proposal: ProposalId) -> Vec<u64> {
     chosen.map(|(slot, _)| slot.0).collect()
 }
 
-/// A promise covers all slots. Until another member starts a ballot, each further value takes 1
+/// A promise covers all slots. Until another member starts a ballot, each further value takes one
 /// round trip.
 #[test]
 fn winning_proposer_skips_phase_one_until_preempted() {

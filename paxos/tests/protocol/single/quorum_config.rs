@@ -13,7 +13,7 @@ fn options(promises: usize, acceptances: usize) -> PaxosConfig {
         .phase_2_quorum(Some(acceptances))
 }
 
-/// Returns 5 members, of which nodes 4 and 5 have different quorum sizes than the rest.
+/// Returns five members, of which nodes 4 and 5 have different quorum sizes than the rest.
 fn two_that_differ() -> Cluster {
     let mut cluster = Cluster::new(5);
     for id in [4, 5] {
@@ -104,7 +104,7 @@ fn minority_with_different_quorums_stops_and_majority_continues() {
     assert_eq!((cluster.commit(4), cluster.commit(5)), (1, 1));
 }
 
-/// 2 of 5 members may have accepted a write, with a phase 1 quorum of 4. A phase 1 quorum of 2
+/// Two of five members may have accepted a write, with a phase 1 quorum of 4. A phase 1 quorum of 2
 /// after a restart could miss both members.
 #[test]
 fn restart_with_different_quorums_fails() {

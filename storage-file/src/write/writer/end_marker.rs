@@ -13,7 +13,7 @@ use crate::format::batch::PAGE_BYTES;
 
 const SECTOR_BYTES: u64 = 512;
 
-/// Kind of end marker. Each marker consists of 2 empty batches.
+/// Kind of end marker. Each marker consists of two empty batches.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum EndMarker {
     /// The log is idle. The first batch pads the current sector, so that the second batch is in the

@@ -156,7 +156,7 @@ fn segments_begun_for(bytes: usize) -> u64 {
 
 #[test]
 fn mostly_live_log_is_not_copied() {
-    // 30 segments of 3 entries each, plus segment 1 and the spare.
+    // Thirty segments of three entries each, plus segment 1 and the spare.
     assert_eq!(segments_begun_for(16_000), 32);
 }
 

@@ -209,7 +209,7 @@ pub(crate) fn snapshot_directories(disk: &SimulatedDisk) -> Vec<String> {
         .unwrap()
 }
 
-/// Writes a shared log in 2 incarnations that use all features of the format. Group 9 is idle,
+/// Writes a shared log in two incarnations that use all features of the format. Group 9 is idle,
 /// group 3 is removed, and group 2 is removed and recreated.
 pub(crate) fn write_groups(open: impl Fn() -> Host) {
     for process in 0..2 {

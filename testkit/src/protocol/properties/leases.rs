@@ -7,7 +7,7 @@ use consensus_api::{Engine, NodeId, Refusal, Role};
 use super::{Members, Subject};
 use crate::protocol::{Cluster, timing, voters};
 
-/// Returns 3 voters with leases for a clock drift of 10 %. Node 1 is the leader, and has just
+/// Returns three voters with leases for a clock drift of 10 %. Node 1 is the leader, and has just
 /// received heartbeat responses from all.
 fn leased<S: Subject>() -> Members<S> {
     let mut cluster = Cluster::with_options(voters(1..=3), S::with_leases(100_000), 1);

@@ -1,15 +1,15 @@
-//! Shared tests of partial connectivity, with 3 and with 5 members: 2 of the 3 scenarios in Ng,
-//! Haridi, Carbone 2023 ("Omni-Paxos", section 2). The third scenario depends on the engine. A
-//! table in each engine crate's documentation lists the assertions.
+//! Shared tests of partial connectivity, with three and with five members: two of the three
+//! scenarios in Ng, Haridi, Carbone 2023 ("Omni-Paxos", section 2). The third scenario depends on
+//! the engine. A table in each engine crate's documentation lists the assertions.
 
 use consensus_api::{Engine, Role};
 
 use super::{Members, Subject};
 use crate::protocol::{Links, one_timeout, timing, two_timeouts};
 
-/// Checks the quorum-loss scenario, in which all members reach only one hub. With 3 members, the
-/// leader and the hub are a quorum. With 5, only the hub reaches a quorum, and it is elected once
-/// the old leader has stepped down.
+/// Checks the quorum-loss scenario, in which all members reach only one hub. With three members,
+/// the leader and the hub are a quorum. With five, only the hub reaches a quorum, and it is elected
+/// once the old leader has stepped down.
 pub fn star_topology_has_stable_leader<S: Subject>() {
     for count in [3, 5] {
         for mut cluster in Members::<S>::many(count) {
@@ -44,7 +44,7 @@ pub fn star_topology_has_stable_leader<S: Subject>() {
 }
 
 /// Checks the chained scenario, in which each member reaches only its neighbours, and the leader is
-/// at one end. With 3 members, the leader and its neighbour are a quorum. With 5, node 4 is
+/// at one end. With three members, the leader and its neighbour are a quorum. With five, node 4 is
 /// elected: it is the only member with a quorum whose neighbours have no leader.
 pub fn chain_topology_has_stable_leader<S: Subject>() {
     for count in [3, 5] {

@@ -98,7 +98,7 @@ impl<E: Engine> Schedule<E> {
             [],
             (voters + 1..=last).map(NodeId),
         );
-        // In 2 of 3 schedules, further nodes wait to be added.
+        // In two of three schedules, further nodes wait to be added.
         let joining = if E::CAPABILITIES.membership_change {
             seed % 3
         } else {

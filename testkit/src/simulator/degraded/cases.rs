@@ -41,9 +41,9 @@ pub(super) enum Degradation {
 /// The victims of a degradation. Without a leader, a random member takes the leader's place.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Scope {
-    /// The leader. In a cluster of 5, sometimes a follower too.
+    /// The leader. In a cluster of five, sometimes a follower too.
     Leader,
-    /// A follower. In a cluster of 5, sometimes two followers.
+    /// A follower. In a cluster of five, sometimes two followers.
     Follower,
     AllFollowers,
     /// All members, equally.
@@ -167,7 +167,8 @@ impl Case {
 }
 
 impl Plan {
-    /// Draws the plan of a [degraded run](crate::simulator::Run::degraded), with 3 or 5 nodes.
+    /// Draws the plan of a [degraded run](crate::simulator::Run::degraded), with three or five
+    /// nodes.
     pub fn degraded(seed: u64) -> Self {
         let random = &mut Random::new(seed).stream("degraded plan", 0);
         let nodes = random.choose([3, 3, 5]);

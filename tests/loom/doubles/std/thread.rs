@@ -18,7 +18,7 @@ loom::thread_local! {
 }
 
 /// Makes the current thread's later spawns of the threads `names` start nothing. Loom runs at most
-/// 5 threads. The standard library has no such function.
+/// five threads. The standard library has no such function.
 pub fn omit(names: &'static [&'static str]) {
     OMITTED.with(|omitted| omitted.replace(names));
 }

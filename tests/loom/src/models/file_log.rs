@@ -95,7 +95,7 @@ fn wait_for(log: &mut impl LogStorage, seq: u64) -> Result<(), StorageError> {
     Ok(())
 }
 
-/// Returns the last index of `group` after a power failure at this moment. Loom explores only 1
+/// Returns the last index of `group` after a power failure at this moment. Loom explores only one
 /// schedule of the remaining execution.
 fn last_index_after_crash(disk: &SimulatedDisk, group: GroupId) -> u64 {
     let image = disk.fork(1);

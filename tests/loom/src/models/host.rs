@@ -124,7 +124,7 @@ fn start(scheduler: Arc<Scheduler>) -> (Arc<HostState>, mpsc::Receiver<Item>) {
     (state, sent)
 }
 
-/// Stops the host. Loom explores only 1 schedule of the shutdown, which has a model of its own.
+/// Stops the host. Loom explores only one schedule of the shutdown, which has a model of its own.
 fn finish(host: &HostState) {
     loom::skip_branch();
     host.stop(StopCause::ShutDown);

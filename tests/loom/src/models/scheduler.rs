@@ -43,7 +43,7 @@ pub(super) fn spawn(
     scheduler.spawn(group, Box::pin(job), Region::default());
 }
 
-/// Closes the scheduler. Loom explores only 1 schedule of the shutdown, which has a model of its
+/// Closes the scheduler. Loom explores only one schedule of the shutdown, which has a model of its
 /// own.
 fn finish(scheduler: &Scheduler) {
     loom::skip_branch();

@@ -41,7 +41,7 @@ pub(crate) enum Change {
     ReplaceMember,
     /// A member loses its disk, and returns with an empty disk at the same address.
     LoseDisk,
-    /// A range of keys becomes 2 partitions.
+    /// A range of keys becomes two partitions.
     Split,
     /// A replica of a partition moves to another host.
     MoveReplica,
@@ -132,7 +132,7 @@ fn random_member(cluster: &Cluster, random: &mut Random) -> Result<u64> {
 }
 
 /// Returns the ID of the oldest member, and the ID for its successor. The IDs stay consecutive, so
-/// no 2 members share a machine.
+/// no two members share a machine.
 fn oldest_and_successor(cluster: &Cluster) -> Result<(u64, u64)> {
     let members = cluster.members();
     let (oldest, newest) = members

@@ -1,4 +1,4 @@
-//! Measures what clients notice of 1 faulty member of 3.
+//! Measures what clients notice of one faulty member of three.
 //!
 //! The writers run in a closed loop on a distant host, so the round trip limits their rate, and the
 //! processors are mostly idle. A member that stops working then raises no throughput by freeing a
@@ -50,7 +50,7 @@ struct Policy {
     knows_faulty_member: bool,
 }
 
-/// Returns the policies of the 2 clients that write to a cluster at the same time.
+/// Returns the policies of the two clients that write to a cluster at the same time.
 fn policies(kind: Kind) -> [Policy; 2] {
     let policy = |name, attempt_timeout, knows_faulty_member| Policy {
         name,

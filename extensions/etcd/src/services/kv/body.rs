@@ -1,4 +1,4 @@
-//! [`PairsBody`]: a response with key-value pairs. The response is 1 message, which is encoded in
+//! [`PairsBody`]: a response with key-value pairs. The response is one message, which is encoded in
 //! chunks as the client reads it. A large response therefore neither doubles the memory use nor
 //! blocks the node's task during encoding.
 

@@ -66,7 +66,7 @@ fn positive(number: i64) -> Option<u64> {
     u64::try_from(number).ok().filter(|number| *number > 0)
 }
 
-/// Converts a revision filter into inclusive bounds. 0 means unbounded, and a negative `max`
+/// Converts a revision filter into inclusive bounds. Zero means unbounded, and a negative `max`
 /// matches nothing.
 fn revisions(min: i64, max: i64) -> (Revision, Revision) {
     let last = if max == 0 {

@@ -1,7 +1,7 @@
 //! [`Watchers`]: the watchers of a stream, by ID.
 //!
 //! Watchers with the same options and start revision are coalesced, unless they accept fragments:
-//! they share 1 [`Feed`], whose events are encoded once.
+//! they share one [`Feed`], whose events are encoded once.
 //!
 //! A *feed* is a watch on the store, which yields the responses for its watchers.
 

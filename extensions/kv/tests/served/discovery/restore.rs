@@ -129,7 +129,7 @@ fn empty_cluster_beside_restored_cluster_is_reported_by_both() {
     machines.wait_for_problem_text(3, "cluster_mismatch", "This cluster is newer");
     machines
         .process(1)
-        .wait_for_log("2 clusters have the same name");
+        .wait_for_log("two clusters have the same name");
     (0..3).for_each(|at| machines.kill(at));
     machines.wait_until_healthy(3);
 }

@@ -14,7 +14,8 @@ use crate::{Move, Plan, mutation};
 
 type Property = &'static str;
 
-const VALID: Property = "the map accepts each action, and a group has at most 1 action in a round";
+const VALID: Property =
+    "the map accepts each action, and a group has at most one action in a round";
 const LIMITS: Property = "no round exceeds a rate limit";
 const REDUNDANCY: Property =
     "a replica moves only to a host that is up, and only a healthy group is split or balanced";

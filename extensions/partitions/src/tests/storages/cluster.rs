@@ -219,7 +219,7 @@ impl<S: Storage> Actor<S> {
     }
 }
 
-/// A simulated cluster that starts with 1 range on the hosts 1 to 3.
+/// A simulated cluster that starts with one range on the hosts 1 to 3.
 pub(crate) struct Cluster<S: Storage> {
     pub(crate) world: World<S>,
     directory: TempDir,

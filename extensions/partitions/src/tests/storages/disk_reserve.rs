@@ -13,7 +13,7 @@ use crate::tests::assert_no_violation;
 /// Free space that is enough for any copy in these tests, but less than the reserve.
 const WITHIN_RESERVE_BYTES: u64 = 9 << 20;
 
-/// Runs `test` with 3 hosts whose databases share a disk with a reserve of 10 MiB.
+/// Runs `test` with three hosts whose databases share a disk with a reserve of 10 MiB.
 fn on_small_disk(seed: u64, test: impl FnOnce(&mut Cluster<Disk>, &SmallDisk)) {
     let root = TempDir::new().unwrap();
     let Some(disk) = SmallDisk::mount(root.path(), 100 << 20) else {

@@ -136,7 +136,7 @@ impl Default for Setup {
 }
 
 impl Setup {
-    /// Starts a cluster of 1 node, and its gateway.
+    /// Starts a cluster of one node, and its gateway.
     pub(super) async fn start(self) -> Member {
         let [node] = cluster(&self.config);
         self.serve(node).await

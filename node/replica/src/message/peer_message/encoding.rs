@@ -43,7 +43,7 @@ wire!(enum PeerMessage<M: Message> {
     16 => MembersWanted {},
     17 => Members { 0: members as Rest },
     18 => PayloadSchema { 0: schema as Rest },
-    // 19 is a bundle between hosts.
+    // Kind 19 is a bundle between hosts.
     20 => Applied { 0: index },
     23 => HealthQuery { check_id },
     24 => HealthReport { check_id },

@@ -60,9 +60,9 @@ impl Rank {
 /// The growth of the log since the newest snapshot, and the position of the turns.
 #[derive(Debug)]
 pub(crate) struct SnapshotSchedule {
-    /// The interval in bytes. 0 disables automatic snapshots.
+    /// The interval in bytes. Zero disables automatic snapshots.
     interval_bytes: u64,
-    /// The interval in entries. 0 disables this trigger.
+    /// The interval in entries. Zero disables this trigger.
     interval_entries: u64,
     bytes_since_snapshot: u64,
     entries_since_snapshot: u64,

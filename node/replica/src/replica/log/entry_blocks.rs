@@ -126,7 +126,7 @@ impl EntryBlocks {
     }
 }
 
-/// Encodes as many consecutive entries as fit into `range.bytes_max`, and at least 1.
+/// Encodes as many consecutive entries as fit into `range.bytes_max`, and at least one.
 fn encode_block<'a>(
     out: &mut BytesMut,
     mut entries: impl Iterator<Item = &'a Entry> + Clone,

@@ -473,7 +473,7 @@ mod tests {
         );
         cx.now = cx.now + cx.config.heartbeat;
         let [again] = requests.advance(&Membership::default(), None, &mut cx)[..] else {
-            panic!("expected 1 request")
+            panic!("expected one request")
         };
         assert_ne!(again, sequence);
         requests.complete(again, AdminOutcome::Done, &mut cx);

@@ -267,8 +267,8 @@ impl<P> Queue<P> {
         self.queued.is_empty()
     }
 
-    /// Removes the commands for the next entry: as many as fit into `bytes_max`, and at least 1. An
-    /// atomic batch is never split.
+    /// Removes the commands for the next entry: as many as fit into `bytes_max`, and at least one.
+    /// An atomic batch is never split.
     pub(crate) fn next(&mut self, bytes_max: usize) -> Option<ProposalBatch<P>> {
         if let Some(alone) = self.lone_batch() {
             return Some(alone);

@@ -151,7 +151,7 @@ impl<E: Engine> Schedule<E> {
     /// the same time.
     fn concurrent_elections(&mut self) {
         if self.plan.seed.is_multiple_of(3) {
-            return; // 1 in 3 schedules has no such elections
+            return; // one in three schedules has no such elections
         }
         for id in self.cluster.ids() {
             self.cluster.advance(id, timing().election_timeout_max);

@@ -1,5 +1,5 @@
-//! `std::sync::atomic` on loom's atomics, with 3 corrections. `src/models/controls.rs` has a model
-//! for each.
+//! `std::sync::atomic` on loom's atomics, with three corrections. `src/models/controls.rs` has a
+//! model for each.
 //!
 //! * Loom lets a `SeqCst` load return the initial value after a `SeqCst` store. So `new` stores the
 //!   initial value again, with `SeqCst`.

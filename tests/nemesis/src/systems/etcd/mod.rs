@@ -99,7 +99,7 @@ impl Gateway {
             .find(|member| member["peerURLs"][0] == peer_url(id)))
     }
 
-    /// Reads the keys at 1 revision. Returns the text and the revision of each key.
+    /// Reads the keys at one revision. Returns the text and the revision of each key.
     fn read(&self, keys: &[String]) -> Result<Vec<(String, Value)>> {
         let responses = if let [key] = keys {
             vec![self.call("kv/range", &json!({ "key": key }), REQUEST_TIMEOUT)?]

@@ -48,7 +48,7 @@ impl Revisions {
                 "a watch got {events:?} instead of revision {next}"
             );
             let known = self.events.entry(*next).or_insert_with(|| events.to_vec());
-            ensure!(known == events, "2 watches got {known:?} and {events:?}");
+            ensure!(known == events, "two watches got {known:?} and {events:?}");
             *next += 1;
         }
         Ok(())
@@ -102,7 +102,7 @@ impl Watches {
                 let revision =
                     number(&response["header"]["revision"]).context("a put has no revision")?;
                 let is_new = lock(&self.revisions).puts.insert(revision, value).is_none();
-                ensure!(is_new, "2 puts have revision {revision}");
+                ensure!(is_new, "two puts have revision {revision}");
                 self.successes.count(true);
             } else {
                 gateway = Gateway(random_member(client.cluster, &mut client.random)?);

@@ -88,7 +88,7 @@ fn lists(operations: &[Operation]) -> BTreeMap<&str, List<'_>> {
     lists
 }
 
-/// Checks that all reads are prefixes of 1 list, whose values are distinct and were appended.
+/// Checks that all reads are prefixes of one list, whose values are distinct and were appended.
 fn check_reads(list: &List<'_>) -> Result<(), String> {
     let order = list.order;
     if let Some((_, read)) = list.reads.iter().find(|(_, read)| !order.starts_with(read)) {
@@ -171,7 +171,7 @@ fn dependencies(list: &List<'_>) -> Vec<(usize, usize)> {
 }
 
 /// Returns a path from each successful transaction to each transaction that began later. The paths
-/// lead through a chain of further nodes, 1 for each response, so the number of edges is linear.
+/// lead through a chain of further nodes, one for each response, so the number of edges is linear.
 fn real_time_order(operations: &[Operation]) -> Vec<(usize, usize)> {
     let successful = operations
         .iter()

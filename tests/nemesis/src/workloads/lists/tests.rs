@@ -25,7 +25,7 @@ fn history(transactions: &[&str]) -> Vec<Operation> {
     };
     let operation = |(process, text): (u64, &&str)| {
         let words: Vec<_> = text.split(' ').collect();
-        let (invoked, completed) = words[0].split_once('-').expect("2 times");
+        let (invoked, completed) = words[0].split_once('-').expect("two times");
         let (steps, reads) = words[2..].iter().map(step).unzip();
         let outcome = if words[1] == "ok" {
             Ok(reads)

@@ -30,7 +30,7 @@ fn snapshot_after_byte_limit_is_due_and_retains_tail() {
     assert!(queue.begin_snapshot_if_due());
     assert!(
         !queue.begin_snapshot_if_due(),
-        "only 1 snapshot is in progress at a time"
+        "only one snapshot is in progress at a time"
     );
     assert_eq!(queue.keep_from(Index(8), NO_INDEX), Index(6));
     assert_eq!(

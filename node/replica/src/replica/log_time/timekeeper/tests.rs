@@ -302,7 +302,7 @@ fn skews_with_three_clocks_identify_wrong_clock() {
     assert_eq!(
         skews(&[HOUR, 0]),
         None,
-        "2 clocks cannot show which clock is wrong"
+        "two clocks cannot show which clock is wrong"
     );
 }
 
