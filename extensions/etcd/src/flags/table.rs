@@ -392,7 +392,7 @@ pub(super) const TABLE: &[Entry] = &[
     ),
     ignored(
         "wait-cluster-ready-timeout",
-        "the wait is 2 election timeouts",
+        "the wait is two election timeouts",
     ),
     ignored("downgrade-check-time", "there are no downgrades"),
     ignored("v2-deprecation", NO_VERSION_2),
