@@ -2,6 +2,7 @@
 //!
 //! The *observer* is the node on whose view the combined health is based.
 
+use std::iter;
 use std::time::Duration;
 
 use program::Explanation;
@@ -131,8 +132,9 @@ fn describe(health: &Health, observer: &NodeState, problems: &[Problem]) -> Stri
             |remedy: &Remedy| vec![format!("  {}:", remedy.when), printable(&remedy.command)];
         let since =
             age(health, LogTime(problem.since_ms)).map(|age| vec!["  Since:".to_owned(), age]);
-        let rows: Vec<_> = since
-            .into_iter()
+        let kind = vec!["  Kind:".to_owned(), problem.kind.name().to_owned()];
+        let rows: Vec<_> = iter::once(kind)
+            .chain(since)
             .chain(problem.remedies.iter().map(remedy))
             .collect();
         format!("{}\n{}", printable(&problem.text), table(&rows, 2))

@@ -293,7 +293,7 @@ async fn service_condition_has_start_time_and_ends_with_its_guard() {
             "Node 3: mail\\u{1b}[2J is down. Start the mail server.",
         )
         .await;
-    run_until(&first.endpoint(), "status", "  Since:").await;
+    run_until(&first.endpoint(), "status", "  Kind:   other\n  Since:").await;
     let since = |page: &Value| {
         page["problems"]
             .as_array()
