@@ -99,7 +99,8 @@ impl DivergenceDetector {
         match digests.own.get(&index) {
             Some(own) if has_majority && *own != digest => Err(Failure(format!(
                 "the state after entry {index} differs from that of a majority: its digest is {own:016x} here, \
-                 {digest:016x} there; find out why before you restore this node from a snapshot of another"
+                 {digest:016x} there; find the cause, and then remove this member and add it again \
+                 with an empty directory"
             ))),
             _ => Ok(()),
         }
