@@ -22,11 +22,11 @@ use crate::text::printable_lines;
 /// The options of `change-engine`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Settings {
-    /// The data directory of this machine's member. Its log is replaced
+    /// The data directory of this machine's node. Its log is replaced
     #[arg(value_name = "DIR")]
     directory: PathBuf,
-    /// Copies of the other voters' directories, made after all members have stopped. They need
-    /// only the log, and are not changed
+    /// Copies of the other voters' directories, made after all nodes have stopped. They need only
+    /// the log, and are not changed
     #[arg(value_name = "COPY")]
     copies: Vec<PathBuf>,
     /// The new engine: raft, multi-paxos or paxos

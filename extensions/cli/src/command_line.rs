@@ -19,7 +19,7 @@ const EXAMPLES: &str = "Examples:
   quorate backup orders.backup
   quorate log verify /var/lib/orders";
 
-/// Shows and changes a cluster that runs on quorate, whatever its service.
+/// Show and change a cluster that runs on quorate, whatever its service.
 #[derive(Parser, Debug)]
 #[command(name = "quorate", version, max_term_width = 100)]
 pub struct CommandLine {
@@ -60,7 +60,7 @@ pub(crate) fn uses(name: &str, flag: &Arg) -> bool {
 /// The subcommands.
 #[derive(Subcommand, Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Command {
-    /// Show the leader, the state of each member, and any problems with their remedies
+    /// Show the leader, the state of each node, and any problems with their remedies
     Status {
         /// Exit with 3 if the cluster has a problem, or if an endpoint does not respond
         #[arg(long)]
@@ -109,14 +109,14 @@ pub(crate) enum Command {
     /// Bootstrap a new cluster from a backup: into a data directory with --into, or else on nodes
     /// that wait for a backup
     Restore(restore::Settings),
-    /// UNSAFE: bootstrap a new cluster from the data directory of a surviving member, after a
+    /// UNSAFE: bootstrap a new cluster from the data directory of a surviving node, after a
     /// majority of the disks is lost, or with the state before a command
     Recover(recover::Settings),
     /// Change the engine of a stopped cluster, and keep its name, its members and all writes. Run
-    /// it on each member
+    /// it on each node
     ChangeEngine(change_engine::Settings),
-    /// Measure latency against the rate of writes and linearizable reads. Leaves the service's
-    /// state unchanged, but loads the cluster
+    /// Measure latency against the rate of writes and linearizable reads. Leave the service's state
+    /// unchanged, but load the cluster
     Bench(bench::Settings),
     /// Examine or repair the log of a stopped node, in its directory on this machine
     #[command(subcommand)]

@@ -18,7 +18,7 @@ use crate::text::printable_lines;
 /// The new cluster, and the member of it whose directory is created.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 pub(crate) struct NewMemberOptions {
-    /// The data directory to create for a member of the new cluster, on this machine. It must be
+    /// The data directory to create for a node of the new cluster, on this machine. It must be
     /// empty or missing. Needs --new-cluster
     #[arg(
         long,
@@ -39,7 +39,7 @@ pub(crate) struct NewMemberOptions {
     /// The name of the new cluster, which must differ from the old name
     #[arg(long, value_name = "NAME", requires = "into")]
     new_cluster: Option<String>,
-    /// The ID of the new member. By default 1 in a restore, and the survivor's ID in a recovery
+    /// The ID of the new node. By default 1 in a restore, and the survivor's ID in a recovery
     #[arg(long, value_parser = node_id, requires = "into")]
     id: Option<NodeId>,
     /// All initial members of the new cluster, such as 1,2,3. Run the command for each of them,

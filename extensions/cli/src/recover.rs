@@ -33,7 +33,7 @@ const ETCD_ORIGIN: &str = "origin.json";
 #[command(mut_arg("into", |into| into.requires("accept_loss_of")))]
 #[command(mut_arg("replace_in_host", |host| host.requires("accept_loss_of")))]
 pub(crate) struct Settings {
-    /// The data directory of a stopped member, on this machine. It is not changed
+    /// The data directory of a stopped node, on this machine. It is not changed
     #[arg(value_name = "DIR")]
     directory: PathBuf,
     #[arg(long, value_name = "POSITION|TIME", help = until::HELP)]
@@ -48,7 +48,7 @@ pub(crate) struct Settings {
     /// DIR/state
     #[arg(long, value_name = "DIR", requires = "state_into")]
     state: Option<PathBuf>,
-    /// The new member's directory of a state on disk. It must be empty or missing
+    /// The new node's directory of a state on disk. It must be empty or missing
     #[arg(long, value_name = "DIR", requires_all = ["state", "destination"])]
     state_into: Option<PathBuf>,
 }

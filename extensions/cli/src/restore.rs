@@ -21,7 +21,7 @@ use crate::until::{self, PastState, WithProgress};
 
 /// The help of `--into`. Unlike the program of a service, `quorate` does not know the layout of a
 /// data directory.
-const INTO_HELP: &str = "The directory to create for the log of a new cluster's member, on this \
+const INTO_HELP: &str = "The directory to create for the log of a new cluster's node, on this \
     machine. It must be empty or missing. That is the data directory, or DATA/log for a service \
     with a state on disk. Needs --new-cluster";
 

@@ -37,10 +37,10 @@ pub(crate) struct Settings {
 /// The subcommands of `upgrade`.
 #[derive(Subcommand, Clone, Copy, PartialEq, Eq, Debug)]
 enum Action {
-    /// Show the version of each member, the agreed version, and whether the upgrade can be
-    /// finalized. This is the default
+    /// Show the version of each node, the agreed version, and whether the upgrade can be finalized.
+    /// This is the default
     Status,
-    /// Raise the agreed version to the version that all members run. No member can roll back
+    /// Raise the agreed version to the version that all members run. No node can roll back
     /// afterwards
     Finalize,
 }

@@ -57,7 +57,7 @@ pub(crate) const DEFAULT_ENGINE: EngineName = EngineName("raft");
 /// because an existing log keeps its engine.
 pub fn describe_engine_flag(flag: Arg, default: EngineName) -> Arg {
     flag.help(format!(
-        "The consensus engine, the same on every member. By default the engine of the existing log, \
+        "The consensus engine, the same on every node. By default the engine of the existing log, \
          or {default} for a new log"
     ))
 }

@@ -56,10 +56,11 @@ impl Action {
 /// The subcommands that examine a log.
 #[derive(Subcommand, Clone, PartialEq, Eq, Debug)]
 pub enum Command {
-    /// Checks whether a node would start from the log in this directory, and shows what the node
+    /// Check whether a node would start from the log in this directory, and show what the node
     /// would report.
     Verify {
         /// Data directory of the log.
+        #[arg(value_name = "DIR")]
         folder: PathBuf,
         /// Accept a directory that is a copy of the original.
         #[arg(long)]
@@ -68,9 +69,10 @@ pub enum Command {
         #[arg(long)]
         json: bool,
     },
-    /// Lists the segments of the log. For a damaged log, shows where and why the log ends.
+    /// List the segments of the log. For a damaged log, show where and why the log ends.
     Inspect {
         /// Data directory of the log.
+        #[arg(value_name = "DIR")]
         folder: PathBuf,
         /// Also list each batch.
         #[arg(long)]
@@ -85,9 +87,10 @@ pub enum Command {
         #[arg(long)]
         json: bool,
     },
-    /// Prints the live entries, one JSON object per line, with the bodies in hexadecimal.
+    /// Print the live entries, one JSON object per line, with the bodies in hexadecimal.
     Export {
         /// Data directory of the log.
+        #[arg(value_name = "DIR")]
         folder: PathBuf,
         /// Group whose entries are printed, in the directory of a host.
         #[arg(long, default_value_t = 0)]

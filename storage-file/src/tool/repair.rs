@@ -28,7 +28,7 @@ use crate::{reader, recovery};
 #[derive(Subcommand, Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Repair {
-    /// Confirms that a copied or moved directory holds the node's newest state, and that the
+    /// Confirm that a copied or moved directory holds the node's newest state, and that the
     /// original will never be used again. Not for a backup of the directory if the node has run
     /// since.
     AcceptMoved {
@@ -39,7 +39,7 @@ pub enum Repair {
         #[arg(long)]
         json: bool,
     },
-    /// Sets a damaged log aside, so that the node rejoins its cluster at its next start. Leaves an
+    /// Set a damaged log aside, so that the node rejoins its cluster at its next start. Leave an
     /// intact log as it is.
     Quarantine {
         /// Data directory of the log.
@@ -49,7 +49,7 @@ pub enum Repair {
         #[arg(long)]
         json: bool,
     },
-    /// UNSAFE: cuts a damaged log off before the damage, which loses acknowledged data. Only if no
+    /// UNSAFE: cut a damaged log off before the damage, which loses acknowledged data. Only if no
     /// majority is left to readmit the node.
     Truncate {
         /// Data directory of the log.

@@ -162,8 +162,8 @@ pub(super) enum Action {
         #[arg(long)]
         resolve: bool,
     },
-    /// UNSAFE: rebuild the map and the partitions that have lost a majority of their disks. Shows
-    /// what may be lost, and asks for confirmation
+    /// UNSAFE: rebuild the map and the partitions that have lost a majority of their disks. Show
+    /// what may be lost, and ask for confirmation
     Recover {
         /// The hosts that are permanently lost, separated by commas. Leave out hosts that run again
         /// with an empty disk

@@ -18,7 +18,7 @@ use crate::units::{connect_address, listen_address, name};
 /// The prefix of the environment variables of `kv serve`.
 const SETTINGS_PREFIX: &str = "kv";
 
-/// A replicated key-value store for clients of the Redis protocol. Without a subcommand, runs three
+/// A replicated key-value store for clients of the Redis protocol. Without a subcommand, run three
 /// nodes on this machine, with clients at the ports 6401 to 6403.
 #[derive(Clone, Debug, Parser)]
 #[command(
@@ -89,39 +89,38 @@ impl Options {
 
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(crate) enum Subcommand {
-    /// Runs a member, with settings from flags, environment variables and a file. The same command
-    /// line starts, joins and restarts the member.
+    /// Run a node, with settings from flags, environment variables and a file. The same command
+    /// line starts, joins and restarts the node.
     Serve(NodeOptions),
-    /// Runs an initial member of a cluster. The initial members bootstrap the cluster together.
+    /// Run the node of an initial member. The initial members bootstrap the cluster together.
     Node(NodeOptions),
-    /// Runs a new member of a running cluster. The member waits until it is added with
-    /// `quorate-kv admin add`.
+    /// Run a new node for a running cluster. The node waits until it is added with `quorate-kv
+    /// admin add`.
     Join(NodeOptions),
-    /// Shows or changes the members and the leader, through a running member.
+    /// Show or change the members and the leader, through a running node.
     Admin(AdminOptions),
-    /// Executes commands exactly once, even if members fail: the given command, or else each line
-    /// of standard input in order. The members need --client-listen.
+    /// Execute commands exactly once, even if nodes fail: the given command, or else each line of
+    /// standard input in order. The nodes need --client-listen.
     Client(ClientOptions),
-    /// Recovers from the permanent loss of a majority of the disks. Shows what a stopped member
-    /// holds and what may be lost. Once the loss is accepted, bootstraps a new cluster from that
-    /// member.
+    /// Recover from the permanent loss of a majority of the disks. Show what a stopped node holds
+    /// and what may be lost. Once the loss is accepted, bootstrap a new cluster from that node.
     UnsafelyRecover(Recovery),
-    /// Bootstraps a new cluster from a backup.
+    /// Bootstrap a new cluster from a backup.
     Restore(Restore),
-    /// Lists past commands with their positions and times, for example to find the position for
+    /// List past commands with their positions and times, for example to find the position for
     /// `quorate restore --until`.
     Replay(ReplayOptions<Until>),
-    /// Rehearses the upgrade to this program on past commands, offline.
+    /// Rehearse the upgrade to this program on past commands, offline.
     Rehearse(RehearseOptions<Until>),
 }
 
 /// The options of `kv unsafely-recover`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Recovery {
-    /// The ID of the surviving member.
+    /// The ID of the surviving node.
     #[arg(long, value_parser = node_id)]
     pub id: u64,
-    /// The data directory of the surviving member. It is not modified.
+    /// The data directory of the surviving node. It is not modified.
     #[arg(long, value_name = "DIR")]
     pub data: PathBuf,
     /// The name of the lost cluster.
@@ -130,18 +129,18 @@ pub(crate) struct Recovery {
     /// The name of the new cluster, which must differ from the old name.
     #[arg(long, value_name = "NAME", value_parser = name, requires_all = ["into", "accept_loss_of"])]
     pub new_cluster: Option<String>,
-    /// The data directory of the new member. It is created, and must be empty.
+    /// The data directory of the new node. It is created, and must be empty.
     #[arg(long, value_name = "DIR", requires = "new_cluster")]
     pub into: Option<PathBuf>,
     /// Accepts the possible loss of data, for the disk with this store ID only. Without this
     /// option, the possible loss is only shown.
     #[arg(long, value_name = "STORE", value_parser = name, requires = "new_cluster")]
     pub accept_loss_of: Option<String>,
-    /// The ID of the new member. By default the ID of the surviving member.
+    /// The ID of the new node. By default the ID of the surviving node.
     #[arg(long, alias = "founder", value_name = "ID", value_parser = node_id)]
     pub initial_member: Option<u64>,
     /// All initial members of the new cluster, such as 1,2,3. Run this command for each of them,
-    /// from the same surviving member. By default the cluster starts with a single member, and the
+    /// from the same surviving node. By default the cluster starts with a single member, and the
     /// others are added later.
     #[arg(long, alias = "founders", value_name = "IDS", value_delimiter = ',', value_parser = node_id)]
     pub initial_members: Vec<u64>,
@@ -150,8 +149,8 @@ pub(crate) struct Recovery {
 /// The options of `kv client`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ClientOptions {
-    /// The members and their --client-listen addresses, such as 1=10.0.0.1:7401,2=10.0.0.2:7401.
-    /// The list may include stopped members.
+    /// The nodes and their --client-listen addresses, such as 1=10.0.0.1:7401,2=10.0.0.2:7401. The
+    /// list may include stopped nodes.
     #[arg(
         long,
         alias = "endpoints",
@@ -163,13 +162,13 @@ pub(crate) struct ClientOptions {
     /// The cluster's name.
     #[arg(long, default_value = "kv", value_name = "NAME", value_parser = name)]
     pub cluster: String,
-    /// A file with the secret, if the members require a secret.
+    /// A file with the secret, if the nodes require a secret.
     #[arg(long, value_name = "FILE", env = "QUORATE_SECRET_FILE")]
     pub secret_file: Option<PathBuf>,
     /// Connects with TLS, and trusts the CA certificate in this file.
     #[arg(long, value_name = "FILE", env = "QUORATE_TLS_CA")]
     pub tls_ca: Option<PathBuf>,
-    /// The timeout of a command, including retries on other members.
+    /// The timeout of a command, including retries on other nodes.
     #[arg(long, default_value = "30", value_name = "SECONDS", value_parser = deadline)]
     pub deadline: Duration,
     /// The command: its name and its arguments, such as INCR visits.
@@ -184,15 +183,15 @@ pub(crate) struct ClientOptions {
 /// The options of `kv admin`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct AdminOptions {
-    /// The address at which any member serves Redis clients. A port alone means this machine.
+    /// The address at which any node serves Redis clients. A port alone means this machine.
     #[arg(long, aliases = ["client", "endpoints"], default_value = "127.0.0.1:6401", value_name = "ADDR", value_parser = connect_address)]
     pub endpoint: String,
-    /// A file with the password of the user `admin`, if the member requires a password. By default
+    /// A file with the password of the user `admin`, if the node requires a password. By default
     /// the password is taken from REDISCLI_AUTH.
     #[arg(long, value_name = "FILE")]
     pub password_file: Option<PathBuf>,
-    /// Connects with TLS to the member's --tls-listen address, and trusts the CA certificate in
-    /// this file.
+    /// Connects with TLS to the node's --tls-listen address, and trusts the CA certificate in this
+    /// file.
     #[arg(long, value_name = "FILE")]
     pub tls_ca: Option<PathBuf>,
     #[command(subcommand)]

@@ -27,10 +27,10 @@ pub(crate) struct Restore {
     /// The name of the new cluster, which must differ from the old name.
     #[arg(long, value_name = "NAME")]
     pub new_cluster: String,
-    /// The data directory of the new member. It is created, and must be empty.
+    /// The data directory of the new node. It is created, and must be empty.
     #[arg(long, value_name = "DIR")]
     pub into: PathBuf,
-    /// The ID of the new member.
+    /// The ID of the new node.
     #[arg(long, default_value_t = 1, value_parser = node_id)]
     pub id: u64,
     /// All initial members of the new cluster, such as 1,2,3. Run this command for each of them,

@@ -86,22 +86,22 @@ pub(crate) fn cluster_flag(flag: Arg) -> Arg {
 #[command(next_help_heading = "Leadership and scrub")]
 pub(crate) struct StoreOptions {
     /// Lets a leader serve queries at the read level LEASE locally. The value bounds the clock
-    /// drift between any two members, in parts per million; 1000 is ample. The same on every
-    /// member. Without this option, such a query contacts a majority.
+    /// drift between any two nodes, in parts per million; 1000 is ample. The same on every node.
+    /// Without this option, such a query contacts a majority.
     #[arg(long, value_name = "PPM", requires = "engine")]
     pub lease_drift_ppm: Option<u32>,
-    /// The maximum election timeout. The minimum is half of it. The same on every member.
+    /// The maximum election timeout. The minimum is half of it. The same on every node.
     #[arg(long, default_value_t = 2000, value_name = "MS", value_parser = election_timeout)]
     pub election_timeout_ms: u64,
-    /// The zone that should have the leader. The same on every member.
+    /// The zone that should have the leader. The same on every node.
     #[arg(long, value_name = "NAME", value_parser = name)]
     pub preferred_zone: Option<String>,
-    /// This member's priority as a leader, from 0 to 255. Leadership moves to the member with the
+    /// This node's priority as a leader, from 0 to 255. Leadership moves to the member with the
     /// highest priority. The preferred zone ranks above any priority.
     #[arg(long, default_value_t = 0, value_name = "N")]
     pub leader_priority: u8,
     /// With `rank`, only zone and priority move leadership. With `latency`, it also moves to where
-    /// writes are quickest. The same on every member.
+    /// writes are quickest. The same on every node.
     #[arg(long, default_value = "rank", value_name = "RULE", value_parser = |text: &str| text.trim().parse::<LeaderPlacement>())]
     pub leader_placement: LeaderPlacement,
     /// The bytes per second that the scrub reads to find damage in the log and the snapshot. 0

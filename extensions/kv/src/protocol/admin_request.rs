@@ -5,11 +5,11 @@ use program::node_id;
 /// An operator's request. The reply is sent when the operation has completed.
 #[derive(Clone, PartialEq, Eq, Debug, clap::Subcommand)]
 pub(crate) enum AdminRequest {
-    /// Shows the members.
+    /// Show the members.
     Members,
-    /// Shows the status of this member, and its view of the other members.
+    /// Show the status of this node, and its view of the other members.
     Status,
-    /// Adds a learner: a member that receives the log but does not vote.
+    /// Add a learner: a member that receives the log but does not vote.
     Add {
         /// The ID of the member.
         #[arg(value_parser = node_id)]
@@ -18,13 +18,13 @@ pub(crate) enum AdminRequest {
         #[arg(value_parser = program::address::advertised)]
         address: String,
     },
-    /// Promotes a learner to voter, once it has caught up.
+    /// Promote a learner to voter, once it has caught up.
     Promote {
         /// The ID of the member.
         #[arg(value_parser = node_id)]
         id: u64,
     },
-    /// Removes a member. A leader transfers leadership first.
+    /// Remove a member. A leader transfers leadership first.
     Remove {
         /// The ID of the member.
         #[arg(value_parser = node_id)]
@@ -34,7 +34,7 @@ pub(crate) enum AdminRequest {
         #[arg(long)]
         force: bool,
     },
-    /// Changes the address of a member, before or after the member moves.
+    /// Change the address of a member, before or after its node moves.
     Address {
         /// The ID of the member.
         #[arg(value_parser = node_id)]
@@ -43,9 +43,9 @@ pub(crate) enum AdminRequest {
         #[arg(value_parser = program::address::advertised)]
         address: String,
     },
-    /// Takes a snapshot on the contacted member. The snapshot contains every acknowledged write.
+    /// Take a snapshot on the contacted node. The snapshot contains every acknowledged write.
     Snapshot,
-    /// Transfers leadership.
+    /// Transfer leadership.
     Transfer {
         /// The ID of the new leader. By default the leader chooses.
         #[arg(value_parser = node_id)]

@@ -22,8 +22,8 @@ type Decode = fn(Bytes, bool) -> Shown;
 
 #[derive(Args)]
 struct LogFlags {
-    /// An archive, or the data directory of a stopped member. By default the first running member
-    /// of --endpoint
+    /// An archive, or the data directory of a stopped node. By default the first running node of
+    /// --endpoint
     #[arg(value_name = "SOURCE")]
     source: Option<PathBuf>,
     /// Begin at this position or time, such as 17.2, 2027-01-02T08:58:44Z or '5m ago'. By default
@@ -33,7 +33,7 @@ struct LogFlags {
     /// End before this position or time
     #[arg(long, value_name = "POINT")]
     until: Option<Until>,
-    /// Wait for further commands of a running member, until Ctrl-C
+    /// Wait for further commands of a running node, until Ctrl-C
     #[arg(short, long, conflicts_with = "source")]
     follow: bool,
 }

@@ -58,7 +58,7 @@ pub(super) fn subcommands(is_on_disk: bool) -> [Command; 2] {
             .about("Apply past commands to a copy of the state, and show their responses")
             .long_about(None),
         RehearseOptions::<Until>::augment_args(new("rehearse"))
-            .about("Try an upgrade on past commands, before any member runs the new program")
+            .about("Try an upgrade on past commands, before any node runs the new program")
             .long_about(None),
     ]
 }

@@ -25,7 +25,7 @@ use self::tls::ListenerTls;
 #[command(next_help_heading = "TLS and the members' secret")]
 #[non_exhaustive]
 pub struct CredentialOptions {
-    /// This member's PEM certificate, for the name node-ID.CLUSTER.quorate. Enables TLS between
+    /// This node's PEM certificate, for the name node-ID.CLUSTER.quorate. Enables TLS between
     /// members.
     #[arg(long, value_name = "FILE", requires_all = ["tls_key", "tls_ca"])]
     pub tls_cert: Option<PathBuf>,
@@ -38,11 +38,11 @@ pub struct CredentialOptions {
     pub tls_ca: Option<PathBuf>,
     /// Expects the members' certificates to name the host or IP address at which each is dialled,
     /// instead of node-ID.CLUSTER.quorate. Use it with --seeds, which assigns IDs at run time.
-    /// Every certificate of --tls-ca then passes as any member's. The same on every member.
+    /// Every certificate of --tls-ca then passes as any member's. The same on every node.
     #[arg(long, requires = "tls_cert")]
     pub tls_verify_hosts: bool,
-    /// Also connects to members without TLS, while a running cluster moves to TLS. Restart one
-    /// member at a time with this flag, and then one member at a time without it.
+    /// Also connects to members without TLS, while a running cluster moves to TLS. Restart one node
+    /// at a time with this flag, and then one node at a time without it.
     #[arg(long, requires = "tls_cert")]
     pub tls_optional: bool,
     /// A file with a secret of at least 16 bytes that all members share. The secret authenticates
@@ -50,7 +50,7 @@ pub struct CredentialOptions {
     /// for rotation. SIGHUP reloads the file.
     #[arg(long, value_name = "FILE")]
     pub secret_file: Option<PathBuf>,
-    /// The PEM certificate for clients, for the name or IP address at which they reach this member.
+    /// The PEM certificate for clients, for the name or IP address at which they reach this node.
     /// With it, --client-listen accepts only TLS. May be the file of --tls-cert, if that
     /// certificate also has this name. SIGHUP reloads the file.
     #[arg(long, value_name = "FILE", requires = "client_tls_key")]

@@ -15,25 +15,24 @@ pub struct CommonOptions {
     /// The cluster's name. Nodes of different clusters reject each other.
     #[arg(long, value_name = "NAME", value_parser = name)]
     pub cluster: String,
-    /// The consensus engine of a new cluster, the same on every member. An existing log keeps its
+    /// The consensus engine of a new cluster, the same on every node. An existing log keeps its
     /// engine.
     #[arg(long, value_enum, ignore_case = true)]
     pub engine: Option<Engine>,
-    /// This member's zone, for the placement of the leader. With --seeds, the voters are spread
-    /// over the zones.
+    /// This node's zone, for the placement of the leader. With --seeds, the voters are spread over
+    /// the zones.
     #[arg(long, value_name = "NAME", value_parser = name)]
     pub zone: Option<String>,
-    /// Labels of this member, which all members can read, such as rack=4,role=reports.
+    /// Labels of this node, which all members can read, such as rack=4,role=reports.
     #[arg(long = "label", alias = "labels", value_name = "KEY=VALUE", value_delimiter = ',', value_parser = label)]
     pub labels: Vec<(String, String)>,
-    /// Quarantines a damaged log and rejoins the cluster. The member does not vote until it has
-    /// been readmitted and has caught up. Without this option, a member with a damaged log does not
-    /// start.
+    /// Quarantines a damaged log and rejoins the cluster. The node does not vote until it has been
+    /// readmitted and has caught up. Without this option, a node with a damaged log does not start.
     #[arg(long, alias = "quarantine", help_heading = "Recovery")]
     pub rejoin_if_damaged: bool,
-    /// Confirms that the data directory was copied or moved here, that it has the member's newest
-    /// state, and that the original will never be used again. Not for a backup if the member has
-    /// run since: the backup lacks its later votes and acknowledgements.
+    /// Confirms that the data directory was copied or moved here, that it has the node's newest
+    /// state, and that the original will never be used again. Not for a backup if the node has run
+    /// since: the backup lacks its later votes and acknowledgements.
     #[arg(
         long,
         alias = "moved",

@@ -16,9 +16,9 @@ use crate::member::common_options::CommonOptions;
 #[command(next_help_heading = "Discovery, instead of a list of members")]
 #[non_exhaustive]
 pub struct DiscoveryOptions {
-    /// Finds the members by gossip, instead of --id and --peer. Lists the --peer-listen addresses
-    /// of three or more machines of the cluster, the same on every machine. Gossip uses UDP on
-    /// those ports.
+    /// Finds the nodes by gossip, instead of --id and --peer. Lists the --peer-listen addresses of
+    /// three or more machines of the cluster, the same on every machine. Gossip uses UDP on those
+    /// ports.
     #[arg(long, value_name = "ADDR", value_delimiter = ',', value_parser = address::connect, requires_all = ["expect", "peer_listen"], conflicts_with_all = ["id", "peers"])]
     pub seeds: Vec<String>,
     /// The number of machines with which a new cluster bootstraps. The same on every machine.
@@ -33,14 +33,14 @@ pub struct DiscoveryOptions {
     /// exists.
     #[arg(long, requires = "seeds")]
     pub no_bootstrap: bool,
-    /// On SIGTERM or Ctrl-C, removes this member once a standby has its vote. For machines that an
-    /// autoscaler replaces. Without this option, the machine stays a member.
+    /// On SIGTERM or Ctrl-C, removes this node from the membership once a standby has its vote. For
+    /// machines that an autoscaler replaces. Without this option, the machine stays a member.
     #[arg(long, requires = "seeds")]
     pub leave_on_stop: bool,
-    /// The time for which a member must be dead before a standby machine replaces it.
+    /// The time for which a node must be dead before a standby machine replaces it.
     #[arg(long, value_name = "SECONDS", requires = "seeds", value_parser = replace_after)]
     pub replace_after: Option<Duration>,
-    /// Waits for the command `address` instead of following a member to a new address, where the
+    /// Waits for the command `address` instead of following a node to a new address, where the
     /// machine may run on an older disk image. The same on every machine.
     #[arg(long, requires = "seeds")]
     pub no_follow_moves: bool,

@@ -16,17 +16,17 @@ use crate::member::peer::Peer;
 /// `--cluster` is required unless the program gives it a default:
 /// `#[command(mut_arg("cluster", |arg| arg.required(false).default_value("orders")))]`.
 #[derive(Clone, Debug, Args)]
-#[command(next_help_heading = "Member")]
+#[command(next_help_heading = "Node")]
 #[non_exhaustive]
 pub struct MemberOptions {
-    /// The ID of this member, a number from 0 on.
+    /// The ID of this node, a number from 0 on.
     #[arg(long, value_parser = node_id, required_unless_present = "seeds")]
     pub id: Option<u64>,
     /// The data directory. It is created if it is missing.
     #[arg(long, value_name = "DIR")]
     pub data: PathBuf,
-    /// The initial members and the addresses at which this member reaches them, such as
-    /// 1=10.0.0.1:7000,2=10.0.0.2:7000. May be repeated. A member that is not in this list waits to
+    /// The initial members and the addresses at which this node reaches them, such as
+    /// 1=10.0.0.1:7000,2=10.0.0.2:7000. May be repeated. A node that is not in this list waits to
     /// be added to the running cluster.
     #[arg(
         long = "peer",
@@ -36,12 +36,12 @@ pub struct MemberOptions {
         required_unless_present = "seeds"
     )]
     pub peers: Vec<Peer>,
-    /// The address to listen on for the other members, such as 0.0.0.0:7000. By default this
-    /// member's address in --peer.
+    /// The address to listen on for the other members, such as 0.0.0.0:7000. By default this node's
+    /// address in --peer.
     #[arg(long, value_name = "ADDR", value_parser = address::listen)]
     pub peer_listen: Option<String>,
-    /// Waits to be added to the running cluster although --peer lists this member, for example
-    /// because the member has lost its disk. With --seeds, use --no-bootstrap instead.
+    /// Waits to be added to the running cluster although --peer lists this node, for example
+    /// because the node has lost its disk. With --seeds, use --no-bootstrap instead.
     #[arg(long, conflicts_with = "seeds")]
     pub join: bool,
     /// The address of the client port, for clients and for the operator's commands, such as

@@ -28,7 +28,7 @@ pub struct PageOptions {
     /// The address of the status page with TLS, such as 0.0.0.0:8443. --http stays unencrypted.
     #[arg(long, value_name = "ADDR", value_parser = address::listen, requires = "client_tls_cert")]
     pub https: Option<String>,
-    /// The host names under which this member may be requested over HTTP, besides IP addresses and
+    /// The host names under which this node may be requested over HTTP, besides IP addresses and
     /// localhost.
     #[arg(
         long = "http-host",

@@ -21,16 +21,16 @@ const CLIENT_PORT: u16 = 6400;
 /// The flags of `dev`, without those of the library and of the service.
 #[derive(Debug, Args)]
 pub(super) struct DevOptions {
-    /// The parent of the members' data directories. Delete it to begin again.
+    /// The parent of the nodes' data directories. Delete it to begin again.
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
-    /// The client port of the first member. The other members use the next two ports.
+    /// The client port of the first node. The other nodes use the next two ports.
     #[arg(long, value_name = "PORT", default_value_t = CLIENT_PORT, value_parser = first_port())]
     client_port: u16,
-    /// The port of the first member's gateway. The other members use the next two ports.
+    /// The port of the first node's gateway. The other nodes use the next two ports.
     #[arg(long, value_name = "PORT", default_value_t = 8000, value_parser = first_port())]
     gateway_port: u16,
-    /// The port of the first member's status page. The other members use the next two ports.
+    /// The port of the first node's status page. The other nodes use the next two ports.
     #[arg(long, value_name = "PORT", default_value_t = 8080, value_parser = first_port())]
     http_port: u16,
     #[command(flatten)]
@@ -52,7 +52,7 @@ fn address(first: u16, id: u16) -> String {
 pub(super) fn command(program: &str) -> Command {
     let data = format!("{program}-dev");
     DevOptions::augment_args(Command::new("dev"))
-        .about("Run three members on this machine, with no configuration")
+        .about("Run three nodes on this machine, with no configuration")
         .long_about(None)
         .mut_arg("data", |flag| flag.required(false).default_value(data))
 }

@@ -24,7 +24,7 @@ pub(super) struct ServeOptions {
     member: MemberOptions,
     /// The address of the JSON gateway, such as 0.0.0.0:8000. Off by default. The gateway has the
     /// TLS and the secrets of the client port.
-    #[arg(long, value_name = "ADDR", value_parser = address::listen, help_heading = "Member")]
+    #[arg(long, value_name = "ADDR", value_parser = address::listen, help_heading = "Node")]
     gateway_listen: Option<String>,
     /// A directory with an existing, closed database that a new cluster begins with. All initial
     /// members need the same files.
@@ -97,7 +97,7 @@ pub(super) fn command(program: &str, is_on_disk: bool) -> Command {
     {program} config > {program}.toml"
     );
     ServeOptions::augment_args(Command::new("serve"))
-        .about("Run a member. The same command line starts, joins and restarts it")
+        .about("Run a node. The same command line starts, joins and restarts it")
         .long_about(None)
         .after_help(examples)
         .mut_arg("client_listen", |arg| arg.default_value("127.0.0.1:6400"))
