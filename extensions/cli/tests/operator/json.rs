@@ -99,7 +99,7 @@ async fn json_error_of_rejected_command_reports_no_change() {
         (1, false)
     );
     assert_eq!(
-        json_error(&endpoints, "remove node-3", "a node's ID is a number").await,
+        json_error(&endpoints, "remove node-3", "named by its number").await,
         (2, false)
     );
 

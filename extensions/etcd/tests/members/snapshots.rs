@@ -228,7 +228,14 @@ async fn restore_from_any_source_prints_size_and_warns_beyond_quota() {
         ] {
             new.flags = vec![quota];
             let [out, warnings] = new.restore_output(id, &source);
-            assert!(out.contains("The state takes 68"), "{out}");
+            // The large value alone has 684 KiB.
+            let kibibytes = out
+                .strip_prefix("The state takes ")
+                .and_then(|rest| rest.split_once(" KiB")?.0.parse::<f64>().ok());
+            assert!(
+                kibibytes.is_some_and(|size| (684.0..750.0).contains(&size)),
+                "{out}"
+            );
             assert_eq!(
                 warnings.contains("exceeds the quota"),
                 is_exceeded,
