@@ -183,7 +183,9 @@ impl Watch {
     fn select(&self, changed: &[RevisionEvents]) -> UnreadChanges {
         let mut unread = UnreadChanges::default();
         for (revision, events) in changed {
-            if *revision < self.first && !mutated("watch/begins-at-once") {
+            let mut is_early = *revision < self.first;
+            is_early &= !mutated("watch/begins-at-once");
+            if is_early {
                 continue;
             }
             if mutated("watch/whole-revision-shown") {
