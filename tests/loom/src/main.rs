@@ -70,6 +70,7 @@ mod coordination {
     pub(crate) mod condition;
     pub(crate) mod contents;
     pub(crate) mod event;
+    pub(crate) mod event_list;
     pub(crate) mod history;
     pub(crate) mod key_range;
     pub(crate) mod key_value;
@@ -93,8 +94,8 @@ mod etcd {
 
 use consensus_api::internal::mutation;
 use coordination::{
-    command, condition, contents, event, history, key_range, key_value, lease_id, range_query,
-    refusal, revision, transaction, watch,
+    command, condition, contents, event, event_list, history, key_range, key_value, lease_id,
+    range_query, refusal, revision, transaction, watch,
 };
 use node::{handle, host, pool, prefetch, readiness, timer, worker};
 use stubs::{config, frame, hello};
