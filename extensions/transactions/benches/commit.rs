@@ -57,7 +57,7 @@ struct Options {
     /// Only check that the benchmark works, and ignore the other options
     #[arg(long)]
     short: bool,
-    /// Passed by `cargo bench`. Without it, as under `cargo test`, the run is short
+    /// Ignored. `cargo bench` passes this flag to every benchmark
     #[arg(long, hide = true)]
     bench: bool,
 }
@@ -403,7 +403,7 @@ async fn connect<S: Partition>(
 #[tokio::main]
 async fn main() -> Result<()> {
     let mut options = Options::parse();
-    if options.short || !options.bench {
+    if options.short {
         options = Options::SHORT;
     }
     let duration = Duration::try_from_secs_f64(options.seconds)?;
