@@ -230,8 +230,8 @@ async fn restore_from_any_source_prints_size_and_warns_beyond_quota() {
             let [out, warnings] = new.restore_output(id, &source);
             // The large value alone has 684 KiB.
             let kibibytes = out
-                .strip_prefix("The state takes ")
-                .and_then(|rest| rest.split_once(" KiB")?.0.parse::<f64>().ok());
+                .split_once("The state takes ")
+                .and_then(|(_, rest)| rest.split_once(" KiB")?.0.parse::<f64>().ok());
             assert!(
                 kibibytes.is_some_and(|size| (684.0..750.0).contains(&size)),
                 "{out}"
