@@ -1,15 +1,15 @@
-//! A replicated key-value service: a state machine, a durable log, TCP between the members, and an
+//! A replicated key-value service: a state machine, a durable log, TCP between the nodes, and an
 //! exactly-once client.
 //!
-//! Start three members, each in its own terminal:
+//! Start three nodes, each in its own terminal:
 //!
 //! ```text
-//! cargo run --example key_value -- member 1 --data /tmp/key-value-1
-//! cargo run --example key_value -- member 2 --data /tmp/key-value-2
-//! cargo run --example key_value -- member 3 --data /tmp/key-value-3
+//! cargo run --example key_value -- node 1 --data /tmp/key-value-1
+//! cargo run --example key_value -- node 2 --data /tmp/key-value-2
+//! cargo run --example key_value -- node 3 --data /tmp/key-value-3
 //! ```
 //!
-//! Send requests from a fourth terminal. The requests succeed as long as two of the three members
+//! Send requests from a fourth terminal. The requests succeed as long as two of the three nodes
 //! run.
 //!
 //! ```text
@@ -19,8 +19,8 @@
 //! cargo run --example key_value -- delete color
 //! ```
 //!
-//! On several machines, pass the same `--peers` to every member, and the same `--endpoints` to
-//! every member and client. This example authenticates nobody. `docs/security.md` shows how to
+//! On several machines, pass the same `--peers` to every node, and the same `--endpoints` to
+//! every node and client. This example authenticates nobody. `docs/security.md` shows how to
 //! secure both ports.
 
 use std::collections::BTreeMap;
@@ -41,11 +41,11 @@ use serde::{Deserialize, Serialize};
 /// Raft, unless this crate has the feature `multi-paxos` or `paxos` enabled.
 type Engine = quorate::engine_by_feature!();
 
-/// The name of the cluster. A member rejects peers, clients and data directories of a cluster with
+/// The name of the cluster. A node rejects peers, clients and data directories of a cluster with
 /// another name.
 const CLUSTER: &str = "key-value";
 
-/// The replicated state. Every member has a copy, and applies the same commands to it in the same
+/// The replicated state. Every node has a copy, and applies the same commands to it in the same
 /// order.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Store(BTreeMap<String, String>);
@@ -83,7 +83,7 @@ impl StateMachine for Store {
     type Command = Command;
     type Response = Response;
 
-    // Runs on every member, and again when a restarted member replays its log. So `apply` must be
+    // Runs on every node, and again when a restarted node replays its log. So `apply` must be
     // deterministic: no clock, no randomness, no I/O.
     fn apply(&mut self, _at: ApplyContext, command: Command) -> Response {
         match command {
@@ -125,7 +125,7 @@ impl Queryable for Store {
 /// A replicated key-value service.
 #[derive(Parser)]
 struct Arguments {
-    /// The addresses at which the members accept clients, in the order of their IDs
+    /// The addresses at which the nodes accept clients, in the order of their IDs
     #[arg(
         long,
         global = true,
@@ -139,14 +139,15 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Action {
-    /// Runs a member until Ctrl-C or SIGTERM
-    Member {
-        /// The position of this member in --peers and --endpoints, counted from 1
+    /// Runs a node until Ctrl-C or SIGTERM
+    #[command(alias = "member")]
+    Node {
+        /// The position of this node in --peers and --endpoints, counted from 1
         id: u64,
-        /// The directory for the log and the snapshots of this member
+        /// The directory for the log and the snapshots of this node
         #[arg(long)]
         data: PathBuf,
-        /// The addresses at which the members accept each other, in the order of their IDs
+        /// The addresses at which the nodes accept each other, in the order of their IDs
         #[arg(long, value_delimiter = ',', value_parser = address::connect, default_value = "127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103")]
         peers: Vec<String>,
         #[command(flatten)]
@@ -168,8 +169,8 @@ enum Action {
     },
 }
 
-/// Runs the member `id` until the process receives a signal or the node fails.
-async fn run_member(
+/// Runs the node `id` until the process receives a signal or the node fails.
+async fn run_node(
     id: u64,
     data: PathBuf,
     peers: Vec<String>,
@@ -178,13 +179,13 @@ async fn run_member(
     let count = peers.len();
     if endpoints.len() != count {
         return Err(format!(
-            "--peers has {count} addresses and --endpoints has {}; list every member in both",
+            "--peers has {count} addresses and --endpoints has {}; list every node in both",
             endpoints.len()
         )
         .into());
     }
-    let Some((_, endpoint)) = (1..).zip(endpoints).find(|(member, _)| *member == id) else {
-        return Err(format!("there is no member {id}; choose an ID from 1 to {count}").into());
+    let Some((_, endpoint)) = (1..).zip(endpoints).find(|(node, _)| *node == id) else {
+        return Err(format!("there is no node {id}; choose an ID from 1 to {count}").into());
     };
     let peers: Vec<(u64, String)> = (1..).zip(peers).collect();
     let mut termination = Termination::new()?;
@@ -210,14 +211,14 @@ async fn run_member(
         .map_err(|error| {
             format!("cannot accept clients on {endpoint}: {error}; correct --endpoints")
         })?;
-    println!("member {id} accepts clients on {endpoint}");
+    println!("node {id} accepts clients on {endpoint}");
 
     // After the signal, the node transfers leadership, finishes the requests in flight and closes
     // its log.
     Ok(node.run_until(termination.requested()).await?)
 }
 
-/// Returns a client that tries the other members when a member does not respond. A service creates
+/// Returns a client that tries the other nodes when a node does not respond. A service creates
 /// its client once and keeps it.
 fn connect(endpoints: Vec<String>) -> Client<Store> {
     let members = (1_u64..).zip(endpoints);
@@ -237,7 +238,7 @@ async fn get(client: Client<Store>, key: String) -> Result<(), Box<dyn Error>> {
 
 /// Executes `command` exactly once.
 ///
-/// The client numbers its commands within a session, and the members respond to a retry with the
+/// The client numbers its commands within a session, and the nodes respond to a retry with the
 /// stored response. Without that, the retry of a successful compare-and-set would report a
 /// mismatch.
 async fn execute(client: Client<Store>, command: Command) -> Result<(), Box<dyn Error>> {
@@ -262,7 +263,7 @@ async fn execute(client: Client<Store>, command: Command) -> Result<(), Box<dyn 
 async fn main() -> ExitCode {
     let Arguments { endpoints, action } = command_line::parse();
     let result = match action {
-        Action::Member {
+        Action::Node {
             id,
             data,
             peers,
@@ -270,7 +271,7 @@ async fn main() -> ExitCode {
         } => {
             // The node logs elections, lost connections and warnings through `tracing`.
             log.init();
-            run_member(id, data, peers, endpoints).await
+            run_node(id, data, peers, endpoints).await
         }
         Action::Get { key } => get(connect(endpoints), key).await,
         Action::Put { key, value } => {

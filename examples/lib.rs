@@ -5,7 +5,7 @@
 //! | `counter` | three nodes in a single process |
 //! | `counter_service` | the counter as a server, for the tutorial on operating; needs `--features service` |
 //! | `counter_tcp` | a counter over TCP, with logs in files, through a restart |
-//! | `key_value` | a complete service: members in separate processes, and an exactly-once client |
+//! | `key_value` | a complete service: nodes in separate processes, and an exactly-once client |
 //! | `tenants` | a group for each tenant, on three hosts that each have one directory and one port for clients |
 //! | `registers` | consensus on a value per key, without a log |
 //! | `leader_job` | a job that only the leader runs, with a fencing token |

@@ -22,8 +22,8 @@ options! {
         /// it, lease reads use the read index protocol. A value of 1000 is more than ordinary
         /// clocks need.
         ///
-        /// All members must have the same value and the same election timeouts, because a lease
-        /// depends on how long the other members wait. A clock that stops, as on a machine that is
+        /// All nodes must have the same value and the same election timeouts, because a lease
+        /// depends on how long the other nodes wait. A clock that stops, as on a machine that is
         /// suspended or live-migrated, makes leases unsafe. A paused process does not
         /// (`docs/deployment.md`).
         lease_drift_ppm_max: Option<u32> = [None] in [0 ..= 499_999],

@@ -1,4 +1,4 @@
-//! [`change_member_engine`]: changes the engine in the data directory of a stopped member.
+//! [`change_member_engine`]: changes the engine in the data directory of a stopped node.
 //!
 //! `node/src/start/conversion.rs` explains why no acknowledged write is lost.
 

@@ -17,7 +17,7 @@ use crate::offline::survivor::Survivor;
 /// The usual name of the state directory within a data directory.
 const STATE: &str = "state";
 
-/// Prepares a replay of the data directory of a stopped member, of a backup file, or of an archive.
+/// Prepares a replay of the data directory of a stopped node, of a backup file, or of an archive.
 /// No file at `path` is changed. The replay blocks, and needs no runtime.
 ///
 /// A directory covers the commands after its newest snapshot, and a backup has one state and no
@@ -103,7 +103,7 @@ impl ReplayBuilder {
         self
     }
 
-    /// Names the directory of a stopped member's state on disk, unless that is `state` in its data
+    /// Names the directory of a stopped node's state on disk, unless that is `state` in its data
     /// directory.
     pub fn state_directory(mut self, directory: impl Into<PathBuf>) -> Self {
         self.state_directory = Some(directory.into());

@@ -1,4 +1,4 @@
-//! [`Survivor`]: the data directory of a stopped member, from which a new cluster is bootstrapped
+//! [`Survivor`]: the data directory of a stopped node, from which a new cluster is bootstrapped
 //! after the loss of a majority.
 //!
 //! A *store ID* is the random number that identifies a log, and so its disk.
@@ -16,7 +16,7 @@ use crate::offline::destination::{Destination, names_in};
 use crate::offline::error::OfflineError;
 use crate::offline::new_member::NewMember;
 
-/// The log of a stopped member. No file of it is changed, so it may be a copy, or on a read-only
+/// The log of a stopped node. No file of it is changed, so it may be a copy, or on a read-only
 /// disk. Its `Display` output says what the log holds, and what may be lost. [`UnsafeRecovery`]
 /// explains the risk. It is also a [`History`], from which a past state can be restored.
 #[derive(Debug)]

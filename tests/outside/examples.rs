@@ -54,7 +54,7 @@ fn registers_with_killed_process_count_to_31() {
 
 #[cfg(all(feature = "tcp", feature = "file", feature = "client"))]
 #[test]
-fn key_value_with_killed_member_keeps_serving() {
+fn key_value_with_killed_node_keeps_serving() {
     use tests::ports::free_ports;
     use tests::process::Process;
 
@@ -72,10 +72,10 @@ fn key_value_with_killed_member_keeps_serving() {
             .args(arguments.split(' '));
         command
     };
-    let member = |id: u64| {
-        let mut member = command(&format!("member {id} --peers {peers} --data"));
-        member.arg(directory.path().join(id.to_string()));
-        member
+    let node = |id: u64| {
+        let mut node = command(&format!("node {id} --peers {peers} --data"));
+        node.arg(directory.path().join(id.to_string()));
+        node
     };
     let run = |mut command: Command| {
         let output = command.output().expect("the example runs");
@@ -89,12 +89,12 @@ fn key_value_with_killed_member_keeps_serving() {
     let request = |arguments: &str| run(command(arguments));
 
     assert_eq!(
-        run(member(4)),
-        Err("error: there is no member 4; choose an ID from 1 to 3".into())
+        run(node(4)),
+        Err("error: there is no node 4; choose an ID from 1 to 3".into())
     );
 
-    // The client retries until the members have started and can commit.
-    let [first, _second, _third] = [1, 2, 3].map(|id| Process::start(&mut member(id)));
+    // The client retries until the nodes have started and can commit.
+    let [first, _second, _third] = [1, 2, 3].map(|id| Process::start(&mut node(id)));
     assert_eq!(request("put color red"), Ok("OK".into()));
     assert_eq!(request("get color"), Ok("red".into()));
     assert_eq!(

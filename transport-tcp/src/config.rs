@@ -15,7 +15,7 @@ options! {
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct TcpConfig {
         /// Maximum size in bytes of a frame that this node creates, head and body together. The
-        /// node accepts and forwards frames of other members up to 64 MiB. Members of earlier
+        /// node accepts and forwards frames of other nodes up to 64 MiB. Nodes of earlier
         /// versions accept no more than their own option allows. A node needs at least 64 KiB.
         frame_bytes_max: usize = [16 MiB] in [1 ..= 64 MiB],
         /// Capacity in bytes of the control lane's queue per peer. A single frame is always

@@ -14,13 +14,13 @@ options! {
     /// ```
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct ClientConfig {
-        /// Timeout of a request, including retries on all members. A command whose outcome is still
+        /// Timeout of a request, including retries on all nodes. A command whose outcome is still
         /// unknown then fails with [`OutcomeUnknown`](consensus_api::Error::OutcomeUnknown). Set by
         /// [`request_timeout`](Self::request_timeout).
         deadline: Duration = [30 s] in [1 ms ..],
         /// Timeout of a single attempt. Should be a little longer than the nodes' own
         /// `request_timeout`. After half of this time, the client also sends a command of up to
-        /// 64 KiB to the next member. Set by [`attempt_timeout`](Self::attempt_timeout).
+        /// 64 KiB to the next node. Set by [`attempt_timeout`](Self::attempt_timeout).
         attempt_max: Duration = [7 s] in [1 ms ..],
         /// Initial backoff after a failed attempt; doubles up to 1 s. There is no backoff after an
         /// unreachable or removed member, unless all members are unavailable. Set by

@@ -38,7 +38,7 @@ options! {
         /// [`io_timeout`](Self::io_timeout).
         frame_max: Duration = [10 s] in [1 ms ..],
         /// Address at which clients reach this listener, as `host:port`. Health checks report it,
-        /// and the clients of partitions and the program `quorate` find the member by it. The
+        /// and the clients of partitions and the program `quorate` find the node by it. The
         /// default is the bound address; `0.0.0.0` stands for the host of the peer address.
         advertised_address: Option<String> = [None] in [any],
     }

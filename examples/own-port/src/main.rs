@@ -98,9 +98,9 @@ struct Options {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Runs a member
+    /// Runs a node
     Serve {
-        /// The position of this member in --members, counted from 1
+        /// The position of this node in --members, counted from 1
         id: u64,
         /// The address of the HTTP server
         #[arg(long, value_parser = address::listen)]

@@ -1,4 +1,4 @@
-//! The command `change-engine`: changes the engine of a stopped member, in its data directory.
+//! The command `change-engine`: changes the engine of a stopped node, in its data directory.
 
 use std::path::PathBuf;
 

@@ -17,7 +17,7 @@
 //! | `backup`, `target`, `paced` | write a backup |
 //! | `archive` | keep, list and check a continuous archive |
 //! | `restore`, `recover`, `new_member`, `until` | create a cluster from a backup, a survivor or a past state |
-//! | `change_engine` | change the engine of a stopped member |
+//! | `change_engine` | change the engine of a stopped node |
 //! | `partitions` | the commands for a cluster with partitions |
 //! | `bench` | measure a cluster |
 //! | `console`, `text`, `failure`, `exit_code` | print results and errors |

@@ -18,7 +18,7 @@ impl<P: FromStr<Err: Error + Send + Sync> + Clone + Send + Sync + 'static> Point
 /// The flags of `replay`, which select a range of commands.
 #[derive(Clone, Debug, Args)]
 pub struct ReplayOptions<P: Point> {
-    /// An archive, a backup, or the data directory of a stopped member. It is not changed.
+    /// An archive, a backup, or the data directory of a stopped node. It is not changed.
     #[arg(value_name = "SOURCE")]
     pub source: PathBuf,
     /// Begins at this position or time, such as 17.2, 2027-01-02T08:58:44Z or '5m ago'. By default

@@ -48,7 +48,7 @@ options! {
         /// TLS for the page, which is then served only over `https://`. Without TLS, the password
         /// is sent in plain text.
         tls: Option<PageTls> = [None] in [any],
-        /// The URLs of the other members' pages, such as `http://10.0.0.2:8080/`, for this page to
+        /// The URLs of the other nodes' pages, such as `http://10.0.0.2:8080/`, for this page to
         /// link to.
         pages: BTreeMap<NodeId, String> = [BTreeMap::new()] in [any],
         /// The service's admin command, such as `quorate-kv admin`. The page then suggests

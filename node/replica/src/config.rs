@@ -146,8 +146,8 @@ options! {
         /// thread. Any other state machine runs on the node's task from its first command. It moves
         /// to a thread permanently if a batch takes longer than half a heartbeat.
         apply_on: Option<ApplyOn> = [None] in [any],
-        /// Maximum skew, in either direction, between this member's wall clock and the median of
-        /// the members' clocks. Beyond it, the member logs a warning and transfers leadership. Log
+        /// Maximum skew, in either direction, between this node's wall clock and the median of
+        /// the members' clocks. Beyond it, the node logs a warning and transfers leadership. Log
         /// time follows the majority of clocks in any case.
         #[doc(alias = "clock skew")]
         clock_ahead_max: Duration = [10 s] in [1 ms ..],
@@ -179,7 +179,7 @@ options! {
         /// Number of entries between consistency checks, in which the replicas compare digests of
         /// their states ([`StateMachine::digest`](consensus_api::StateMachine::digest)). A replica
         /// that differs from a majority stops, and reports the entry. Zero disables the checks. Use
-        /// the same value on all members, because only digests at the same index are compared.
+        /// the same value on all nodes, because only digests at the same index are compared.
         #[doc(alias("checksum", "consistency check"))]
         compare_every_entries: u64 = [0] in [0 ..],
         /// The labels of this member, such as a client address or a zone: at most 16, with 1 KiB of
@@ -188,21 +188,21 @@ options! {
         labels: BTreeMap<String, String> = [BTreeMap::new()] in [any],
         /// The zone that should have the leader. A voter whose label `zone` equals its own
         /// `preferred_zone` ranks above all other voters, whatever their `leader_priority`. Use the
-        /// same value on all members. An engine without a leader ignores this option.
+        /// same value on all nodes. An engine without a leader ignores this option.
         preferred_zone: Option<String> = [None] in [any],
         /// This member's priority as a leader. Leadership moves to the voter with the highest
         /// priority that is reachable and has caught up. An engine without a leader ignores this
         /// option.
         leader_priority: u8 = [0] in [0 ..= 255],
         /// Whether leadership also moves to where writes are quickest. Use the same value on all
-        /// members. An engine without a leader ignores this option.
+        /// nodes. An engine without a leader ignores this option.
         leader_placement: LeaderPlacement = [LeaderPlacement::Rank] in [any],
         /// Interval between the health checks that a node runs by itself. They give each problem
         /// its start time, and they update the log and the metrics. Zero disables them. A group of
         /// a host, other than group 0, checks its health only on request.
         health_interval: Duration = [2 s] in [0 ms ..= 1_000_000 days],
-        /// Time within which a member must respond to a health check, and must reach the commit
-        /// index from the start of the check. A member that takes longer is unresponsive or lags.
+        /// Time within which a node must respond to a health check, and must reach the commit
+        /// index from the start of the check. A node that takes longer is unresponsive or lags.
         /// Choose a value well above two round trips.
         health_timeout: Duration = [1 s] in [1 ms ..= 1 min],
         /// Latency of a sync above which the disk is reported as slow.
@@ -213,13 +213,13 @@ options! {
         /// Remaining validity below which a certificate is reported. A certificate is reported only
         /// in the last quarter of its lifetime.
         certificate_validity_min: Duration = [30 days] in [0 ms ..],
-        /// Time for which the members may run different versions before that is reported. Choose
+        /// Time for which the nodes may run different versions before that is reported. Choose
         /// more than a rolling upgrade takes.
         version_skew_max: Duration = [1 h] in [0 ms ..= 1_000_000 days],
         /// Whether a new version of the state machine takes effect only once the operator finalizes
         /// the upgrade, with `quorate upgrade finalize` or `Node::finalize_upgrade`. Until then,
-        /// every member can roll back. One member with this option holds back all members, but set
-        /// it on every member. A new cluster begins with the version of its program.
+        /// every node can roll back. One node with this option holds back all nodes, but set
+        /// it on every node. A new cluster begins with the version of its program.
         manual_finalize: bool = [false] in [any],
         /// Seed for the random election timeouts. By default the seed is random.
         seed: Option<u64> = [None] in [0 ..],

@@ -71,7 +71,7 @@ impl Archive {
     fn read(root: &Path) -> Result<Self, String> {
         let program = program_name();
         let mut fault = format!(
-            "{} has no base of an archive; name the directory of `{program} archive`, and wait until its first base, or the copy, is complete. For the directory of a stopped member, use `{program} recover`",
+            "{} has no base of an archive; name the directory of `{program} archive`, and wait until its first base, or the copy, is complete. For the directory of a stopped node, use `{program} recover`",
             root.display()
         );
         let Some((layout, bases)) = Layout::find(root)? else {

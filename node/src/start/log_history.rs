@@ -1,4 +1,4 @@
-//! [`LogHistory`]: the log of a stopped member as a [`History`].
+//! [`LogHistory`]: the log of a stopped node as a [`History`].
 
 use std::sync::Arc;
 

@@ -24,7 +24,7 @@ use crate::worker::block_on::block_on;
 /// Maximum number of entries per read. Each needs a comparison of the logs.
 const READ_ENTRIES_MAX: u64 = 1024;
 
-/// The log of a stopped member.
+/// The log of a stopped node.
 #[derive(Clone)]
 pub(super) struct MemberLog<R> {
     pub(super) node: NodeId,

@@ -37,7 +37,7 @@ use crate::start::restore_history::{NewLog, Restore};
 use crate::worker::block_on::{block_on, run_on_thread};
 use crate::worker::fallback_runtime::FallbackRuntime;
 
-/// The log of a stopped member (the *survivor*), opened for inspection and for comparison with
+/// The log of a stopped node (the *survivor*), opened for inspection and for comparison with
 /// other survivors. Its `Display` output describes the log, and what may be lost if a cluster is
 /// bootstrapped from this log alone.
 ///

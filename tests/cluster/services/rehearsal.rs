@@ -1,4 +1,4 @@
-//! The rehearsal of an upgrade on a stopped member or a backup.
+//! The rehearsal of an upgrade on a stopped node or a backup.
 
 use std::fs;
 use std::sync::atomic::Ordering::SeqCst;

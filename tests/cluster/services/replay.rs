@@ -1,4 +1,4 @@
-//! The offline replay of stopped members and backups.
+//! The offline replay of stopped nodes and backups.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,4 +1,4 @@
-//! `kv replay` and `kv rehearse`: run the commands of an archive, a backup or a stopped member.
+//! `kv replay` and `kv rehearse`: run the commands of an archive, a backup or a stopped node.
 
 use program::replay::{RehearseOptions, ReplayOptions};
 use program::{Explanation, LogFormat, Logging};

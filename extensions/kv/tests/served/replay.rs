@@ -1,4 +1,4 @@
-//! `kv replay` and `kv rehearse` on the directory of a stopped member.
+//! `kv replay` and `kv rehearse` on the directory of a stopped node.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! [`Entries`]: reads the log of a stopped member, of an archive, or of a running member.
+//! [`Entries`]: reads the log of a stopped node, of an archive, or of a running member.
 
 use std::path::Path;
 use std::thread::sleep;
@@ -33,7 +33,7 @@ enum Source<'a> {
 }
 
 impl<'a> Entries<'a> {
-    /// Opens the directory of a stopped member or of an archive.
+    /// Opens the directory of a stopped node or of an archive.
     pub(super) fn stored(
         path: &Path,
         from: Option<Until>,
