@@ -11,6 +11,7 @@ use quorate::local::MemoryLog;
 use quorate::runtime::Role;
 use quorate::{Error, Node, NodeConfig, NodeId, Status};
 use testkit::protocol::voters;
+use tests::nodes::wait_for_agreed_version;
 use tests::wait::eventually;
 use tokio::task::JoinHandle;
 
@@ -226,6 +227,7 @@ pub(crate) async fn wiped_node_is_refused_and_rejoins_as_learner<E: Engine>() {
         .unwrap()
         .store(NodeId(wiped))
         .expect("initial members are known by their stores");
+    wait_for_agreed_version(cluster.nodes()).await;
     cluster.stop(wiped).await;
     cluster.start(wiped);
     let mut status = cluster.node(wiped).watch();

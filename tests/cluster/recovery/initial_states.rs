@@ -13,7 +13,7 @@ use quorate::machine::{Failure, Index, SerdeSnapshot};
 use quorate::runtime::{ClusterId, ClusterName};
 use quorate::{ApplyContext, Node, NodeConfig, NodeId, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
-use tests::nodes::{wait_for_warning, wait_until_stopped};
+use tests::nodes::{wait_for_agreed_version, wait_for_warning, wait_until_stopped};
 use tests::wait::eventually;
 use tests::{ClusterSetup, stop};
 
@@ -214,6 +214,7 @@ pub(crate) async fn new_disk_of_a_listed_member_gets_nothing_until_it_is_added_a
     let setup = without_snapshots::<E>();
     let [one, two, three] = [1, 2, 3].map(|id| setup.start_node(id, Ledger(vec![7])));
     three.read(|_| ()).await.unwrap();
+    wait_for_agreed_version([&one, &two]).await;
     three.shutdown().await;
     let three = setup
         .builder(3, Ledger::default())

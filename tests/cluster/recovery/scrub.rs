@@ -13,6 +13,7 @@ use quorate::machine::Payload;
 use quorate::{FileLog, Host, NodeConfig};
 use tests::files::{flip_byte, flip_in_segment};
 use tests::jobs::Command;
+use tests::nodes::wait_for_agreed_version;
 use tests::sum::{Sum, read_sum};
 use tests::wait::eventually;
 use tests::{ClusterSetup, copy_directory, short_segments, stop};
@@ -153,6 +154,7 @@ pub(crate) async fn quarantined_node_with_database_rejoins<E: Engine>() {
         }
         nodes[2].propose(Command::Emit(u64::MAX)).await.unwrap();
         add_all(&nodes[2], 5..10).await;
+        wait_for_agreed_version(&nodes).await;
         stop(nodes.pop()).await;
         flip_in_segment(
             &site.setup.directory(3),
@@ -192,6 +194,7 @@ pub(crate) async fn readmitted_voter_with_log_behind_database_is_refused<E: Engi
     add_all(&nodes[2], 0..1).await;
     nodes[2].propose(Command::Emit(u64::MAX)).await.unwrap();
     add_all(&nodes[2], 1..5).await;
+    wait_for_agreed_version(&nodes).await;
     let damaged = nodes[2].status().membership.store(nodes[2].id());
     stop(nodes.pop()).await;
     flip_in_segment(
@@ -233,6 +236,7 @@ pub(crate) async fn node_with_damaged_log_and_snapshot_rejoins<E: Engine>() {
     };
     let [damaged, others @ ..] = IDS.map(start);
     read_sum(&damaged).await;
+    wait_for_agreed_version(&others).await;
     damaged.propose(5).await.unwrap();
     damaged.take_snapshot().await.unwrap();
     damaged.shutdown().await;
