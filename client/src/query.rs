@@ -4,6 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
 use consensus_api::{Error, Payload, Queryable};
+use node::internal::OTHER_TYPES;
 use node::{Node, ReadLevel};
 
 use crate::panics::log_panic;
@@ -19,7 +20,7 @@ pub(crate) async fn run_query<S: Queryable, D, T: Send + 'static>(
     keep: impl FnOnce(Bytes) -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
     let query = S::Query::decode(query).map_err(|error| Error::Refused {
-        reason: format!("the query does not decode: {error}"),
+        reason: format!("the query does not decode: {error}; {OTHER_TYPES}"),
     })?;
     // The node would catch a panic too, but would not log it.
     let read = |machine: &S, query| {

@@ -15,7 +15,7 @@ pub use crate::disk::usage::{StateFiles, UsageMonitor};
 pub use crate::handle::archive::{ArchiveSource, ArchiveTail, Continuation};
 pub use crate::handle::erased::{AnyNode, Erased};
 pub use crate::handle::log_position::LogPosition;
-pub use crate::handle::shared::INTERNAL_COMMAND;
+pub use crate::handle::shared::{INTERNAL_COMMAND, OTHER_TYPES};
 pub use crate::history::{
     BackupHistory, Base, CommandFinder, EntriesUntil, History, HistoryError, HistoryInfo,
     LoggedCommand, Loss, ParseUntilError, Until, entries_until,

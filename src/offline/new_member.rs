@@ -79,7 +79,13 @@ impl NewMember {
         } else {
             format!("\nThe engine {} cannot add members later.", engine.name)
         };
-        format!("Next steps:{lines}{limit}\n{}", steps_with_discovery())
+        format!(
+            "Next steps:{lines}{limit}\nIf the members' TLS certificates name the cluster, first issue certificates for the new name, \
+             such as node-{}.{}.quorate. An archive needs a new directory.\n{}",
+            self.node,
+            self.cluster.name,
+            steps_with_discovery()
+        )
     }
 }
 

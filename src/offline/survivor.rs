@@ -56,7 +56,7 @@ impl Survivor {
         let Some(directory) = StoppedLog::locate(directory) else {
             return Err(OfflineError::directory(
                 directory,
-                "holds no log; name the data directory of a surviving member",
+                "holds no log; name the data directory of a stopped node",
             ));
         };
         let mut log = StoppedLog::open(&directory)?;

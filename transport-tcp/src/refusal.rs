@@ -126,7 +126,7 @@ pub(crate) enum Refusal {
     Encryption { problem: String },
     #[cfg(feature = "tls")]
     #[error(
-        "the process that answers as node {peer} uses TLS for another service (its ALPN is not quorate); correct the address, or let a proxy between the nodes pass TLS through unchanged"
+        "the process that answers as node {peer} uses TLS for another service (its ALPN is not quorate); give the node's member port, not its client port, or let a proxy between the nodes pass TLS through unchanged"
     )]
     Application { peer: NodeId },
 }

@@ -328,7 +328,8 @@ pub(crate) fn check_peer(
     checked.map_err(|problem| Refusal::Certificate { me, peer, problem })
 }
 
-/// Returns the refusal behind an I/O error, if either side rejected the other side's certificate.
+/// Returns the refusal behind an I/O error, if either side rejected the other side's certificate or
+/// protocol.
 pub(crate) fn refusal_in(error: &io::Error, me: NodeId, peer: NodeId) -> Option<Refusal> {
     match error.get_ref()?.downcast_ref::<rustls::Error>()? {
         rustls::Error::InvalidCertificate(_) | rustls::Error::NoCertificatesPresented => {
@@ -337,6 +338,9 @@ pub(crate) fn refusal_in(error: &io::Error, me: NodeId, peer: NodeId) -> Option<
                 peer,
                 problem: error.to_string(),
             })
+        }
+        rustls::Error::AlertReceived(rustls::AlertDescription::NoApplicationProtocol) => {
+            Some(Refusal::Application { peer })
         }
         rustls::Error::AlertReceived(alert) => {
             let problem = format!("its alert is {alert:?}");

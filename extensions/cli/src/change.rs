@@ -176,8 +176,8 @@ async fn not_promoted(admin: &AdminClient, id: NodeId, error: &Error, options: &
     let causes = causes.concat();
     let program = options.program();
     format!(
-        "node {id} is a learner, and {vote} no vote: {cause}\n{causes}Once that is fixed, run `{program} promote {id}`. To undo the \
-         addition, run `{program} remove {id}`."
+        "node {id} is a learner, and {vote} no vote: {cause}\n{causes}Once that is fixed, run `{program} promote {id}`. If the \
+         address is wrong, repeat the command with the node's member port. To undo the addition, run `{program} remove {id}`."
     )
 }
 

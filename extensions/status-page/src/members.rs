@@ -1,5 +1,6 @@
 //! [`Member`]: the state of each cluster member, as seen by the reporting node.
 
+use consensus_api::health::ProblemKind;
 use consensus_api::{ConnectionState, NodeId, Role};
 use node::{Health, Status};
 use serde::Serialize;
@@ -21,7 +22,7 @@ pub struct Member {
     /// The index up to which the member's log is known to match the leader's.
     pub matched_index: Option<u64>,
     /// The number of entries that the member lacks. `None` if neither the member nor the leader has
-    /// reported it.
+    /// reported it, or if the member's disk is refused.
     pub lag_entries: Option<u64>,
     /// The bytes of entries that were sent to the member and are not yet acknowledged.
     pub unacknowledged_bytes: Option<usize>,
@@ -79,18 +80,23 @@ impl Member {
         // The status may lack the node's own address.
         member.address = member.address.or_else(|| checked.address.clone());
         member.zone.clone_from(&checked.zone);
-        let Some(report) = checked.report() else {
-            return member;
-        };
-        member.responds = true;
-        member.role = report.role.as_str();
-        member.matched_index = member.matched_index.or(Some(report.commit.0));
-        member.lag_entries = member.lag_entries.or(Some(checked.lag_entries));
-        member.version.clone_from(&report.version);
-        member.machine_version = report.version.as_ref().map(|_| report.machine_version);
-        member.uptime_seconds = report.version.as_ref().map(|_| report.uptime_seconds);
-        member.data_bytes = report.disk.map(|disk| disk.data_bytes);
-        member.free_bytes = report.disk.map(|disk| disk.free_bytes);
+        if let Some(report) = checked.report() {
+            member.responds = true;
+            member.role = report.role.as_str();
+            member.matched_index = member.matched_index.or(Some(report.commit.0));
+            member.lag_entries = member.lag_entries.or(Some(checked.lag_entries));
+            member.version.clone_from(&report.version);
+            member.machine_version = report.version.as_ref().map(|_| report.machine_version);
+            member.uptime_seconds = report.version.as_ref().map(|_| report.uptime_seconds);
+            member.data_bytes = report.disk.map(|disk| disk.data_bytes);
+            member.free_bytes = report.disk.map(|disk| disk.free_bytes);
+        }
+        // The leader still has the progress of the member's former disk.
+        let mut problems = health.problems.iter();
+        if problems.any(|it| it.kind == ProblemKind::StoreRefused && it.node == Some(id)) {
+            member.matched_index = None;
+            member.lag_entries = None;
+        }
         member
     }
 

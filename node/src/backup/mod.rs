@@ -225,7 +225,8 @@ pub enum BackupError {
 impl Explain for BackupError {
     fn explain(&self) -> Explanation {
         match self {
-            Self::NotABackup => Explanation::new("this is not a backup, or its header is damaged"),
+            Self::NotABackup => Explanation::new("this is not a backup, or its header is damaged")
+                .with_remedy("if the file is compressed, decompress it first"),
             Self::Version { found, supported } => Explanation::new(format!(
                 "the backup has format version {found}, and this program reads up to {supported}"
             ))

@@ -98,13 +98,17 @@ impl ServiceType {
 pub const INTERNAL_COMMAND: &str =
     "the command is internal, so only the service itself may propose it";
 
+/// The remedy for a command or query that does not decode.
+pub const OTHER_TYPES: &str =
+    "check that the node's program is as new as the client's, and has the same types";
+
 /// Refuses a command that does not decode, or that is internal. Returns the version that the
 /// command needs.
 fn check_command<S: StateMachine>(command: Bytes) -> Result<u32, Error> {
     let reason = match S::Command::decode(command) {
         Ok(command) if S::is_internal_command(&command) => INTERNAL_COMMAND.to_owned(),
         Ok(command) => return Ok(S::version_needed(&command)),
-        Err(error) => format!("the command does not decode: {error}"),
+        Err(error) => format!("the command does not decode: {error}; {OTHER_TYPES}"),
     };
     Err(Error::Refused { reason })
 }

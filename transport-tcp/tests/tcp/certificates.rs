@@ -256,15 +256,26 @@ async fn client_without_alpn_is_refused() {
 /// protocol.
 #[tokio::test]
 async fn server_without_alpn_is_refused() {
+    assert_server_is_refused_as_other_service(Vec::new()).await;
+}
+
+/// The accepting side, such as a client port, rejects the ALPN protocol with an alert.
+#[tokio::test]
+async fn server_with_other_alpn_is_refused() {
+    assert_server_is_refused_as_other_service(vec![b"h2".to_vec()]).await;
+}
+
+async fn assert_server_is_refused_as_other_service(alpn_protocols: Vec<Vec<u8>>) {
     let authority = Authority::default();
     let [certificate, key] = authority.issue_to(&name(2));
     let chain = vec![CertificateDer::from_pem_slice(&certificate).unwrap()];
-    let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+    let mut config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
         .with_protocol_versions(&[&TLS13])
         .unwrap()
         .with_no_client_auth()
         .with_single_cert(chain, PrivateKeyDer::from_pem_slice(&key).unwrap())
         .unwrap();
+    config.alpn_protocols = alpn_protocols;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let at = listener.local_addr().unwrap();
     let accept_task = tokio::spawn(async move {

@@ -90,6 +90,9 @@ impl<S: fmt::Debug> fmt::Debug for SerdeForm<S> {
     }
 }
 
+/// The remedy for a snapshot that does not decode.
+const CHANGED_STATE: &str = "if the type of the state has changed, keep the previous program until the new type has its own version (docs/upgrading.md)";
+
 impl<S: DeserializeOwned> SerdeSnapshot<S> {
     /// Decodes a state that [`write_to`](Snapshot::write_to) wrote. The input is streamed: besides
     /// the state, at most the state's longest string is held in memory.
@@ -110,8 +113,11 @@ impl<S: DeserializeOwned> SerdeSnapshot<S> {
         if let Some(error) = io_error.take() {
             return Err(error.into());
         }
-        let decode_failure =
-            |error: Error| Failure(format!("the snapshot does not decode: {error}"));
+        let decode_failure = |error: Error| {
+            Failure(format!(
+                "the snapshot does not decode: {error}; {CHANGED_STATE}"
+            ))
+        };
         let state = read.map_err(decode_failure)?;
         let left = io::copy(
             &mut deserializer.finalize().map_err(decode_failure)?,
@@ -120,7 +126,9 @@ impl<S: DeserializeOwned> SerdeSnapshot<S> {
         if left == 0 {
             Ok(state)
         } else {
-            Err(Failure(format!("the snapshot has {left} bytes left over")))
+            Err(Failure(format!(
+                "the snapshot has {left} bytes left over; {CHANGED_STATE}"
+            )))
         }
     }
 }

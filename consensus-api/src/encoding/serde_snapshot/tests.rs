@@ -74,7 +74,8 @@ fn snapshot_round_trips_and_wrong_length_fails() {
     }
     bytes.extend([0; 7]);
     let failure = SerdeSnapshot::<State>::read_from(&mut &bytes[..]).unwrap_err();
-    assert_eq!(failure.0, "the snapshot has 7 bytes left over");
+    let expected = "the snapshot has 7 bytes left over; if the type of the state has changed";
+    assert!(failure.0.starts_with(expected), "{failure}");
 }
 
 #[test]

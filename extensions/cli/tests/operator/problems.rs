@@ -395,9 +395,13 @@ async fn stopped_wiped_and_removed_member_is_a_problem_until_it_is_added() {
         .await;
 
     members[2] = Member::start(3, &links, NodeConfig::default(), Faults::default()).await;
-    members[0]
+    let (page, _) = members[0]
         .assert_shows(ProblemKind::StoreRefused, "is known by another disk")
         .await;
+    let wiped = &page["members"][2];
+    assert_eq!(wiped["node"], "3");
+    assert!(wiped["matched_index"].is_null(), "{wiped}");
+    assert!(wiped["lag_entries"].is_null(), "{wiped}");
     replace_third(
         &mut members,
         &links,

@@ -56,17 +56,45 @@ impl ClientSecretOptions {
         ];
         let mut access = ClientAccess::default().secret_option("--client-secret-file");
         for (permission, option, file) in files {
-            let Some(file) = file else {
-                access = access.credential_name(
-                    permission,
-                    format!("a secret, and restart the member with that secret in {option}"),
-                );
-                continue;
+            if let Some(file) = file {
+                access = access.secret(permission, reloader.load_secret(option, file)?);
+            }
+            let mut sufficient = files.iter().filter(|(granted, ..)| *granted >= permission);
+            let name = match sufficient.find(|(.., file)| file.is_some()) {
+                Some((_, option, _)) => format!("the secret in the member's {option}"),
+                None => format!("a secret, and restart the member with that secret in {option}"),
             };
-            access = access
-                .secret(permission, reloader.load_secret(option, file)?)
-                .credential_name(permission, format!("the secret in the member's {option}"));
+            access = access.credential_name(permission, name);
         }
         Ok(access)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::error::Error;
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn credential_for_permission_without_own_secret_names_stronger_secret()
+    -> Result<(), Box<dyn Error>> {
+        let file = tempfile::NamedTempFile::new()?;
+        fs::write(&file, "the secret of the service's clients")?;
+        let options = ClientSecretOptions {
+            client_secret_file: Some(file.path().to_owned()),
+            ..ClientSecretOptions::default()
+        };
+        let access = options.load(&Reloader::default())?;
+        assert_eq!(
+            access.credential_for(Permission::Read),
+            "the secret in the member's --client-secret-file"
+        );
+        assert_eq!(
+            access.credential_for(Permission::Administer),
+            "a secret, and restart the member with that secret in --client-admin-secret-file"
+        );
+        Ok(())
     }
 }

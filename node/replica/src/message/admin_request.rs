@@ -151,7 +151,7 @@ impl AdminRequest {
             Self::AddLearner { node, address } => {
                 if to.is_voter(*node) {
                     return Err(format!(
-                        "node {node} is a voter already; to change its address, run `{} address`. To make it a learner, remove it first",
+                        "node {node} is a voter already; to change its address, run `{} address`. If it has lost its disk, or is to become a learner, remove it first",
                         program_name()
                     ));
                 }
