@@ -216,18 +216,15 @@ fn refused_tls_handshake_is_logged_once_for_each_port() {
     let foreign = machines
         .files(0)
         .write("foreign.pem", Authority::named("foreign").pem());
-    machines
-        .quorate(
-            0,
-            "client",
-            &secret("read", "old"),
-            &["--tls-ca", &foreign, "status"],
-        )
-        .unwrap_err();
-    machines.wait_for_log(
-        0,
-        "it does not accept this member's certificate (UnknownCA)",
-    );
+    // The member misses the client's alert if the connection is reset first.
+    RERUN.until_blocking("the client's alert is logged", || {
+        let arguments = ["--tls-ca", &foreign, "status"];
+        machines
+            .quorate(0, "client", &secret("read", "old"), &arguments)
+            .unwrap_err();
+        let log = machines.cluster.log(0);
+        log.contains("it does not accept this member's certificate (UnknownCA)")
+    });
     let log = machines.cluster.log(0);
     assert_eq!(
         (
