@@ -67,9 +67,12 @@ impl PeerSupport {
     }
 
     /// Marks all reports as outdated, because a quiescent group misses the restarts of its peers.
-    pub(crate) fn mark_outdated(&mut self) {
-        for report in &mut self.0 {
+    /// It is `const` because its caller was released as `const`.
+    pub(crate) const fn mark_outdated(&mut self) {
+        let mut reports = self.0.as_mut_slice();
+        while let [report, rest @ ..] = reports {
             report.is_current = false;
+            reports = rest;
         }
     }
 
