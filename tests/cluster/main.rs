@@ -181,6 +181,7 @@ tests::on_every_engine! { tests::mount:
     }
     snapshot_transfer {
         slightly_lagging_follower_gets_no_snapshot,
+        snapshot_before_first_commit_waits_for_that_commit needs Leader,
         delegated_snapshot_is_sent_only_by_follower needs Leader,
         follower_with_old_snapshot_sends_new_snapshot needs Leader,
         delegate_failure_makes_leader_send_snapshot needs Leader,

@@ -162,9 +162,10 @@ impl<S: StateMachine, D> Node<S, D> {
     /// For an [`OnDisk`](crate::OnDisk), the snapshot is a checkpoint: the node flushes the
     /// database, and copies nothing.
     ///
-    /// This needs no other node, so it also works without a leader. It takes as long as writing the
-    /// state to disk, after any snapshot in progress. Dropping the future does not cancel the
-    /// snapshot.
+    /// This needs no other node, so it also works without a leader. A node that has a leader and
+    /// has applied nothing yet first catches up. The snapshot takes as long as writing the state to
+    /// disk, after any snapshot in progress. Dropping the future does not cancel a snapshot that
+    /// has begun.
     ///
     /// ```no_run
     /// # use consensus_api::{Error, StateMachine};
@@ -180,6 +181,12 @@ impl<S: StateMachine, D> Node<S, D> {
     /// [`Error::Refused`] with the error of the storage or the state machine, or if this node has
     /// applied nothing yet. [`Error::Stopped`] if the node stops first.
     pub async fn take_snapshot(&self) -> Result<Index, Error> {
+        // A follower learns of the first commit after the leader's clients do.
+        let status = self.status();
+        if status.applied == Index::ZERO && status.leader.is_some() && !status.is_leaderless() {
+            // If the read fails, the request below reports that nothing is applied.
+            let _ = self.read(|_| ()).await;
+        }
         self.shared().call(Request::Snapshot).await?
     }
 

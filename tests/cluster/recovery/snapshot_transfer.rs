@@ -4,6 +4,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
+use futures::future::join_all;
 use quorate::config::SnapshotSource;
 use quorate::engine::Engine;
 use quorate::local::LocalNetwork;
@@ -13,7 +14,9 @@ use quorate::{ApplyContext, Node, NodeConfig, NodeId, StateMachine, snapshot_wit
 use serde::{Deserialize, Serialize};
 use tests::wait::eventually;
 use tests::watched::Watched;
-use tests::{ClusterSetup, TestCluster};
+use tests::{ClusterSetup, TestCluster, stop};
+
+use crate::harness::ledger::in_memory;
 
 /// A counter with padding, so that its snapshot has at least three chunks.
 #[derive(Clone, Serialize, Deserialize)]
@@ -252,4 +255,16 @@ pub(crate) async fn restarted_receiver_resumes_transfer<E: Engine>() {
         sent < CHUNKS,
         "{sent} chunks were sent to a node that had {CHUNKS}"
     );
+}
+
+pub(crate) async fn snapshot_before_first_commit_waits_for_that_commit<E: Engine>() {
+    let nodes = in_memory::<E>(&NodeConfig::default());
+    let snapshots = nodes.iter().map(async |node| {
+        node.wait_for_leader().await.unwrap();
+        node.take_snapshot().await.unwrap()
+    });
+    for upto in join_all(snapshots).await {
+        assert!(upto > Index::ZERO);
+    }
+    stop(nodes).await;
 }
