@@ -3,6 +3,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use futures::future::join_all;
 use quorate::config::SnapshotSource;
@@ -12,11 +13,12 @@ use quorate::machine::Index;
 use quorate::transport::{Frame, Lane};
 use quorate::{ApplyContext, Node, NodeConfig, NodeId, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
+use tests::links::Links;
 use tests::wait::eventually;
 use tests::watched::Watched;
 use tests::{ClusterSetup, TestCluster, stop};
 
-use crate::harness::ledger::in_memory;
+use crate::harness::ledger::{Ledger, ledgers};
 
 /// A counter with padding, so that its snapshot has at least three chunks.
 #[derive(Clone, Serialize, Deserialize)]
@@ -258,7 +260,10 @@ pub(crate) async fn restarted_receiver_resumes_transfer<E: Engine>() {
 }
 
 pub(crate) async fn snapshot_before_first_commit_waits_for_that_commit<E: Engine>() {
-    let nodes = in_memory::<E>(&NodeConfig::default());
+    // The delay separates the election from the first commit.
+    let links = Links::with_round_trip(3, Duration::from_millis(100));
+    let setup = ledgers::<E>(1..=3).transports(move |id| links.transport(id));
+    let nodes = [1, 2, 3].map(|id| setup.start_node(id, Ledger::default()));
     let snapshots = nodes.iter().map(async |node| {
         node.wait_for_leader().await.unwrap();
         node.take_snapshot().await.unwrap()
