@@ -199,6 +199,8 @@ pub(super) struct Members {
     /// The members that `tracker` has reached at other addresses, each with its reporter.
     found: BTreeMap<NodeId, (Arc<Member>, AbortHandle)>,
     tracker: Tracker,
+    /// Whether `tracker` is started. Otherwise `found` stays empty.
+    pub(super) finds_others: bool,
     reporting: Option<Reporting>,
     /// The position in `all` of the member that is asked first.
     current: usize,
@@ -228,6 +230,7 @@ impl Members {
             all,
             found: BTreeMap::new(),
             tracker,
+            finds_others: true,
             reporting: None,
             current: 0,
             followed: None,
@@ -277,8 +280,10 @@ impl Members {
                 .spawn(member.clone().report(reporting.clone()));
         }
         self.reporting = Some(reporting);
-        self.tracker.bind(cluster);
-        self.tracker.start();
+        if self.finds_others {
+            self.tracker.bind(cluster);
+            self.tracker.start();
+        }
     }
 
     /// Adds the members that the tracker has reached, and drops those that were removed or have

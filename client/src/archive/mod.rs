@@ -89,6 +89,14 @@ impl Archiver {
         })
     }
 
+    /// Makes the archiver use only its given addresses, because its dialer reaches no other member.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_other_members(mut self) -> Self {
+        self.members.finds_others = false;
+        self
+    }
+
     /// Archives until `stop` completes. Then writes the entries that it has read, and unlocks the
     /// directory. Dropping the future is as safe as a crash.
     ///

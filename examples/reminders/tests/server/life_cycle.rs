@@ -44,6 +44,7 @@ fn life_cycle(engine: &str) {
         cluster.members.terminate(id);
         let log = cluster.members.log(id);
         assert!(!log.contains("listener"), "the archiver warns: {log}");
+        assert!(!log.contains("advertised"), "the archiver dials: {log}");
     }
     let log = cluster.operate(1, "log first/archive-1 --json").unwrap();
     let line = log.lines().find(|line| line.contains("mistake"));

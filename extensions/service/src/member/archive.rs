@@ -70,6 +70,7 @@ impl MemberArchiver {
             AdminClient::with_credentials(node.cluster().as_str(), [OWN_MEMBER], credentials);
         let archiver = Archiver::open(directory, admin, config).await;
         let archiver = archiver.map_err(|error| error.explain().with_context("--archive"))?;
+        let archiver = archiver.without_other_members();
 
         let failure = Arc::new(OnceLock::new());
         let reported = failure.clone();
