@@ -123,7 +123,8 @@ impl fmt::Display for Address {
     }
 }
 
-/// Splits `text` into host and port. The error names the problem and the remedy.
+/// Splits `text` into host and port. The error names the problem and the remedy. It proposes no port
+/// for the user's host, because the address may be that of any listener.
 fn parse(text: &str) -> Result<(String, u16), String> {
     let bare = without_scheme(text)?;
     let bare = bare.strip_suffix('/').unwrap_or(bare);
@@ -151,7 +152,7 @@ fn parse(text: &str) -> Result<(String, u16), String> {
             Ok(port) => format!(
                 "it has no host; write HOST:{port}, or 0.0.0.0:{port} to listen on all of this machine"
             ),
-            Err(_) => format!("it has no port; write {bare}:PORT, such as {bare}:7000"),
+            Err(_) => format!("it has no port; write {bare}:PORT"),
         });
     };
     if host.is_empty() {
@@ -209,9 +210,7 @@ fn parse_bracketed(inner: &str) -> Result<(String, u16), String> {
         );
     };
     let Some(port) = rest.strip_prefix(':') else {
-        return Err(format!(
-            "it has no port; write [{host}]:PORT, such as [{host}]:7000"
-        ));
+        return Err(format!("it has no port; write [{host}]:PORT"));
     };
     let port = parse_port(&format!("[{host}]"), port)?;
     let wrong = || "brackets are for an IPv6 address; write any other host without them".to_owned();
@@ -233,10 +232,8 @@ fn ipv6(text: &str) -> Option<String> {
 
 fn parse_port(host: &str, port: &str) -> Result<u16, String> {
     port.parse().map_err(|_| match port {
-        "" => format!("it has no port; write {host}:PORT, such as {host}:7000"),
-        _ => {
-            format!("its port is no number from 1 to 65535; write {host}:PORT, such as {host}:7000")
-        }
+        "" => format!("it has no port; write {host}:PORT"),
+        _ => format!("its port is no number from 1 to 65535; write {host}:PORT"),
     })
 }
 
@@ -280,10 +277,7 @@ mod tests {
         for (written, remedy) in [
             ("", "it is empty; write host:port"),
             ("tcp://", "it is empty; write host:port"),
-            (
-                "127.0.0.1",
-                "it has no port; write 127.0.0.1:PORT, such as 127.0.0.1:7000",
-            ),
+            ("127.0.0.1", "it has no port; write 127.0.0.1:PORT"),
             ("a:", "it has no port; write a:PORT"),
             (
                 ":7000",
