@@ -6,8 +6,8 @@
 //! retried until its deadline. No other request is retried.
 
 use consensus_api::{Error, GroupId, Index, Membership, MembershipError, NodeId, StateMachine};
-use replica::AdminRequest;
 use replica::internal::NODE_STOPPED;
+use replica::{AdminRequest, ReadLevel};
 use tokio::sync::oneshot;
 
 use crate::handle::Node;
@@ -162,10 +162,10 @@ impl<S: StateMachine, D> Node<S, D> {
     /// For an [`OnDisk`](crate::OnDisk), the snapshot is a checkpoint: the node flushes the
     /// database, and copies nothing.
     ///
-    /// This needs no other node, so it also works without a leader. A node that has a leader and
-    /// has applied nothing yet first catches up. The snapshot takes as long as writing the state to
-    /// disk, after any snapshot in progress. Dropping the future does not cancel a snapshot that
-    /// has begun.
+    /// This needs no other node, so it also works without a leader. Only a node that knows a
+    /// leader and has applied nothing yet first tries to catch up, for at most `request_deadline`.
+    /// The snapshot takes as long as writing the state to disk, after any snapshot in progress.
+    /// Dropping the future does not cancel a snapshot that has begun.
     ///
     /// ```no_run
     /// # use consensus_api::{Error, StateMachine};
@@ -185,7 +185,7 @@ impl<S: StateMachine, D> Node<S, D> {
         let status = self.status();
         if status.applied == Index::ZERO && status.leader.is_some() && !status.is_leaderless() {
             // If the read fails, the request below reports that nothing is applied.
-            let _ = self.read(|_| ()).await;
+            let _ = self.read_barrier(ReadLevel::Linearizable).await;
         }
         self.shared().call(Request::Snapshot).await?
     }

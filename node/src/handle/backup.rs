@@ -50,8 +50,8 @@ impl<S: StateMachine, D> Node<S, D> {
     }
 
     /// Writes a backup like [`backup`](Self::backup), but of the state that this node has applied.
-    /// It contacts no other node, so it works without a leader. Writes that completed on other
-    /// nodes may be missing.
+    /// Like [`take_snapshot`](Self::take_snapshot), it works without a leader. Writes that
+    /// completed on other nodes may be missing.
     ///
     /// # Errors
     /// As for [`take_snapshot`](Self::take_snapshot). Also [`Error::Refused`] with the error of

@@ -1,7 +1,8 @@
 //! Snapshot transfer: delegation to a follower, failure of the sender or receiver, and no transfer
 //! to a member that lags only slightly.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::panic::{self, Location};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -260,16 +261,27 @@ pub(crate) async fn restarted_receiver_resumes_transfer<E: Engine>() {
 }
 
 pub(crate) async fn snapshot_before_first_commit_waits_for_that_commit<E: Engine>() {
+    // A node catches the panic of a read, so only a hook sees that panic.
+    static HAS_HANDLE_PANICKED: AtomicBool = AtomicBool::new(false);
+
     // The delay separates the election from the first commit.
     let links = Links::with_round_trip(3, Duration::from_millis(100));
     let setup = ledgers::<E>(1..=3).transports(move |id| links.transport(id));
     let nodes = [1, 2, 3].map(|id| setup.start_node(id, Ledger::default()));
+    let print = panic::take_hook();
+    panic::set_hook(Box::new(move |panic| {
+        let is_in_handle = |at: &Location| at.file().starts_with("node/src/handle/");
+        HAS_HANDLE_PANICKED.fetch_or(panic.location().is_some_and(is_in_handle), Ordering::SeqCst);
+        print(panic);
+    }));
     let snapshots = nodes.iter().map(async |node| {
         node.wait_for_leader().await.unwrap();
-        node.take_snapshot().await.unwrap()
+        // The client listener has such a handle.
+        node.erased().take_snapshot().await.unwrap()
     });
     for upto in join_all(snapshots).await {
         assert!(upto > Index::ZERO);
     }
+    assert!(!HAS_HANDLE_PANICKED.load(Ordering::SeqCst));
     stop(nodes).await;
 }
