@@ -1,6 +1,5 @@
 //! [`Member`]: the state of each cluster member, as seen by the reporting node.
 
-use consensus_api::health::ProblemKind;
 use consensus_api::{ConnectionState, NodeId, Role};
 use node::{Health, Status};
 use serde::Serialize;
@@ -91,9 +90,7 @@ impl Member {
             member.data_bytes = report.disk.map(|disk| disk.data_bytes);
             member.free_bytes = report.disk.map(|disk| disk.free_bytes);
         }
-        // The leader still has the progress of the member's former disk.
-        let mut problems = health.problems.iter();
-        if problems.any(|it| it.kind == ProblemKind::StoreRefused && it.node == Some(id)) {
+        if health.is_disk_refused(id) {
             member.matched_index = None;
             member.lag_entries = None;
         }

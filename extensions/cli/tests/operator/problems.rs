@@ -402,6 +402,13 @@ async fn stopped_wiped_and_removed_member_is_a_problem_until_it_is_added() {
     assert_eq!(wiped["node"], "3");
     assert!(wiped["matched_index"].is_null(), "{wiped}");
     assert!(wiped["lag_entries"].is_null(), "{wiped}");
+    let metrics = members[0].get("/metrics").await;
+    let lines = metrics.lines();
+    let mut matched = lines.filter(|line| line.starts_with("quorate_peer_matched_index"));
+    assert!(
+        !matched.any(|line| line.contains("peer=\"3\"")),
+        "{metrics}"
+    );
     replace_third(
         &mut members,
         &links,

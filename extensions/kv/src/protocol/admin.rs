@@ -188,7 +188,8 @@ fn status(status: &Status, cluster_id: Option<ClusterId>) -> String {
     }
     text += &format_members(&status.membership, leader(status));
     // Writing to a `String` cannot fail.
-    for peer in &status.peers {
+    let is_refused = |node| status.refused_stores.iter().any(|it| it.node == node);
+    for peer in status.peers.iter().filter(|peer| !is_refused(peer.peer)) {
         let _ = writeln!(
             text,
             "node {} holds the log up to {} of {}",

@@ -12,7 +12,7 @@ use proptest::prelude::*;
 use crate::config::NodeConfig;
 use crate::health::local::{SlowSyncs, add_findings};
 use crate::health::survey::{KnownPeers, RunningCheck};
-use crate::health::{Health, MemberReport};
+use crate::health::{Contact, Health, MemberReport, Problem};
 use crate::peer_support::{Features, PeerSupport};
 use crate::status::Status;
 
@@ -181,6 +181,24 @@ fn member_without_reports_is_fit_only_if_leader_knows_its_progress() {
         (merged.failures_tolerated(), merged.problems),
         (Some(1), Vec::new())
     );
+}
+
+#[test]
+fn member_with_refused_disk_is_not_fit() {
+    for kind in [ProblemKind::StoreRefused, ProblemKind::ClusterMismatch] {
+        let mut health = Health::from_status(&status(1), Index(9), NOW);
+        let mut reports = [1, 2].map(|node| MemberReport::from_status(&status(node), NOW));
+        let refusal = Condition::warning(kind, "the disk is refused", "");
+        reports[0]
+            .problems
+            .push(Problem::new(Some(NodeId(3)), refusal, NOW));
+        for (member, report) in health.members.iter_mut().zip(reports) {
+            member.contact = Contact::Reported(Box::new(report));
+        }
+        // The leader has the progress of the former disk.
+        health.members[2].contact = Contact::Connected { is_lag_known: true };
+        assert_eq!(health.fit_voters(), [NodeId(1), NodeId(2)], "{kind:?}");
+    }
 }
 
 #[test]
