@@ -41,6 +41,17 @@ fn dev_after_restart_has_its_data() {
 }
 
 #[test]
+fn dev_with_overlapping_ports_names_its_own_flags() {
+    let process = ProcessCluster::default();
+    let gateway = consecutive_ports(8);
+    let [client, page] = [gateway + 2, gateway + 5];
+    let dev = format!("dev --client-port {client} --gateway-port {gateway} --http-port {page}");
+    let message = output_of(&mut process.command_for(1, PROGRAM, &dev)).unwrap_err();
+    let expected = format!("--gateway-port {gateway} and --client-port {client} overlap");
+    assert!(message.contains(&expected), "{message}");
+}
+
+#[test]
 fn discovery_runs_restored_database() {
     let mut process = ProcessCluster::default();
     process.write_file("operator.secret", "the secret of the operators");

@@ -64,6 +64,7 @@ pub(super) async fn start<S: Servable>(
     engine: EngineName,
     members: &mut Members<'_, S>,
 ) -> Result<(), Explanation> {
+    options.check_ports()?;
     let gateways = IDS.map(|id| address(options.gateway_port, id));
     let mut setups = Vec::new();
     for (id, gateway) in IDS.into_iter().zip(&gateways) {
@@ -87,6 +88,25 @@ pub(super) async fn start<S: Servable>(
 }
 
 impl DevOptions {
+    /// Rejects overlapping ports. The members' own check would name flags that `dev` does not have.
+    fn check_ports(&self) -> Result<(), Explanation> {
+        let mut ports = [
+            (self.client_port, "--client-port"),
+            (self.gateway_port, "--gateway-port"),
+            (self.http_port, "--http-port"),
+        ];
+        ports.sort_unstable();
+        for (&(low, low_flag), &(high, high_flag)) in ports.iter().zip(&ports[1..]) {
+            if usize::from(high - low) < IDS.len() {
+                let cause = format!("{low_flag} {low} and {high_flag} {high} overlap");
+                let remedy =
+                    "each flag takes three consecutive ports, so choose ports further apart";
+                return Err(Explanation::new(cause).with_remedy(remedy));
+            }
+        }
+        Ok(())
+    }
+
     fn setup(&self, id: u16, mut configs: Configs) -> Result<MemberSetup, Explanation> {
         let data = self.data.join(format!("node-{id}"));
         let mut options = MemberOptions::new(id.into(), data, self.common.clone());
