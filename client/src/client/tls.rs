@@ -209,7 +209,7 @@ pub(crate) fn refusal_in(error: &io::Error) -> Option<String> {
         }
         Error::InvalidCertificate(
             CertificateError::UnknownIssuer | CertificateError::BadSignature,
-        ) => "another authority has signed its certificate; give the client that authority's"
+        ) => "another authority has signed its certificate; give the client the certificate of that authority"
             .to_owned(),
         Error::InvalidCertificate(problem) => {
             format!(

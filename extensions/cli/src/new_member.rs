@@ -139,7 +139,10 @@ fn settings_to_give(
         engine.name,
         member.directory.display()
     );
-    let join = format!("give the service the cluster name {name}, and let it join.");
+    let join = format!(
+        "give the service the cluster name {name}, the engine {} and the new address of node {}, and let it join.",
+        engine.name, member.node
+    );
     (start, join)
 }
 

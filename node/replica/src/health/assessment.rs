@@ -15,7 +15,7 @@ use crate::health::text::{approximate, node_list};
 use crate::health::{Contact, Health, MemberHealth, MemberReport, Problem, problem};
 
 const CHECK_NETWORK: &str =
-    "check the network and the firewalls between these machines, in both directions";
+    "check the members' addresses, the network and the firewalls, in both directions";
 
 /// Returns the problems, the most severe first. A problem that no member has reported starts at the
 /// time of the check.
