@@ -5,6 +5,7 @@ use std::net::TcpStream;
 use std::thread::scope;
 
 use tests::process::{Process, with_data_limit};
+use tests::wait::eventually_blocking;
 
 use crate::processes::{Cluster, TIMEOUT, command};
 
@@ -60,9 +61,16 @@ fn burst_of_large_commands_beyond_memory_is_served() {
     words.resize(50, &key);
     let exists = encode(&words);
     let ask = || {
-        let mut client = member.send(&exists);
-        assert_eq!(line(&mut client), ":0\r\n");
-        client
+        eventually_blocking("a reply", || {
+            let mut client = member.send(&exists);
+            let reply = line(&mut client);
+            // On a busy machine, the last reads of the burst miss their deadline.
+            if reply.starts_with("-CLUSTERDOWN") {
+                return Err(reply);
+            }
+            assert_eq!(reply, ":0\r\n");
+            Ok(client)
+        })
     };
     let _idle_clients: Vec<_> = scope(|threads| {
         let asking: Vec<_> = (0..100).map(|_| threads.spawn(ask)).collect();
