@@ -92,7 +92,7 @@ fn names_in(directory: &Path, names: &mut BTreeSet<String>) {
         let path = file.expect("an entry").path();
         if path.is_dir() {
             names_in(&path, names);
-        } else {
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
             let text = fs::read_to_string(&path).expect("a source file");
             let code = text
                 .lines()

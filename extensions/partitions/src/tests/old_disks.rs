@@ -30,6 +30,8 @@ fn earlier_cluster(engine: TestEngine, seed: u64) -> (World, Vec<u8>) {
         },
     );
     world.run_ok_on(1, async |actor| actor.partitions.add_host(4, "").await);
+    // Host 4 proposes the move, whose outcome would be unknown if a snapshot of the map arrived then.
+    world.sim.run_for(SECOND);
     world.move_partition("a", &[(1, 4)]);
     let backup = world.on(1, async |actor| {
         let mut backup = Vec::new();
