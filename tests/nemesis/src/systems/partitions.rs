@@ -168,19 +168,18 @@ impl<'a, S: Partition> Hosts<'a, S> {
         self.run_until(arguments, |_| false)
     }
 
-    /// Waits for a map that shows the current hosts and no change in progress, and that
-    /// `is_wanted`.
+    /// Waits for a map that shows the current hosts, and that `is_wanted`.
     fn wait_for_map(&self, goal: &str, is_wanted: impl Fn(&Map) -> bool) -> Result<Arc<Map>> {
         self.cluster.retry(goal, || {
             let map = self.map()?;
             let has_hosts = map.hosts().map(|host| host.0).eq(self.cluster.members());
-            ensure!(map.is_settled() && has_hosts && is_wanted(&map), "{map}");
+            ensure!(has_hosts && is_wanted(&map), "{map}");
             Ok(map)
         })
     }
 
     fn settled_map(&self) -> Result<Arc<Map>> {
-        self.wait_for_map("a settled map", |_| true)
+        self.wait_for_map("a settled map", Map::is_settled)
     }
 
     fn split(&self, random: &mut Random) -> Result<bool> {
@@ -197,7 +196,8 @@ impl<'a, S: Partition> Hosts<'a, S> {
 
     /// Moves a replica, or the leadership, of a random partition.
     fn relocate(&self, change: Change, random: &mut Random) -> Result<()> {
-        let map = self.settled_map()?;
+        // While the clients write, the planner may always have a split in progress.
+        let map = self.wait_for_map("a map", |map| self.has_planner || map.is_settled())?;
         let group = random
             .pick(map.partitions())
             .context("the map has no partitions")?
