@@ -9,14 +9,14 @@ use std::net::SocketAddr;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard};
 use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Error, Result, anyhow, bail, ensure};
 use consensus_api::internal::lock;
-use quorate::storage::StoppedLog;
+use quorate::storage::{StoppedLog, StorageError};
 use quorate_network::Network;
 use tests::process::{Process, kill_all};
 
@@ -70,6 +70,8 @@ pub(crate) struct Cluster {
     failure: Mutex<Option<Error>>,
     /// Locked during each fault.
     fault: Mutex<()>,
+    /// The number of faults that have begun.
+    faults_begun: AtomicU64,
     /// A member has lost its disk and has no successor yet, so a further fault may leave no
     /// majority.
     pub(crate) is_degraded: AtomicBool,
@@ -135,6 +137,7 @@ impl Cluster {
             journal: append_to(&directory.join("nemesis.log"))?,
             failure: Mutex::default(),
             fault: Mutex::default(),
+            faults_begun: AtomicU64::new(0),
             is_degraded: AtomicBool::new(false),
         })
     }
@@ -179,9 +182,11 @@ impl Cluster {
         lock(&self.failure).take()
     }
 
-    /// Repeats `attempt` until it succeeds. Fails after [`TIMEOUT`], or once the run has failed.
+    /// Repeats `attempt` until it succeeds. Fails after [`TIMEOUT`] without a new fault, because a
+    /// fault may undo the progress of a member that catches up. Also fails once the run has failed.
     pub(crate) fn retry<T>(&self, goal: &str, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
-        let deadline = Instant::now() + TIMEOUT;
+        let mut deadline = Instant::now() + TIMEOUT;
+        let mut faults_seen = self.faults_begun.load(Relaxed);
         loop {
             let error = match attempt() {
                 Ok(value) => return Ok(value),
@@ -189,6 +194,11 @@ impl Cluster {
             };
             self.reap()?;
             ensure!(!self.has_failed(), "the run has failed");
+            let faults_begun = self.faults_begun.load(Relaxed);
+            if faults_begun != faults_seen {
+                faults_seen = faults_begun;
+                deadline = Instant::now() + TIMEOUT;
+            }
             ensure!(
                 Instant::now() < deadline,
                 "timed out waiting for {goal}: {error:#}"
@@ -277,7 +287,8 @@ impl Cluster {
 
     /// Fails if a member that is down has a log with damage.
     fn verify_log(&self, id: u64) -> Result<()> {
-        if StoppedLog::locate(&self.directory.join(data(id))).is_some() {
+        let log = StoppedLog::locate(&self.directory.join(data(id)));
+        if log.is_some_and(|log| !is_half_created(&log)) {
             let output = self.output_of(&format!("quorate log verify {}", data(id)), TIMEOUT)?;
             ensure!(
                 output.status.success(),
@@ -491,12 +502,14 @@ impl Cluster {
 
     /// Returns a guard, for the duration of a fault.
     pub(crate) fn fault_turn(&self) -> MutexGuard<'_, ()> {
-        lock(&self.fault)
+        let turn = lock(&self.fault);
+        self.faults_begun.fetch_add(1, Relaxed);
+        turn
     }
 
     /// Waits until the current fault has ended, and runs `work` before the next fault.
     pub(crate) fn without_faults(&self, work: impl FnOnce() -> Result<()>) -> Result<()> {
-        let _turn = self.fault_turn();
+        let _turn = lock(&self.fault);
         work()
     }
 
@@ -507,6 +520,15 @@ impl Cluster {
         self.is_degraded.store(false, Relaxed);
         repaired
     }
+}
+
+/// Returns whether a kill has interrupted the creation of the log in `directory`. A log that has
+/// lost a file is damaged instead.
+fn is_half_created(directory: &Path) -> bool {
+    matches!(
+        StoppedLog::open(directory),
+        Err(StorageError::Io { source, .. }) if source.kind() == ErrorKind::NotFound
+    )
 }
 
 fn append_to(path: &Path) -> Result<File> {
