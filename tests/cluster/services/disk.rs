@@ -193,8 +193,11 @@ pub(crate) async fn without_node_3<E: Engine>(site: &mut Site) -> Vec<DiskNode> 
     add_all(&nodes[2], 0..5).await;
     stop(nodes.pop()).await;
     add_all(&nodes[0], 5..20).await;
+    // Both nodes catch up first. Node 2 would otherwise need a copy after node 1's compaction.
     for node in &nodes {
         numbers(node).await;
+    }
+    for node in &nodes {
         node.take_snapshot().await.unwrap();
     }
     nodes
