@@ -48,6 +48,16 @@ fn status(node: u64) -> Status {
     }
 }
 
+fn progress(peer: u64, matched: u64) -> PeerProgress {
+    PeerProgress {
+        peer: NodeId(peer),
+        matched: Index(matched),
+        next: Index(10),
+        inflight_bytes: 0,
+        needs_snapshot: false,
+    }
+}
+
 fn report_with(find: impl FnOnce(&mut Findings)) -> MemberReport {
     let mut report = MemberReport::from_status(&status(1), NOW);
     let mut findings = Findings::default();
@@ -150,13 +160,6 @@ fn slow_syncs_count_in_a_row_and_expire() {
 
 #[test]
 fn member_without_reports_is_fit_only_if_leader_knows_its_progress() {
-    let progress = |peer, matched| PeerProgress {
-        peer: NodeId(peer),
-        matched: Index(matched),
-        next: Index(10),
-        inflight_bytes: 0,
-        needs_snapshot: false,
-    };
     let tolerated =
         |status: &Status| Health::from_status(status, Index(9), NOW).failures_tolerated();
     assert_eq!(tolerated(&status(2)), None);
@@ -185,19 +188,21 @@ fn member_without_reports_is_fit_only_if_leader_knows_its_progress() {
 
 #[test]
 fn member_with_refused_disk_is_not_fit() {
+    // The leader has the progress of node 3's former disk.
+    let leader = Status {
+        peers: vec![progress(2, 9), progress(3, 9)],
+        ..status(1)
+    };
     for kind in [ProblemKind::StoreRefused, ProblemKind::ClusterMismatch] {
-        let mut health = Health::from_status(&status(1), Index(9), NOW);
-        let mut reports = [1, 2].map(|node| MemberReport::from_status(&status(node), NOW));
+        let mut health = Health::from_status(&leader, Index(9), NOW);
+        assert_eq!(health.fit_voters(), [1, 2, 3].map(NodeId));
+        let Contact::Reported(own) = &mut health.members[0].contact else {
+            panic!("the leader has no report");
+        };
         let refusal = Condition::warning(kind, "the disk is refused", "");
-        reports[0]
-            .problems
+        own.problems
             .push(Problem::new(Some(NodeId(3)), refusal, NOW));
-        for (member, report) in health.members.iter_mut().zip(reports) {
-            member.contact = Contact::Reported(Box::new(report));
-        }
-        // The leader has the progress of the former disk.
-        health.members[2].contact = Contact::Connected { is_lag_known: true };
-        assert_eq!(health.fit_voters(), [NodeId(1), NodeId(2)], "{kind:?}");
+        assert_eq!(health.fit_voters(), [1, 2].map(NodeId), "{kind:?}");
     }
 }
 
