@@ -11,6 +11,7 @@ pub use crate::archive::writer::{ArchiveEnd, ArchiveWriter, StagedBase};
 pub use crate::archive::{Archive, ArchiveRange, ArchiveSurvey};
 pub use crate::backup::Utc;
 pub use crate::backup::format::{CheckedReader, PARTITIONS_BACKUP_MAGIC};
+pub use crate::backup::signature::ServiceSignature;
 pub use crate::disk::usage::{StateFiles, UsageMonitor};
 pub use crate::handle::archive::{ArchiveSource, ArchiveTail, Continuation};
 pub use crate::handle::erased::{AnyNode, Erased};

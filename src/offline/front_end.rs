@@ -9,6 +9,7 @@
 use std::path::Path;
 
 use consensus_api::internal::{Explain, Explanation};
+use node::internal::ServiceSignature;
 use node::{BackupError, BackupInfo, EngineKind, OpenBackup};
 
 use crate::StateMachine;
@@ -46,6 +47,12 @@ impl NamedBackup {
         let mut explanation = error.explain().with_context(&self.name);
         explanation.remedy = explanation.remedy.map(|remedy| remedy + " with --cluster");
         Err(explanation)
+    }
+
+    /// Checks that `service` can read the backup.
+    pub fn check_service(&self, service: &ServiceSignature) -> Result<(), Explanation> {
+        let checked = self.backup.check_service(service);
+        checked.map_err(|error| describe(&self.name, error.into()))
     }
 
     /// Creates the log of `member` with [`restore`](super::restore), and returns `machine` with the

@@ -76,7 +76,10 @@ pub(crate) async fn restore(
     // The first use of a base verifies it, which takes long.
     let verifying = async { archive.base(settings.until.unwrap_or_default()) };
     let verified = with_spinner("the base is verified", verifying).await;
-    verified.map_err(Explanation::from)?;
+    let base = verified.map_err(Explanation::from)?;
+    if let Some(service) = &options.signature {
+        base.check_service(service).map_err(Explanation::from)?;
+    }
     let skipped = |fault| format!("a damaged base is skipped, and an older base is used: {fault}");
     let mut warnings: Vec<String> = archive.skipped_bases().map(skipped).collect();
     let warn = |loss: &Loss| {

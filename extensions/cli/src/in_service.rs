@@ -9,6 +9,7 @@ use std::process::ExitCode;
 use clap::builder::Resettable;
 use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, CommandFactory, FromArgMatches};
+use quorate::internal::ServiceSignature;
 
 use crate::change::Change;
 use crate::command_line::{Command, CommandLine, SHARED_HEADING, uses};
@@ -71,6 +72,7 @@ fn refused<T: Clone + Send + Sync + 'static>(flag: Arg) -> Arg {
 /// [`run`](crate::run::run). `root` is the definition of the whole program.
 pub async fn run_in_service(
     service: ServiceKind,
+    signature: ServiceSignature,
     root: clap::Command,
     name: &str,
     matches: &ArgMatches,
@@ -78,6 +80,7 @@ pub async fn run_in_service(
     match command_line(name, matches) {
         Ok(mut command_line) => {
             command_line.options.service = Some(service);
+            command_line.options.signature = Some(signature);
             run_within(&command_line, || root).await
         }
         Err(error) => {

@@ -9,7 +9,7 @@ use program::{address, name};
 use quorate::NodeId;
 use quorate::admin::AdminClient;
 use quorate::client::ClientCredentials;
-use quorate::internal::program_name;
+use quorate::internal::{ServiceSignature, program_name};
 use serde_json::Value;
 
 use crate::credentials::Credentials;
@@ -57,6 +57,9 @@ pub struct Options {
     /// The service that offers the command, or `None` in the program `quorate`.
     #[arg(skip)]
     pub(crate) service: Option<ServiceKind>,
+    /// The signature of that service, whose `restore` refuses the backups of other services.
+    #[arg(skip)]
+    pub(crate) signature: Option<ServiceSignature>,
 }
 
 /// The layout of the data directory of a service that is built on `quorate-service`.

@@ -163,6 +163,9 @@ pub(crate) async fn into_directory(
     if !options.cluster.is_empty() {
         source.check_cluster(&options.cluster)?;
     }
+    if let Some(service) = &options.signature {
+        source.check_service(service)?;
+    }
     let described = source.info();
     described
         .check_until(settings.until.unwrap_or_default())

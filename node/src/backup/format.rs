@@ -21,6 +21,7 @@ use consensus_api::{ClusterName, Index, LogTime, Membership};
 use replica::ClusterVersion;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
+use crate::backup::signature::ServiceSignature;
 use crate::backup::{BackupError, BackupInfo};
 
 const MAGIC: &[u8; 8] = b"QRMBACK\n";
@@ -111,8 +112,8 @@ pub(crate) struct BackupReader<R> {
     from: CheckedReader<R>,
     /// The description. Its `checksum` is set once the last chunk has been read.
     pub(crate) info: BackupInfo,
-    /// The schema of the service's commands.
-    pub(crate) commands: PayloadSchema,
+    /// The service that took the backup.
+    pub(crate) service: ServiceSignature,
     /// Bytes of the state that have not been read yet.
     remaining_bytes: u64,
 }
@@ -131,10 +132,11 @@ impl<R: AsyncRead + Unpin> BackupReader<R> {
         let (info, commands) =
             read_description(description).ok_or_else(|| malformed(from.offset))?;
         let remaining_bytes = info.state_bytes;
+        let name = info.service.clone();
         Ok(Self {
             from,
             info,
-            commands,
+            service: ServiceSignature { name, commands },
             remaining_bytes,
         })
     }

@@ -8,6 +8,7 @@
 //! The *cluster version* is the version that all members support, agreed through the log.
 
 pub(crate) mod format;
+pub(crate) mod signature;
 #[cfg(test)]
 mod tests;
 
@@ -243,6 +244,15 @@ impl Explain for BackupError {
                 "the backup ends at byte {end}, and something else follows"
             ))
             .with_remedy("use another copy"),
+            Self::Foreign {
+                what,
+                found,
+                expected,
+                remedy,
+            } if found == expected => Explanation::new(format!(
+                "the backup is of an incompatible version of {what} {found}"
+            ))
+            .with_remedy(remedy),
             Self::Foreign {
                 what,
                 found,

@@ -66,7 +66,7 @@ fn backup_any_size_round_trips() {
         while let Some(chunk) = reader.chunk().now_or_never().unwrap().unwrap() {
             read.extend_from_slice(&chunk);
         }
-        assert!(read == state && reader.commands == PayloadSchema::of::<(u64, String)>());
+        assert!(read == state && reader.service.commands == PayloadSchema::of::<(u64, String)>());
     }
 }
 

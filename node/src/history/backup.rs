@@ -106,6 +106,7 @@ impl Base {
             membership: info.membership.clone(),
             time: info.log_time,
             needs_database: false,
+            service: Some(backup.service.clone()),
             snapshot: Some(BaseSnapshot {
                 mark,
                 len: info.state_bytes,

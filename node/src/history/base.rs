@@ -14,6 +14,7 @@ use consensus_api::{
 };
 use replica::internal::{AnyApplier, StoredOrigin};
 
+use crate::backup::signature::ServiceSignature;
 use crate::history::HistoryError;
 use crate::worker::block_on::block_on;
 
@@ -27,6 +28,8 @@ pub struct Base {
     pub(crate) membership: Membership,
     pub(crate) time: LogTime,
     pub(crate) needs_database: bool,
+    /// The service that wrote the state. Only a backup names its service.
+    pub(crate) service: Option<ServiceSignature>,
     pub(crate) snapshot: Option<BaseSnapshot>,
 }
 
@@ -60,6 +63,18 @@ impl Base {
     /// and so does not hold the state.
     pub const fn needs_database(&self) -> bool {
         self.needs_database
+    }
+
+    /// Checks that `service` can read the state, and the commands that follow the state.
+    ///
+    /// # Errors
+    /// [`HistoryError::Backup`] if the base is a backup whose commands have another schema.
+    #[doc(hidden)]
+    pub fn check_service(&self, service: &ServiceSignature) -> Result<(), HistoryError> {
+        match &self.service {
+            Some(writer) => Ok(service.check_reads(writer)?),
+            None => Ok(()),
+        }
     }
 
     /// Restores the origin and the snapshot into `applier`, which was opened with

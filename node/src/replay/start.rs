@@ -8,6 +8,7 @@ use consensus_api::{ChangePosition, Failure, Index, StateMachine};
 use replica::Applier;
 use replica::internal::AnyApplier;
 
+use crate::backup::signature::ServiceSignature;
 use crate::history::{Base, History, HistoryError, Until};
 use crate::replay::cursor::Cursor;
 use crate::replay::{ErrorOf, Replay};
@@ -87,8 +88,10 @@ impl ReplayStart {
     /// Restores the base into `machine`, and skips to the start. Blocks.
     ///
     /// # Errors
-    /// [`ReplayError`](super::ReplayError) if the state at the start cannot be reached.
+    /// [`ReplayError`](super::ReplayError) if the base is of another service, or if the state at
+    /// the start cannot be reached.
     pub fn replay<S: StateMachine>(self, machine: S) -> Result<Replay<S>, ErrorOf<S>> {
+        self.base.check_service(&ServiceSignature::of::<S>())?;
         let from = self.from;
         let mut applier = Applier::open(machine, self.base.membership().clone())?;
         let info = self.history.info().clone();

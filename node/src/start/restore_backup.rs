@@ -11,16 +11,16 @@ use std::io::{self, Read};
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
-use consensus_api::internal::Reads;
 use consensus_api::{
-    ClusterName, Engine, Failure, Generation, Index, LogStorage, Membership, NodeId, Payload,
-    SnapshotMark, SnapshotWriter, StateMachine,
+    ClusterName, Engine, Failure, Generation, Index, LogStorage, Membership, NodeId, SnapshotMark,
+    SnapshotWriter, StateMachine,
 };
 use replica::{Applier, ClusterVersion};
 use tokio::io::AsyncRead;
 use tokio::sync::watch;
 
 use crate::backup::format::BackupReader;
+use crate::backup::signature::ServiceSignature;
 use crate::backup::{BackupError, BackupInfo};
 use crate::start::builder::check_members;
 use crate::start::change_engine::{attach_empty, begin_after_snapshot, refuse};
@@ -111,6 +111,15 @@ impl OpenBackup {
             expected,
             remedy,
         })
+    }
+
+    /// Checks that `service` can read this backup. Only quorate's programs call this method.
+    ///
+    /// # Errors
+    /// [`BackupError::Foreign`] if the commands of the backup have another schema.
+    #[doc(hidden)]
+    pub fn check_service(&self, service: &ServiceSignature) -> Result<(), BackupError> {
+        service.check_reads(&self.0.service)
     }
 
     /// Use [`restore_backup`], or `quorate::offline::restore`, which this method serves.
@@ -229,18 +238,7 @@ fn check_new_cluster(
 /// Checks that `applier` can restore the backup.
 fn check<S: StateMachine>(backup: &Source, applier: &Applier<S>) -> Result<(), BackupError> {
     let info = &backup.info;
-    if S::Command::form().reads(&backup.commands) == Reads::Nothing {
-        let found = info.service.clone();
-        let expected = type_name::<S>().to_owned();
-        let remedy =
-            "its commands have another schema, so restore it with the program that wrote it";
-        return Err(BackupError::Foreign {
-            what: "service",
-            found,
-            expected,
-            remedy,
-        });
-    }
+    ServiceSignature::of::<S>().check_reads(&backup.service)?;
     if let Some(persisted) = applier
         .erased()
         .persisted_index()

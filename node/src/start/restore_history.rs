@@ -14,6 +14,7 @@ use replica::Applier;
 use replica::internal::ClusterContinuation;
 use tokio::sync::watch;
 
+use crate::backup::signature::ServiceSignature;
 use crate::history::{Base, History, HistoryError, Until, entries_until};
 use crate::start::builder::check_members;
 use crate::start::change_engine::{attach_empty, begin_after_snapshot, begin_with, refuse};
@@ -115,12 +116,14 @@ impl<H: History> Restore<H> {
     /// Applies the history to `machine`, and initializes the empty `log` with that state.
     ///
     /// # Errors
-    /// [`HistoryError`] if `log` is not empty, or if reading, applying or writing fails.
+    /// [`HistoryError`] if the base is of another service, if `log` is not empty, or if reading,
+    /// applying or writing fails.
     pub fn replay<S: StateMachine>(
         self,
         mut log: impl LogStorage,
         machine: S,
     ) -> Result<S, HistoryError> {
+        self.base.check_service(&ServiceSignature::of::<S>())?;
         let until = self.until();
         self.new.attach(&mut log)?;
         let mut applier = Applier::open(machine, self.base.membership().clone())?;

@@ -22,7 +22,7 @@ mod tests;
 use std::process::ExitCode;
 
 use clap::{ArgMatches, Args, Command};
-use quorate::internal::set_program_name;
+use quorate::internal::{ServiceSignature, set_program_name};
 use quorate_cli::internal::{ServiceKind, run_in_service, service_commands, with_shared_flags};
 use tokio::runtime::{Builder, Runtime};
 
@@ -78,6 +78,7 @@ pub(crate) fn run<S: Servable>(
                 return Ok(run_untyped(
                     &runtime,
                     state.is_on_disk(),
+                    ServiceSignature::of::<S>(),
                     root,
                     name,
                     matches,
@@ -94,6 +95,7 @@ pub(crate) fn run<S: Servable>(
 fn run_untyped(
     runtime: &Runtime,
     is_on_disk: bool,
+    signature: ServiceSignature,
     root: Command,
     name: &str,
     matches: &ArgMatches,
@@ -103,7 +105,7 @@ fn run_untyped(
     } else {
         ServiceKind::InMemory
     };
-    runtime.block_on(run_in_service(service, root, name, matches))
+    runtime.block_on(run_in_service(service, signature, root, name, matches))
 }
 
 /// Returns a runtime whose worker serves connections and signals while the command blocks.

@@ -3,12 +3,16 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use quorate::NodeId;
+use quorate::admin::EngineKind;
+use quorate::engine::DefaultEngine;
+use quorate::offline::{BackupHistory, NewMember, Until, restore_until};
 use tests::files::{flip_byte, flip_in_segment};
 use tests::process::Process;
 use tests::wait::eventually;
 
 use super::Shell;
-use super::machines::{in_memory, on_disk};
+use super::machines::{Counter, in_memory, on_disk};
 
 /// The flags of a new cluster.
 const NEW: &str = "--new-cluster b --initial-members 1";
@@ -112,6 +116,42 @@ async fn restore_warns_of_skipped_base_and_early_end() {
     assert!(steps.contains("Warning: the archive ends at"), "{steps}");
     let _member = shell.serve(&in_memory(), "b", "new").await;
     assert_eq!(shell.ok("query Total"), "3");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backup_and_archive_of_other_service_are_refused() {
+    let mut shell = Shell::new(&on_disk());
+    let member = shell.serve(&on_disk(), "a", "data").await;
+    shell.ok("call 1");
+    shell.ok("backup backup");
+    let has_base = || shell.run("archive archive --list").code == 0;
+    archive(&shell, "archive", has_base).await;
+    member.stop().await;
+
+    let other = Shell::new(&in_memory());
+    for source in ["backup", "archive"] {
+        let source = shell.path().join(source);
+        let source = source.display();
+        for command in [
+            format!("restore {source} {NEW} --into new"),
+            format!("replay {source}"),
+            format!("rehearse {source}"),
+        ] {
+            other.fails(&command, 1, "its commands have another schema");
+        }
+    }
+    let new = other.path().join("new");
+    assert!(!new.exists());
+
+    let history = BackupHistory::open(shell.path().join("backup")).unwrap();
+    let engine = EngineKind::of::<DefaultEngine>();
+    let member = NewMember::new("b", NodeId(1), [], new);
+    let restored = restore_until(history, Until::End, engine, &member, Counter::default());
+    let error = restored.await.err().unwrap().to_string();
+    assert!(
+        error.contains("its commands have another schema"),
+        "{error}"
+    );
 }
 
 #[test]

@@ -1,0 +1,42 @@
+//! [`ServiceSignature`]: tells whether a program can read the backups of a service.
+
+use std::any::type_name;
+
+use consensus_api::internal::{PayloadSchema, Reads};
+use consensus_api::{Payload, StateMachine};
+
+use crate::backup::BackupError;
+
+/// The name of a service, with the schema of its commands.
+///
+/// The encoding has no types, so the state and the commands of another service often decode
+/// without an error, to wrong values.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ServiceSignature {
+    /// Only for messages, because the type of the state machine may be renamed.
+    pub(super) name: String,
+    pub(super) commands: PayloadSchema,
+}
+
+impl ServiceSignature {
+    /// Returns the signature of the state machine `S`.
+    pub fn of<S: StateMachine>() -> Self {
+        Self {
+            name: type_name::<S>().to_owned(),
+            commands: S::Command::form(),
+        }
+    }
+
+    /// Checks that this service can read a backup that `writer` took.
+    pub(crate) fn check_reads(&self, writer: &Self) -> Result<(), BackupError> {
+        if self.commands.reads(&writer.commands) != Reads::Nothing {
+            return Ok(());
+        }
+        Err(BackupError::Foreign {
+            what: "service",
+            found: writer.name.clone(),
+            expected: self.name.clone(),
+            remedy: "its commands have another schema, so use the program that wrote it",
+        })
+    }
+}
