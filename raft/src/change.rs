@@ -160,7 +160,12 @@ impl Raft {
         else {
             return None;
         };
-        let progress = |id| leading.peer(id).map(|peer| (peer.matched, peer.contact.0));
+        // The heartbeat of a host renews `contact` even if the host's replica has stopped.
+        let progress = |id| {
+            leading
+                .peer(id)
+                .map(|peer| (peer.matched, peer.last_response.0))
+        };
         let limits = (&timers.timing, options.catch_up_timeout);
         change.find_late(
             (timers.now, log.last()),

@@ -194,6 +194,27 @@ pub(crate) async fn host_heartbeat_does_not_confirm_stopped_replica<E: Engine>()
     members[leader].remove(dead.id()).await.unwrap();
 }
 
+pub(crate) async fn stopped_learner_on_running_host_is_not_promoted<E: Engine>() {
+    let hosts = start_all(&shop::<E>());
+    let start = |host: &Host<E>| host.group(1, [1], Sum(0)).start().unwrap();
+    let [leader, stopped, running] = hosts.each_ref().map(start);
+    for learner in [&stopped, &running] {
+        leader.add_learner(learner.id(), "").await.unwrap();
+    }
+    eventually("quiescence", async || {
+        hosts.iter().all(|host| host.resting(1).is_some())
+    })
+    .await;
+    stopped.shutdown().await;
+    tokio::time::sleep(Duration::from_millis(1100)).await; // let the last responses age
+    leader.promote(stopped.id()).await.unwrap_err();
+    assert!(!leader.status().membership.is_voter(stopped.id()));
+
+    eventually("quiescence", async || hosts[0].resting(1).is_some()).await;
+    tokio::time::sleep(Duration::from_millis(1100)).await;
+    leader.promote(running.id()).await.unwrap();
+}
+
 pub(crate) async fn quiescent_group_removal_after_replica_failure_is_refused<E: Engine>() {
     let hosts = start_all(&shop::<E>());
     let members = group(&hosts, 1);

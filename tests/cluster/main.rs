@@ -49,6 +49,7 @@ tests::on_every_engine! { tests::mount:
         idle_groups_quiesce_and_wake_on_request needs Leader,
         quiescent_group_removal_after_replica_failure_is_refused needs Leader,
         host_heartbeat_does_not_confirm_stopped_replica needs Leader,
+        stopped_learner_on_running_host_is_not_promoted needs Leader,
         group_0_started_after_connections_records_addresses,
         host_with_damaged_log_does_not_bootstrap_group,
         group_restarts_only_after_stop_or_removal,

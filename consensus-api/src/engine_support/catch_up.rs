@@ -137,12 +137,10 @@ impl CatchUp {
             |member| current.store(leader).is_none() || current.store(member).is_some();
         for voter in &mut self.future_voters {
             let voter_progress = progress(voter.id);
-            let last_contact = match voter_progress {
-                Some((_, contact)) => contact.max(began),
-                None => began,
-            };
-            let silence = now.since(last_contact);
-            let is_responsive = silence < timing.election_timeout_min;
+            let contact = voter_progress.map(|(_, contact)| contact);
+            // In an idle cluster, a learner that failed long ago still has the whole log.
+            let is_responsive =
+                contact.is_some_and(|contact| now.since(contact) < timing.election_timeout_min);
             if voter.caught_up && is_responsive {
                 continue;
             }
@@ -154,6 +152,7 @@ impl CatchUp {
                 voter.began = UnhashedTime(now);
                 voter.goal = goal;
             }
+            let silence = now.since(contact.map_or(began, |contact| contact.max(began)));
             let is_silent = silence >= timing.election_timeout_max * Self::SILENT_TIMEOUTS_MAX;
             if !voter.caught_up && (is_silent || now.since(began) >= timeout) {
                 return Some(voter.id);
@@ -281,6 +280,15 @@ mod tests {
             find_late_at(&mut catch_up, &current, 20_000, 200, 10_000),
             Some(NEW)
         );
+    }
+
+    #[test]
+    fn member_that_failed_before_the_change_is_not_caught_up() {
+        let (mut catch_up, current) = catch_up_of_node_4();
+        assert_eq!(find_late_at(&mut catch_up, &current, 0, 200, 1000), None);
+        assert!(!catch_up.have_caught_up());
+        assert_eq!(find_late_at(&mut catch_up, &current, 100, 200, 0), None);
+        assert!(catch_up.have_caught_up(), "the member has responded");
     }
 
     #[test]

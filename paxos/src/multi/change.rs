@@ -281,7 +281,12 @@ impl MultiPaxos {
         let State::Proposing(leading) = state else {
             return None;
         };
-        let progress = |id| leading.peer(id).map(|peer| (peer.commit, peer.contact.0));
+        // The heartbeat of a host renews `contact` even if the host's replica has stopped.
+        let progress = |id| {
+            leading
+                .peer(id)
+                .map(|peer| (peer.commit, peer.last_response.0))
+        };
         let current = (*node, configurations.newest());
         change.find_late(
             (timers.now, *commit),
