@@ -64,6 +64,7 @@ fn burst_of_large_commands_beyond_memory_is_served() {
         eventually_blocking("a reply", || {
             let mut client = member.send(&exists);
             let reply = line(&mut client);
+            assert!(!reply.contains("the node is busy"), "{reply}");
             // On a busy machine, the last reads of the burst miss their deadline.
             if reply.starts_with("-CLUSTERDOWN") {
                 return Err(reply);
