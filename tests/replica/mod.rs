@@ -126,6 +126,7 @@ tests::on_every_engine! { tests::mount:
     }
     rolled_back {
         follower_that_lost_acknowledged_entries_stops_and_is_not_counted,
+        follower_on_an_older_image_has_no_progress,
         leader_that_lost_committed_entries_stops,
         witness_that_returns_late_still_detects_the_rollback,
         restarts_and_replayed_reports_stop_no_node,
@@ -146,6 +147,8 @@ tests::on_every_engine! { tests::mount:
         wiped_node_cannot_vote_and_warns,
         late_frames_of_lost_disk_do_not_block_its_successor,
         disk_of_another_bootstrap_is_refused,
+        refused_disk_has_no_progress_and_is_forgotten_at_removal,
+        failed_learner_of_idle_cluster_is_not_promoted,
         initial_member_does_not_bootstrap_with_wiped_peer,
         bootstrap_waits_for_all_initial_members,
         initial_member_with_different_list_warns,

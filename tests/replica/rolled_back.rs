@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate::NodeId;
 use quorate::engine::Engine;
-use quorate::machine::LogTime;
+use quorate::machine::{Index, LogTime};
 use quorate::transport::{Frame, TransportEvent};
 
 use crate::replica::stepped::kind;
@@ -65,6 +65,27 @@ pub(crate) fn follower_that_lost_acknowledged_entries_stops_and_is_not_counted<E
             .iter()
             .all(|node| trio.replica(*node).stopped().is_none())
     );
+}
+
+pub(crate) fn follower_on_an_older_image_has_no_progress<E: Engine>() {
+    let (mut trio, [leader, follower, _]) = cluster::<E>();
+    let image = trio.disk(follower).clone();
+    trio.decide(leader, 2);
+    trio.advance(A_WHILE);
+    trio.start(follower, image);
+    reconnect(&mut trio, leader, follower);
+    trio.advance(A_WHILE);
+    assert_detected(&trio, follower, leader);
+    let mut peers = Vec::new();
+    trio.replica(leader).progress(&mut peers);
+    assert_eq!(peers.is_empty(), !E::CAPABILITIES.leader);
+    for peer in peers {
+        assert_eq!(
+            peer.matched == Index::ZERO,
+            peer.peer == NodeId(follower),
+            "{peer:?}"
+        );
+    }
 }
 
 pub(crate) fn leader_that_lost_committed_entries_stops<E: Engine>() {

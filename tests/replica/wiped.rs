@@ -6,7 +6,7 @@ use std::time::Duration;
 use node::AdminRequest;
 use quorate::admin::Membership;
 use quorate::engine::Engine;
-use quorate::{Error, NodeId};
+use quorate::{Error, Index, NodeId};
 
 use crate::replica::trio::{STEP, Trio};
 
@@ -116,6 +116,48 @@ pub(crate) fn disk_of_another_bootstrap_is_refused<E: Engine>() {
         "{}: {refused:?}",
         E::NAME
     );
+}
+
+pub(crate) fn refused_disk_has_no_progress_and_is_forgotten_at_removal<E: Engine>() {
+    let (mut trio, leader) = Trio::<E>::with_leader();
+    let id = leader % 3 + 1;
+    let node = NodeId(id);
+    let mut other = Trio::<E>::new(1000);
+    other.decide(id, 200);
+    trio.advance(LONG);
+    trio.start(id, other.disk(id).clone());
+    trio.connect(&[1, 2, 3]);
+    trio.advance_until(|trio| !trio.replica(leader).refused_stores().is_empty());
+    let mut peers = Vec::new();
+    trio.replica(leader).progress(&mut peers);
+    assert_eq!(peers.is_empty(), !E::CAPABILITIES.leader);
+    for peer in peers {
+        assert_eq!(peer.matched == Index::ZERO, peer.peer == node, "{peer:?}");
+    }
+
+    trio.execute(leader, AdminRequest::Remove { node });
+    assert_eq!(trio.replica(leader).refused_stores(), []);
+}
+
+/// The learner has the whole log, and the quorum does not need it.
+pub(crate) fn failed_learner_of_idle_cluster_is_not_promoted<E: Engine>() {
+    let (mut trio, leader) = Trio::<E>::with_leader();
+    let node = NodeId(4);
+    trio.start_fourth(false);
+    trio.connect(&[1, 2, 3, 4]);
+    let address = String::new();
+    trio.execute(leader, AdminRequest::AddLearner { node, address });
+    trio.advance_until(|trio| trio.applied(4).contains(&1));
+    trio.connect(&[1, 2, 3]);
+    trio.advance(LONG);
+    trio.ask(leader, AdminRequest::Promote { node });
+    trio.advance(LONG);
+    let outcome = trio.last_administered();
+    assert!(matches!(outcome, Some(Err(_))), "{outcome:?}");
+    assert!(!trio.replica(leader).engine().membership().is_voter(node));
+
+    trio.connect(&[1, 2, 3, 4]);
+    trio.execute(leader, AdminRequest::Promote { node });
 }
 
 /// Node 3 has responded to the others, so that they could bootstrap, and stopped before its first

@@ -90,10 +90,6 @@ impl Member {
             member.data_bytes = report.disk.map(|disk| disk.data_bytes);
             member.free_bytes = report.disk.map(|disk| disk.free_bytes);
         }
-        if health.is_disk_refused(id) {
-            member.matched_index = None;
-            member.lag_entries = None;
-        }
         member
     }
 

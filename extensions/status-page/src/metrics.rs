@@ -29,7 +29,7 @@ pub(crate) fn render<'a>(
         &exported,
         &[("cluster", cluster), ("node", &status.node.to_string())],
     );
-    append_status(&mut page, status, health);
+    append_status(&mut page, status);
     for gauge in health.gauges() {
         page.gauge(gauge.name, gauge.help, &gauge.samples);
     }
@@ -45,7 +45,7 @@ pub(crate) fn render<'a>(
 }
 
 /// Appends the gauges that the status contains. A node that has stopped still has them.
-fn append_status(page: &mut Page<'_>, status: &Status, health: &Health) {
+fn append_status(page: &mut Page<'_>, status: &Status) {
     let is_leader = u64::from(status.role == Role::Leader);
     let gauges = [
         (
@@ -105,7 +105,6 @@ fn append_status(page: &mut Page<'_>, status: &Status, health: &Health) {
     let matched: Vec<_> = status
         .peers
         .iter()
-        .filter(|peer| !health.is_disk_refused(peer.peer))
         .map(|peer| (peer.peer, peer.matched.0))
         .collect();
     page.peer_gauge(

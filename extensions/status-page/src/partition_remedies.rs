@@ -35,6 +35,11 @@ pub(crate) fn advice(problem: &node::Problem, health: &Health) -> Advice {
             cause_of(problem),
             add("It should belong to the cluster", host),
         ),
+        // Only a rollback has a separate remedy. Its replicas stop, so no group adds them again.
+        (ProblemKind::StoreRefused, Some(host)) if !problem.remedy.is_empty() => (
+            with_remedy("Use the disk with its newest state, or treat the host as lost."),
+            replacements(host),
+        ),
         (ProblemKind::StoreRefused, Some(_)) => {
             let remedy = "The groups of the host add it again automatically. Each group needs a quorum without this host.";
             (with_remedy(remedy), Vec::new())

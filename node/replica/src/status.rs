@@ -33,7 +33,8 @@ pub struct Status {
     pub snapshot: Index,
     /// The effective membership.
     pub membership: Membership,
-    /// The replication progress of each peer. Empty on a follower.
+    /// The replication progress of each peer. Empty on a follower. A peer whose store is refused
+    /// has the match index zero.
     pub peers: Vec<PeerProgress>,
     /// The transport's connection to each peer, sorted by ID. Empty if the transport does not
     /// report connections.

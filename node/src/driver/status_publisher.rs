@@ -201,7 +201,7 @@ impl StatusPublisher {
             status.applied = applied;
             status.removed = replica.removal();
             status.peers.clear();
-            replica.engine().progress(&mut status.peers);
+            replica.progress(&mut status.peers);
             self.published = Some(current);
             self.stale = false;
             // Check again under the lock, because a new watcher may have read the previous indexes.
@@ -322,7 +322,7 @@ pub(crate) fn status_of<E: Engine, P, R>(
 ) -> Status {
     let engine_status = replica.standing();
     let mut peers = Vec::new();
-    replica.engine().progress(&mut peers);
+    replica.progress(&mut peers);
     Status {
         node: replica.identity().node,
         engine: E::NAME,

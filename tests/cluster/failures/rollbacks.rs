@@ -1,10 +1,10 @@
 //! A host or a node that restarts on an older image of its disk. `tests/replica` covers the
 //! protocol.
 
-use quorate::FileLog;
 use quorate::config::RecoveryMode;
 use quorate::engine::Engine;
 use quorate::host::SharedFileLog;
+use quorate::{FileLog, Node, NodeId};
 use tests::nodes::wait_until_stopped;
 use tests::sum::{Sum, count_to};
 use tests::wait::eventually;
@@ -51,15 +51,7 @@ pub(crate) async fn hosted_group_on_an_older_image_stops_with_the_cause<E: Engin
     assert_eq!(node_1.status().stopped, None);
     host_3.shutdown().await;
 
-    eventually("node 1 reports the rollback", async || {
-        let problems = node_1.health().await.problems;
-        problems.iter().any(|problem| {
-            problem
-                .to_string()
-                .contains("the disk of node 3 was rolled back")
-        })
-    })
-    .await;
+    wait_until_rollback_is_reported(&node_1).await;
     // No member that has seen the later state runs any more.
     host_1.shutdown().await;
     let refusal = try_start(3, "image").1.unwrap_err().to_string();
@@ -91,14 +83,20 @@ pub(crate) async fn node_on_an_older_image_is_reported_by_its_peer<E: Engine>() 
         .unwrap();
     wait_until_stopped(&rolled_back).await;
     rolled_back.shutdown().await;
-    eventually("node 1 reports the rollback", async || {
-        let problems = node_1.health().await.problems;
+    wait_until_rollback_is_reported(&node_1).await;
+    node_1.shutdown().await;
+}
+
+/// Waits until `witness` reports the rollback as a problem of node 3.
+async fn wait_until_rollback_is_reported(witness: &Node<Sum>) {
+    eventually("the report of the rollback", async || {
+        let problems = witness.health().await.problems;
         problems.iter().any(|problem| {
-            problem
-                .to_string()
-                .contains("the disk of node 3 was rolled back")
+            problem.node == Some(NodeId(3))
+                && problem
+                    .to_string()
+                    .contains("the disk of node 3 was rolled back")
         })
     })
     .await;
-    node_1.shutdown().await;
 }

@@ -18,6 +18,7 @@ use status_page::StatusPage;
 use tests::faulty_log::FaultyLog;
 use tests::links::Links;
 use tests::process::RERUN;
+use tests::wait::eventually;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -395,20 +396,18 @@ async fn stopped_wiped_and_removed_member_is_a_problem_until_it_is_added() {
         .await;
 
     members[2] = Member::start(3, &links, NodeConfig::default(), Faults::default()).await;
-    let (page, _) = members[0]
+    members[0]
         .assert_shows(ProblemKind::StoreRefused, "is known by another disk")
         .await;
-    let wiped = &page["members"][2];
-    assert_eq!(wiped["node"], "3");
-    assert!(wiped["matched_index"].is_null(), "{wiped}");
-    assert!(wiped["lag_entries"].is_null(), "{wiped}");
-    let metrics = members[0].get("/metrics").await;
-    let lines = metrics.lines();
-    let mut matched = lines.filter(|line| line.starts_with("quorate_peer_matched_index"));
-    assert!(
-        !matched.any(|line| line.contains("peer=\"3\"")),
-        "{metrics}"
-    );
+    eventually("the leader shows that node 3 has no entry", async || {
+        let metrics = members[0].get("/metrics").await;
+        metrics.lines().any(|line| {
+            line.starts_with("quorate_peer_matched_index")
+                && line.contains("peer=\"3\"")
+                && line.ends_with(" 0")
+        })
+    })
+    .await;
     replace_third(
         &mut members,
         &links,

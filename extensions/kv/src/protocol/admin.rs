@@ -188,8 +188,7 @@ fn status(status: &Status, cluster_id: Option<ClusterId>) -> String {
     }
     text += &format_members(&status.membership, leader(status));
     // Writing to a `String` cannot fail.
-    let is_refused = |node| status.refused_stores.iter().any(|it| it.node == node);
-    for peer in status.peers.iter().filter(|peer| !is_refused(peer.peer)) {
+    for peer in &status.peers {
         let _ = writeln!(
             text,
             "node {} holds the log up to {} of {}",

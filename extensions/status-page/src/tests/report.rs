@@ -254,3 +254,22 @@ fn problems_of_partitions_name_no_remedy_of_single_group() {
         }
     }
 }
+
+#[test]
+fn host_with_rolled_back_disk_is_replaced() {
+    let mut health = health_in(&Status {
+        refused_stores: vec![StoreRefusal {
+            node: NodeId(3),
+            known: StoreId(8),
+            found: StoreId(9),
+        }],
+        ..leader()
+    });
+    for problem in &mut health.problems {
+        problem.remedy = "Remove node 3.".to_owned();
+    }
+    let problems = Problem::all_of_partitions(&health, &Ok(Duration::ZERO));
+    let json = serde_json::to_string(&problems).unwrap();
+    assert!(json.contains("quorate partitions replace-host 3"), "{json}");
+    assert!(!json.contains("automatically"), "{json}");
+}

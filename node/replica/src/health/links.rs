@@ -94,8 +94,13 @@ pub(super) fn fit_voters(health: &Health, excluded: Option<NodeId>) -> Vec<NodeI
 fn is_fit(health: &Health, member: &MemberHealth) -> bool {
     let problems = health.reports().flat_map(|report| &report.problems);
     let mut own = problems.filter(|problem| problem.node == Some(member.node));
-    let is_disabled = own.any(|problem| problem.severity == Severity::Error)
-        || health.is_disk_refused(member.node);
+    let is_disabled = own.any(|problem| {
+        problem.severity == Severity::Error
+            || matches!(
+                problem.kind,
+                ProblemKind::StoreRefused | ProblemKind::ClusterMismatch
+            )
+    });
     let takes_part = match &member.contact {
         Contact::Reported(report) => report.has_leader(),
         Contact::Connected { is_lag_known } => *is_lag_known,

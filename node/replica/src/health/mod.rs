@@ -189,20 +189,6 @@ impl Health {
             .any(|(voters, _)| voters.contains(&node))
     }
 
-    /// Returns whether some member refuses the disk of `node`. The leader then still has the
-    /// progress of the node's former disk, which says nothing about the node.
-    #[doc(hidden)]
-    pub fn is_disk_refused(&self, node: NodeId) -> bool {
-        let mut problems = self.reports().flat_map(|report| &report.problems);
-        problems.any(|problem| {
-            problem.node == Some(node)
-                && matches!(
-                    problem.kind,
-                    ProblemKind::StoreRefused | ProblemKind::ClusterMismatch
-                )
-        })
-    }
-
     /// Returns the voters that could take over. A voter is fit if it responds, has no problem of
     /// the severity `Error`, has committed and applied the log, and is connected to all other fit
     /// voters.

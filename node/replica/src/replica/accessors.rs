@@ -3,7 +3,9 @@
 //! A *generation* is a term or a ballot. *Log time* is the timestamp of entries, which is equal on
 //! all nodes. A *store* is a node's disk, identified by a random ID.
 
-use consensus_api::{Engine, EngineStatus, Generation, Identity, Index, LogTime, NodeId, Time};
+use consensus_api::{
+    Engine, EngineStatus, Generation, Identity, Index, LogTime, NodeId, PeerProgress, Time,
+};
 
 use crate::cluster_version::Upgrade;
 use crate::config::NodeConfig;
@@ -132,6 +134,24 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub fn refused_stores(&self) -> Vec<StoreRefusal> {
         self.members
             .refused_stores(self.engine.membership(), &self.cx)
+    }
+
+    /// Returns in `peers`, which must be empty, the replication progress of each peer.
+    ///
+    /// The engine gets no message from a store that is refused or was rolled back, and so keeps a
+    /// match index that the peer no longer has. Such a peer has the match index zero here.
+    #[doc(hidden)]
+    pub fn progress(&self, peers: &mut Vec<PeerProgress>) {
+        self.engine.progress(peers);
+        for progress in peers {
+            let peer = progress.peer;
+            if self.members.stores.refuses(peer)
+                || self.handshake_refusal(peer).is_some()
+                || self.is_peer_rolled_back(peer)
+            {
+                progress.matched = Index::ZERO;
+            }
+        }
     }
 
     /// Returns the progress of a rolling upgrade.

@@ -155,6 +155,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 problem.cause = cause;
             }
         }
+        report.problems.extend(self.rollback_problems(wall));
         let in_flight = if log.writes.is_writing() {
             now.since(log.last_disk_progress)
         } else {
@@ -280,20 +281,18 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Adds the members that have only sent handshakes from another store, as a member with a wiped
     /// disk does.
     fn with_other_stores(&self, mut status: Status) -> Status {
-        let Some(checks) = &self.health else {
-            return status;
-        };
-        for (&node, peer) in &checks.peers {
-            if let Some(known) = status.membership.store(node)
-                && let Some(found) = peer.other_store
-                && known != found
-            {
-                status
-                    .refused_stores
-                    .push(StoreRefusal { node, known, found });
-            }
-        }
+        let members = self.engine.membership().members();
+        let refusals = members.filter_map(|node| self.handshake_refusal(node));
+        status.refused_stores.extend(refusals);
         status
+    }
+
+    /// Returns the refusal of the store that `node` has sent a handshake from, unless the membership
+    /// records that store.
+    pub(super) fn handshake_refusal(&self, node: NodeId) -> Option<StoreRefusal> {
+        let found = self.health.as_ref()?.peers.get(&node)?.other_store?;
+        let known = self.engine.membership().store(node)?;
+        (known != found).then_some(StoreRefusal { node, known, found })
     }
 
     /// Records the store that `peer` has sent a handshake from.

@@ -21,11 +21,12 @@
 use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::health::{Condition, Findings, ProblemKind};
+use consensus_api::health::{Condition, ProblemKind};
 use consensus_api::{
-    DurableState, Engine, Index, Message, NodeId, Role, StartError, StoreId, Time, Wire,
+    DurableState, Engine, Index, LogTime, Message, NodeId, Role, StartError, StoreId, Time, Wire,
 };
 
+use crate::health::Problem;
 use crate::message::attachment::Attachment;
 use crate::message::peer_message::NodeMessage;
 use crate::replica::Replica;
@@ -256,26 +257,32 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Adds a condition for each member that has not explained its seen state within an election
-    /// timeout.
-    pub(crate) fn report_rollbacks(&self, findings: &mut Findings) {
+    /// Returns whether the member `node` has not explained its seen state within an election timeout.
+    pub(super) fn is_peer_rolled_back(&self, node: NodeId) -> bool {
         let remaining_max = self.cx.config.election_timeout_max * (SUSPICION_TIMEOUTS - 1);
-        let is_unexplained = |peer: &ObservedPeer| {
+        self.rollback.peers.get(&node).is_some_and(|peer| {
             peer.suspected_until != Time::ZERO
                 && peer.suspected_until <= self.cx.now + remaining_max
+                && self.engine.membership().store(node) == Some(peer.store)
+        })
+    }
+
+    /// Returns a problem for each member whose disk was rolled back.
+    pub(crate) fn rollback_problems(&self, wall: LogTime) -> Vec<Problem> {
+        let witness = self.cx.identity.node;
+        let problem = |node| {
+            let cause = format!(
+                "the disk of node {node} was rolled back: node {witness} has seen a later state of that disk"
+            );
+            let condition =
+                Condition::warning(ProblemKind::StoreRefused, cause, rollback_remedy(node));
+            Problem::new(Some(node), condition, wall)
         };
-        for (node, peer) in &self.rollback.peers {
-            if is_unexplained(peer) && self.engine.membership().store(*node) == Some(peer.store) {
-                let cause = format!(
-                    "the disk of node {node} was rolled back: this node has seen a later state of that disk"
-                );
-                let condition =
-                    Condition::warning(ProblemKind::StoreRefused, cause, rollback_remedy(*node));
-                findings
-                    .conditions
-                    .push(condition.subject(node.0.to_string()));
-            }
-        }
+        let peers = self.rollback.peers.keys().copied();
+        peers
+            .filter(|node| self.is_peer_rolled_back(*node))
+            .map(problem)
+            .collect()
     }
 
     /// Sends this node's history to `to`, after extending it to the durable commit index.

@@ -54,7 +54,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
         let members = self.engine.membership();
         let mut peers = Vec::new();
-        self.engine.progress(&mut peers);
+        self.progress(&mut peers);
         let candidates = peers.iter().filter(|peer| {
             let is_up_to_date = !peer.needs_snapshot && peer.matched >= self.log.compacted;
             is_up_to_date && peer.peer != to && members.contains(peer.peer)

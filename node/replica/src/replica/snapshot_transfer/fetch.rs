@@ -63,11 +63,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }));
     }
 
-    /// Adds the conditions of a node that waits for its state, and of peers whose disks were rolled
-    /// back.
+    /// Adds the condition of a node that waits for its state.
     #[doc(hidden)]
     pub fn check_state(&self, findings: &mut Findings) {
-        self.report_rollbacks(findings);
         let Some(fetch) = &self.transfers.fetch else {
             return;
         };

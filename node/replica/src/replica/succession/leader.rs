@@ -60,7 +60,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     fn successors(&self) -> Vec<(NodeId, Option<Impairment>)> {
         let caught_up = self.succession.caught_up_index(&self.cx);
         let mut peers = Vec::new();
-        self.engine.progress(&mut peers);
+        self.progress(&mut peers);
         peers.retain(|peer| {
             self.engine.membership().is_voter(peer.peer)
                 && self.engine.hears(peer.peer) != Some(false)
