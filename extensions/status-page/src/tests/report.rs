@@ -266,6 +266,7 @@ fn host_with_rolled_back_disk_is_replaced() {
         ..leader()
     });
     for problem in &mut health.problems {
+        problem.cause = "The disk of node 3 was rolled back.".to_owned();
         problem.remedy = "Remove node 3.".to_owned();
     }
     let problems = Problem::all_of_partitions(&health, &Ok(Duration::ZERO));
