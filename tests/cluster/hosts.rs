@@ -196,8 +196,9 @@ pub(crate) async fn host_heartbeat_does_not_confirm_stopped_replica<E: Engine>()
 
 pub(crate) async fn stopped_learner_on_running_host_is_not_promoted<E: Engine>() {
     let hosts = start_all(&shop::<E>());
-    let start = |host: &Host<E>| host.group(1, [1], Sum(0)).start().unwrap();
-    let [leader, stopped, running] = hosts.each_ref().map(start);
+    let builder = |host: usize| hosts[host].group(1, [1], Sum(0));
+    let leader = builder(0).start().unwrap();
+    let [stopped, running] = [1, 2].map(|host| builder(host).join().start().unwrap());
     for learner in [&stopped, &running] {
         leader.add_learner(learner.id(), "").await.unwrap();
     }

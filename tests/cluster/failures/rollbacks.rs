@@ -95,7 +95,7 @@ async fn wait_until_rollback_is_reported(witness: &Node<Sum>) {
             problem.node == Some(NodeId(3))
                 && problem
                     .to_string()
-                    .contains("the disk of node 3 was rolled back")
+                    .contains("The disk of node 3 was rolled back")
         })
     })
     .await;

@@ -100,7 +100,6 @@ impl<O: Clone> Members<O> {
                 self.former_stores.insert(member, store);
             }
         }
-        self.stores.forget_replaced(before, &members);
         self.removal.record_membership(now, at, members);
     }
 

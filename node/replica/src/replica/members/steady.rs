@@ -82,8 +82,9 @@ impl<O> WatchedMembers<O> {
         self.steady = None;
     }
 
-    /// Recomputes the steady flag.
+    /// Drops the refusals that `effective` outdates, and recomputes the steady flag.
     pub(crate) fn review(&mut self, effective: &Membership, cx: &Context) {
+        self.members.stores.retain_members(effective);
         self.steady = self.members.has_no_work(effective, cx).then(|| Steady {
             leadership: leadership(&cx.engine_status),
             effective: effective.clone(),

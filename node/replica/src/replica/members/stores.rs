@@ -65,13 +65,10 @@ impl StoreGuard {
         }
     }
 
-    /// Forgets the refusals of the members that leave, or get another store, between the committed
-    /// memberships `before` and `after`. Both may be older than the refusal.
-    pub(super) fn forget_replaced(&mut self, before: &Membership, after: &Membership) {
-        self.refused.retain(|node, refusal| {
-            let known = Some(refusal.known);
-            before.store(*node) != known || after.store(*node) == known
-        });
+    /// Forgets the refusals of the members that have left, or that have another store now.
+    pub(super) fn retain_members(&mut self, effective: &Membership) {
+        self.refused
+            .retain(|node, refusal| effective.store(*node) == Some(refusal.known));
     }
 
     /// Returns whether the last message of `node` came from a rejected store.
@@ -285,21 +282,6 @@ mod tests {
 
     use super::*;
     use crate::replica::context::tests::context;
-
-    #[test]
-    fn refusal_outlasts_older_memberships_but_not_removal() {
-        let peer = NodeId(2);
-        let without_store = Membership::of_voters([1, 2].map(NodeId)).unwrap();
-        let with_store = without_store.clone().with_store(peer, StoreId(7)).unwrap();
-        let removed = Membership::of_voters([NodeId(1)]).unwrap();
-        let mut guard = StoreGuard::default();
-        guard.refuse_quietly(peer, StoreId(8), &with_store);
-        guard.forget_replaced(&removed, &without_store);
-        guard.forget_replaced(&without_store, &with_store);
-        assert!(guard.refuses(peer));
-        guard.forget_replaced(&with_store, &removed);
-        assert!(!guard.refuses(peer));
-    }
 
     #[test]
     fn unrecorded_store_is_rejected_until_it_names_later_entry() {
