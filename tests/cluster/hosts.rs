@@ -202,18 +202,18 @@ pub(crate) async fn stopped_learner_on_running_host_is_not_promoted<E: Engine>()
     for learner in [&stopped, &running] {
         leader.add_learner(learner.id(), "").await.unwrap();
     }
-    eventually("quiescence", async || {
-        hosts.iter().all(|host| host.resting(1).is_some())
-    })
-    .await;
-    stopped.shutdown().await;
+    let is_quiescent = async || hosts.iter().all(|host| host.resting(1).is_some());
+    eventually("quiescence", is_quiescent).await;
     tokio::time::sleep(Duration::from_millis(1100)).await; // let the last responses age
-    leader.promote(stopped.id()).await.unwrap_err();
-    assert!(!leader.status().membership.is_voter(stopped.id()));
+    leader.promote(running.id()).await.unwrap();
 
+    // Two of three voters would be a quorum, so only the catch-up can refuse this promotion.
+    eventually("quiescence", is_quiescent).await;
+    stopped.shutdown().await;
     eventually("quiescence", async || hosts[0].resting(1).is_some()).await;
     tokio::time::sleep(Duration::from_millis(1100)).await;
-    leader.promote(running.id()).await.unwrap();
+    leader.promote(stopped.id()).await.unwrap_err();
+    assert!(!leader.status().membership.is_voter(stopped.id()));
 }
 
 pub(crate) async fn quiescent_group_removal_after_replica_failure_is_refused<E: Engine>() {
