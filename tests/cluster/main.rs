@@ -130,6 +130,7 @@ tests::on_every_engine! { tests::mount:
     }
     joining {
         new_node_with_one_address_discovers_other_members,
+        new_node_with_outdated_addresses_discovers_current_ones,
     }
     leadership {
         leadership_transfers_on_request_and_before_shutdown needs LeadershipTransfer,

@@ -9,7 +9,7 @@ use quorate::admin::Membership;
 use quorate::config::{FileLogConfig, RecoveryMode};
 use quorate::transport::Secret;
 use quorate::{FileLog, Node, NodeConfig, NodeId, Raft, Tcp};
-use quorate_discovery::{Discovery, DiscoveryConfig, Machine};
+use quorate_discovery::{Assignment, Discovery, DiscoveryConfig, Machine};
 use tempfile::TempDir;
 use tests::copy_directory;
 use tests::nodes::wait_for_warning;
@@ -58,6 +58,12 @@ impl Fixture {
 
     /// Starts the machine with the data directory `directory`, at the port with index `port`.
     async fn start(&self, directory: &str, port: usize) -> Running {
+        let assigned = self.start_discovery(directory, port).await;
+        self.start_node(directory, port, assigned).await
+    }
+
+    /// Starts the discovery of a machine, and waits for its assignment.
+    async fn start_discovery(&self, directory: &str, port: usize) -> (Discovery, Assignment) {
         let directory = self.directory.path().join(directory);
         let address = self.address(port);
         let seeds = [0, 1, 2].map(|seed| self.address(self.first_seed + seed));
@@ -80,6 +86,18 @@ impl Fixture {
             discovery.machines().iter().any(is_own),
             "`machines` lacks the assigned node"
         );
+        (discovery, assignment)
+    }
+
+    /// Starts the node of a machine that has its assignment.
+    async fn start_node(
+        &self,
+        directory: &str,
+        port: usize,
+        (discovery, assignment): (Discovery, Assignment),
+    ) -> Running {
+        let directory = self.directory.path().join(directory);
+        let address = self.address(port);
         let listener = eventually("the machine's port", async || {
             Tcp::listen(&address).await.ok()
         })
@@ -195,6 +213,24 @@ async fn cluster_restarted_at_new_addresses_recovers() {
             .await;
         assert!(read_sum(&running.node).await >= 1);
     }
+}
+
+#[tokio::test]
+async fn new_machine_catches_up_with_members_that_moved_after_its_assignment() {
+    let mut fixture = Fixture::new(None);
+    let three_machines = fixture.start_three().await;
+    let assigned = fixture.start_discovery("d", 6).await;
+    for running in three_machines {
+        running.stop().await;
+    }
+    fixture.first_seed = 4; // the new machine is one of the seeds
+    let _moved = tokio::join!(
+        fixture.start("a", 4),
+        fixture.start("b", 5),
+        fixture.start("c", 7)
+    );
+    let standby = fixture.start_node("d", 6, assigned).await;
+    assert!(read_sum(&standby.node).await >= 1);
 }
 
 #[tokio::test]

@@ -104,6 +104,9 @@ impl<E: Engine> Driver<E> {
     /// snapshot I/O.
     #[cold]
     pub(crate) fn execute_actions(&mut self, now: Time) {
+        for (node, address) in self.replica.take_address_hints() {
+            self.transport.suggest_address(node, &address);
+        }
         for action in std::mem::take(&mut self.replica.failures_and_actions().actions) {
             match action {
                 // The caller may have stopped waiting.

@@ -114,7 +114,9 @@ impl<E: Engine> Driver<E> {
                 Request::Warn(warning) => self.replica.note(warning),
                 Request::Fail(cause) => self.replica.stop(cause),
                 Request::SuggestAddress(node, address) => {
-                    if self.replica.engine().membership().contains(node) {
+                    // A new node has no membership until the leader's entries reach it.
+                    let members = self.replica.engine().membership();
+                    if members.contains(node) || members.members().next().is_none() {
                         self.transport.suggest_address(node, &address);
                     }
                 }

@@ -1,5 +1,5 @@
-//! All members get new addresses at once, and restart with the new peer list. Later starts need no
-//! peer list.
+//! Members get new addresses, all at once or while another member is down. Later starts need no peer
+//! list.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -134,4 +134,29 @@ async fn initial_members_on_raft_need_no_list_after_their_first_start() {
 #[tokio::test]
 async fn initial_members_on_multi_paxos_need_no_list_after_their_first_start() {
     initial_members_need_no_list_after_their_first_start::<quorate::MultiPaxos>().await;
+}
+
+/// The log of node 3 has the former address of the leader, and gets no entry until node 3 has
+/// responded to the leader.
+#[tokio::test]
+async fn member_that_missed_the_move_of_the_leader_catches_up() {
+    let setup = on_files::<Raft>(1..=3);
+    let network = TcpNetwork::new(1..=3);
+    let [first, second, third] = bootstrapped(&setup, &network).await;
+    third.shutdown().await;
+    let moved = TcpNetwork::new([1]);
+    let address = moved.address(1).to_string();
+    eventually("the move", async || second.set_address(1, &address).await).await;
+    first.shutdown().await;
+    let first = start(&setup, 1, moved.listen(1).with_peers(1, Peers::default()));
+    eventually("a write", async || first.propose(number(1)).await).await;
+    eventually("the transfer", async || {
+        first.transfer_leadership(Some(NodeId(1))).await
+    })
+    .await;
+
+    let third = start(&setup, 3, network.listen(3).with_peers(3, Peers::default()));
+    eventually("a write", async || third.propose(number(2)).await).await;
+    let members = third.members().await.unwrap();
+    assert_eq!(members.address(NodeId(1)), Some(&*address));
 }

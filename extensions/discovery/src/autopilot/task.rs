@@ -185,12 +185,15 @@ impl<S: StateMachine> Task<S> {
                     && status.commit.0.saturating_sub(matched.0) <= LAG_MAX,
             }
         };
+        let mut observed: Vec<ObservedMember> = members.members().map(member).collect();
+        if observed.is_empty() {
+            // A new node gets its membership only after it has reached the leader, which may have
+            // moved since the node's assignment.
+            observed.extend(status.connections.iter().map(|it| member(it.peer)));
+        }
         let machines = self.machines.borrow().clone();
-        self.autopilot.observe(
-            self.began.elapsed(),
-            members.members().map(member).collect(),
-            machines,
-        );
+        self.autopilot
+            .observe(self.began.elapsed(), observed, machines);
     }
 
     /// Issues a warning when a member becomes suspected, at each threshold of `WARN_AFTER`, and

@@ -4,6 +4,7 @@
 //! An *incarnation* is one run of a node. A *store* is a node's disk, identified by a random ID. A
 //! *host* is a process that runs replicas of many consensus *groups*.
 
+use std::collections::BTreeMap;
 use std::mem;
 use std::sync::Arc;
 
@@ -62,6 +63,9 @@ pub(crate) struct Context {
     pub(crate) large_paths: LargePaths,
     /// The actions that the driver has not collected yet.
     pub(crate) actions: Vec<Action>,
+    /// The address hints that the driver has not collected yet. They are not actions, because a new
+    /// variant of [`Action`] would break the drivers of released programs.
+    pub(crate) address_hints: BTreeMap<NodeId, String>,
     /// The buffer that frame heads are split from, so that a head needs no allocation of its own.
     pub(crate) scratch: BytesMut,
 }
@@ -100,6 +104,7 @@ impl Context {
             frames: Vec::new(),
             large_paths: LargePaths::default(),
             actions: Vec::new(),
+            address_hints: BTreeMap::new(),
             scratch: BytesMut::new(),
         }
     }

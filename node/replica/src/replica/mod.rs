@@ -37,10 +37,12 @@ mod timers;
 mod transport_events;
 pub(crate) mod warnings;
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use consensus_api::internal::mutation::mutated;
 use consensus_api::{
-    DiskSpace, Effects, Engine, Entry, Error, Event, Index, LogTime, Sent, SessionOp, Time,
+    DiskSpace, Effects, Engine, Entry, Error, Event, Index, LogTime, NodeId, Sent, SessionOp, Time,
     WriteSeq,
 };
 
@@ -439,15 +441,24 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         &mut self.cx.frames
     }
 
-    /// Returns whether any failures or actions are pending.
+    /// Takes the addresses to pass to
+    /// [`Transport::suggest_address`](consensus_api::Transport::suggest_address).
+    #[doc(hidden)]
+    pub fn take_address_hints(&mut self) -> BTreeMap<NodeId, String> {
+        std::mem::take(&mut self.cx.address_hints)
+    }
+
+    /// Returns whether any failures, actions or address hints are pending.
     #[doc(hidden)]
     #[inline]
     pub fn has_failures_or_actions(&self) -> bool {
         let Self {
             cx, requests, out, ..
         } = self;
-        let uncollected =
-            cx.actions.len() + requests.proposals.failed.len() + requests.reads.failed.len();
+        let uncollected = cx.actions.len()
+            + cx.address_hints.len()
+            + requests.proposals.failed.len()
+            + requests.reads.failed.len();
         uncollected + out.actions.len() + out.failed.len() + out.failed_reads.len() > 0
     }
 

@@ -3,7 +3,7 @@
 //!
 //! The log lists the members' addresses, but a new node has no log yet. If it was given only a
 //! single member, it cannot dial the others, and rejects their connections. So it queries the
-//! members that it reaches. A member that has had no leader for a while does the same, because
+//! members that it reaches. A member that has reached no leader for a while does the same, because
 //! members may have been added or moved while it was offline. Release 0.1.0 cannot decode the
 //! query. So each peer is first asked for its version. An old peer drops that request, and is not
 //! queried further.
@@ -26,7 +26,7 @@ pub(crate) struct AddressDiscovery {
     known: BTreeMap<NodeId, String>,
     /// The peers with an open connection.
     reachable: Vec<NodeId>,
-    /// The time since which this node has had no leader.
+    /// The time since which this node has reached no leader.
     leaderless_since: Option<Time>,
     /// The earliest time of the next query.
     query_at: Time,
@@ -78,9 +78,19 @@ impl AddressDiscovery {
 
     /// Returns whether no query is needed while this node has a leader.
     pub(crate) fn is_steady(&self, members: &Membership, cx: &Context) -> bool {
-        let has_all =
-            || self.leaderless_since.is_none() && !self.lacks_any(members, cx.identity.node);
+        let has_all = || {
+            self.leaderless_since.is_none()
+                && self.reaches_leader(cx)
+                && !self.lacks_any(members, cx.identity.node)
+        };
         !self.have_connections_changed && (self.reachable.is_empty() || has_all())
+    }
+
+    /// Returns whether this node has a leader that it can respond to. The messages of a leader that
+    /// has moved still arrive, because the leader dials its own connection.
+    fn reaches_leader(&self, cx: &Context) -> bool {
+        let is_reached = |leader| leader == cx.identity.node || self.reachable.contains(&leader);
+        cx.has_leader() && cx.engine_status.leader.is_some_and(is_reached)
     }
 
     /// Returns whether the membership is empty, or the address of another member is unknown.
@@ -94,6 +104,16 @@ impl AddressDiscovery {
     /// Returns whether the address of `node` is unknown.
     fn lacks(&self, members: &Membership, node: NodeId) -> bool {
         members.address(node).is_none() && !self.known.contains_key(&node)
+    }
+
+    /// Returns whether `reported` may be a newer address of `node`, which is not connected.
+    fn may_have_moved(&self, members: &Membership, node: NodeId, reported: &str) -> bool {
+        let is_other = match members.address(node) {
+            Some(logged) => logged != reported,
+            // If the log omits a member's address, that address may differ between machines.
+            None => !members.contains(node),
+        };
+        is_other && !self.reachable.contains(&node)
     }
 }
 
@@ -128,7 +148,7 @@ impl AddressDiscovery {
             return;
         }
         let is_urgent = self.lacks_any(members, me);
-        self.leaderless_since = if cx.has_leader() {
+        self.leaderless_since = if self.reaches_leader(cx) {
             None
         } else {
             Some(self.leaderless_since.unwrap_or(cx.now))
@@ -171,7 +191,7 @@ impl TransportPeers {
     }
 
     /// Handles the addresses that `from` reports. The transport dials each reported node whose
-    /// address was unknown.
+    /// address was unknown, and also tries the reported address of a node that it does not reach.
     pub(crate) fn addresses_received(
         &mut self,
         from: NodeId,
@@ -182,12 +202,16 @@ impl TransportPeers {
         let me = cx.identity.node;
         self.records.record_report(from, me, reported);
         for node in reported.members().filter(|node| *node != me) {
-            if let Some(address) = reported.address(node)
-                && self.discovery.lacks(members, node)
-            {
+            let Some(address) = reported.address(node) else {
+                continue;
+            };
+            if self.discovery.lacks(members, node) {
                 self.discovery.known.insert(node, address.to_owned());
                 cx.actions
                     .push(Action::SetAddress(node, Some(address.to_owned())));
+            } else if node != from && self.discovery.may_have_moved(members, node, address) {
+                // A node's report of its own address is not used: a copy of its disk would make one.
+                cx.address_hints.insert(node, address.to_owned());
             }
         }
     }
