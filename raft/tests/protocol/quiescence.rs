@@ -114,3 +114,18 @@ fn host_heartbeat_alone_leaves_reachability_unknown() {
     assert_eq!(cluster.engine(1).hears(NodeId(2)), None);
     assert_eq!(cluster.engine(1).hears(NodeId(3)), Some(false));
 }
+
+/// The learner has the whole log, and the new voters are a quorum without it.
+#[test]
+fn host_heartbeat_alone_does_not_get_learner_promoted() {
+    let mut cluster = Cluster::led(3);
+    cluster.change(1, &[1, 2], &[3]);
+    cluster.settle();
+    cluster.run_without(timing().election_timeout_max, &[3]);
+    host_heartbeat(&mut cluster, 3, 1);
+    let change = cluster.change(1, &[1, 2, 3], &[]);
+    cluster.run_without(timing().heartbeat * 4, &[3]);
+    assert_eq!(cluster.voters(1), [1, 2]);
+    cluster.run(timing().heartbeat * 4);
+    assert!(cluster.is_completed(1, change), "the learner has responded");
+}

@@ -3,7 +3,9 @@
 use consensus_api::{Engine, Index, NodeId, Role};
 use quorate_paxos::Body;
 
-use crate::multi::{Cluster, ClusterExt, ballot, idle, is_accept, is_heartbeat, timing};
+use crate::multi::{
+    Cluster, ClusterExt, ballot, idle, is_accept, is_heartbeat, timing, windowed, with_learners,
+};
 
 #[test]
 fn members_may_rest_only_with_leader() {
@@ -100,4 +102,18 @@ fn host_heartbeat_keeps_leader_only_if_member_is_up_to_date() {
         cluster.fire(1);
         assert_eq!(cluster.role(1), role, "from {sender}");
     }
+}
+
+/// The learner has the whole log, and the new voters are a quorum without it.
+#[test]
+fn host_heartbeat_alone_does_not_get_learner_promoted() {
+    let mut cluster = with_learners(windowed(3, 4));
+    cluster.run_without(timing().election_timeout_max, &[4]);
+    let now = cluster.member(1).now;
+    cluster.engine_mut(1).hear_pulse(NodeId(4), now);
+    let change = cluster.change(1, &[1, 2, 3, 4], &[5]);
+    cluster.run_without(timing().heartbeat * 4, &[4]);
+    assert_eq!(cluster.voters(1), [1, 2, 3]);
+    cluster.run(timing().heartbeat * 4);
+    assert!(cluster.is_completed(1, change), "the learner has responded");
 }
