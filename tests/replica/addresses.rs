@@ -228,6 +228,48 @@ pub(crate) fn announced_address_change_is_not_reverted<E: Engine>() {
     assert_eq!(logged_addresses(&mut trio).0, CHANGED, "{}", E::NAME);
 }
 
+/// The member receives all messages, but has no connection on which to respond to the leader. With
+/// a leaderless engine, node 1 takes the leader's part.
+pub(crate) fn member_asks_for_address_of_peer_that_it_only_hears<E: Engine>() {
+    const FIRST: Addresses = ["one:7000", "two:7000", "three:7000"];
+    let (mut trio, leader) = Trio::<E>::with_leader();
+    connect_at(&mut trio, FIRST);
+    assert_eq!(logged_addresses(&mut trio).0, FIRST);
+    let witness = leader % 3 + 1;
+    let outdated = witness % 3 + 1;
+    let connection = |peer, address: &str, reach| PeerConnection {
+        peer: NodeId(peer),
+        address: address.into(),
+        reach,
+        calls: true,
+        refusal: None,
+    };
+    let at_first = |peer: u64, reach| connection(peer, FIRST[peer as usize - 1], reach);
+    let of_outdated = [
+        at_first(leader, ConnectionState::Closed),
+        at_first(witness, ConnectionState::Open),
+    ];
+    trio.replica_mut(outdated)
+        .connections_changed(Time::ZERO, &of_outdated);
+    trio.advance(Duration::from_secs(10));
+    let hints = trio.replica_mut(outdated).take_address_hints();
+    assert!(hints.is_empty(), "{hints:?}: that address has failed");
+
+    let of_witness = [
+        connection(leader, "new:7000", ConnectionState::Open),
+        at_first(outdated, ConnectionState::Open),
+    ];
+    trio.replica_mut(witness)
+        .connections_changed(Time::ZERO, &of_witness);
+    trio.advance(Duration::from_secs(10));
+    assert_eq!(
+        Vec::from_iter(trio.replica_mut(outdated).take_address_hints()),
+        [(NodeId(leader), "new:7000".to_owned())],
+        "{}",
+        E::NAME
+    );
+}
+
 /// A member of the first release reports no version.
 pub(crate) fn addresses_are_not_logged_while_a_version_is_unknown<E: Engine>() {
     let mut trio = Trio::<E>::new(2300);

@@ -32,6 +32,7 @@ tests::on_every_engine! { tests::mount:
     addresses {
         new_node_requests_addresses_after_version_exchange,
         announced_address_change_is_not_reverted,
+        member_asks_for_address_of_peer_that_it_only_hears,
         addresses_are_not_logged_while_a_version_is_unknown,
         shared_address_is_logged_for_one_member_only,
     }

@@ -34,7 +34,7 @@ pub struct Status {
     /// The effective membership.
     pub membership: Membership,
     /// The replication progress of each peer. Empty on a follower. A peer whose store is refused
-    /// has the match index zero.
+    /// or was rolled back has the match index zero.
     pub peers: Vec<PeerProgress>,
     /// The transport's connection to each peer, sorted by ID. Empty if the transport does not
     /// report connections.

@@ -115,8 +115,8 @@ impl<E: Engine> Driver<E> {
                 Request::Fail(cause) => self.replica.stop(cause),
                 Request::SuggestAddress(node, address) => {
                     // A new node has no membership until the leader's entries reach it.
-                    let members = self.replica.engine().membership();
-                    if members.contains(node) || members.members().next().is_none() {
+                    let is_peer = || self.transport.peers().iter().any(|it| it.peer == node);
+                    if self.replica.engine().membership().contains(node) || is_peer() {
                         self.transport.suggest_address(node, &address);
                     }
                 }

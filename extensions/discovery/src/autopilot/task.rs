@@ -157,7 +157,8 @@ impl<S: StateMachine> Task<S> {
         })
     }
 
-    /// Passes the current state of `members` and of gossip to the autopilot.
+    /// Passes the current state of `members` and of gossip to the autopilot. If `members` is empty,
+    /// the node's peers count as the members.
     fn observe(&mut self, status: &Status, members: &Membership) {
         let member = |node: NodeId| {
             let connection = status

@@ -19,6 +19,7 @@ use crate::message::attachment::Attachment;
 use crate::message::peer_message::{NodeMessage, PeerMessage};
 use crate::peer_support::PeerSupport;
 use crate::replica::large_frames::paths::LargePaths;
+use crate::replica::members::leaderless::Contacts;
 use crate::replica::outputs::{Action, OutgoingFrame};
 use crate::replica::quiescence::Activity;
 use crate::replica::stored_origin::StoredOrigin;
@@ -48,12 +49,8 @@ pub(crate) struct Context {
     pub(crate) engine_status: EngineStatus,
     /// The first generation (term or ballot) that this incarnation of the node led.
     pub(crate) led: Option<Generation>,
-    /// Whether this member of a leaderless engine reaches no quorum.
-    pub(crate) is_cut_off: bool,
-    /// The voter of a leaderless engine that does the leader's upkeep, as this member sees it.
-    pub(crate) coordinator: Option<NodeId>,
-    /// Whether this node is that voter, and the members have agreed on membership changes.
-    pub(crate) maintains_members: bool,
+    /// The contacts of this member of a leaderless engine. The default with any other engine.
+    pub(crate) contacts: Contacts,
     pub(crate) warnings: Warnings,
     /// The optional messages that each peer can decode.
     pub(crate) peer_support: PeerSupport,
@@ -96,9 +93,7 @@ impl Context {
             wall: LogTime::ZERO,
             engine_status,
             led: None,
-            is_cut_off: false,
-            coordinator: None,
-            maintains_members: false,
+            contacts: Contacts::default(),
             warnings: Warnings::default(),
             peer_support: PeerSupport::default(),
             frames: Vec::new(),
@@ -123,12 +118,12 @@ impl Context {
 
     /// Returns whether this node knows a leader or, with a leaderless engine, reaches a quorum.
     pub(crate) const fn has_leader(&self) -> bool {
-        self.engine_status.leader.is_some() && !self.is_cut_off
+        self.engine_status.leader.is_some() && !self.contacts.is_cut_off
     }
 
     /// Returns whether this node records addresses and readmits quarantined members.
     pub(crate) fn coordinates(&self) -> bool {
-        self.leads() || self.maintains_members
+        self.leads() || self.contacts.maintains_members
     }
 
     /// Returns whether this node is the leader of `generation`.

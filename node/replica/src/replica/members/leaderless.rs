@@ -20,6 +20,19 @@ use crate::cluster_version::{ClusterVersion, unreported_version};
 use crate::message::admin_request::AdminOutcome;
 use crate::replica::Replica;
 
+/// What a member concludes from the voters that it hears.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) struct Contacts {
+    /// Whether this member reaches no quorum.
+    pub(crate) is_cut_off: bool,
+    /// Whether this member hears a voter that it has no connection to.
+    pub(crate) hears_unreachable_voter: bool,
+    /// The voter that does a leader's upkeep, as this member sees it.
+    coordinator: Option<NodeId>,
+    /// Whether this member is the coordinator, and the members have agreed on membership changes.
+    pub(crate) maintains_members: bool,
+}
+
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Whether the engine changes its members without a leader.
     pub(crate) const CHANGES_LEADERLESS: bool =
@@ -41,7 +54,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         !Self::CHANGES_LEADERLESS || agreed.covers(ClusterVersion::WITH_LEADERLESS_CHANGES)
     }
 
-    /// Updates whether this member reaches a quorum, and which voter is the coordinator.
+    /// Updates this member's [`Contacts`].
     pub(crate) fn review_contacts(&mut self) {
         if !Self::CHANGES_LEADERLESS {
             return;
@@ -49,25 +62,31 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let voters = self.engine.membership().voters().iter();
         let heard = voters.filter(|voter| self.engine.hears(**voter) == Some(true));
         let is_cut_off = !self.hears_quorum();
+        let addresses = &self.members.peers.discovery;
+        let hears_unreachable_voter = addresses.has_addresses()
+            && (heard.clone()).any(|voter| !addresses.reaches(*voter, &self.cx));
         let is_member = self.cx.engine_status.leader.is_some();
         let first = heard.copied().min_by_key(|voter| self.cannot_write(*voter));
         let coordinator = first.filter(|_| is_member && !is_cut_off);
         let maintains_members =
             coordinator == Some(self.cx.identity.node) && self.may_change_members();
-        let cx = &mut self.cx;
-        if (is_cut_off, maintains_members) != (cx.is_cut_off, cx.maintains_members) {
+        let contacts = Contacts {
+            is_cut_off,
+            hears_unreachable_voter,
+            coordinator,
+            maintains_members,
+        };
+        if contacts != self.cx.contacts {
             self.members.mark_unsteady();
+            self.cx.contacts = contacts;
         }
-        cx.is_cut_off = is_cut_off;
-        cx.coordinator = coordinator;
-        cx.maintains_members = maintains_members;
     }
 
     /// Returns the coordinator, or the leader if the engine needs no coordinator.
     #[doc(hidden)]
     pub const fn coordinator(&self) -> Option<NodeId> {
         if Self::CHANGES_LEADERLESS {
-            self.cx.coordinator
+            self.cx.contacts.coordinator
         } else {
             self.cx.engine_status.leader
         }

@@ -87,10 +87,18 @@ impl AddressDiscovery {
     }
 
     /// Returns whether this node has a leader that it can respond to. The messages of a leader that
-    /// has moved still arrive, because the leader dials its own connection.
+    /// has moved still arrive, because the leader dials its own connection. With a leaderless
+    /// engine, this node must be able to respond to each voter that it hears.
     fn reaches_leader(&self, cx: &Context) -> bool {
-        let is_reached = |leader| leader == cx.identity.node || self.reachable.contains(&leader);
-        cx.has_leader() && cx.engine_status.leader.is_some_and(is_reached)
+        let is_reached = |leader| self.reaches(leader, cx);
+        cx.has_leader()
+            && cx.engine_status.leader.is_some_and(is_reached)
+            && !cx.contacts.hears_unreachable_voter
+    }
+
+    /// Returns whether `node` is this node, or has an open connection from this node.
+    pub(crate) fn reaches(&self, node: NodeId, cx: &Context) -> bool {
+        node == cx.identity.node || self.reachable.contains(&node)
     }
 
     /// Returns whether the membership is empty, or the address of another member is unknown.
@@ -106,14 +114,16 @@ impl AddressDiscovery {
         members.address(node).is_none() && !self.known.contains_key(&node)
     }
 
-    /// Returns whether `reported` may be a newer address of `node`, which is not connected.
+    /// Returns whether `node` is not connected, and `reported` may be its newer address. The
+    /// transport keeps only one hint, which an address that has failed must not replace.
     fn may_have_moved(&self, members: &Membership, node: NodeId, reported: &str) -> bool {
         let is_other = match members.address(node) {
             Some(logged) => logged != reported,
             // If the log omits a member's address, that address may differ between machines.
             None => !members.contains(node),
         };
-        is_other && !self.reachable.contains(&node)
+        let has_failed = self.known.get(&node).is_some_and(|known| known == reported);
+        is_other && !has_failed && !self.reachable.contains(&node)
     }
 }
 
@@ -210,7 +220,7 @@ impl TransportPeers {
                 cx.actions
                     .push(Action::SetAddress(node, Some(address.to_owned())));
             } else if node != from && self.discovery.may_have_moved(members, node, address) {
-                // A node's report of its own address is not used: a copy of its disk would make one.
+                // A node gives no hint about itself, because it may run on a copy of the disk.
                 cx.address_hints.insert(node, address.to_owned());
             }
         }

@@ -56,8 +56,7 @@ impl TransportPeers {
         cx: &mut Context,
     ) {
         let me = cx.identity.node;
-        let is_connected =
-            |node| node == me || self.discovery.connected_peers().any(|peer| peer == node);
+        let is_connected = |node| self.discovery.reaches(node, cx);
         let is_member = cx.engine_status.last > Index::ZERO && members.contains(me);
         let is_cut_off = !cx.has_leader() && !members.quorum_holds(is_connected);
         if !(cx.capabilities.membership_change && is_member && is_cut_off) {
