@@ -22,6 +22,9 @@ IsObserved(e) ==
                               /\ \A row \in e.rows :
                                   /\ Matches(row.read, VersionAt(t.versions, row.key, e.time))
                                   /\ {<<l.holder, l.write>> : l \in Intents(t, row.key, e.time)} = row.intents
+                              /\ \A key \in e.omitted :
+                                  /\ Intents(t, key, e.time) = {}
+                                  /\ e.onlyIntents \/ VersionAt(t.versions, key, e.time).value = Absent
 
 Step(e) ==
     CASE e.op = "BeginSplit"   -> BeginSplit(e.group, e.at, e.new)

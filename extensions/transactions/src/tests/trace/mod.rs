@@ -116,6 +116,7 @@ fn many_traces_for_tlc_have_splits() {
         }
     }
     let bugs = [
+        "scan/prepared-insert-missed",
         "split/decisions-lost",
         "tablet/intent-hidden",
         "tablet/open-moment-read",

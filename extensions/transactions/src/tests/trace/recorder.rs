@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use consensus_api::{ApplyContext, Index, Queryable, StateMachine};
-use quorate_partitions::Partition;
+use quorate_partitions::{KeyRange, Partition};
 
 use crate::Tablet;
 use crate::name::{Attempt, TransactionName};
@@ -21,6 +21,14 @@ use crate::time::HybridTime;
 
 thread_local! {
     static RECORDER: RefCell<Option<Recorder>> = const { RefCell::new(None) };
+}
+
+/// The keys that a page of a scan accounts for: those of `range` below `resume`.
+pub(super) struct Scanned {
+    pub(super) range: KeyRange,
+    pub(super) resume: Option<Bytes>,
+    /// Whether the page omits the keys that have a value but no intent.
+    pub(super) only_intents: bool,
 }
 
 /// An event in a partition. Groups are numbered from 1: first the initial partitions by key, then
@@ -63,6 +71,8 @@ pub(super) enum Event {
         group: usize,
         timestamp: Option<HybridTime>,
         rows: Vec<Row>,
+        /// `None` for a read of single keys.
+        scanned: Option<Scanned>,
     },
     Verdict {
         group: usize,
@@ -394,11 +404,17 @@ impl Recorder {
                 group,
                 timestamp: *moment,
                 rows,
+                scanned: None,
             },
             (Query::Scan(scan), Answer::Page(page)) => Event::Read {
                 group,
                 timestamp: scan.moment,
                 rows: page.rows,
+                scanned: Some(Scanned {
+                    range: scan.part.range.clone(),
+                    resume: page.resume,
+                    only_intents: scan.only_intents,
+                }),
             },
             (Query::Verdict(attempt), Answer::Verdict(Some(verdict))) => Event::Verdict {
                 group,

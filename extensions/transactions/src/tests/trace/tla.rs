@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use quorate_partitions::KeyRange;
 
-use super::recorder::Event;
+use super::recorder::{Event, Scanned};
 use crate::name::{Attempt, TransactionName};
 use crate::protocol::{Access, Conditions, Reply, Row, Step, Verdict, Write};
 use crate::time::HybridTime;
@@ -254,14 +254,33 @@ impl Printer {
     }
 
     /// Returns the fields of a read at `timestamp`, or of the newest versions if that is `None`.
-    fn read(&mut self, timestamp: Option<HybridTime>, rows: &[Row]) -> String {
+    fn read(
+        &mut self,
+        timestamp: Option<HybridTime>,
+        rows: &[Row],
+        scanned: Option<&Scanned>,
+    ) -> String {
+        let omitted = scanned.map_or_else(Vec::new, |scanned| self.omitted(rows, scanned));
+        let omitted = set(omitted.iter().map(|key| self.keys.of(key)));
+        let only_intents = boolean(scanned.is_some_and(|scanned| scanned.only_intents));
         let is_newest = boolean(timestamp.is_none());
         let time = timestamp.unwrap_or(HybridTime::MAX);
         let rows = set(rows.iter().map(|row| self.row(row)));
         format!(
-            "isNewest |-> {is_newest}, time |-> {}, rows |-> {rows}",
+            "isNewest |-> {is_newest}, time |-> {}, rows |-> {rows}, omitted |-> {omitted}, \
+             onlyIntents |-> {only_intents}",
             self.time(time)
         )
+    }
+
+    /// Returns the keys of the trace that a page accounts for, and has no row of.
+    fn omitted(&self, rows: &[Row], scanned: &Scanned) -> Vec<Bytes> {
+        let mut keys = self.keys_in(&scanned.range);
+        keys.retain(|key| {
+            scanned.resume.as_ref().is_none_or(|resume| key < resume)
+                && rows.iter().all(|row| row.key != *key)
+        });
+        keys
     }
 
     fn event(&mut self, event: &Event) {
@@ -315,7 +334,8 @@ impl Printer {
                 group,
                 timestamp,
                 rows,
-            } => ("Read", group, self.read(*timestamp, rows)),
+                scanned,
+            } => ("Read", group, self.read(*timestamp, rows, scanned.as_ref())),
             Event::Verdict {
                 group,
                 attempt,
