@@ -1,12 +1,13 @@
 """A rolling upgrade of a partitioned table under load: hosts of a release and of this checkout in one cluster."""
 
+import math
 import signal
 import socket
 import tempfile
 import time
 
 from common import PATIENCE, Processes, expect, free_ports, wait_for
-from upgrade import Load, Writer
+from upgrade import PAUSE, Load, Writer
 
 ENGINES = ("raft", "multi-paxos")
 # The hosts that run this checkout from their first start on.
@@ -31,20 +32,25 @@ class Appender(Writer):
     def __init__(self, id, port):
         super().__init__(f"appended-{id}")
         self.port, self.number, self.outcomes = port, id * 1_000_000, {}
+        # The start of the current write, and the writers whose older writes this writer waits for.
+        self.began, self.rivals = math.inf, ()
 
     def write(self):
         self.number += 1
-        began = time.monotonic()
+        self.began = began = time.monotonic()
         try:
             self.outcomes[self.number] = ask(self.port, "append", self.number, *KEYS)
         except ConnectionRefusedError:
             self.outcomes[self.number] = "refused"
         except (OSError, RuntimeError):
             self.outcomes[self.number] = "unknown"
+        self.began = math.inf
         if self.outcomes[self.number] == "acknowledged":
             self.acknowledged += 1
-            # Beside a host of 0.1.1, transactions do not queue for a key. Then a writer without pauses starves the other writers.
+            # The pause leaves processor time to the other checks.
             self.stopped.wait(min(1, 3 * (time.monotonic() - began)))
+            while any(rival.began < began for rival in self.rivals) and not self.stopped.wait(PAUSE):
+                pass
 
     def check(self, id, stored):
         acknowledged = [number for number, outcome in self.outcomes.items() if outcome == "acknowledged"]
@@ -84,6 +90,9 @@ def rolling(old, new, engine, bootstrap, has_clients):
         for id in HOSTS:
             start(id, new if id in BOOTSTRAPS[bootstrap] else old)
         writers = [Appender(id, client[id]) for id in HOSTS]
+        # With a host of 0.1.1, transactions do not queue for a key. On a slow machine, two writers then starve the third.
+        for writer in () if has_clients else writers:
+            writer.rivals = writers
         # A host with a client alternates between its own table and its remote table, so two writes reach both.
         with Load(writers, 2 if has_clients else 5) as load:
             load.wait_for_progress("after the bootstrap")
