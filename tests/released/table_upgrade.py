@@ -1,5 +1,6 @@
 """A rolling upgrade of a partitioned table under load: hosts of a release and of this checkout in one cluster."""
 
+import contextlib
 import math
 import signal
 import socket
@@ -67,6 +68,19 @@ def check_lists(id, port, writers):
         writer.check(id, stored)
 
 
+@contextlib.contextmanager
+def explained(hosts, writers):
+    """Adds to a failure the state and the output of each host, and the last outcomes of its writer."""
+    try:
+        yield
+    except RuntimeError as error:
+        lines = [str(error)]
+        for id, writer in zip(HOSTS, writers):
+            state = "runs" if hosts[id].poll() is None else f"has ended with {hosts[id].returncode}"
+            lines += [f"host {id} {state}; last outcomes: {list(writer.outcomes.values())[-10:]}", Processes.words_of(hosts[id])]
+        raise RuntimeError("\n".join(filter(None, lines))) from error
+
+
 def rolling(old, new, engine, bootstrap, has_clients):
     """Upgrades the hosts one at a time. Both versions request splits, and a host is rolled back before the last host is upgraded.
     With `has_clients`, each host also has a client port, and is a remote client of the other hosts."""
@@ -94,7 +108,7 @@ def rolling(old, new, engine, bootstrap, has_clients):
         for writer in () if has_clients else writers:
             writer.rivals = writers
         # A host with a client alternates between its own table and its remote table, so two writes reach both.
-        with Load(writers, 2 if has_clients else 5) as load:
+        with explained(hosts, writers), Load(writers, 2 if has_clients else 5) as load:
             load.wait_for_progress("after the bootstrap")
             restart(1, new)
             split(1, "i")
