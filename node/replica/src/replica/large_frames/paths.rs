@@ -12,7 +12,8 @@
 //!      └──────────────────────────────── probe acknowledged ───────────────────────────────────┘
 //! ```
 //!
-//! Frames are held while a path opens or closes, for at most `election_timeout_min`.
+//! Frames are held while a path opens or closes, for at most `election_timeout_min`. The wait ends
+//! earlier if the held entries exceed `inflight_bytes_max`.
 
 #[cfg(test)]
 mod tests;
@@ -49,6 +50,8 @@ struct Path {
     probe_at: Time,
     /// The frames that wait for the next stage, in order.
     held: Vec<OutgoingFrame>,
+    /// The size of the held frames, except forwarded proposals, which the request budget bounds.
+    held_bytes: usize,
     /// The entries that are held or in transit, oldest first.
     in_transit: Vec<Range>,
     /// Whether the frame that was routed last is large.
@@ -86,6 +89,19 @@ pub(crate) enum Query {
 }
 
 impl Path {
+    /// Holds `frame` until the next stage. The stage times out at once if too many bytes are held,
+    /// because a leaderless engine continues to send entries to a peer that does not respond.
+    fn hold(&mut self, now: Time, config: &NodeConfig, frame: OutgoingFrame) {
+        if self.held_bytes > config.inflight_bytes_max {
+            self.until = now;
+            self.probe_at = now;
+        }
+        if frame.forwards.is_none() {
+            self.held_bytes += frame.frame.len();
+        }
+        self.held.push(frame);
+    }
+
     /// Sends the held frames on the path for large frames, and has a probe follow them.
     /// `next_probe` is the number of that probe.
     fn open(
@@ -99,6 +115,7 @@ impl Path {
         self.until = now + config.heartbeat;
         self.awaited_probe = Some(next_probe);
         self.probe_at = now;
+        self.held_bytes = 0;
         out.extend(self.held.drain(..).map(on_large_path));
     }
 }
@@ -140,17 +157,22 @@ impl LargePaths {
                 path.open(now, config, next_probe, out);
             }
             Some(path) if path.stage == Stage::Open => out.push(on_large_path(frame)),
-            Some(path) => path.held.push(frame),
-            None if may_open => self.paths.push(Path {
-                peer: frame.to,
-                stage: Stage::Opening,
-                until: now + config.election_timeout_min,
-                awaited_probe: Some(next_probe),
-                probe_at: now,
-                held: vec![frame],
-                in_transit: Vec::new(),
-                is_last_frame_large: true,
-            }),
+            Some(path) => path.hold(now, config, frame),
+            None if may_open => {
+                let mut path = Path {
+                    peer: frame.to,
+                    stage: Stage::Opening,
+                    until: now + config.election_timeout_min,
+                    awaited_probe: Some(next_probe),
+                    probe_at: now,
+                    held: Vec::new(),
+                    held_bytes: 0,
+                    in_transit: Vec::new(),
+                    is_last_frame_large: true,
+                };
+                path.hold(now, config, frame);
+                self.paths.push(path);
+            }
             None => out.push(frame),
         }
     }

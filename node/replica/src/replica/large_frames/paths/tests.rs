@@ -33,20 +33,25 @@ impl Sender {
 
     /// Sends a frame of `bytes` bytes with the entry `index`.
     fn send(&mut self, index: u8, bytes: usize) {
+        self.route(index, bytes, None);
+        let index = Index(index.into());
+        self.paths.record_entries(PEER, index, index);
+    }
+
+    /// Routes a frame of `bytes` bytes whose head is `mark`.
+    fn route(&mut self, mark: u8, bytes: usize, forwards: Option<u64>) {
         let frame = OutgoingFrame {
             to: PEER,
             lane: Lane::Data,
             frame: Frame {
-                head: vec![index].into(),
+                head: vec![mark].into(),
                 body: vec![0; bytes].into(),
             },
-            forwards: None,
+            forwards,
             uses_large_path: false,
         };
         self.paths
             .route(self.now, &self.config, self.features, frame, &mut self.out);
-        let index = Index(index.into());
-        self.paths.record_entries(PEER, index, index);
     }
 
     /// Advances the clock to the deadline, and returns the query that is then due.
@@ -154,6 +159,47 @@ fn held_frames_without_response_are_sent_after_timeout() {
         assert_eq!(sender.now, Time::ZERO + sender.config.election_timeout_min);
         assert_eq!(sender.sent(), [(1, is_supported)]);
     }
+}
+
+#[test]
+fn held_entries_beyond_inflight_limit_are_sent_at_once() {
+    for is_supported in [false, true] {
+        let mut sender = Sender::default();
+        sender.config.inflight_bytes_max = LARGE + LARGE / 2;
+        if is_supported {
+            sender.report_version(true);
+        }
+        for index in 1..=3 {
+            assert_eq!(sender.sent(), []);
+            sender.send(index, LARGE);
+            if sender.paths.next_due(Time::ZERO).is_some() {
+                sender.tick();
+            }
+        }
+        assert_eq!(sender.sent(), [1, 2, 3].map(|index| (index, is_supported)));
+    }
+}
+
+#[test]
+fn forwarded_proposals_beyond_inflight_limit_stay_held() {
+    let mut sender = Sender::default();
+    sender.config.inflight_bytes_max = LARGE;
+    sender.report_version(true);
+    for sequence in 1..=3 {
+        sender.route(sequence, LARGE, Some(sequence.into()));
+    }
+    assert_eq!(sender.tick(), Some(probe(1, false)));
+    assert_eq!(sender.sent(), []);
+}
+
+#[test]
+fn entries_of_an_earlier_stage_do_not_count_as_held() {
+    let mut sender = Sender::with_open_path();
+    sender.config.inflight_bytes_max = LARGE / 2;
+    sender.acknowledge(2);
+    assert_eq!(sender.tick(), Some(probe(3, true)));
+    sender.send(2, 10);
+    assert_eq!(sender.paths.next_due(sender.now), None);
 }
 
 #[test]
